@@ -123,11 +123,13 @@ async fn a_backup_restores_the_state_long_after_the_job_has_deleted_it() {
 
     let written = world.sink.visible().len();
     restore_coordinator(&mut world, &file).await;
-    let restored = job(&world, written as u64 + 2, &saved).sink_options(|options| options.accept_unknown_data(true));
-    assert!(restored.run().await.unwrap().resumed);
-    let repeated = world.sink.visible().split_off(written);
-    assert!(repeated.len() < written && expected(written as u64 + 2).ends_with(&repeated), "{repeated:?}");
-    assert!(repeated.len() > 20);
+    let client = world.api().clients(&Default::default()).await.unwrap().items.remove(0);
+    world.sink.restore_to(client.last_committed.unwrap().txn_id);
+    let kept = world.sink.visible().len();
+    assert!(kept > 2 && kept + 20 <= written, "{kept} of {written}");
+    let summary = job(&world, written as u64 + 2, &saved).run().await.unwrap();
+    assert_eq!((summary.resumed, summary.records_in), (true, (written + 2 - kept) as u64));
+    assert_eq!(world.sink.visible(), expected(written as u64 + 2));
 }
 
 fn rows(dir: &Path) -> Vec<String> {

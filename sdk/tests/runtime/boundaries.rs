@@ -9,17 +9,18 @@ use std::{
 use async_trait::async_trait;
 use ratified::{
     Cause, EngineSinkBuilder, RuntimeError,
-    job::{Ended, Job, JobError, Read, Source, StopHandle, Transform},
+    job::{CustomSource, Ended, Job, JobBuilder, JobError, Read, Source, SourceCapabilities, StopHandle},
     sinks::composite::Composite,
 };
 
-use crate::support::{World, name, sink::TestSink};
+use crate::support::{World, last_error, name, report_of, sink::TestSink};
 
 /// Returns scripted records, each with the position after it. Multiples of 10 are boundaries, and "" is no record.
 #[derive(Clone, Default)]
 struct Log {
     script: VecDeque<(&'static str, u64)>,
     position: u64,
+    declares_boundaries: bool,
     acknowledged: Arc<Mutex<Vec<u64>>>,
     /// Used at the end of the script, instead of ending the input.
     stop: Arc<OnceLock<StopHandle>>,
@@ -49,6 +50,10 @@ impl Source for Log {
         self.position
     }
 
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default().has_boundaries(self.declares_boundaries)
+    }
+
     fn at_boundary(&self) -> bool {
         self.position.is_multiple_of(10)
     }
@@ -63,13 +68,8 @@ fn log(script: &[(&'static str, u64)]) -> Log {
     Log { script: script.iter().copied().collect(), ..Log::default() }
 }
 
-fn job(world: &World, log: &Log) -> Job<Log, impl Transform<String, String> + use<>, TestSink> {
-    let copy = |record, emit: &mut Vec<String>| {
-        emit.push(record);
-        Ok(())
-    };
-    Job::new("changes".parse().unwrap(), log.clone(), copy, world.job_builder().first_start(true))
-        .checkpoint_interval(Duration::ZERO)
+fn job(world: &World, log: &Log) -> JobBuilder<CustomSource<Log>, TestSink> {
+    world.single_run(Job::named("changes").source(CustomSource::new(log.clone()))).checkpoint_interval(Duration::ZERO)
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn records_after_the_last_boundary_are_not_committed_by_a_stop_or_by_the_e
     let source = log(&script);
     let stopped = job(&world, &source);
     source.stop.set(stopped.stop_handle()).unwrap();
-    let report = stopped.run().await.unwrap();
+    let report = report_of(stopped.run().await.unwrap());
     assert_eq!((report.ended, report.position, report.records_in, report.commits), (Ended::Stopped, 10, 2, 1));
     let error = job(&world, &log(&script)).run().await.unwrap_err();
     assert!(error.to_string().contains("between two boundaries"), "{error}");
@@ -89,18 +89,22 @@ async fn records_after_the_last_boundary_are_not_committed_by_a_stop_or_by_the_e
 async fn a_rejected_record_never_splits_a_source_transaction() {
     let (world, source) = (World::start().await, log(&[("a", 1), ("b", 10)]));
     world.sink.reject("write", "b");
-    let error = job(&world, &source).run().await.unwrap_err();
-    assert!(matches!(error, JobError::Runtime(RuntimeError::Sink { .. })), "{error}");
-    let error = job(&world, &source).on_rejected(|_, _, _| Ok(())).run().await.unwrap_err();
-    assert!(matches!(error, JobError::HandlerWithBoundaries), "{error}");
-    assert!(world.sink.visible().is_empty());
+    let letters = TestSink::default();
+    let with_letters = |log: &Log| job(&world, log).dead_letters_with(letters.clone(), |letter| letter.content.clone());
+    for job in [job(&world, &source), with_letters(&Log { declares_boundaries: true, ..source.clone() })] {
+        let error = last_error(job.run().await.unwrap_err());
+        assert!(matches!(error, JobError::Runtime(RuntimeError::Sink { .. })), "{error}");
+    }
+    let undeclared = with_letters(&source).run().await.unwrap_err();
+    assert!(undeclared.to_string().contains("boundaries"), "{undeclared}");
+    assert!(world.sink.visible().is_empty() && letters.visible().is_empty());
 }
 
 #[tokio::test]
 async fn an_idle_position_is_committed_and_acknowledged_again_after_a_restart() {
     let (world, source) = (World::start().await, log(&[("", 0), ("", 20), ("", 20)]));
     job(&world, &source).run().await.unwrap();
-    assert_eq!(job(&world, &source).run().await.unwrap().resumed_from, Some(20));
+    assert_eq!(report_of(job(&world, &source).run().await.unwrap()).resumed_from, Some(20));
     assert_eq!(*source.acknowledged.lock().unwrap(), [20, 20]);
     assert!(world.sink.calls().is_empty());
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use ratified::{
     ApiOptions, ClientQuery, Code, CoordinatorApi, Credential, SinkError,
-    job::{JobBuilder, JobError, channel},
+    job::{JobBuilder, JobError, channel, encode_position},
     prelude::*,
 };
 
@@ -265,15 +265,13 @@ async fn a_url_never_becomes_a_local_directory() {
 }
 
 #[tokio::test]
-async fn it_finishes_and_resumes_the_work_of_job_new() {
+async fn it_finishes_and_resumes_the_work_of_a_job_sink() {
     let world = World::start().await;
-    let copy = |text: &str, emit: &mut Vec<String>| {
-        emit.push(text.to_owned());
-        Ok(())
-    };
     world.sink.fail("commit", SinkError::unusable("no permission"));
-    let sink = world.job_builder().first_start(true);
-    Job::new("numbers".parse().unwrap(), MemorySource::new(["1"]), copy, sink).run().await.unwrap_err();
+    let mut sink = world.job_builder().first_start(true).open("numbers".parse().unwrap()).await.unwrap();
+    sink.write("1".to_owned()).await.unwrap();
+    sink.commit(&encode_position(&1_u64).unwrap()).await.unwrap();
+    sink.close().await.unwrap_err();
     let summary = numbers(&world, &["1", "2"]).dead_letters_with(TestSink::default(), content).run().await.unwrap();
     assert_eq!(summary.last_attempt::<u64>().unwrap().resumed_from, Some(1));
     assert_eq!(world.sink.visible(), ["1", "2"]);

@@ -10,20 +10,15 @@ use std::sync::{
 };
 
 use ratified::{
-    Cause, ClientName, Point,
-    job::{ChannelError, Job, channel},
+    Point,
+    job::{ChannelError, ChannelSource, Job, JobBuilder, channel},
 };
-use support::World;
+use support::{World, sink::TestSink};
 
-fn client() -> ClientName {
-    "import.channel".parse().unwrap()
-}
+const NAME: &str = "import.channel";
 
-fn keep(record: String, emit: &mut Vec<String>) -> Result<(), Cause> {
-    if record != "nothing" {
-        emit.push(record);
-    }
-    Ok(())
+fn job(world: &World, source: ChannelSource<String, u64>) -> JobBuilder<ChannelSource<String, u64>, TestSink> {
+    world.single_run(Job::named(NAME).source(source).filter(|record| record != "nothing"))
 }
 
 fn numbers(range: std::ops::Range<u64>) -> Vec<String> {
@@ -35,7 +30,7 @@ async fn a_position_is_durable_only_when_it_is_visible_and_acknowledged() {
     let world = World::start().await;
     world.sink.close_gate();
     let (mut sender, source) = channel::<String, u64>(10);
-    let job = Job::new(client(), source, keep, world.job_builder().first_start(true)).checkpoint_records(1);
+    let job = job(&world, source).checkpoint_records(1);
     let job = tokio::spawn(job.run());
     sender.send(1, "1".into()).await.unwrap();
     world.sink.until_called("commit 0").await;
@@ -44,7 +39,7 @@ async fn a_position_is_durable_only_when_it_is_visible_and_acknowledged() {
     sender.until_durable(&1).await.unwrap();
     assert_eq!(world.sink.visible(), ["1"]);
     drop(sender);
-    assert_eq!(job.await.unwrap().unwrap().position, Some(1));
+    assert_eq!(job.await.unwrap().unwrap().last_attempt::<Option<u64>>().unwrap().position, Some(1));
 }
 
 #[tokio::test]
@@ -60,8 +55,8 @@ async fn after_a_crash_the_producer_resends_from_the_durable_position_without_lo
         let hook = move |point| {
             assert!(point != Point::Decided || !survived.swap(true, Ordering::SeqCst), "crash here");
         };
-        let builder = world.job_builder().first_start(true).on_point(hook);
-        let job = tokio::spawn(Job::new(client(), source, keep, builder).checkpoint_records(4).batch_records(2).run());
+        let job = job(&world, source).sink_options(|options| options.on_point(hook));
+        let job = tokio::spawn(job.checkpoint_records(4).batch_records(2).run());
         let after = sender.resume_after().await.unwrap();
         let durable = sender.durable();
         let mut all_sent = true;
@@ -94,7 +89,7 @@ async fn positions_must_ascend_and_begin_after_the_resumed_one() {
     let mut resumed = Vec::new();
     for positions in [[5, 5, 4], [5, 9, 9]] {
         let (mut sender, source) = channel::<String, u64>(10);
-        let job = tokio::spawn(Job::new(client(), source, keep, world.job_builder().first_start(true)).run());
+        let job = tokio::spawn(job(&world, source).run());
         resumed.push(sender.resume_after().await.unwrap());
         for position in positions {
             let sent = sender.send(position, position.to_string()).await;
@@ -113,37 +108,36 @@ async fn a_full_channel_blocks_the_producer() {
     let world = World::start().await;
     world.sink.close_gate();
     let (mut sender, source) = channel::<String, u64>(2);
-    let builder = world.job_builder().first_start(true).max_pending(1);
-    let job = Job::new(client(), source, keep, builder).checkpoint_records(1).batch_records(1);
+    let job = job(&world, source).sink_options(|options| options.max_pending(1)).checkpoint_records(1).batch_records(1);
     let job = tokio::spawn(job.run());
-    // One record is being committed, one waits in the job and two fill the channel. The fifth send blocks.
+    // One record is being committed, one waits in the writer, three follow each of the two stages before it, and two
+    // fill the channel. The eleventh send blocks.
     let sent = Arc::new(std::sync::atomic::AtomicU64::new(0));
     let count = sent.clone();
     let producer = tokio::spawn(async move {
-        for n in 0..10 {
+        for n in 0..20 {
             sender.send(n, n.to_string()).await.unwrap();
             count.store(n + 1, Ordering::SeqCst);
         }
     });
-    while sent.load(Ordering::SeqCst) < 4 {
+    while sent.load(Ordering::SeqCst) < 10 {
         tokio::task::yield_now().await;
     }
-    for _ in 0..1000 {
+    for _ in 0..2000 {
         tokio::task::yield_now().await;
     }
-    assert!(sent.load(Ordering::SeqCst) <= 4, "{sent:?}");
+    assert!(sent.load(Ordering::SeqCst) <= 10, "{sent:?}");
     world.sink.open_gate();
     producer.await.unwrap();
     job.await.unwrap().unwrap();
-    assert_eq!(world.sink.visible(), numbers(0..10));
+    assert_eq!(world.sink.visible(), numbers(0..20));
 }
 
 #[tokio::test]
 async fn a_record_without_output_becomes_durable_without_a_commit_in_the_sink() {
     let world = World::start().await;
     let (mut sender, source) = channel::<String, u64>(10);
-    let job =
-        Job::new(client(), source, keep, world.job_builder().first_start(true)).checkpoint_records(1).batch_records(1);
+    let job = job(&world, source).checkpoint_records(1).batch_records(1);
     let job = tokio::spawn(job.run());
     sender.send(1, "nothing".into()).await.unwrap();
     sender.until_durable(&1).await.unwrap();
@@ -153,7 +147,8 @@ async fn a_record_without_output_becomes_durable_without_a_commit_in_the_sink() 
     assert_eq!((world.sink.visible(), world.sink.calls().len()), (vec!["2".to_owned()], 4), "begin to commit, of one");
     let mut watched = sender.durable();
     drop(sender);
-    let report = job.await.unwrap().unwrap();
+    let summary = job.await.unwrap().unwrap();
+    let report = summary.last_attempt::<Option<u64>>().unwrap();
     assert_eq!((report.position, report.records_in, report.commits), (Some(3), 3, 1));
     assert_eq!(*watched.borrow_and_update(), Some(3));
     // The job is gone: nothing more becomes durable.
@@ -164,8 +159,8 @@ async fn a_record_without_output_becomes_durable_without_a_commit_in_the_sink() 
 async fn a_job_that_cannot_open_returns_an_error_to_its_producer() {
     let world = World::start().await;
     let (mut sender, source) = channel::<String, u64>(10);
-    let job = Job::new(client(), source, keep, world.job_builder());
-    assert!(job.run().await.is_err(), "it was never started, and may not be made");
+    world.sink.plant(&NAME.parse().unwrap(), "0190f2c4-7a61-7000-8000-000000000001".parse().unwrap());
+    assert!(job(&world, source).run().await.is_err(), "the sink has data that the coordinator does not know");
     assert_eq!(sender.resume_after().await, Err(ChannelError::Ended));
     assert_eq!(sender.send(1, "1".into()).await, Err(ChannelError::Ended));
     assert_eq!(sender.until_durable(&1).await, Err(ChannelError::Ended));

@@ -1,4 +1,4 @@
-//! Rejected records, through both APIs, with sinks and sources that offer a job more or less help.
+//! Rejected records, with sinks and sources that offer a job more or less help.
 
 use std::{
     collections::BTreeSet,
@@ -17,7 +17,8 @@ use ratified::{
 
 use crate::support::{
     World,
-    apis::{APIS, Counts, Plan, reject},
+    plan::{Counts, Plan, reject},
+    sink::TestSink,
 };
 
 fn hundred() -> MemorySource<u32> {
@@ -39,37 +40,30 @@ async fn rejecting(call: &'static str, is_bad: fn(u32) -> bool) -> World {
 #[tokio::test]
 async fn bisection_finds_every_bad_record_in_few_commits() {
     let edges: fn(u32) -> bool = |number| [0, 1, 24, 25, 99].contains(&number);
-    for plan in APIS {
-        for (call, is_bad, rejected, commits) in
-            [("write", edges, 5, 1), ("pre_commit", edges, 5, 1), ("write", |n| n % 5 == 1, 20, 2)]
-        {
-            let (world, plan) = (rejecting(call, is_bad).await, Plan::new(plan));
-            let counts = plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
-            plan.assert_visible(&world, 100, is_bad);
-            assert_eq!((counts, world.unfinished().await), (Counts { read: 100, rejected, commits }, vec![]), "{call}");
-        }
+    for (call, is_bad, rejected, commits) in
+        [("write", edges, 5, 1), ("pre_commit", edges, 5, 1), ("write", |n| n % 5 == 1, 20, 2)]
+    {
+        let (world, plan) = (rejecting(call, is_bad).await, Plan::new());
+        let counts = plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
+        plan.assert_visible(&world, 100, is_bad);
+        assert_eq!((counts, world.unfinished().await), (Counts { read: 100, rejected, commits }, vec![]), "{call}");
     }
 }
 
 #[tokio::test]
-async fn the_handler_runs_once_for_each_rejected_input_and_receives_its_position() {
-    let (world, mut handled) = (rejecting("write", |number| number % 20 == 1).await, BTreeSet::new());
-    let text = |number: u32, emit: &mut Vec<String>| match number {
-        50 => Err(Cause::invalid_record("fifty")),
-        _ => {
-            emit.push(number.to_string());
-            Ok(())
-        }
-    };
-    let job = Job::new("numbers".parse().unwrap(), hundred(), text, world.job_builder().first_start(true));
-    let job = job.on_rejected(move |number, why, _| {
-        assert_eq!(matches!(why.error, RuntimeError::InvalidRecord(_)), number == 50);
-        // This sink consumes its records, so the search repeats the transform.
-        assert!(handled.insert(number) || number == 50);
-        assert_eq!(why.behind, (number + 1).to_string());
-        Ok(())
+async fn each_rejected_input_has_one_letter_with_its_position_and_reason() {
+    let world = rejecting("write", |number| number % 20 == 1).await;
+    let letters = TestSink::default();
+    let texts = Job::named("numbers").source(hundred()).try_map(|number| match number {
+        50 => Err(Cause::invalid_record("fifty").into()),
+        _ => Ok(number.to_string()),
     });
-    assert_eq!((job.run().await.unwrap().rejected, world.sink.visible().len()), (6, 94));
+    let job = world.single_run(texts).dead_letters_with(letters.clone(), |letter| {
+        format!("{} before {}: {}", letter.content, letter.position, letter.reason)
+    });
+    assert_eq!((job.run().await.unwrap().dead_letters, world.sink.visible().len()), (6, 94));
+    let letter = |number| format!("{number} before {}: {}", number + 1, if number == 50 { "fifty" } else { "unlucky" });
+    assert_eq!(letters.visible(), [1, 21, 41, 50, 61, 81].map(letter));
 }
 
 #[tokio::test]
@@ -77,108 +71,95 @@ async fn a_sink_with_only_the_required_methods_receives_each_record_at_most_30_t
     let regular: fn(u32) -> bool = |number| number % 100 == 50;
     let scattered: fn(u32) -> bool = |number| crc32fast::hash(&number.to_le_bytes()).is_multiple_of(100);
     let late: fn(u32) -> bool = |number| number >= 3500 && number % 12 == 0;
-    for api in APIS {
-        for (call, is_bad) in [("write", regular), ("pre_commit", scattered), ("write", late)] {
-            let (world, sent) = (World::start().await, Arc::new(AtomicUsize::new(0)));
-            let counter = sent.clone();
-            world.sink.validate(call, move |records| {
-                counter.fetch_add(records.len(), SeqCst);
-                records.iter().any(|record| record.parse().is_ok_and(is_bad)).then(|| SinkError::rejected("unlucky"))
-            });
-            let plan = Plan::new(api).with(|plan| plan.batch_records = 512);
-            plan.run(&world, MemorySource::new(0..4000), world.sink.clone()).await.unwrap();
-            plan.assert_visible(&world, 4000, is_bad);
-            assert!(sent.load(SeqCst) <= 30 * 4000, "{api:?} {call}: {sent:?}");
-        }
+    for (call, is_bad) in [("write", regular), ("pre_commit", scattered), ("write", late)] {
+        let (world, sent) = (World::start().await, Arc::new(AtomicUsize::new(0)));
+        let counter = sent.clone();
+        world.sink.validate(call, move |records| {
+            counter.fetch_add(records.len(), SeqCst);
+            records.iter().any(|record| record.parse().is_ok_and(is_bad)).then(|| SinkError::rejected("unlucky"))
+        });
+        let plan = Plan::new().with(|plan| plan.batch_records = 512);
+        plan.run(&world, MemorySource::new(0..4000), world.sink.clone()).await.unwrap();
+        plan.assert_visible(&world, 4000, is_bad);
+        assert!(sent.load(SeqCst) <= 30 * 4000, "{call}: {sent:?}");
     }
 }
 
 #[tokio::test]
 async fn a_record_is_checked_after_all_records_before_it() {
-    for api in APIS {
-        let (world, plan) = (World::start().await, Plan::new(api));
-        // 60 conflicts with 10, and 70 refers to 20.
-        world.sink.validate("pre_commit", |records| {
-            let has = |number: &str| records.iter().any(|record| record == number);
-            (has("5") || (has("10") && has("60")) || (has("70") && !has("20")))
-                .then(|| SinkError::invalid_record("conflict"))
-        });
-        plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
-        plan.assert_visible(&world, 100, |number| [5, 60].contains(&number));
-    }
+    let (world, plan) = (World::start().await, Plan::new());
+    // 60 conflicts with 10, and 70 refers to 20.
+    world.sink.validate("pre_commit", |records| {
+        let has = |number: &str| records.iter().any(|record| record == number);
+        (has("5") || (has("10") && has("60")) || (has("70") && !has("20")))
+            .then(|| SinkError::invalid_record("conflict"))
+    });
+    plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
+    plan.assert_visible(&world, 100, |number| [5, 60].contains(&number));
 }
 
 #[tokio::test]
 async fn a_transform_with_hidden_state_runs_once_per_input_or_the_job_stops() {
-    for api in APIS {
-        let world = rejecting("write", |number| number == 50).await;
-        let distinct = |plan: &Plan| {
-            let seen = Mutex::new(BTreeSet::new());
-            plan.transform(move |number| {
-                Ok(seen.lock().unwrap().insert(number).then(|| number.to_string()).into_iter().collect())
-            })
-        };
-        let plan = Plan::new(api);
-        let error = distinct(&plan).run(&world, hundred(), world.sink.clone()).await.unwrap_err();
-        assert!(matches!(error, JobError::ReplayDiverged { first: 1, second: 0, .. }), "{error}");
-        assert!(world.sink.visible().is_empty());
-        // A full buffer ends the checkpoint instead of dropping outputs.
-        let small = distinct(&plan).with(|plan| plan.replay_buffer_bytes = 1);
-        assert!(small.run(&world, hundred(), borrowing(&world)).await.unwrap().commits >= 4);
-        plan.assert_visible(&world, 100, |number| number == 50);
-    }
+    let world = rejecting("write", |number| number == 50).await;
+    let distinct = |plan: &Plan| {
+        let seen = Mutex::new(BTreeSet::new());
+        plan.transform(move |number| {
+            Ok(seen.lock().unwrap().insert(number).then(|| number.to_string()).into_iter().collect())
+        })
+    };
+    let plan = Plan::new();
+    let error = distinct(&plan).run(&world, hundred(), world.sink.clone()).await.unwrap_err();
+    assert!(matches!(error, JobError::ReplayDiverged { first: 1, second: 0, .. }), "{error}");
+    assert!(world.sink.visible().is_empty());
+    // A full buffer ends the checkpoint instead of dropping outputs.
+    let small = distinct(&plan).with(|plan| plan.replay_buffer_bytes = 1);
+    assert!(small.run(&world, hundred(), borrowing(&world)).await.unwrap().commits >= 4);
+    plan.assert_visible(&world, 100, |number| number == 50);
 }
 
 #[tokio::test]
 async fn a_full_transaction_is_split_and_no_record_is_blamed() {
-    for api in APIS {
-        for error in [SinkError::capacity("full"), SinkError::rejected("full")] {
-            let (world, plan) = (World::start().await, Plan::new(api));
-            world.sink.validate("pre_commit", move |records| (records.len() > 30).then(|| error.clone()));
-            let counts = plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
-            plan.assert_visible(&world, 100, |_| false);
-            assert!(counts.commits <= 5, "{counts:?}");
-        }
+    for error in [SinkError::capacity("full"), SinkError::rejected("full")] {
+        let (world, plan) = (World::start().await, Plan::new());
+        world.sink.validate("pre_commit", move |records| (records.len() > 30).then(|| error.clone()));
+        let counts = plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
+        plan.assert_visible(&world, 100, |_| false);
+        assert!(counts.commits <= 5, "{counts:?}");
     }
 }
 
 #[tokio::test]
 async fn a_wrong_index_or_a_failure_that_does_not_recur_blames_no_record() {
-    for api in APIS {
-        let (world, plan, error) =
-            (World::start().await, Plan::new(api), SinkError::invalid_record("unlucky").at_record(0));
-        (0..2).for_each(|_| world.sink.fail("write", error.clone()));
-        reject(&world, "write", error, |number| number == 40);
-        plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
-        plan.assert_visible(&world, 100, |number| number == 40);
-    }
+    let (world, plan, error) = (World::start().await, Plan::new(), SinkError::invalid_record("unlucky").at_record(0));
+    (0..2).for_each(|_| world.sink.fail("write", error.clone()));
+    reject(&world, "write", error, |number| number == 40);
+    plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
+    plan.assert_visible(&world, 100, |number| number == 40);
 }
 
 #[tokio::test]
 async fn a_broken_sink_stops_the_job_however_small_the_input() {
-    for api in APIS {
-        let (world, plan) = (World::start().await, Plan::new(api));
-        for (error, inputs) in [
-            (SinkError::unusable("broken"), 3),
-            (SinkError::rejected(SinkError::unusable("broken")), 3),
-            (SinkError::capacity("broken"), 3),
-            (SinkError::rejected("broken"), 1),
-            (SinkError::rejected("broken"), 60),
-            (SinkError::invalid_record("broken"), 3),
-            (std::io::Error::new(std::io::ErrorKind::PermissionDenied, "broken").into(), 3),
-            (ratified::author::at("write", "broken".as_ref())(std::io::ErrorKind::PermissionDenied.into()).into(), 3),
-        ] {
-            reject(&world, "write", error, |_| true);
-            let error = plan.run(&world, MemorySource::new(0..inputs), borrowing(&world)).await.unwrap_err();
-            assert!(error.to_string().contains("broken"), "{error}");
-        }
-        world.sink.validate("write", |_| None);
-        plan.run(&world, hundred(), borrowing(&world)).await.unwrap();
-        // After the first load, a sink that also rejects an empty batch is still recognized.
-        world.sink.validate("write", |_| Some(SinkError::rejected("broken")));
-        plan.run(&world, MemorySource::new(0..103), borrowing(&world)).await.unwrap_err();
-        plan.assert_visible(&world, 100, |_| false);
+    let (world, plan) = (World::start().await, Plan::new());
+    for (error, inputs) in [
+        (SinkError::unusable("broken"), 3),
+        (SinkError::rejected(SinkError::unusable("broken")), 3),
+        (SinkError::capacity("broken"), 3),
+        (SinkError::rejected("broken"), 1),
+        (SinkError::rejected("broken"), 60),
+        (SinkError::invalid_record("broken"), 3),
+        (std::io::Error::new(std::io::ErrorKind::PermissionDenied, "broken").into(), 3),
+        (ratified::author::at("write", "broken".as_ref())(std::io::ErrorKind::PermissionDenied.into()).into(), 3),
+    ] {
+        reject(&world, "write", error, |_| true);
+        let error = plan.run(&world, MemorySource::new(0..inputs), borrowing(&world)).await.unwrap_err();
+        assert!(error.to_string().contains("broken"), "{error}");
     }
+    world.sink.validate("write", |_| None);
+    plan.run(&world, hundred(), borrowing(&world)).await.unwrap();
+    // After the first load, a sink that also rejects an empty batch is still recognized.
+    world.sink.validate("write", |_| Some(SinkError::rejected("broken")));
+    plan.run(&world, MemorySource::new(0..103), borrowing(&world)).await.unwrap_err();
+    plan.assert_visible(&world, 100, |_| false);
 }
 
 /// Ignores `seek`, like a source that reads a pipe.
@@ -211,9 +192,9 @@ impl Source for Pipe {
 
 #[tokio::test]
 async fn a_source_that_cannot_rewind_must_copy_its_records_or_the_job_stops() {
-    for (api, by_sink) in APIS.into_iter().flat_map(|api| [(api, true), (api, false)]) {
+    for by_sink in [true, false] {
         let world = rejecting("write", |number| number == 7).await;
-        let plan = Plan::new(api).with(|plan| plan.checkpoint_records = 25).transform(move |number| match number {
+        let plan = Plan::new().with(|plan| plan.checkpoint_records = 25).transform(move |number| match number {
             7 if !by_sink => Err(Cause::invalid_record("unlucky").into()),
             _ => Ok(vec![number.to_string()]),
         });
@@ -227,18 +208,16 @@ async fn a_source_that_cannot_rewind_must_copy_its_records_or_the_job_stops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_that_is_fenced_during_a_search_does_not_take_its_client_back() {
-    for api in APIS {
-        let (world, calls) = (rejecting("write", |number| number == 7).await, AtomicUsize::new(0));
-        let (rival, (opened, successor)) = (world.job_builder(), std::sync::mpsc::channel());
-        let plan = Plan::new(api).transform(move |number| {
-            if calls.fetch_add(1, SeqCst) == 100 {
-                let open = rival.clone().open("numbers".parse().unwrap());
-                opened.send(tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(open))).unwrap();
-            }
-            Ok(vec![number.to_string()])
-        });
-        let error = plan.run(&world, hundred(), world.sink.clone()).await.unwrap_err();
-        assert!(matches!(error, JobError::Runtime(RuntimeError::Fenced { .. })), "{error}");
-        assert!(successor.recv().unwrap().unwrap().commit(b"position").await.unwrap().is_some());
-    }
+    let (world, calls) = (rejecting("write", |number| number == 7).await, AtomicUsize::new(0));
+    let (rival, (opened, successor)) = (world.job_builder(), std::sync::mpsc::channel());
+    let plan = Plan::new().transform(move |number| {
+        if calls.fetch_add(1, SeqCst) == 100 {
+            let open = rival.clone().open("numbers".parse().unwrap());
+            opened.send(tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(open))).unwrap();
+        }
+        Ok(vec![number.to_string()])
+    });
+    let error = plan.run(&world, hundred(), world.sink.clone()).await.unwrap_err();
+    assert!(matches!(error, JobError::Runtime(RuntimeError::Fenced { .. })), "{error}");
+    assert!(successor.recv().unwrap().unwrap().commit(b"position").await.unwrap().is_some());
 }

@@ -2,13 +2,18 @@
 #![cfg(feature = "csv")]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
-use std::{path::Path, time::Duration};
+use std::{
+    fmt::Debug,
+    path::Path,
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
+    time::Duration,
+};
 
 use ratified::{
-    Cause, CoordinatorApi, JobSinkBuilder,
+    CoordinatorApi,
     job::{
-        BadLine, BadRow, CsvSource, DEFAULT_MAX_LINE_BYTES, DEFAULT_MAX_RECORD_BYTES, Job, Line, LineSource,
-        MemorySource, Row, Source,
+        BadLine, BadRow, CsvSource, CustomSource, DEFAULT_MAX_LINE_BYTES, DEFAULT_MAX_RECORD_BYTES, Job, Line,
+        LineSource, MemorySource, Row, Source,
     },
     sinks::file::{DEFAULT_MAX_TARGETS, FileSink, TargetName, read_target},
 };
@@ -30,7 +35,7 @@ struct Output {
 }
 
 /// Runs a job `runs` times. Every run but the last fails at its third record.
-async fn run<S: Source>(
+async fn run<S: Source<Record: Debug>>(
     dir: &Path,
     runs: usize,
     new: impl Fn() -> S,
@@ -45,17 +50,11 @@ async fn run<S: Source>(
             .build()
             .unwrap();
         let api = CoordinatorApi::new(&coordinator.base_url()).unwrap();
-        let sink = JobSinkBuilder::new(sink, api).first_start(round == 1);
-        let mut seen = 0;
-        let transform = move |record, emit: &mut Vec<Output>| {
-            seen += 1;
-            if round < runs && seen == 3 {
-                return Err(Cause::new("made up"));
-            }
-            emit.push(to_output(record));
-            Ok(())
-        };
-        let job = Job::new("files".parse().unwrap(), new(), transform, sink).checkpoint_records(1).batch_records(1);
+        let seen = AtomicUsize::new(0);
+        let outputs = Job::named("files").source(CustomSource::new(new())).try_map(move |record| {
+            if round < runs && seen.fetch_add(1, SeqCst) == 2 { Err("made up".into()) } else { Ok(to_output(record)) }
+        });
+        let job = outputs.sink(sink).coordinator_api(api).stop_on_signals(false).checkpoint_records(1).batch_records(1);
         last = job.run().await.map(drop).map_err(|error| error.to_string());
     }
     coordinator.shutdown().await.unwrap();
@@ -130,12 +129,8 @@ async fn interleaved_partitions_give_one_file_each_and_a_lower_limit_loses_nothi
         let out = dir.path().join(name);
         let sink = FileSink::json_lines(&out, target("t")).route(move |n: &u32| target(&(n % days).to_string()));
         let sink = sink.max_targets(limit.unwrap_or(DEFAULT_MAX_TARGETS)).build().unwrap();
-        let sink = JobSinkBuilder::new(sink, CoordinatorApi::new(&coordinator.base_url()).unwrap()).first_start(true);
-        let copy = |n: u32, emit: &mut Vec<u32>| {
-            emit.push(n);
-            Ok(())
-        };
-        let job = Job::new(name.parse().unwrap(), MemorySource::new(0..2 * days), copy, sink);
+        let job = Job::named(name).source(MemorySource::new(0..2 * days)).sink(sink).stop_on_signals(false);
+        let job = job.coordinator_api(CoordinatorApi::new(&coordinator.base_url()).unwrap());
         job.checkpoint_interval(Duration::from_secs(3600)).run().await.unwrap();
         for day in 0..17 {
             let written = read_target(&out, &target(&day.to_string())).unwrap();

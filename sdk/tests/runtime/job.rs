@@ -13,11 +13,11 @@ use std::{
 
 use async_trait::async_trait;
 use ratified::{
-    Cause, ClientName,
-    job::{Ended, Job, JobError, Read, Source},
+    Cause,
+    job::{CustomSource, Ended, Job, JobBuilder, JobError, Pipeline, Read, Source},
     testkit::CoordinatorProxy,
 };
-use support::{QUICK_FAULTS, World, api_at, sink::TestSink};
+use support::{QUICK_FAULTS, World, api_at, last_error, report_of, sink::TestSink};
 
 const RECORDS: u64 = 100;
 
@@ -27,6 +27,7 @@ struct Numbers {
     end: u64,
     acknowledged: Arc<Mutex<Vec<u64>>>,
     sink: TestSink,
+    letters: TestSink,
     is_visible: fn(&[String], u64) -> bool,
 }
 
@@ -37,6 +38,7 @@ impl Numbers {
             end: RECORDS,
             acknowledged: Arc::default(),
             sink: world.sink.clone(),
+            letters: TestSink::default(),
             is_visible: |visible, n| visible.contains(&transformed(n)),
         }
     }
@@ -67,8 +69,8 @@ impl Source for Numbers {
     }
 
     async fn acknowledge(&mut self, position: &u64) -> Result<(), Cause> {
-        // The job acknowledges only positions whose records are visible in the sink.
-        let visible = self.sink.visible();
+        // The job acknowledges only positions whose records are visible, as output or as dead letters.
+        let visible = [self.sink.visible(), self.letters.visible()].concat();
         for number in 0..*position {
             assert!((self.is_visible)(&visible, number), "{number} of {position}");
         }
@@ -81,13 +83,12 @@ fn transformed(number: u64) -> String {
     if number.is_multiple_of(10) { format!("rejected {number}") } else { format!("taken {number}") }
 }
 
-fn transform(number: u64, emit: &mut Vec<String>) -> Result<(), Cause> {
-    emit.push(transformed(number));
-    Ok(())
+fn inputs(source: Numbers) -> Pipeline<CustomSource<Numbers>, u64, true> {
+    Job::named("import.numbers").source(CustomSource::new(source))
 }
 
-fn client() -> ClientName {
-    "import.numbers".parse().unwrap()
+fn job(world: &World, source: Numbers) -> JobBuilder<CustomSource<Numbers>, TestSink> {
+    world.single_run(inputs(source).map(transformed))
 }
 
 fn expected() -> Vec<String> {
@@ -99,8 +100,8 @@ async fn a_job_runs_to_the_end_of_its_input_and_reports_its_counts() {
     let world = World::start().await;
     let source = Numbers::new(&world);
     let acknowledged = source.acknowledged.clone();
-    let job = Job::new(client(), source, transform, world.job_builder().first_start(true));
-    let report = job.batch_records(10).checkpoint_records(30).run().await.unwrap();
+    let job = job(&world, source);
+    let report = report_of(job.batch_records(10).checkpoint_records(30).run().await.unwrap());
     assert_eq!(world.sink.visible(), expected());
     assert_eq!((report.records_in, report.records_out, report.commits, report.replays), (100, 100, 4, 0));
     assert_eq!((report.resumed_from, report.position, report.ended), (None, 100, Ended::EndOfInput));
@@ -112,8 +113,8 @@ async fn a_job_runs_to_the_end_of_its_input_and_reports_its_counts() {
 async fn running_a_finished_job_again_changes_nothing() {
     let world = World::start().await;
     for round in 0..3 {
-        let job = Job::new(client(), Numbers::new(&world), transform, world.job_builder().first_start(true));
-        let report = job.run().await.unwrap();
+        let job = job(&world, Numbers::new(&world));
+        let report = report_of(job.run().await.unwrap());
         assert_eq!(report.resumed_from, (round > 0).then_some(100), "{round}");
         assert_eq!(report.records_in, if round > 0 { 0 } else { 100 }, "{round}");
         assert_eq!(world.sink.visible(), expected(), "{round}");
@@ -127,12 +128,12 @@ async fn a_job_that_crashes_at_every_point_in_turn_still_writes_everything_once(
     loop {
         // Each attempt survives one point more than the last one.
         let left = AtomicUsize::new(crashes + 1);
-        let builder = world.job_builder().first_start(true).on_point(move |_| {
-            assert!(left.fetch_sub(1, Ordering::Relaxed) > 1, "crash here");
-        });
-        let job = Job::new(client(), Numbers::new(&world), transform, builder).batch_records(7).checkpoint_records(20);
+        let crash = move |_| assert!(left.fetch_sub(1, Ordering::Relaxed) > 1, "crash here");
+        let job = job(&world, Numbers::new(&world)).sink_options(|options| options.on_point(crash));
+        let job = job.batch_records(7).checkpoint_records(20);
         match tokio::spawn(job.run()).await {
-            Ok(Ok(report)) => {
+            Ok(Ok(summary)) => {
+                let report = report_of(summary);
                 assert_eq!((report.position, report.ended), (100, Ended::EndOfInput));
                 break;
             }
@@ -151,51 +152,45 @@ async fn a_stopped_job_commits_the_records_it_has_read_and_resumes_after_them() 
     let world = World::start().await;
     let mut source = Numbers::new(&world);
     source.end = 55;
-    let job = Job::new(client(), source, transform, world.job_builder().first_start(true));
-    let stop = job.stop_handle();
-    let job = tokio::spawn(job.batch_records(10).run());
-    // Each batch has one record, so the 55th write call carries the last record.
-    while world.sink.calls().iter().filter(|call| call.starts_with("write")).count() < 55 {
-        assert!(!job.is_finished());
-        tokio::task::yield_now().await;
-    }
+    let (written, mut has_written_last) = tokio::sync::watch::channel(false);
+    world.sink.validate("write", move |records| {
+        written.send_replace(records.contains(&transformed(54)));
+        None
+    });
+    let endless = job(&world, source);
+    let stop = endless.stop_handle();
+    let running = tokio::spawn(endless.batch_records(10).run());
+    has_written_last.wait_for(|has_written| *has_written).await.unwrap();
     stop.stop();
-    let report = job.await.unwrap().unwrap();
+    let report = report_of(running.await.unwrap().unwrap());
     assert_eq!((report.ended, report.position, report.records_in), (Ended::Stopped, 55, 55));
     assert_eq!(world.sink.visible(), expected()[..55]);
-    let job = Job::new(client(), Numbers::new(&world), transform, world.job_builder());
-    assert_eq!(job.run().await.unwrap().resumed_from, Some(55));
+    let job = job(&world, Numbers::new(&world));
+    assert_eq!(report_of(job.run().await.unwrap()).resumed_from, Some(55));
     assert_eq!(world.sink.visible(), expected());
 }
 
 #[tokio::test]
 async fn a_failed_transformation_ends_the_job_and_loses_nothing() {
     let world = World::start().await;
-    let failing = |number: u64, emit: &mut Vec<String>| {
-        if number == 42 { Err(Cause::new("cannot take 42")) } else { transform(number, emit) }
-    };
-    let job = Job::new(client(), Numbers::new(&world), failing, world.job_builder().first_start(true));
-    let failed = job.batch_records(5).checkpoint_records(10).run().await.unwrap_err();
+    let failing = inputs(Numbers::new(&world))
+        .try_map(|number| if number == 42 { Err("cannot take 42".into()) } else { Ok(transformed(number)) });
+    let failed = last_error(world.single_run(failing).batch_records(5).checkpoint_records(10).run().await.unwrap_err());
     assert!(matches!(failed, JobError::Transform(_)), "{failed}");
     assert_eq!(world.sink.visible(), expected()[..40]);
     assert_eq!(world.sink.staged(), 0);
-    let job = Job::new(client(), Numbers::new(&world), transform, world.job_builder());
-    assert_eq!(job.run().await.unwrap().resumed_from, Some(40));
+    let job = job(&world, Numbers::new(&world));
+    assert_eq!(report_of(job.run().await.unwrap()).resumed_from, Some(40));
     assert_eq!(world.sink.visible(), expected());
 }
 
 #[tokio::test]
 async fn a_transformation_may_drop_and_multiply_records() {
     let world = World::start().await;
-    let picky = |number: u64, emit: &mut Vec<String>| {
-        for copy in 0..number % 3 {
-            emit.push(format!("{number}.{copy}"));
-        }
-        Ok(())
-    };
+    let picky = |number: u64| (0..number % 3).map(move |copy| format!("{number}.{copy}"));
     let mut source = Numbers::new(&world);
     source.is_visible = |visible, n| n % 3 == 0 || visible.contains(&format!("{n}.0"));
-    let job = Job::new(client(), source, picky, world.job_builder().first_start(true));
+    let job = world.single_run(inputs(source).flat_map(picky));
     let report = job.batch_records(1).checkpoint_records(1).run().await.unwrap();
     assert_eq!((report.records_in, report.records_out, report.commits), (100, 99, 66));
     assert_eq!(world.sink.visible().len(), 99);
@@ -210,8 +205,7 @@ async fn a_job_survives_a_bad_network_and_a_restarted_coordinator() {
             proxy.inject_times(target, fault, 2);
         }
     }
-    let builder = world.job_builder_at(api_at(proxy.address())).first_start(true);
-    let job = Job::new(client(), Numbers::new(&world), transform, builder);
+    let job = job(&world, Numbers::new(&world)).coordinator_api(api_at(proxy.address()));
     let job = tokio::spawn(job.batch_records(1).checkpoint_records(2).run());
     for round in 1..=3 {
         while world.sink.visible().len() < 20 * round {
@@ -228,70 +222,61 @@ async fn a_job_survives_a_bad_network_and_a_restarted_coordinator() {
 }
 
 #[tokio::test]
-async fn a_record_that_the_sink_rejects_is_found_and_passed_to_on_rejected() {
+async fn a_record_that_the_sink_rejects_is_found_and_becomes_a_dead_letter() {
+    const LETTER: &str = "42 before 43: too long";
     for call in ["write", "pre_commit"] {
         let world = World::start().await;
         world.sink.reject(call, &transformed(42));
-        let rejections: Arc<Mutex<Vec<String>>> = Arc::default();
-        let recorded = rejections.clone();
         let mut source = Numbers::new(&world);
-        source.is_visible =
-            |visible, n| visible.contains(&transformed(n)) || visible.contains(&format!("rejected {n}"));
-        let job = Job::new(client(), source, transform, world.job_builder().first_start(true).batch_records(4));
-        let job = job.batch_records(10).checkpoint_records(20).on_rejected(move |number, why, emit| {
-            recorded.lock().unwrap().push(format!("{number} before {}: {}", why.behind, why.error));
-            emit.push(format!("rejected {number}"));
-            Ok(())
+        source.is_visible = |visible, n| visible.contains(&if n == 42 { LETTER.to_owned() } else { transformed(n) });
+        let letters = source.letters.clone();
+        let job = job(&world, source).sink_options(|options| options.batch_records(4));
+        let job = job.dead_letters_with(letters.clone(), |letter| {
+            format!("{} before {}: {}", letter.content, letter.position, letter.reason)
         });
-        let report = job.run().await.unwrap();
+        let summary = job.batch_records(10).checkpoint_records(20).run().await.unwrap();
         let mut wanted = expected();
-        wanted[42] = "rejected 42".to_owned();
+        wanted.remove(42);
         assert_eq!(world.sink.visible(), wanted, "{call}");
-        assert_eq!((report.records_in, report.records_out, report.rejected), (100, 100, 1), "{call}");
-        assert_eq!(*rejections.lock().unwrap(), ["42 before 43: the sink failed: too long"]);
+        assert_eq!((summary.records_in, summary.records_out, summary.dead_letters), (100, 99, 1), "{call}");
+        assert_eq!(letters.visible(), [LETTER]);
         assert_eq!((world.sink.staged(), world.unfinished().await), (0, vec![]), "{call}");
     }
 }
 
 #[tokio::test]
-async fn without_a_dead_letter_handler_the_job_fails_and_names_the_rejected_record() {
+async fn without_a_dead_letter_sink_the_job_fails_and_names_the_rejected_record() {
     let world = World::start().await;
     world.sink.reject("write", &transformed(42));
-    let job = Job::new(client(), Numbers::new(&world), transform, world.job_builder().first_start(true));
+    let job = job(&world, Numbers::new(&world));
     let failed = job.checkpoint_records(20).run().await.unwrap_err();
-    assert!(matches!(failed, JobError::Rejected(_)), "{failed}");
+    assert!(matches!(failed.job_error(), Some(JobError::Rejected(_))), "{failed}");
     assert_eq!(
         failed.to_string(),
-        "the sink rejected the record before position 43: too long; fix the record, \
-         or emit a valid replacement in on_rejected"
+        "the sink rejected the record that ends at 43: too long; fix the record, \
+         or divert such records with .dead_letters(sink)\n  \
+         Other remedies need the job's commands: call run_cli() instead of run()"
     );
     assert_eq!(world.sink.visible(), expected()[..42], "all before it is committed");
     assert_eq!(world.sink.staged(), 0);
 }
 
 #[tokio::test]
-async fn a_rejected_replacement_for_a_rejected_record_fails_the_job() {
-    let world = World::start().await;
-    world.sink.reject("write", &transformed(42));
-    let job = Job::new(client(), Numbers::new(&world), transform, world.job_builder().first_start(true));
-    let failed = job.on_rejected(|number, _, emit| transform(number, emit)).run().await.unwrap_err();
-    assert!(matches!(&failed, JobError::Rejected(why) if why.behind == "43"), "{failed}");
-}
-
-#[tokio::test]
 async fn an_unavailable_sink_does_not_delay_a_stop_beyond_its_deadline() {
     let world = World::start().await;
     world.sink.close_gate();
-    let builder = world.job_builder().first_start(true).max_pending(1).close_deadline(Duration::from_millis(50));
-    let job = Job::new(client(), Numbers::new(&world), transform, builder).batch_records(10).checkpoint_records(20);
-    let stop = job.stop_handle();
-    let job = tokio::spawn(job.run());
+    let blocked = job(&world, Numbers::new(&world))
+        .sink_options(|options| options.max_pending(1).close_deadline(Duration::from_millis(50)))
+        .batch_records(10)
+        .checkpoint_records(20);
+    let stop = blocked.stop_handle();
+    let running = tokio::spawn(blocked.run());
     world.sink.until_called("commit 0").await;
     stop.stop();
-    let failed = job.await.unwrap().unwrap_err();
+    let failed = last_error(running.await.unwrap().unwrap_err());
     assert!(matches!(failed, JobError::StopIncomplete { unfinished: 1, .. }), "{failed}");
     world.sink.open_gate();
-    let job = Job::new(client(), Numbers::new(&world), transform, world.job_builder());
-    assert_eq!(job.run().await.unwrap().resumed_from, Some(20));
+    let job = job(&world, Numbers::new(&world));
+    assert_eq!(report_of(job.run().await.unwrap()).resumed_from, Some(20));
     assert_eq!(world.sink.visible(), expected());
 }

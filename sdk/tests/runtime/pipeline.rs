@@ -10,19 +10,26 @@ use std::{
 
 use ratified::{
     Cause,
-    job::{Ended, Job, JobError, Step},
+    job::{CustomSource, Ended, Job, JobBuilder, JobError, Pipeline},
 };
 use tokio::sync::{Barrier, watch};
 
 use crate::support::{
-    World,
+    World, last_error,
     numbers::{Kind, Numbers},
+    report_of,
     sink::TestSink,
 };
 
-fn job(world: &World, source: Numbers, step: Step<u64, u64>) -> Job<Numbers, Step<u64, String>, TestSink> {
-    let (step, sink) = (step.then(Step::pure(|number: u64| number.to_string())), world.job_builder().first_start(true));
-    Job::from_step("numbers".parse().unwrap(), source, step, sink).checkpoint_interval(Duration::MAX).pipelined(true)
+fn inputs(source: Numbers) -> Pipeline<CustomSource<Numbers>, u64, true> {
+    Job::named("numbers").source(CustomSource::new(source))
+}
+
+fn job<const IS_SOURCE: bool>(
+    world: &World,
+    steps: Pipeline<CustomSource<Numbers>, u64, IS_SOURCE>,
+) -> JobBuilder<CustomSource<Numbers>, TestSink> {
+    world.single_run(steps.map(|number| number.to_string())).checkpoint_interval(Duration::MAX)
 }
 
 fn texts(end: u64) -> Vec<String> {
@@ -32,7 +39,7 @@ fn texts(end: u64) -> Vec<String> {
 #[tokio::test]
 async fn async_calls_reach_their_limit_never_exceed_it_and_keep_their_order() {
     let (world, shared) = (World::start().await, Arc::new((AtomicU64::new(0), Barrier::new(8))));
-    let lookup = Step::concurrent(8, move |number| {
+    let lookup = inputs(Numbers { max_read: 9, ..Numbers::below(100, Kind::Seeks) }).map_async(8, move |number| {
         let shared = shared.clone();
         async move {
             assert!(shared.0.fetch_add(1, SeqCst) < 8);
@@ -44,7 +51,7 @@ async fn async_calls_reach_their_limit_never_exceed_it_and_keep_their_order() {
             Ok([2 * number, 2 * number + 1])
         }
     });
-    job(&world, Numbers { max_read: 9, ..Numbers::below(100, Kind::Seeks) }, lookup).run().await.unwrap();
+    job(&world, lookup.flat_map(|pair| pair)).run().await.unwrap();
     assert_eq!(world.sink.visible(), texts(200));
 }
 
@@ -52,20 +59,19 @@ async fn async_calls_reach_their_limit_never_exceed_it_and_keep_their_order() {
 async fn an_error_or_a_panic_in_a_worker_reaches_the_caller_after_the_batches_before_it() {
     let world = World::start().await;
     let run = |at_25: fn() -> Result<(), ratified::BoxError>| {
-        let step = Step::new(move |number, emit| {
-            emit.push(number);
-            if number == 25 { at_25() } else { Ok(()) }
-        });
-        tokio::spawn(job(&world, Numbers::below(100, Kind::Seeks), step).batch_records(1).checkpoint_records(10).run())
+        let steps = inputs(Numbers::below(100, Kind::Seeks))
+            .try_map(move |number| if number == 25 { at_25().map(|()| number) } else { Ok(number) });
+        tokio::spawn(job(&world, steps).batch_records(1).checkpoint_records(10).run())
     };
-    let error = run(|| Ok("x".parse::<u8>().map(drop)?)).await.unwrap().unwrap_err();
+    let error = last_error(run(|| Ok("x".parse::<u8>().map(drop)?)).await.unwrap().unwrap_err());
     assert_eq!(
         error.to_string(),
         "the transform failed: invalid digit found in string (input: the record that ends at 26)"
     );
-    let error = run(|| Err(Cause::temporary("busy"))?).await.unwrap().unwrap_err();
+    let error = last_error(run(|| Err(Cause::temporary("busy"))?).await.unwrap().unwrap_err());
     assert!(matches!(error, JobError::Transform(cause) if cause.is_temporary()));
-    assert!(run(|| panic!("a bug in the transform")).await.unwrap_err().is_panic());
+    let error = last_error(run(|| panic!("a bug")).await.unwrap().unwrap_err());
+    assert_eq!(error.to_string(), "the transform failed: a step panicked: a bug (input: the record that ends at 26)");
     assert_eq!(world.sink.visible(), texts(20));
 }
 
@@ -76,12 +82,11 @@ async fn stages_run_a_few_mebibytes_ahead_of_a_blocked_sink_and_a_stop_commits_a
     world.sink.close_gate();
     let source = Numbers { bytes_each: 1 << 20, ..Numbers::below(1000, Kind::Seeks) };
     let (seen, mut transformed) = watch::channel(0);
-    let step = Step::new(move |number, emit| {
+    let steps = inputs(source.clone()).map(move |number| {
         seen.send_replace(number);
-        emit.push(number);
-        Ok(())
+        number
     });
-    let job = job(&world, source.clone(), step).checkpoint_bytes(10 << 20);
+    let job = job(&world, steps).checkpoint_bytes(10 << 20);
     let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
     // The sink blocks at record 10, the first of the second checkpoint.
     transformed.wait_for(|number| *number > 11).await.unwrap();
@@ -89,7 +94,7 @@ async fn stages_run_a_few_mebibytes_ahead_of_a_blocked_sink_and_a_stop_commits_a
     assert!(source.next.load(SeqCst) < 20);
     stop.stop();
     world.sink.open_gate();
-    let report = running.await.unwrap().unwrap();
+    let report = report_of(running.await.unwrap().unwrap());
     assert_eq!((report.ended, report.commits, report.position), (Ended::Stopped, 2, *transformed.borrow() + 1));
     assert_eq!(world.sink.visible(), texts(report.position));
     assert_eq!(Arc::strong_count(&source.next), 1, "the job has dropped its source");
@@ -101,8 +106,8 @@ async fn metrics_and_progress_count_each_record_once_despite_a_rewind() {
     let (world, reports, metrics) = (World::start().await, Arc::new(Mutex::new(Vec::new())), recorder.handle());
     let (_guard, seen) = (metrics::set_default_local_recorder(&recorder), reports.clone());
     world.sink.reject("write", "7");
-    job(&world, Numbers::below(100, Kind::Rewinds), Step::pure(|number| number))
-        .on_rejected(|_, _, _| Ok(()))
+    job(&world, inputs(Numbers::below(100, Kind::Rewinds)))
+        .dead_letters_with(TestSink::default(), |letter| letter.content.clone())
         .on_progress(move |progress| seen.lock().unwrap().push((progress.clone(), metrics.render())))
         .run()
         .await

@@ -9,10 +9,10 @@ use std::{collections::BTreeMap, fmt};
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{Job, JobError, PositionError, Read, Source, channel},
+    job::{CustomSource, Job, JobError, PositionError, Read, Source, channel},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use support::World;
+use support::{World, last_error};
 
 /// Three records, each with a position of its own.
 struct Three<P> {
@@ -57,22 +57,21 @@ where
 {
     let world = World::start().await;
     for round in 0..2 {
-        let transform = move |record: usize, emit: &mut Vec<String>| {
-            if round == 0 && record == 3 {
-                return Err(Cause::new("made up"));
-            }
-            emit.push(record.to_string());
-            Ok(())
-        };
-        let builder = world.job_builder().first_start(round == 0);
-        let job = Job::new("p".parse().unwrap(), Three::new(positions.clone()), transform, builder);
-        match job.checkpoint_records(1).batch_records(1).run().await {
+        let inputs = Job::named("p").source(CustomSource::new(Three::new(positions.clone())));
+        let texts =
+            inputs.try_map(
+                move |record| if round == 0 && record == 3 { Err("made up".into()) } else { Ok(record.to_string()) },
+            );
+        match world.single_run(texts).checkpoint_records(1).batch_records(1).run().await.map_err(last_error) {
             Err(JobError::Transform(_)) => assert_eq!(round, 0),
             Err(error) => {
                 assert_eq!((world.sink.visible(), world.sink.staged(), world.unfinished().await), (vec![], 0, vec![]));
                 return Err(error);
             }
-            Ok(report) => assert_eq!((report.resumed_from, report.records_in), (Some(positions[2].clone()), 1)),
+            Ok(summary) => {
+                let report = summary.last_attempt::<P>().unwrap();
+                assert_eq!((report.resumed_from.as_ref(), report.records_in), (Some(&positions[2]), 1));
+            }
         }
     }
     Ok(world.sink.visible())
@@ -114,12 +113,7 @@ async fn a_producer_may_have_none_for_its_first_position() {
     let mut resumed = Vec::new();
     for round in 0..2 {
         let (mut sender, source) = channel::<String, Option<u64>>(10);
-        let transform = |text: String, emit: &mut Vec<String>| {
-            emit.push(text);
-            Ok::<_, Cause>(())
-        };
-        let builder = world.job_builder().first_start(round == 0);
-        let job = tokio::spawn(Job::new("c".parse().unwrap(), source, transform, builder).run());
+        let job = tokio::spawn(world.single_run(Job::named("c").source(source)).run());
         resumed.push(sender.resume_after().await.unwrap());
         if resumed[round].is_none() {
             sender.send(None, "header".to_owned()).await.unwrap();

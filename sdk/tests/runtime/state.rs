@@ -12,20 +12,22 @@ use std::{
 
 use proptest::{prelude::*, strategy::ValueTree, test_runner::TestRunner};
 use ratified::{
-    BoxError, JobSinkBuilder, SinkError, TwoPhaseSink,
-    job::{CustomSource, Job, JobError, Pipeline, State, StateDirectory, Step},
+    BoxError, SinkError, TwoPhaseSink,
+    job::{CustomSource, DeadLetter, Job, JobBuilder, JobError, Pipeline, State, StateDirectory},
     sinks::composite::Composite,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::support::{
-    World,
+    World, last_error, no_restarts,
     numbers::{Kind, Numbers},
+    report_of,
     sink::TestSink,
 };
 
 type Counts = HashMap<u64, u64>;
-type NumberJob<S> = Job<Numbers, Step<u64, String>, S>;
+type Steps = Pipeline<CustomSource<Numbers>, String>;
+type NumberJob<S> = JobBuilder<CustomSource<Numbers>, S>;
 
 /// Emits the running count of the number's key zero to two times.
 fn count(counts: &mut Counts, number: u64, emit: &mut Vec<String>) -> Result<(), BoxError> {
@@ -35,8 +37,17 @@ fn count(counts: &mut Counts, number: u64, emit: &mut Vec<String>) -> Result<(),
     Ok(())
 }
 
-fn counting(state: State<Counts>) -> Step<u64, String> {
-    Step::stateful(state, count)
+fn inputs(source: Numbers) -> Pipeline<CustomSource<Numbers>, u64, true> {
+    Job::named("counts").source(CustomSource::new(source))
+}
+
+fn below(end: u64) -> Pipeline<CustomSource<Numbers>, u64, true> {
+    inputs(Numbers::below(end, Kind::Rewinds))
+}
+
+/// The input of a letter, whose content is that input or one of its outputs.
+fn input_of(letter: &DeadLetter) -> String {
+    letter.content.trim_start_matches('"').chars().take_while(char::is_ascii_digit).collect()
 }
 
 fn outputs_of(number: u64) -> Vec<String> {
@@ -47,22 +58,17 @@ fn expected(end: u64) -> Vec<String> {
     (0..end).flat_map(outputs_of).collect()
 }
 
-fn job_into<S: TwoPhaseSink<Record = String>>(
-    world: &World,
-    source: Numbers,
-    step: Step<u64, String>,
-    sink: S,
-) -> NumberJob<S> {
-    let sink = JobSinkBuilder::new(sink, world.api()).first_start(true).batch_records(8);
-    Job::from_step("counts".parse().unwrap(), source, step, sink).checkpoint_interval(Duration::MAX)
+fn job_into<S: TwoPhaseSink<Record = String>>(world: &World, steps: Steps, sink: S) -> NumberJob<S> {
+    let job = steps.sink(sink).coordinator_api(world.api()).sink_options(|options| options.batch_records(8));
+    job.retry_policy(no_restarts()).stop_on_signals(false).checkpoint_interval(Duration::MAX)
 }
 
-fn job(world: &World, end: u64, step: Step<u64, String>) -> NumberJob<TestSink> {
-    job_into(world, Numbers::below(end, Kind::Rewinds), step, world.sink.clone())
+fn job(world: &World, steps: Steps) -> NumberJob<TestSink> {
+    job_into(world, steps, world.sink.clone())
 }
 
 async fn assert_state_error(job: NumberJob<TestSink>, remedy: &str) {
-    let error = job.run().await.unwrap_err();
+    let error = last_error(job.run().await.unwrap_err());
     assert!(matches!(&error, JobError::State(cause) if !cause.is_temporary()), "{error}");
     assert!(error.to_string().contains(remedy), "{error}");
 }
@@ -75,11 +81,10 @@ struct Case {
     checkpoint: u64,
     capacity: usize,
     outage_at: u64,
-    is_pipelined: bool,
     is_async: bool,
     is_stateful: bool,
     is_borrowing: bool,
-    has_handler: bool,
+    has_letters: bool,
 }
 
 prop_compose! {
@@ -87,37 +92,39 @@ prop_compose! {
         kind in prop::sample::select(vec![Kind::Rewinds, Kind::Seeks, Kind::Copies]),
         bad in prop::collection::vec(0..60_u64, 0..4),
         (batch, checkpoint, capacity, outage_at) in (1..20_usize, 8..60_u64, 8..40_usize, 0..60_u64),
-        [is_pipelined, is_async, is_borrowing, has_handler] in any::<[bool; 4]>(),
+        [is_async, is_borrowing, has_letters] in any::<[bool; 3]>(),
         is_stateful in prop::bool::weighted(0.7),
     ) -> Case {
-        let is_pipelined = is_pipelined || !is_stateful;
-        Case { kind, bad, batch, checkpoint, capacity, outage_at, is_pipelined, is_async, is_stateful, is_borrowing, has_handler }
+        // If the sink consumes its records, a stateful job stops at a rejected output that has siblings.
+        let bad = bad.into_iter().filter(|number| is_borrowing || !is_stateful || number % 3 < 2).collect();
+        Case { kind, bad, batch, checkpoint, capacity, outage_at, is_async, is_stateful, is_borrowing, has_letters }
     }
 }
 
-/// Restarts the job after its outage, and with a handler after a rejection.
-async fn run_case(world: &World, mut case: Case, sink: impl TwoPhaseSink<Record = String> + Clone) {
+/// Restarts the job after its outage, and with a dead-letter sink after a rejection.
+async fn run_case(world: &World, mut case: Case, sink: impl TwoPhaseSink<Record = String> + Clone, letters: &TestSink) {
     let mut outage_at = Some(case.outage_at);
     loop {
-        let step = match case.is_stateful {
-            true => counting(State::version(1)),
-            false => Step::concurrent(1, async |number| Ok(outputs_of(number))),
+        let numbers = inputs(Numbers { outage_at, ..Numbers::below(60, case.kind) });
+        let numbers = match case.is_async {
+            true => numbers.map_async(2, async |number| Ok(number)),
+            false => numbers.map(|number| number),
         };
-        let step = if case.is_async { Step::concurrent(2, async |number| Ok([number])).then(step) } else { step };
-        let mut job = job_into(world, Numbers { outage_at, ..Numbers::below(60, case.kind) }, step, sink.clone());
-        if case.has_handler {
-            job = job.on_rejected(|number, _, emit| {
-                emit.push(format!("dead {number}"));
-                Ok(())
-            });
+        let steps = match case.is_stateful {
+            true => numbers.stateful(State::version(1), count),
+            false => numbers.map_async(1, async |number| Ok(outputs_of(number))).flat_map(|outputs| outputs),
+        };
+        let mut job = job_into(world, steps, sink.clone());
+        if case.has_letters {
+            job = job.dead_letters_with(letters.clone(), input_of);
         }
-        let job = job.batch_records(case.batch).checkpoint_records(case.checkpoint).pipelined(case.is_pipelined);
-        match tokio::spawn(job.run()).await.unwrap() {
+        let job = job.batch_records(case.batch).checkpoint_records(case.checkpoint);
+        match tokio::spawn(job.run()).await.unwrap().map_err(last_error) {
             Ok(_) => return,
             Err(JobError::Source(cause)) if cause.is_temporary() => outage_at = None,
-            Err(JobError::Rejected(rejection)) if !case.has_handler => {
+            Err(JobError::Rejected(rejection)) if !case.has_letters => {
                 assert_eq!(world.sink.visible(), expected(rejection.position.parse::<u64>().unwrap() - 1), "{case:?}");
-                case.has_handler = true;
+                case.has_letters = true;
             }
             Err(error) => panic!("{error}: {case:?}"),
         }
@@ -134,16 +141,20 @@ async fn output_does_not_depend_on_rejections_partial_commits_or_restarts() {
             let invalid = records.iter().any(|record| bad.contains(record)).then(|| SinkError::invalid_record("bad"));
             invalid.or_else(|| (records.len() > capacity).then(|| SinkError::capacity("full")))
         });
+        let letters = TestSink::default();
         if case.is_borrowing {
             let sink =
                 Composite::builder().member("only", world.sink.clone(), |text: &String, to| to.push(text.clone()));
-            run_case(&world, case.clone(), sink.build().unwrap()).await;
+            run_case(&world, case.clone(), sink.build().unwrap(), &letters).await;
         } else {
-            run_case(&world, case.clone(), world.sink.clone()).await;
+            run_case(&world, case.clone(), world.sink.clone(), &letters).await;
         }
-        let model = |n| if case.bad.contains(&n) && n % 3 > 0 { vec![format!("dead {n}")] } else { outputs_of(n) };
-        assert_eq!(world.sink.visible(), (0..60).flat_map(model).collect::<Vec<_>>(), "{case:?}");
-        assert_eq!(world.sink.staged(), 0);
+        let (rejected, accepted): (Vec<u64>, Vec<u64>) = (0..60).partition(|n| case.bad.contains(n) && n % 3 > 0);
+        assert_eq!(world.sink.visible(), accepted.into_iter().flat_map(outputs_of).collect::<Vec<_>>(), "{case:?}");
+        // A stateful job has a letter for each output, and any other job for each input.
+        let letters_of = |n: u64| vec![n.to_string(); if case.is_stateful { outputs_of(n).len() } else { 1 }];
+        assert_eq!(letters.visible(), rejected.into_iter().flat_map(letters_of).collect::<Vec<_>>(), "{case:?}");
+        assert_eq!(world.sink.staged() + letters.staged(), 0);
     }
 }
 
@@ -151,43 +162,43 @@ async fn output_does_not_depend_on_rejections_partial_commits_or_restarts() {
 async fn state_changes_after_the_last_boundary_are_discarded() {
     let world = World::start().await;
     let run = |end| {
-        let job =
-            job_into(&world, Numbers::below(end, Kind::Transactions), counting(State::version(1)), world.sink.clone());
-        job.checkpoint_records(3).pipelined(true).run()
+        let steps = inputs(Numbers::below(end, Kind::Transactions)).stateful(State::version(1), count);
+        job(&world, steps).checkpoint_records(3).run()
     };
     run(27).await.unwrap_err();
-    assert_eq!(run(40).await.unwrap().resumed_from, Some(20));
+    assert_eq!(report_of(run(40).await.unwrap()).resumed_from, Some(20));
     assert_eq!(world.sink.visible(), expected(40));
 }
 
 #[tokio::test]
 async fn state_is_never_dropped_invented_or_misread_silently() {
     let world = World::start().await;
-    let stateless = || Step::new(|_, _| Ok(()));
-    let total = |state: State<u64>| {
-        Step::stateful(state, |total, _, emit| {
+    let stateless = |end| below(end).flat_map(|_| None);
+    let counting = |end, state| below(end).stateful(state, count);
+    let total = |end, state: State<u64>| {
+        below(end).stateful(state, |total, _, emit| {
             *total += 1;
             emit.push(total.to_string());
             Ok(())
         })
     };
-    job(&world, 3, stateless()).run().await.unwrap();
-    assert_state_error(job(&world, 4, counting(State::version(1))), "allow_missing").await;
+    job(&world, stateless(3)).run().await.unwrap();
+    assert_state_error(job(&world, counting(4, State::version(1))), "allow_missing").await;
     // Input 3 has no output, so this commit holds only a position and the state.
-    job(&world, 4, counting(State::version(1).allow_missing())).run().await.unwrap();
-    assert_state_error(job(&world, 6, stateless()), "keep the stateful transform").await;
-    assert_state_error(job(&world, 6, total(State::version(1))), "has another type").await;
-    assert_state_error(job(&world, 6, total(State::version(2))), "State::migrate(1").await;
+    job(&world, counting(4, State::version(1).allow_missing())).run().await.unwrap();
+    assert_state_error(job(&world, stateless(6)), "keep the stateful transform").await;
+    assert_state_error(job(&world, total(6, State::version(1))), "has another type").await;
+    assert_state_error(job(&world, total(6, State::version(2))), "State::migrate(1").await;
     let migrated = State::version(2).migrate(1, |counts: Counts| counts.values().sum());
-    job(&world, 5, total(migrated)).run().await.unwrap();
-    job(&world, 6, total(State::version(2))).run().await.unwrap();
+    job(&world, total(5, migrated)).run().await.unwrap();
+    job(&world, total(6, State::version(2))).run().await.unwrap();
     assert_eq!(world.sink.visible(), ["2", "3"]);
 }
 
 #[tokio::test]
 async fn a_stored_field_that_the_type_lacks_stops_the_job() {
     macro_rules! summing {
-        ($(#[$attribute:meta])* $field:ident) => {{
+        ($end:literal, $(#[$attribute:meta])* $field:ident) => {{
             #[derive(Default, Serialize, Deserialize)]
             struct Totals {
                 $(#[$attribute])*
@@ -199,7 +210,7 @@ async fn a_stored_field_that_the_type_lacks_stops_the_job() {
                 totals: Totals,
                 seen: HashSet<u64>,
             }
-            Step::stateful(State::version(1), |state: &mut Outer, number, emit| {
+            below($end).stateful(State::version(1), |state: &mut Outer, number, emit| {
                 state.seen.insert(number);
                 *state.totals.$field.get_or_insert(0) += number;
                 emit.extend(state.totals.$field.map(|sum| sum.to_string()));
@@ -208,13 +219,13 @@ async fn a_stored_field_that_the_type_lacks_stops_the_job() {
         }};
     }
     let world = World::start().await;
-    job(&world, 3, summing!(total)).run().await.unwrap();
-    job(&world, 4, summing!(total)).run().await.unwrap();
-    assert_state_error(job(&world, 5, summing!(sum)), "has no field \"total\"").await;
+    job(&world, summing!(3, total)).run().await.unwrap();
+    job(&world, summing!(4, total)).run().await.unwrap();
+    assert_state_error(job(&world, summing!(5, sum)), "has no field \"total\"").await;
     job(
         &world,
-        5,
         summing!(
+            5,
             #[serde(alias = "total")]
             sum
         ),
@@ -241,20 +252,20 @@ async fn a_migration_may_leave_out_a_stored_field_but_not_misname_one() {
         total: u64,
     }
     let (world, new) = (World::start().await, State::<u64>::version(2));
-    let old = Step::stateful(State::version(1), |state: &mut Stored, number, _| {
+    let old = below(5).stateful(State::version(1), |state: &mut Stored, number, _| {
         (state.seen, state.total) = (state.seen + 1, state.total + number);
         Ok(())
     });
-    let printing = |state| {
-        Step::stateful(state, |total: &mut u64, _, emit| {
+    let printing = |end, state| {
+        below(end).stateful(state, |total: &mut u64, _, emit| {
             emit.push(total.to_string());
             Ok(())
         })
     };
-    job(&world, 5, old).run().await.unwrap();
+    job(&world, old).run().await.unwrap();
     let misnamed = new.clone().migrate(1, |old: Misnamed| old.sum.unwrap_or(0));
-    assert_state_error(job(&world, 6, printing(misnamed)), "no field \"sum\"").await;
-    job(&world, 6, printing(new.migrate(1, |old: Part| old.total))).run().await.unwrap();
+    assert_state_error(job(&world, printing(6, misnamed)), "no field \"sum\"").await;
+    job(&world, printing(6, new.migrate(1, |old: Part| old.total))).run().await.unwrap();
     assert_eq!(world.sink.visible(), ["10"]);
 }
 
@@ -284,8 +295,8 @@ async fn other_tasks_run_while_a_state_is_encoded() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     });
-    let step = Step::stateful(State::version(1), |_: &mut Slow, _, _| Ok(()));
-    assert_eq!(job(&World::start().await, 3, step).run().await.unwrap().position, 3);
+    let steps = below(3).stateful(State::version(1), |_: &mut Slow, _, _| Ok(()));
+    assert_eq!(report_of(job(&World::start().await, steps).run().await.unwrap()).position, 3);
 }
 
 #[tokio::test]
@@ -293,12 +304,12 @@ async fn large_state_is_limited_verified_and_cleaned_up() {
     let world = World::start().await;
     let dir = world.dir.path().join("new/state");
     let growing = |end, max_bytes| {
-        let step = Step::stateful(State::version(1).max_bytes(max_bytes), |text: &mut String, _, emit| {
+        let steps = below(end).stateful(State::version(1).max_bytes(max_bytes), |text: &mut String, _, emit| {
             text.push_str(&"x".repeat(10_000));
             emit.push((text.len() / 10_000).to_string());
             Ok(())
         });
-        job(&world, end, step).batch_records(1).checkpoint_records(1)
+        job(&world, steps).batch_records(1).checkpoint_records(1)
     };
     let stored = |max_bytes| growing(6, max_bytes).state_store(StateDirectory::new(&dir));
     assert_state_error(growing(6, 99_000), "set state_store").await;
@@ -314,36 +325,35 @@ async fn large_state_is_limited_verified_and_cleaned_up() {
     assert_state_error(stored(99_000), "is not in the state store").await;
     fs::write(&file, bytes).unwrap();
     stored(99_000).run().await.unwrap();
-    assert_eq!((world.sink.visible().concat().as_str(), files().len()), ("123456", 1));
+    assert_eq!(world.sink.visible().concat(), "123456");
+    growing(40, 999_000).state_store(StateDirectory::new(&dir)).run().await.unwrap();
+    assert_eq!(files().len(), 1 + 32, "the current snapshot and its spares");
 }
 
 #[tokio::test]
 async fn a_state_that_only_the_store_holds_is_restored_for_a_partial_commit() {
     let world = World::start().await;
     let large = || {
-        let step = Step::stateful(State::version(1), |(ballast, counts): &mut (Vec<String>, Counts), number, emit| {
-            ballast.resize(50, "x".repeat(100_000));
-            count(counts, number, emit)
-        });
-        job(&world, 30, step)
+        let steps =
+            below(30).stateful(State::version(1), |(ballast, counts): &mut (Vec<String>, Counts), number, emit| {
+                ballast.resize(50, "x".repeat(100_000));
+                count(counts, number, emit)
+            });
+        job(&world, steps)
             .checkpoint_records(10)
             .batch_records(5)
             .state_store(StateDirectory::new(world.dir.path().join("state")))
     };
-    world.sink.reject("pre_commit", "17:3");
-    assert!(matches!(large().run().await, Err(JobError::Rejected(_))));
-    assert_eq!(world.sink.visible(), expected(17));
-    large().on_rejected(|_, _, _| Ok(())).run().await.unwrap();
-    let accepted: Vec<_> = expected(30).into_iter().filter(|output| output != "17:3").collect();
+    world.sink.reject("pre_commit", "16:3");
+    assert!(matches!(large().run().await.map_err(last_error), Err(JobError::Rejected(_))));
+    assert_eq!(world.sink.visible(), expected(16));
+    large().dead_letters_with(TestSink::default(), input_of).run().await.unwrap();
+    let accepted: Vec<_> = expected(30).into_iter().filter(|output| output != "16:3").collect();
     assert_eq!(world.sink.visible(), accepted);
 }
 
 fn supervised(kind: Kind) -> Pipeline<CustomSource<Numbers>, u64, true> {
-    Job::named("counts").source(CustomSource::new(Numbers {
-        outage_at: Some(25),
-        max_read: 1,
-        ..Numbers::below(60, kind)
-    }))
+    inputs(Numbers { outage_at: Some(25), max_read: 1, ..Numbers::below(60, kind) })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

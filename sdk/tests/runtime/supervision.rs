@@ -11,7 +11,7 @@ use std::{
 
 use async_trait::async_trait;
 use ratified::{
-    Cause, ClientQuery, RuntimeError, SinkError,
+    Cause, ClientQuery, JobSinkBuilder, RuntimeError, SinkError,
     job::{Ended, JobBuilder, JobError, Read, Source, StopHandle, Summary, encode_position},
     prelude::*,
     protocol::{ClientItem, ForgetRequest, TimeoutMs},
@@ -308,9 +308,20 @@ async fn a_lost_store_is_no_first_start_and_accepting_it_covers_one_loss() {
     assert!(status.to_string().contains(&format!("the newest {lost}")), "{status}");
     assert!(world.api().clients(&ClientQuery::default()).await.unwrap().items.is_empty());
 
-    one_record(&world, &sink).accept_unknown_data_through(lost).run().await.unwrap();
-    let error = one_record(&World::start().await, &sink).accept_unknown_data_through(lost).run().await.unwrap_err();
-    assert!(matches!(error.job_error(), Some(JobError::Runtime(RuntimeError::SinkAhead { .. }))), "{error}");
+    // This sink keeps no commit records, so the command cannot continue exactly. A `JobSink` can accept the duplicate.
+    let accept = one_record(&world, &sink).execute(ratified::job::Command::Accept, Default::default());
+    let error = accept.await.unwrap_err();
+    assert!(error.to_string().contains("the sink keeps no commit records"), "{error}");
+    let accepting = |world: &World| {
+        JobSinkBuilder::new(sink.clone(), world.api()).first_start(true).accept_unknown_data_through(lost)
+    };
+    let mut accepted = accepting(&world).open(client.clone()).await.unwrap();
+    accepted.write("a".to_owned()).await.unwrap();
+    accepted.commit(&encode_position(&1_u64).unwrap()).await.unwrap();
+    accepted.close().await.unwrap();
+    let lost_again = World::start().await;
+    let error = accepting(&lost_again).open(client).await.map(drop).unwrap_err();
+    assert!(matches!(error, RuntimeError::SinkAhead { .. }), "{error}");
     assert_eq!(sink.visible(), ["a", "a"]);
 }
 

@@ -1,12 +1,12 @@
 //! Shared test fixtures. [`World`] holds an in-process coordinator, an in-memory sink and a pending store.
 #![allow(dead_code, reason = "each test file uses its part")]
 
-pub(crate) mod apis;
 #[cfg(feature = "testkit")]
 pub(crate) mod contract;
 pub(crate) mod database;
 pub(crate) mod descriptors;
 pub(crate) mod numbers;
+pub(crate) mod plan;
 pub(crate) mod sink;
 pub(crate) mod site;
 
@@ -23,6 +23,7 @@ use std::{
 use ratified::{
     ApiOptions, CheckpointId, ClientName, ClientQuery, CoordinatorApi, EngineSink, EngineSinkBuilder, JobSinkBuilder,
     RetryDelays, RuntimeError, SinkBuilder, SinkName, Snapshot, TxnQuery, TxnState, Worker,
+    job::{JobBuilder, JobError, JobReport, JobSource, Pipeline, RetryPolicy, RunError, Summary},
     pending::{MemoryStore, PendingStore},
     protocol::{BeginRequest, CommitRequest, ParticipantSet, PrepareRequest, Txn},
     testkit::NetworkFault,
@@ -105,6 +106,20 @@ impl World {
         self.any_builder_at(api)
     }
 
+    /// Returns a job that writes one record per call to this world's sink, and does not restart.
+    pub(crate) fn single_run<J: JobSource, const IS_SOURCE: bool>(
+        &self,
+        steps: Pipeline<J, String, IS_SOURCE>,
+    ) -> JobBuilder<J, TestSink> {
+        let pending = self.pending.clone();
+        steps
+            .sink(self.sink.clone())
+            .coordinator_api(self.api())
+            .sink_options(|options| options.pending(pending).open_deadline(Duration::from_secs(20)).batch_records(1))
+            .retry_policy(no_restarts())
+            .stop_on_signals(false)
+    }
+
     /// Opens the only worker's sink of a job that has never run.
     pub(crate) async fn first(&self) -> EngineSink<TestSink> {
         self.builder().first_start(true).open(name(), None, []).await.unwrap()
@@ -144,6 +159,23 @@ pub(crate) fn api_at(addr: SocketAddr) -> CoordinatorApi {
     let delays = RetryDelays { first: Duration::from_millis(2), longest: Duration::from_millis(20) };
     let options = ApiOptions::default().delays(delays).request_timeout(Duration::from_secs(5));
     CoordinatorApi::with_options(&format!("http://{addr}"), options).unwrap()
+}
+
+pub(crate) fn no_restarts() -> RetryPolicy {
+    RetryPolicy::default().max_restarts_without_progress(0)
+}
+
+/// Returns the report of a run's last attempt, for a source whose position is a number.
+pub(crate) fn report_of(summary: Summary) -> JobReport<u64> {
+    summary.last_attempt().unwrap().clone()
+}
+
+/// Returns the error of a run's last attempt.
+pub(crate) fn last_error(error: RunError) -> JobError {
+    match error.job_error().unwrap_or_else(|| panic!("the job has not started: {error}")) {
+        JobError::RestartsExhausted { last, .. } => JobError::clone(last),
+        other => other.clone(),
+    }
 }
 
 pub(crate) fn name() -> SinkName {

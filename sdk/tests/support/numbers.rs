@@ -8,7 +8,7 @@ use std::sync::{
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{Read, Source, SourceProgress},
+    job::{Read, Source, SourceCapabilities, SourceProgress},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,8 +68,10 @@ impl Source for Numbers {
         !self.capabilities().has_boundaries || self.position().is_multiple_of(10)
     }
 
-    fn has_boundaries(&self) -> bool {
-        self.kind == Kind::Transactions
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default()
+            .can_rewind(self.kind == Kind::Rewinds)
+            .has_boundaries(self.kind == Kind::Transactions)
     }
 
     fn copy_record(&self, record: &u64) -> Option<u64> {
@@ -78,10 +80,6 @@ impl Source for Numbers {
 
     fn advance(&self, _: &u64, record: &u64) -> Option<u64> {
         Some(record + 1)
-    }
-
-    fn can_rewind(&self) -> bool {
-        self.kind == Kind::Rewinds
     }
 
     fn progress(&self) -> SourceProgress {

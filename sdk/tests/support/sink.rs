@@ -111,6 +111,11 @@ impl TestSink {
         });
     }
 
+    /// Removes the commits after this one, as a restore of the destination does.
+    pub(crate) fn restore_to(&self, last: TxnId) {
+        self.memory.with_contents(|contents| contents.committed.retain(|((_, id), _)| *id <= last));
+    }
+
     /// Deletes all staged data, as a careless operator would.
     pub(crate) fn lose_staged(&self) {
         self.memory.with_contents(|contents| contents.staged.clear());
