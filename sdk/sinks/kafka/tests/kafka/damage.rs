@@ -7,11 +7,11 @@ use std::{
 };
 
 use ratified::{
-    Cause, CoordinatorApi, JobSinkBuilder,
+    CoordinatorApi,
     job::{Job, Relocate, Source as _},
 };
 use ratified_coordinator::{Config, Coordinator};
-use ratified_kafka::{KafkaMessage, KafkaRecord};
+use ratified_kafka::KafkaSource;
 use ratified_servers::process::wait_for;
 
 use crate::{
@@ -100,22 +100,24 @@ async fn an_aborted_tail_leaves_no_lag_and_may_expire() {
     let (cluster, dir) = (Cluster::shared(), tempfile::tempdir().unwrap());
     let (from, to) = (cluster.topic("tail", 1, &[]), cluster.topic("copy", 1, &[]));
     let coordinator = Coordinator::start(Config::local(dir.path())).await.unwrap();
-    let job = |source, is_first| {
-        let (api, name) = (CoordinatorApi::new(&coordinator.base_url()).unwrap(), to.clone());
-        let sink = JobSinkBuilder::new(cluster.sink(&to).build().unwrap(), api).first_start(is_first);
-        let copy = move |message: KafkaMessage, out: &mut Vec<KafkaRecord>| {
-            out.push(message.into_record(name.as_str()));
-            Ok::<_, Cause>(())
-        };
-        Job::new("tail".parse().unwrap(), source, copy, sink).checkpoint_interval(Duration::from_millis(100)).run()
+    let job = |source: KafkaSource| {
+        let name = to.clone();
+        Job::named("tail")
+            .source(source)
+            .map(move |message| message.into_record(name.as_str()))
+            .sink(cluster.sink(&to).build().unwrap())
+            .coordinator_api(CoordinatorApi::new(&coordinator.base_url()).unwrap())
+            .stop_on_signals(false)
+            .checkpoint_interval(Duration::from_millis(100))
+            .run()
     };
-    let running = tokio::spawn(job(source(&cluster, &from), true));
+    let running = tokio::spawn(job(source(&cluster, &from)));
     for (delivery, end) in [(Delivery::Committed, 3), (Delivery::Aborted, 6)] {
         produce(&cluster, &from, 0, delivery, &numbered("a", 2));
         wait_for("the lag to reach zero", || (group_offset(&cluster, &from) == end).then_some(()));
     }
     running.abort();
     cluster.empty_topic(&from, 1).await;
-    assert_eq!(job(source(&cluster, &from).until_end(), false).await.unwrap().records_in, 0);
+    assert_eq!(job(source(&cluster, &from).until_end()).await.unwrap().records_in, 0);
     assert_eq!(cluster.visible(&to), ["a0", "a1"]);
 }

@@ -173,11 +173,13 @@ async fn fixed_splits_move_to_a_group_and_cannot_run_again() {
     let sink = || JobSinkBuilder::new(fixture.sink(), fixture.api()).first_start(true);
     let run_split = |split: u32| {
         let source = KafkaSource::new(fixture.cluster.connection(), &fixture.input, &fixture.job).unwrap();
-        let copy = |message: KafkaMessage, emit: &mut Vec<u64>| {
-            emit.push(message.json().unwrap());
-            Ok(())
-        };
-        Job::new(names[split as usize].parse().unwrap(), source.split(split, 2).unwrap().until_end(), copy, sink())
+        Job::named(&names[split as usize])
+            .source(source.split(split, 2).unwrap().until_end())
+            .map(|message: KafkaMessage| message.json::<u64>().unwrap())
+            .sink(fixture.sink())
+            .coordinator_api(fixture.api())
+            .sink_options(|options| options.first_start(true).direct_commit(false))
+            .stop_on_signals(false)
             .run()
     };
     (0..3_u8).for_each(|n| fixture.put(n.into(), n.into()..u64::from(n) + 1));

@@ -1,7 +1,7 @@
 //! A whole job: a topic and a file under one decision.
 
 use ratified::{
-    Cause, CoordinatorApi, JobSinkBuilder,
+    CoordinatorApi,
     job::{Job, MemorySource},
     sinks::{
         composite::Composite,
@@ -33,15 +33,10 @@ async fn a_job_writes_to_a_topic_and_to_a_file_under_one_decision() {
             .member("file", file.clone(), |line: &String, lines: &mut Vec<String>| lines.push(line.clone()))
             .build()
             .unwrap();
-        let transform = |line: &'static str, emit: &mut Vec<String>| {
-            emit.push(line.to_owned());
-            Ok::<_, Cause>(())
-        };
         let api = CoordinatorApi::new(&coordinator.base_url()).unwrap();
-        let sink = JobSinkBuilder::new(sink, api).first_start(round == 0);
-        let job = Job::new("orders.part-0".parse().unwrap(), MemorySource::new(["a", "b", "c"]), transform, sink);
-        let report = job.run().await.unwrap();
-        assert_eq!((report.records_in, report.commits), if round == 0 { (3, 1) } else { (0, 0) });
+        let lines = Job::named("orders.part-0").source(MemorySource::new(["a", "b", "c"])).map(str::to_owned);
+        let summary = lines.sink(sink).coordinator_api(api).stop_on_signals(false).run().await.unwrap();
+        assert_eq!((summary.records_in, summary.commits), if round == 0 { (3, 1) } else { (0, 0) });
     }
     assert_eq!(cluster.visible(&topic), ["a", "b", "c"]);
     assert_eq!(read_target(&out, &"orders".parse().unwrap()).unwrap(), b"\"a\"\n\"b\"\n\"c\"\n");

@@ -1,17 +1,17 @@
 //! Jobs that read fixed splits of a topic: a changing number of workers, and a record that the sink rejects.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
 };
 
 use ratified::{
-    Cause, CoordinatorApi, JobSinkBuilder,
+    CoordinatorApi,
     job::{Job, JobError},
     sinks::file::{FileSink, read_target},
 };
 use ratified_coordinator::{Config, Coordinator};
-use ratified_kafka::{KafkaMessage, KafkaRecord};
+use ratified_kafka::KafkaRecord;
 
 use crate::{
     harness::Cluster,
@@ -35,19 +35,18 @@ async fn run_worker(
         let source = source(cluster, topic).split(split, SPLITS).unwrap().until_end();
         let sink = FileSink::json_lines(dir.join("out"), "moved".parse().unwrap()).build().unwrap();
         let api = CoordinatorApi::new(url).unwrap();
-        let sink = JobSinkBuilder::new(sink, api).first_start(!dir.join(format!("{split}")).exists());
-        std::fs::write(dir.join(format!("{split}")), "").unwrap();
-        let mut left = if fails { RECORDS_PER_PARTITION / 2 } else { usize::MAX };
-        let transform = move |message: KafkaMessage, emit: &mut Vec<String>| {
-            left = left.checked_sub(1).ok_or_else(|| Cause::new("made up"))?;
-            emit.push(text(&message));
-            Ok::<_, Cause>(())
-        };
-        let job = Job::new(format!("moved.{split}").parse().unwrap(), source, transform, sink);
+        let passed = AtomicUsize::new(0);
+        let texts = Job::named(format!("moved.{split}")).source(source).try_map(move |message| {
+            let has_failed = fails && passed.fetch_add(1, Ordering::SeqCst) >= RECORDS_PER_PARTITION / 2;
+            if has_failed { Err("made up".into()) } else { Ok(text(&message)) }
+        });
+        let job = texts.sink(sink).coordinator_api(api).require_position(false).stop_on_signals(false);
         match job.checkpoint_records(4).batch_records(3).run().await {
             Ok(_) => assert!(!fails),
-            Err(JobError::Transform(why)) => assert_eq!(why.to_string(), "made up"),
-            Err(error) => panic!("{error}"),
+            Err(error) => {
+                let Some(JobError::Transform(why)) = error.job_error() else { panic!("{error}") };
+                assert_eq!(why.to_string(), "made up");
+            }
         }
     }
 }
@@ -95,27 +94,26 @@ async fn a_record_that_the_sink_rejects_is_found_among_several_partitions() {
     }
     let coordinator = Coordinator::start(Config::local(dir.path().join("data"))).await.unwrap();
     let api = CoordinatorApi::new(&coordinator.base_url()).unwrap();
-    let sink = JobSinkBuilder::new(cluster.sink(&to).build().unwrap(), api).first_start(true);
-    let (name, other) = (to.clone(), to.clone());
-    let transform = move |message: KafkaMessage, emit: &mut Vec<KafkaRecord>| {
-        emit.push(message.into_record(name.as_str()));
-        Ok::<_, Cause>(())
-    };
-    let was_long_record = Arc::new(AtomicBool::new(false));
-    let seen = was_long_record.clone();
-    let job = Job::new("mixed.0".parse().unwrap(), source(&cluster, &from).until_end(), transform, sink);
-    let job = job.on_rejected(move |message: KafkaMessage, _, emit| {
-        seen.store(text(&message) == long, Ordering::SeqCst);
-        emit.push(KafkaRecord::new(other.as_str(), "too long"));
-        Ok(())
-    });
-    let report = job.run().await.unwrap();
-    assert_eq!((report.rejected, was_long_record.load(Ordering::SeqCst)), (1, true));
-    assert!(report.commits <= 4, "{}", report.commits);
+    let letters = cluster.topic("letters", 1, &[]);
+    let output_topic = to.clone();
+    let letter_topic = letters.clone();
+    let job = Job::named("mixed.0")
+        .source(source(&cluster, &from).until_end())
+        .map(move |message| message.into_record(output_topic.as_str()))
+        .sink(cluster.sink(&to).build().unwrap())
+        .dead_letters_with(cluster.sink(&letters), move |letter| {
+            KafkaRecord::new(letter_topic.as_str(), letter.content.clone())
+        })
+        .coordinator_api(api)
+        .sink_options(|options| options.direct_commit(false))
+        .stop_on_signals(false)
+        .checkpoint_interval(Duration::from_secs(10));
+    let summary = job.run().await.unwrap();
+    assert_eq!((summary.dead_letters, cluster.visible(&letters)), (1, vec![long]));
+    assert!(summary.commits <= 4, "{}", summary.commits);
     let mut visible = cluster.visible(&to);
     visible.sort_unstable();
-    let mut expected: Vec<_> = (0..3).flat_map(|partition| numbered(&format!("{partition}-"), 8)).collect();
-    expected.push("too long".to_owned());
+    let expected: Vec<_> = (0..3).flat_map(|partition| numbered(&format!("{partition}-"), 8)).collect();
     assert_eq!(visible, expected);
     coordinator.shutdown().await.unwrap();
 }

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use ratified_coordinator::{Config, Coordinator};
 use ratified_lake::LakeSink;
 use ratified_runtime::{
-    Barrier, Cause, CheckpointId, CoordinatorApi, EngineSinkBuilder, JobSinkBuilder, Snapshot, SnapshotElement, Worker,
+    Barrier, CheckpointId, CoordinatorApi, EngineSinkBuilder, Snapshot, SnapshotElement, Worker,
     job::{Job, JsonLinesSource, MemorySource},
     pending::FileStore,
     sinks::composite::Composite,
@@ -13,35 +13,25 @@ use ratified_runtime::{
 
 use super::{Fixture, Lake, Row, row};
 
-/// Three members share the table. The second rejects two inputs, which must then reach only the third.
+/// Two members and the dead letters share the table. The second member rejects two inputs, which must then reach
+/// neither member.
 pub(crate) async fn composite_job_with_dead_letters(lake: &Lake<impl Fixture>) {
-    type Output = Result<u64, u64>;
     let dir = tempfile::tempdir().unwrap();
     let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
-    for (end, first_start) in [(10, true), (20, false)] {
+    for end in [10, 20] {
         let copy = |id| row(if id % 10 == 3 { u64::MAX } else { 100 + id });
         let sink = Composite::builder()
-            .member("rows", lake.sink().partition_by(["label"]), |output: &Output, rows: &mut Vec<Row>| {
-                rows.extend(output.map(row))
-            })
-            .member("copies", lake.sink().name("copies"), move |output: &Output, rows: &mut Vec<Row>| {
-                rows.extend(output.map(copy))
-            })
-            .member("letters", lake.sink().name("letters"), |output: &Output, rows: &mut Vec<Row>| {
-                rows.extend(output.err().map(|id| row(200 + id)));
-            });
-        let sink = JobSinkBuilder::new(sink.build().unwrap(), CoordinatorApi::new(&coordinator.base_url()).unwrap())
-            .pending(FileStore::new(dir.path().join("pending")))
-            .first_start(first_start);
-        let transform = |id: u64, emit: &mut Vec<Output>| {
-            emit.push(Ok(id));
-            Ok::<_, Cause>(())
-        };
-        let job =
-            Job::new("job".parse().unwrap(), MemorySource::new(0..end), transform, sink).on_rejected(|id, _, emit| {
-                emit.push(Err(id));
-                Ok(())
-            });
+            .member("rows", lake.sink().partition_by(["label"]), |id: &u64, rows: &mut Vec<Row>| rows.push(row(*id)))
+            .member("copies", lake.sink().name("copies"), move |id: &u64, rows: &mut Vec<Row>| rows.push(copy(*id)));
+        let pending = FileStore::new(dir.path().join("pending"));
+        let job = Job::named("job")
+            .source(MemorySource::new(0..end))
+            .sink(sink.build().unwrap())
+            // The content of a sample letter is no number.
+            .dead_letters_with(lake.sink().name("letters"), |letter| row(200 + letter.content.parse().unwrap_or(0)))
+            .coordinator_api(CoordinatorApi::new(&coordinator.base_url()).unwrap())
+            .sink_options(|options| options.pending(pending))
+            .stop_on_signals(false);
         job.batch_records(5).checkpoint_records(5).run().await.unwrap();
     }
     let expected: Vec<_> = (0..20).chain(100..120).filter(|id| id % 10 != 3).chain([203, 213]).collect();

@@ -24,7 +24,7 @@ use std::{fmt::Debug, path::PathBuf, time::Duration};
 
 use ratified::{
     Cause, CoordinatorApi, JobSinkBuilder, TwoPhaseSink,
-    job::{IntoSink, Job, MemorySource, Transform},
+    job::{DeadLetter, IntoSink, Job, JobBuilder, MemorySource, RetryPolicy},
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
 use ratified_postgres::{CopyRow, Database, PgRecord, PostgresSink, PostgresSinkBuilder, PostgresStep, Staging, Table};
@@ -72,6 +72,13 @@ fn negative(row: Row) -> Row {
 
 fn dead_letter(input: i64) -> Row {
     Row { table: 2, ..order(input) }
+}
+
+/// The row of an input in `rejects`. The content of a letter starts with the input's number, except in a sample.
+fn rejected_row(letter: &DeadLetter) -> serde_json::Value {
+    let number = letter.content.strip_prefix('(').and_then(|rest| rest.split_once(','));
+    let row = dead_letter(number.map_or(0, |(number, _)| number.parse().unwrap()));
+    serde_json::json!({"id": row.id, "amount": row.amount})
 }
 
 fn trigger(table: &str, body: &str) -> String {
@@ -180,28 +187,37 @@ impl Shop {
         JobSinkBuilder::new(sink, CoordinatorApi::new(&self.coordinator.base_url()).unwrap()).first_start(true)
     }
 
+    /// A job that stages its output, writes dead letters to `rejects` and does not restart.
     fn job_on<S: TwoPhaseSink<Record = Row>>(
         &self,
-        sink: JobSinkBuilder<S>,
+        sink: S,
         inputs: &[Vec<Row>],
-    ) -> Job<MemorySource<Input>, impl Transform<Input, Row> + use<S>, S> {
-        let transform = |(_, rows): Input, emit: &mut Vec<Row>| {
-            emit.extend(rows);
-            Ok(())
-        };
-        let (client, source) = (format!("shop-{}", self.round), MemorySource::new((0..).zip(inputs.to_vec())));
-        Job::new(client.parse().unwrap(), source, transform, sink).on_rejected(|(input, _), _, emit| {
-            emit.push(dead_letter(input));
-            Ok(())
-        })
+    ) -> JobBuilder<MemorySource<Input>, S> {
+        self.job_with_letters_in(&self.database(), sink, inputs)
     }
 
-    fn job(
+    fn job_with_letters_in<S: TwoPhaseSink<Record = Row>>(
         &self,
-        staging: Staging,
+        database: &Database,
+        sink: S,
         inputs: &[Vec<Row>],
-    ) -> Job<MemorySource<Input>, impl Transform<Input, Row> + use<>, PostgresSink<Row>> {
-        self.job_on(self.runtime(self.sink(staging, 20).build().unwrap()), inputs)
+    ) -> JobBuilder<MemorySource<Input>, S> {
+        Job::named(format!("shop-{}", self.round))
+            .source(MemorySource::new((0..).zip(inputs.to_vec())))
+            .flat_map(|(_, rows): Input| rows)
+            .sink(sink)
+            .dead_letters_with(PostgresSink::table(database, "rejects"), rejected_row)
+            .coordinator_api(CoordinatorApi::new(&self.coordinator.base_url()).unwrap())
+            .sink_options(|options| options.first_start(true).direct_commit(false))
+            .retry_policy(RetryPolicy::default().max_restarts_without_progress(0))
+            .stop_on_signals(false)
+            .batch_records(512)
+            .checkpoint_records(10_000)
+            .checkpoint_interval(Duration::from_secs(10))
+    }
+
+    fn job(&self, staging: Staging, inputs: &[Vec<Row>]) -> JobBuilder<MemorySource<Input>, PostgresSink<Row>> {
+        self.job_on(self.sink(staging, 20).build().unwrap(), inputs)
     }
 
     /// The ids of items, orders and dead letters.

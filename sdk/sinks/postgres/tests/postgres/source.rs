@@ -7,7 +7,7 @@ use std::sync::{
 };
 
 use ratified::{
-    Cause, CoordinatorApi, JobSinkBuilder,
+    Cause, CoordinatorApi,
     job::{Job, Read, Source},
     pending::FileStore,
 };
@@ -15,7 +15,7 @@ use ratified_coordinator::{Config, Coordinator};
 use ratified_postgres::{Database, PostgresSource, Staging};
 use ratified_servers::Postgres;
 
-use crate::site::{Number, Place, number};
+use crate::site::{Place, number};
 
 /// Holds no row back for a time, so a read is idle only while it waits for a writer.
 pub(crate) fn source(server: &Postgres, query: &str, column: &str) -> PostgresSource<String> {
@@ -146,21 +146,23 @@ async fn a_job_from_table_to_table_that_fails_half_way_moves_every_row_once() {
         let decode = |row: &ratified_postgres::tokio_postgres::Row| row.try_get::<_, i32>(0).map_err(Cause::new);
         let source = PostgresSource::new(database, "SELECT p FROM t", "p", decode).unwrap();
         let passed = passed.clone();
-        let transform = move |p: i32, emit: &mut Vec<Number>| {
+        let transform = move |p: i32| {
             // Each of the first three attempts ends in the middle of an interval.
             if passed.fetch_add(1, Ordering::SeqCst) == 110 * (attempt + 1) && attempt < 3 {
-                return Err(Cause::new("made up"));
+                return Err("made up".into());
             }
-            emit.push(number(p.unsigned_abs().into()));
-            Ok(())
+            Ok(number(p.unsigned_abs().into()))
         };
         let api = CoordinatorApi::new(&coordinator.base_url()).unwrap();
         let staging = if attempt % 2 == 0 { Staging::Prepared } else { Staging::Ledger };
-        let sink =
-            JobSinkBuilder::new(place.sink(staging), api).pending(FileStore::new(&pending)).first_start(attempt == 0);
-        let job = Job::new("table.part-0".parse().unwrap(), source, transform, sink);
+        let pending = FileStore::new(&pending);
+        let job = Job::named("table.part-0").source(source).try_map(transform).sink(place.sink(staging));
+        let job = job.coordinator_api(api).sink_options(|options| options.pending(pending)).stop_on_signals(false);
         match job.checkpoint_records(25).batch_records(10).run().await {
-            Ok(report) => resumed.push(report.resumed_from.unwrap().after.unwrap()),
+            Ok(summary) => {
+                let report = summary.last_attempt::<<PostgresSource<i32> as Source>::Position>().unwrap();
+                resumed.push(report.resumed_from.clone().unwrap().after.unwrap());
+            }
             Err(error) => assert!(error.to_string().contains("made up"), "{error}"),
         }
     }

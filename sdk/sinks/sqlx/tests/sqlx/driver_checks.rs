@@ -1,9 +1,7 @@
 //! Each driver passes the testkit's check, lends its own type, and continues the job of any other.
 
-use std::{fmt::Debug, time::Duration};
-
-use ratified::{direct::DirectSink, job::IntoSink, prelude::*, testkit::check_driver};
-use ratified_sqlx::{Driver, HandlerFuture, SqlxDatabase, SqlxTransaction};
+use ratified::{prelude::*, testkit::check_driver};
+use ratified_sqlx::Driver;
 
 use crate::{
     bank::{Bank, Payment, booking, payments},
@@ -80,24 +78,4 @@ async fn a_handler_gets_the_type_of_its_driver() {
     });
     job(3).sink(sink).state_in_destination().run().await.unwrap();
     assert_eq!(bank.totals(), [0, 3, 3]);
-}
-
-/// The API of release 0.6.0, in which `SqlxSink` was a struct. `scripts/surface` cannot follow the alias, and relies on this.
-#[allow(dead_code, reason = "it only has to compile")]
-fn released_api<DB: SqlxDatabase>(
-    pool: &sqlx::Pool<DB>,
-    each: impl for<'a> Fn(&'a mut DB::Connection, &'a u8) -> HandlerFuture<'a> + Send + Sync + 'static,
-    batch: impl for<'a> Fn(&'a mut DB::Connection, &'a [u8]) -> HandlerFuture<'a> + Send + Sync + 'static,
-) {
-    const fn configure<DB: SqlxDatabase>(sink: SqlxSink<DB, u8>) -> SqlxSink<DB, u8> {
-        sink.only_writer(true).timeout(Duration::ZERO)
-    }
-    fn is_sink<S: DirectSink<Transaction = T> + IntoSink<Sink = Direct<S>>, T>() {}
-    fn is_plain<T: Debug + Send + Sync + Unpin>() {}
-
-    let _: Direct<SqlxSink<DB, u8>> = configure(SqlxSink::each(pool, "", each)).write_ahead();
-    let _: Direct<SqlxSink<DB, u8>> = SqlxSink::<DB, u8>::batch(pool, "", batch).for_dead_letters();
-    let _: Direct<SqlxSink<DB, DeadLetter>> = SqlxSink::dead_letters(pool, "");
-    is_sink::<SqlxSink<DB, u8>, SqlxTransaction<DB>>();
-    is_plain::<(SqlxSink<sqlx::Postgres, u8>, SqlxTransaction<sqlx::MySql>)>();
 }

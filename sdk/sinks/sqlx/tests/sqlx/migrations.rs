@@ -6,6 +6,7 @@ use ratified::{
     job::{Command, CommandOptions, JobBuilder, SeekTarget},
     prelude::*,
 };
+use ratified_sqlx::dialect::{self, Dialect as _};
 
 use crate::drivers::{Pool, Postgres};
 use tokio::sync::Notify;
@@ -145,7 +146,7 @@ async fn a_view_in_another_schema_and_back<DB: Db>(bank: Bank<DB>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tenants_that_share_control_tables_need_their_own_job_names() {
     let server = Postgres::start();
-    server.lock().unwrap().sql("public", ratified_sqlx::control_tables::<sqlx::Postgres>());
+    server.lock().unwrap().sql("public", dialect::Postgres::control_tables());
     let tenants = ["one", "two"].map(|name| Bank::<Postgres>::new(&server, name));
     let job = |tenant: &Bank<Postgres>, name: &str, count| {
         let pool = Pool::<Postgres>::new(&format!("{},public", tenant.url()));

@@ -64,7 +64,7 @@ async fn a_trigger_may_filter_or_route_rows_only_if_the_program_allows_it() {
                 assert!(error.contains("allow_skipped_rows(true)"), "{staging:?}: {error}");
             }
             let sink = shop.sink(staging, 0).allow_skipped_rows(true).build().unwrap();
-            shop.job_on(shop.runtime(sink), &inputs).run().await.unwrap();
+            shop.job_on(sink, &inputs).run().await.unwrap();
             assert_eq!(shop.ids(), expected, "{staging:?}");
         }
     }
@@ -75,9 +75,9 @@ async fn valid_parents_and_children_never_meet_a_foreign_key_error() {
     let (mut shop, inputs) = (Shop::start().await, singly((0..100).flat_map(|id| [order(id), item(id, id)])));
     for staging in STAGINGS {
         shop.reset(FOREIGN_KEY);
-        let sink = shop.runtime(shop.sink(staging, 20).buffer_bytes(50).build().unwrap());
-        let report = shop.job_on(sink, &inputs).batch_records(25).checkpoint_records(25).run().await.unwrap();
-        assert_eq!((shop.each_table("count(*)").as_str(), report.commits), ("100|100|0", 8));
+        let sink = shop.sink(staging, 20).buffer_bytes(50).build().unwrap();
+        let summary = shop.job_on(sink, &inputs).batch_records(25).checkpoint_records(25).run().await.unwrap();
+        assert_eq!((shop.each_table("count(*)").as_str(), summary.commits), ("100|100|0", 8));
     }
     assert!(!shop.server.log().contains("violates foreign key"));
 }
@@ -135,9 +135,9 @@ async fn sparse_rejections_cost_one_extra_transaction_and_a_few_statements_each(
     let steps = Arc::new(Mutex::new(Vec::new()));
     let noted = steps.clone();
     let sink = shop.sink(Staging::Prepared, 0).on_step(move |step| noted.lock().unwrap().push(step));
-    let job = shop.job_on(shop.runtime(sink.build().unwrap()), &inputs).checkpoint_interval(Duration::MAX);
-    let report = job.run().await.unwrap();
-    assert_eq!((shop.each_table("count(*)").as_str(), report.commits, report.rejected), ("0|19980|20", 2, 20));
+    let job = shop.job_on(sink.build().unwrap(), &inputs).checkpoint_interval(Duration::MAX);
+    let summary = job.run().await.unwrap();
+    assert_eq!((shop.each_table("count(*)").as_str(), summary.commits, summary.dead_letters), ("0|19980|20", 2, 20));
     let count = |wanted| steps.lock().unwrap().iter().filter(|step| **step == wanted).count();
     assert_eq!(count(PostgresStep::Begin), 3);
     assert!(count(PostgresStep::Copy) <= 20 * 6, "{}", count(PostgresStep::Copy));
@@ -180,7 +180,7 @@ async fn a_member_undoes_its_part_of_an_input_that_a_later_member_rejects() {
             vec![order(2), negative(item(2, 2))],
             vec![order(3), item(3, 3)],
         ];
-        shop.job_on(shop.runtime(both.build().unwrap()), &inputs).run().await.unwrap();
+        shop.job_on(both.build().unwrap(), &inputs).run().await.unwrap();
         assert_eq!(shop.ids(), "3|1 3|1 2", "{staging:?}");
     }
 }
@@ -195,8 +195,11 @@ async fn a_ledger_finds_bad_rows_under_row_security() {
     );
     let database = Database::new(&shop.server.url().replace("tester@", "job@")).unwrap();
     let tables = TABLES.map(|table| Table::new(table, ["id", "parent", "amount"]).unwrap());
-    let sink = PostgresSink::builder(database, tables).staging(Staging::Ledger).build().unwrap();
-    shop.job_on(shop.runtime(sink), &singly([order(1), order(1), negative(order(2)), order(3)])).run().await.unwrap();
+    let sink = PostgresSink::builder(database.clone(), tables).staging(Staging::Ledger).build().unwrap();
+    shop.job_with_letters_in(&database, sink, &singly([order(1), order(1), negative(order(2)), order(3)]))
+        .run()
+        .await
+        .unwrap();
     assert_eq!(shop.ids(), "|1 3|1 2");
 }
 
@@ -243,7 +246,7 @@ async fn a_wrapping_sink_gets_the_same_result() {
     let inputs = singly([order(1), order(1), item(2, 1), negative(order(3)), item(4, 3), item(5, 1)]);
     for (staging, size) in [(Staging::Prepared, 100), (Staging::Ledger, 1)] {
         shop.reset(FOREIGN_KEY);
-        let sink = shop.runtime(Wrapper(shop.sink(staging, 100).build().unwrap()));
+        let sink = Wrapper(shop.sink(staging, 100).build().unwrap());
         shop.job_on(sink, &inputs).batch_records(size).checkpoint_records(1).run().await.unwrap();
         assert_eq!(shop.ids(), "2 5|1|1 3 4", "{staging:?}");
     }

@@ -81,12 +81,15 @@ async fn run<S: TwoPhaseSink<Record = Row> + Clone>(shop: &Shop, sink: S, inputs
     for crashes_left in (0..rng.random_range(1..4)).rev() {
         let points = AtomicI32::new(if crashes_left > 0 { rng.random_range(0..15) } else { i32::MAX });
         let mut size = || *[1, 3, 8, 20, 512].choose(rng).unwrap();
-        let runtime = shop.runtime(sink.clone()).batch_records(size()).on_point(move |_| {
+        let write_size = size();
+        let crash = move |_| {
             if points.fetch_sub(1, Ordering::Relaxed) == 0 {
                 std::panic::resume_unwind(Box::new("crash"));
             }
-        });
-        let job = shop.job_on(runtime, inputs).batch_records(size()).checkpoint_records(size() as u64);
+        };
+        let job = shop.job_on(sink.clone(), inputs);
+        let job = job.sink_options(move |options| options.batch_records(write_size).on_point(crash));
+        let job = job.batch_records(size()).checkpoint_records(size() as u64);
         let ended = tokio::spawn(job.run()).await;
         assert!(crashes_left > 0 || matches!(ended, Ok(Ok(_))), "{ended:?}");
     }
@@ -132,7 +135,8 @@ async fn check(first_seed: u64, setup: impl Fn(u64) -> Setup) {
         }
         if setup.has_files {
             let lines = String::from_utf8(read_target(&shop.files(), &target()).unwrap()).unwrap();
-            assert_eq!(parse(&lines), expected, "files, seed {seed}");
+            let letters = in_tables(&shop).into_iter().filter(|row| row.table == 2).collect();
+            assert_eq!([parse(&lines), letters].concat(), expected, "files, seed {seed}");
         }
     }
 }

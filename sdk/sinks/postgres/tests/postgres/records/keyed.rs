@@ -354,7 +354,7 @@ async fn related_tables_change_in_order_under_slow_commits_in_a_composite() {
             shop.sink(Staging::Prepared, 30).upsert(["id"]).delete_when(|row| row.amount == 0.0).build().unwrap();
         let sink = Composite::builder().member("db", sink, |row: &Row, rows| rows.push(row.clone())).build().unwrap();
         assert!(sink.capabilities().is_ordered);
-        shop.job_on(shop.runtime(sink), &inputs).batch_records(size).checkpoint_records(1).run().await.unwrap();
+        shop.job_on(sink, &inputs).batch_records(size).checkpoint_records(1).run().await.unwrap();
         assert_eq!(shop.ids(), "1|2|2 5", "{size}");
     }
 }

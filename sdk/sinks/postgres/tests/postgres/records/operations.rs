@@ -33,7 +33,7 @@ async fn a_restored_database_is_noticed_even_after_commits_of_only_a_position() 
         let copy = |row: &Row, rows: &mut Vec<Row>| rows.push(row.clone());
         let sink = Composite::builder().member("db", shop.sink(staging, 0).build().unwrap(), copy).build().unwrap();
         let inputs = [singly([1, 2].map(order)), vec![vec![]; empty_inputs], singly([order(3)])].concat();
-        let run = |count: usize| shop.job_on(shop.runtime(sink.clone()), &inputs[..count]).run();
+        let run = |count: usize| shop.job_on(sink.clone(), &inputs[..count]).run();
         for count in 1..inputs.len() {
             run(count).await.unwrap();
         }
