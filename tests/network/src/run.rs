@@ -67,7 +67,7 @@ pub fn run(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
 
 fn simulate(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
     let mut rng = Rng::new(seed);
-    // `world` is the state that all hosts share. `JobVariant` selects which of the SDK's job APIs the run uses.
+    // `world` is the state that all hosts share. `JobVariant` selects the configuration of the job without an engine.
     let world = WorldState::new(Rng::new(rng.next_u64()), defect, JobVariant::draw(&mut rng), verbose);
     // Turmoil simulates the hosts, the network between them and tokio's clock.
     let mut sim = Builder::new()

@@ -42,9 +42,9 @@ const REQUIRED_EVENTS: [&str; 30] = [
     "records rejected at write",
     "requests duplicated",
     "requests silenced",
-    "runs of Job::named",
-    "runs of Job::new",
     "source outages",
+    "supervised runs",
+    "unsupervised runs",
     "unsynced batches lost",
     "zombie workers",
 ];

@@ -1,7 +1,7 @@
 //! Injects storage errors into a job's process. The job must return the error, and its restart must neither lose nor
 //! duplicate a record.
 //!
-//! These jobs run `Job::new` or an `EngineSink`, because `Job::named` would hide temporary errors by restarting.
+//! These jobs do not restart by themselves, because that would hide temporary errors.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
@@ -81,7 +81,7 @@ async fn fail_everywhere(api: Api) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn self_checkpointing_job_writes_every_record_once_after_a_storage_error_at_any_step() {
-    fail_everywhere(Api::New).await;
+    fail_everywhere(Api::Plain).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,7 +95,7 @@ async fn permanent_disk_failure_stops_the_job_at_every_start() {
     let dir = tempfile::tempdir().unwrap();
     let fiu = Fiu::new(dir.path());
     let [fsync, _, open] = CALLS;
-    for api in [Api::New, Api::Engine] {
+    for api in [Api::Plain, Api::Engine] {
         let job = job(&ratifyd, &dir, api, &format!("{api:?}-for-good"));
         for (point, nth, call) in [("out.SyncFile", 4, fsync), ("out.Write", 1, fsync), ("begun", 1, open)] {
             let mut running = fiu.fail_job(&job, (point, nth), call, Errno::Eio, Times::Always);
@@ -111,7 +111,7 @@ async fn permanent_disk_failure_stops_the_job_at_every_start() {
 async fn file_size_limit_tears_writes_but_no_record_is_lost_or_duplicated() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let dir = tempfile::tempdir().unwrap();
-    for api in [Api::New, Api::Engine] {
+    for api in [Api::Plain, Api::Engine] {
         for limit in [0, 20, 41, 100, 170, 400] {
             let job = job(&ratifyd, &dir, api, &format!("{api:?}-limit-{limit}"));
             // The shell ignores SIGXFSZ, so that writes fail with EFBIG. It discards stderr, because the log file would

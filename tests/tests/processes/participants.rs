@@ -96,7 +96,7 @@ impl Harness {
     fn start(&self, scenario: &str, name: &str, dies_at: Option<&str>) -> ParticipantProcess {
         let program = env!("CARGO_BIN_EXE_job");
         let name = format!("{scenario}.{name}");
-        let spec = JobSpec::new(program, Api::New, self.proxy.url(), self.dir.path(), &name);
+        let spec = JobSpec::new(program, Api::Plain, self.proxy.url(), self.dir.path(), &name);
         ParticipantProcess::start(&JobSpec { hold: dies_at.map(|point| (point.to_owned(), 1)), ..spec })
     }
 }

@@ -96,7 +96,7 @@ impl JobSpec {
             let row = self.row(n, if self.api == Api::Stateful { counts.add(n) } else { 1.0 });
             if row.value.is_nan() { Row::rejected(n) } else { row }
         });
-        rows.filter(|row| (row.value < 0.0 && self.api != Api::New) == (part == LETTERS)).collect()
+        rows.filter(|row| (row.value < 0.0) == (part == LETTERS)).collect()
     }
 }
 

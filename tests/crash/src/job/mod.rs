@@ -11,8 +11,8 @@ use std::{io, process::ExitCode, sync::Arc, time::Duration};
 
 use clap::Parser;
 use ratified::{
-    ApiOptions, BoxError, Cause, CoordinatorApi, RetryDelays, SinkBuilder, TwoPhaseSink, TxnQuery, TxnState,
-    job::{CustomSource, Job, JobBuilder, JobCommand, JobSource, State, StateDirectory},
+    ApiOptions, BoxError, CoordinatorApi, RetryDelays, SinkBuilder, TwoPhaseSink, TxnQuery, TxnState,
+    job::{CustomSource, Job, JobBuilder, JobCommand, JobSource, RetryPolicy, State, StateDirectory},
     pending::FileStore,
     prelude::JobExt as _,
     sinks::{
@@ -177,7 +177,7 @@ impl Workload {
         let out = self.instrument(OUT, out);
         match self.spec.api {
             Api::Named | Api::Stateful => self.run_named(out, letters).await,
-            Api::New => self.run_new(out).await,
+            Api::Plain => self.run_plain(out).await,
             Api::Loop => own_loop::run(self, out).await,
             Api::Engine => engine::run(self, out).await,
             Api::Half | Api::HalfTakeover => half::run(self, out).await,
@@ -241,17 +241,15 @@ impl Workload {
         Err(Exited(job.run_command(command).await).into())
     }
 
-    async fn run_new<S: RowSink>(&self, out: S) -> Result<(), BoxError> {
-        let spec = self.spec.clone();
-        let transform = move |n: u64, emit: &mut Vec<S::Record>| {
-            emit.push(spec.parse(n).map_or(Row::unreadable(n), |n| spec.row(n, 1.0)).into());
-            Ok::<_, Cause>(())
-        };
-        let job = Job::new(self.spec.name.parse()?, Numbers::of(&self.spec), transform, self.builder(out)?);
-        let job = job.on_rejected(|n, _, emit| {
-            emit.push(Row::rejected(n).into());
-            Ok(())
-        });
+    async fn run_plain<S: RowSink>(&self, out: S) -> Result<(), BoxError> {
+        let this = self.clone();
+        let job = Job::named(&self.spec.name)
+            .source(CustomSource::new(Numbers::of(&self.spec)))
+            .map(|n| S::Record::from(Row::new(n)))
+            .sink(out)
+            .coordinator_api(self.spec.coordinator()?)
+            .sink_options(move |options| this.options(options).direct_commit(false))
+            .retry_policy(RetryPolicy::default().max_restarts_without_progress(0));
         let job = job.checkpoint_records(self.spec.per_txn).checkpoint_interval(CHECKPOINT_INTERVAL);
         job.batch_records(self.batch_records()).run().await?;
         Ok(())
@@ -267,7 +265,9 @@ impl Workload {
 
     /// The builder of a `JobSink` or an `EngineSink`.
     pub fn builder<S: TwoPhaseSink, D: Default>(&self, sink: S) -> Result<SinkBuilder<S, D>, BoxError> {
-        Ok(self.options(SinkBuilder::new(sink, self.spec.coordinator()?)))
+        Ok(self
+            .options(SinkBuilder::new(sink, self.spec.coordinator()?))
+            .accept_unknown_data(self.spec.accepts_unknown))
     }
 
     fn options<S, D>(&self, mut builder: SinkBuilder<S, D>) -> SinkBuilder<S, D> {
@@ -278,7 +278,6 @@ impl Workload {
         builder
             .pending(FileStore::new(&self.spec.pending))
             .first_start(true)
-            .accept_unknown_data(self.spec.accepts_unknown)
             .on_point(move |point| control.point(point))
     }
 

@@ -27,8 +27,8 @@ pub enum Api {
     Named,
     /// The same with a stateful step. After a rejection, the job uses its replay buffer.
     Stateful,
-    /// `Job::new`. Its dead letters go to the output.
-    New,
+    /// `Job::named` without dead letters, direct commits or restarts.
+    Plain,
     /// `JobSink::named` in the program's own loop.
     Loop,
     /// `EngineSink` under an engine that declines some checkpoints and loses some notifications.
@@ -42,7 +42,7 @@ pub enum Api {
 impl Api {
     /// Whether the API can turn a bad input into a dead letter.
     pub fn has_dead_letters(self) -> bool {
-        matches!(self, Self::Named | Self::Stateful | Self::New)
+        matches!(self, Self::Named | Self::Stateful)
     }
 }
 
@@ -66,7 +66,7 @@ pub enum Connector {
     },
     /// The SQLite example, a one-trait sink with a write-ahead spool.
     Sqlite,
-    /// `SqlxSink` at a URL, in which the job's name replaces `SCHEMA`. Each row is also a
+    /// `SqlSink` at a URL, in which the job's name replaces `SCHEMA`. Each row is also a
     /// [`Transfer`](super::Transfer). The last field names the driver.
     Sqlx(String, SqlDialect, String),
     /// A local Delta table.
@@ -125,7 +125,7 @@ pub enum PostgresMode {
     DirectKeyed,
 }
 
-/// The database of a `SqlxSink`.
+/// The database of a `SqlSink`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SqlDialect {
     /// PostgreSQL.
@@ -211,7 +211,7 @@ pub struct JobSpec {
     pub bad_every: Option<u64>,
     /// The transaction timeout, if not the default.
     pub timeout_ms: Option<u64>,
-    /// Whether the job accepts data that the coordinator does not know.
+    /// Whether an engine accepts data that the coordinator does not know.
     pub accepts_unknown: bool,
     /// A part whose sink is broken on purpose.
     pub sabotage: Option<(String, Sabotage)>,

@@ -45,7 +45,7 @@ fn a_kill_at_any_single_step_publishes_nothing_undecided() -> Checked {
 #[test]
 fn the_other_apis_survive_kills() -> Checked {
     let mut harness = Harness::new(Files);
-    harness.kill_everywhere(Api::New)?;
+    harness.kill_everywhere(Api::Plain)?;
     harness.kill_everywhere(Api::Engine)?;
     harness.kill_each(&[Api::Stateful, Api::Loop, Api::Half])
 }

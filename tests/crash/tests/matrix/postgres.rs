@@ -233,7 +233,7 @@ fn wake_zombies(mode: PostgresMode) -> Checked {
 #[test]
 fn slow_keyed_writes_survive_kills() -> Checked {
     let mut harness = Harness::new(Tables::start(PostgresMode::Keyed));
-    harness.kill_each(&[Api::New])?;
+    harness.kill_each(&[Api::Named])?;
     harness.catches(OUT, Sabotage::Forgetful);
     Harness::new(Tables::start(PostgresMode::DirectKeyed)).kill_everywhere(Api::Named)
 }

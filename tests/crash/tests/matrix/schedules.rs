@@ -38,7 +38,7 @@ impl<D: Destination> Case<'_, D> {
             Api::Loop if self.is_direct() => &["prepared", "local"],
             _ if self.is_direct() => &["prepared", "local", "letters.commit"],
             Api::Named | Api::Stateful => &["letters.commit"],
-            Api::New | Api::Loop => &[],
+            Api::Plain | Api::Loop => &[],
             Api::Engine => &["prepared", "stored"],
             Api::Half | Api::HalfTakeover => &["prepared", "local"],
         };

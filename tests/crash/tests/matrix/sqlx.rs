@@ -1,4 +1,4 @@
-//! `SqlxSink` on PostgreSQL and MariaDB, read with their command-line clients.
+//! `SqlSink` on PostgreSQL and MariaDB, read with their command-line clients.
 //!
 //! Each row is a transfer between two accounts, and another session keeps depositing into the same accounts. The
 //! harness checks the rows, and each read checks that the balances are exactly those of the rows and the deposits.
@@ -15,7 +15,7 @@ use ratified_crash::{
     plan::Fault,
 };
 use ratified_servers::{Postgres, SqlServer, process::wait_for, tally};
-use ratified_sqlx::control_tables;
+use ratified_sqlx::dialect::{self, Dialect as _};
 use sqlx::{AssertSqlSafe, Connection, Database, Executor};
 
 use crate::{
@@ -128,8 +128,8 @@ impl Bank {
     /// Recreates the schema `to` as a copy of the job's.
     fn clone_schema(&self, job: &JobSpec, to: &str) {
         let control = match self.dialect {
-            SqlDialect::Postgres => control_tables::<sqlx::Postgres>(),
-            SqlDialect::MySql => control_tables::<sqlx::MySql>(),
+            SqlDialect::Postgres => dialect::Postgres::control_tables(),
+            SqlDialect::MySql => dialect::MySql::control_tables(),
         };
         self.drop_schema(to);
         self.server.create(to, &format!("{TABLES} {control}"));

@@ -4,17 +4,17 @@
 //! The job has two hosts, and runs on the one that `world.placement` names. After a failover the old host keeps running
 //! too, until the coordinator fences it.
 //!
-//! The random seed selects one of the SDK's two job APIs:
+//! The random seed selects one of two configurations:
 //!
-//! - `Job::named` (`run_named`) restarts the job after a temporary error, and sends bad records to a dead-letter sink.
-//! - The lower-level `Job::new` (`run_unsupervised`) returns every error, and `run` below starts the next attempt.
+//! - A supervised job restarts after a temporary error, and sends bad records to a dead-letter sink.
+//! - An unsupervised job returns every error, and `run` below starts the next attempt.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause, JobSinkBuilder, RuntimeError,
-    job::{CustomSource, Job, JobError, Read, Source, SourceCapabilities},
+    job::{CustomSource, Job, JobError, Read, RetryPolicy, Source, SourceCapabilities},
 };
 
 use super::{error_variant_name, owner_name, transaction_timeout};
@@ -68,51 +68,31 @@ pub async fn run(world: World, host: Host) {
 async fn run_attempt(world: &World, host: Host, is_first_start: bool) -> Result<u64, JobError> {
     world.count("split job starts");
     let source = SimSource { world: world.clone(), next_offset: 0 };
-    if world.job_variant.is_named() {
-        run_named(world, host, is_first_start, source).await
+    let inputs = Job::named(JOB).source(CustomSource::new(source));
+    let job = if world.job_variant.is_supervised() {
+        let job = inputs.parse(|offset| bad_records::parse(*offset)).sink(sink::output_sink(world));
+        job.dead_letters_with(sink::dead_letter_sink(world), bad_records::to_record)
     } else {
-        run_unsupervised(world, host, is_first_start, source).await
-    }
-}
-
-async fn run_named(world: &World, host: Host, is_first_start: bool, source: SimSource) -> Result<u64, JobError> {
+        let job = inputs.map(|offset| Record(JOB, offset)).sink(sink::output_sink(world));
+        job.retry_policy(RetryPolicy::default().max_restarts_without_progress(0))
+    };
     let shared = world.clone();
-    let job = Job::named(JOB)
-        .source(CustomSource::new(source))
-        .parse(|offset| bad_records::parse(*offset))
-        .sink(sink::output_sink(world))
-        .dead_letters_with(sink::dead_letter_sink(world), bad_records::to_record)
+    let job = job
         .coordinator_api(coordinator_api(world, host))
         .sink_options(move |options| configure_sink(options, &shared, host, is_first_start))
         .checkpoint_records(CHECKPOINT_RECORDS)
         .checkpoint_interval(CHECKPOINT_INTERVAL)
         .batch_records(BATCH_RECORDS)
         .stop_on_signals(false);
-    let summary = job.run().await.map_err(|error| error.job_error().expect("a valid configuration").clone())?;
+    let summary = job.run().await.map_err(|error| match error.job_error().expect("a valid configuration") {
+        JobError::RestartsExhausted { last, .. } => JobError::clone(last),
+        other => other.clone(),
+    })?;
     // Count how often the job restarted itself.
     for _ in 0..summary.restarts {
         world.count("named job reopens");
     }
     Ok(summary.last_attempt::<u64>().expect("a report").position)
-}
-
-async fn run_unsupervised(world: &World, host: Host, is_first_start: bool, source: SimSource) -> Result<u64, JobError> {
-    let sink = configure_sink(
-        JobSinkBuilder::new(sink::output_sink(world), coordinator_api(world, host)),
-        world,
-        host,
-        is_first_start,
-    );
-    let transform = |offset: u64, emit: &mut Vec<Record>| {
-        emit.push(Record(JOB, offset));
-        Ok::<_, Cause>(())
-    };
-    let job = Job::new(JOB.parse().expect("a name"), source, transform, sink)
-        .checkpoint_records(CHECKPOINT_RECORDS)
-        .checkpoint_interval(CHECKPOINT_INTERVAL)
-        .batch_records(BATCH_RECORDS)
-        .idle_pause(Duration::from_millis(20));
-    Ok(job.run().await?.position)
 }
 
 /// Configures the job's sink. `pending` is the local disk on which it records its unfinished transactions, and
@@ -175,9 +155,9 @@ impl Source for SimSource {
 
     async fn read(&mut self, max_records: usize) -> Result<Read<u64>, Cause> {
         self.world.sleep_up_to(150).await;
-        // Sometimes the source is down. This fault is injected only under `Job::named`, because `Job::new` does not
+        // Sometimes the source is down. This fault is injected only into a supervised job, because the other does not
         // recover from a source's errors.
-        if self.world.job_variant.is_named() && self.world.draw_fault_one_in(30) {
+        if self.world.job_variant.is_supervised() && self.world.draw_fault_one_in(30) {
             self.world.count("source outages");
             return Err(Cause::temporary("the source is down"));
         }

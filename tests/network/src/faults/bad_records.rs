@@ -23,13 +23,13 @@ const FORBIDDEN: &str = "forbidden";
 /// Any other reason, which no dead letter may have.
 const UNEXPLAINED: &str = "unexplained";
 
-/// Which of the SDK's two job APIs the job uses in a run. Only `Job::named` supports dead letters.
+/// How the job is configured in a run.
 #[derive(Debug, Clone, Copy)]
 pub enum JobVariant {
-    /// The low-level `Job::new`, which returns every error. Such a run has no bad records.
+    /// It does not restart, and so returns every error. Such a run has no bad records.
     Unsupervised,
-    /// `Job::named` with dead letters.
-    Named {
+    /// It restarts by itself, and has dead letters.
+    Supervised {
         /// How the sink reports a bad record.
         rejection_point: RejectionPoint,
         /// Whether the source can rewind. When the sink rejects a record, the job aborts the transaction and writes its
@@ -48,25 +48,25 @@ pub enum RejectionPoint {
 }
 
 impl JobVariant {
-    /// Draws a variant. Three runs in four use `Job::named`.
+    /// Draws a variant. Three runs in four are supervised.
     pub fn draw(rng: &mut Rng) -> Self {
         if rng.one_in(4) {
             return Self::Unsupervised;
         }
-        Self::Named {
+        Self::Supervised {
             rejection_point: rng.pick(&[RejectionPoint::AtWrite, RejectionPoint::AtPreCommit]),
             can_rewind: rng.one_in(2),
         }
     }
 
-    /// Returns whether the job runs under `Job::named`.
-    pub fn is_named(self) -> bool {
-        matches!(self, Self::Named { .. })
+    /// Returns whether the job restarts by itself and has dead letters.
+    pub fn is_supervised(self) -> bool {
+        matches!(self, Self::Supervised { .. })
     }
 
     /// Returns whether the source declares that it can rewind.
     pub fn can_rewind(self) -> bool {
-        matches!(self, Self::Named { can_rewind: true, .. })
+        matches!(self, Self::Supervised { can_rewind: true, .. })
     }
 }
 
@@ -94,7 +94,7 @@ pub fn parse(offset: u64) -> Result<Record, BoxError> {
 /// A record is forbidden, and `current_call` is this run's rejection point.
 pub fn reject_forbidden(world: &World, current_call: RejectionPoint, records: &[Record]) -> Result<(), SinkError> {
     let is_checked =
-        matches!(world.job_variant, JobVariant::Named { rejection_point, .. } if rejection_point == current_call);
+        matches!(world.job_variant, JobVariant::Supervised { rejection_point, .. } if rejection_point == current_call);
     if !is_checked {
         return Ok(());
     }
@@ -127,9 +127,9 @@ pub fn visible_offsets(world: &World) -> Vec<u64> {
 /// Checks that each input is published exactly once: a good one as output, and a bad one as a dead letter.
 pub fn check_final_state(world: &World) {
     // For each label, the published offsets must be exactly those that belong under it. None belongs under
-    // `UNEXPLAINED`. A run with `Job::new` has no bad records, so there every offset belongs in the output, under
+    // `UNEXPLAINED`. An unsupervised run has no bad records, so there every offset belongs in the output, under
     // `JOB`.
-    let belongs_in = |offset| if world.job_variant.is_named() { destination(offset) } else { JOB };
+    let belongs_in = |offset| if world.job_variant.is_supervised() { destination(offset) } else { JOB };
     for name in [JOB, UNREADABLE, FORBIDDEN, UNEXPLAINED] {
         let visible =
             if name == JOB { world.sink().visible_offsets(name) } else { world.dead_letters().visible_offsets(name) };
@@ -140,5 +140,5 @@ pub fn check_final_state(world: &World) {
             ));
         }
     }
-    world.count(if world.job_variant.is_named() { "runs of Job::named" } else { "runs of Job::new" });
+    world.count(if world.job_variant.is_supervised() { "supervised runs" } else { "unsupervised runs" });
 }

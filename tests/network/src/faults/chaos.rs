@@ -48,7 +48,9 @@ pub struct Chaos {
 pub fn crash_at_points(world: &World, host: Host) -> impl Fn(Point) + Send + Sync + 'static {
     let world = world.clone();
     move |point| {
-        if world.draw_fault_one_in(40) {
+        // The campaign requires crashes at these two points, and its few seeds could otherwise miss them.
+        let odds = if matches!(point, Point::Prepared | Point::Decided) { 15 } else { 40 };
+        if world.draw_fault_one_in(odds) {
             world.count(match point {
                 Point::Begun => "killed at begun",
                 Point::PreCommitted => "killed at pre-committed",

@@ -61,7 +61,7 @@ struct RunState {
 pub struct WorldState {
     /// The deliberate bug of this run, if any.
     pub defect: SeededDefect,
-    /// Which of the SDK's job APIs the self-checkpointing job, the one without a stream engine, uses in this run.
+    /// How the self-checkpointing job, the one without a stream engine, is configured in this run.
     pub job_variant: JobVariant,
     run_state: Mutex<RunState>,
     disk: Mutex<DiskState>,

@@ -87,7 +87,7 @@ fn transfers<P: Pool>(job: &Workload, pool: &P) -> Direct<SqlSink<P, Row>> {
     let sink = sink.transaction_per_input(false);
     match job.spec.api {
         Api::Named | Api::Stateful | Api::Loop => Direct::new(sink),
-        Api::New | Api::Engine | Api::Half | Api::HalfTakeover => sink.write_ahead(),
+        Api::Plain | Api::Engine | Api::Half | Api::HalfTakeover => sink.write_ahead(),
     }
 }
 
