@@ -1,7 +1,7 @@
 //! A job that copies rows and can kill itself mid-commit. It compiles against every release.
 //!
 //! Usage: `compat-job CASE NAME`. Input is read from the parent of the working directory; state and output stay in the
-//! working directory. `release.rs`, `named.rs` and `named/` hold everything that differs between releases.
+//! working directory. The other modules hold everything that differs between releases.
 //!
 //! | Variable | Meaning |
 //! |---|---|
@@ -17,7 +17,7 @@
 //! | `SCHEMA` | The search path of `named-diskless-direct-sqlx-moved`. Default: `public` |
 //! | `TARGET_ID` | Replaces the id that the sink of `named-direct-target` reports |
 //! | `WAREHOUSE` | The directory of the Iceberg tables |
-//! | `ROW_LIMIT` | A file that holds the number of rows the job may read so far |
+//! | `ROW_LIMIT` | A file that holds the number of rows the job may read so far. Only for `Job::new` |
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -26,6 +26,7 @@
 )]
 
 mod named;
+mod plain;
 mod release;
 
 use std::{
@@ -35,9 +36,10 @@ use std::{
     time::Duration,
 };
 
+use plain::copy;
 use ratified::{
     Barrier, Cause, CheckpointId, ClientName, Epoch, Point, Snapshot, TwoPhaseSink, TxnId,
-    job::{CsvSource, Job, LineSource, Source},
+    job::{CsvSource, LineSource},
     participant::{Participant, ParticipantPoint},
     pending::FileStore,
     sinks::{composite::Composite, file::FileSink},
@@ -118,16 +120,6 @@ fn die() -> ! {
     }
 }
 
-fn wait_for_row_limit(row: usize) {
-    let Some(path) = env::var_os("ROW_LIMIT") else { return };
-    loop {
-        thread::sleep(Duration::from_millis(20));
-        if fs::read_to_string(&path).unwrap().parse().is_ok_and(|limit: usize| row < limit) {
-            return;
-        }
-    }
-}
-
 async fn wait_until_finished(client: &ClientName, txn_id: TxnId) {
     let api = coordinator();
     while !api.get(client, txn_id, None).await.unwrap().state.is_terminal() {
@@ -152,23 +144,6 @@ fn s3_store() -> AmazonS3Builder {
 fn bucket() -> ObjectStoreSink<String> {
     let sink = ObjectStoreSink::multipart(s3_store().build().unwrap(), "rows".parse().unwrap(), JsonLines::new());
     sink.prefix(&name()).build().unwrap()
-}
-
-async fn copy<In: Source, S: TwoPhaseSink>(source: In, convert: fn(In::Record) -> S::Record, sink: S) {
-    let sink = JobSinkBuilder::new(sink, coordinator())
-        .pending(FileStore::new("pending"))
-        .owner(name().try_into().unwrap())
-        .first_start(is_first_start())
-        .on_point(kill_hook(1, [Point::PreCommitted, Point::Decided, Point::Applied]));
-    let mut row = 0;
-    let transform = move |record: In::Record, out: &mut Vec<S::Record>| {
-        wait_for_row_limit(row);
-        row += 1;
-        out.push(convert(record));
-        Ok::<_, Cause>(())
-    };
-    let job = Job::new(name().parse().unwrap(), source, transform, sink).checkpoint_interval(Duration::from_secs(600));
-    job.checkpoint_records(batch() as u64).batch_records(batch()).run().await.unwrap();
 }
 
 async fn copy_lines(sink: impl TwoPhaseSink<Record = String>) {

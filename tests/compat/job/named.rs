@@ -1,6 +1,6 @@
 //! The cases that run `Job::named` with dead letters, in release 6a97d1f and later.
 //!
-//! A case that `main.rs` also has uses the same source and sink, so either API can resume it. With the prefix
+//! A case that `main.rs` also has uses the same source and sink, so either can resume it. With the prefix
 //! `diskless-`, a case keeps its state in the destination. With `statedir-`, it has an embedded coordinator.
 
 mod extended;

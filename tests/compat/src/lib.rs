@@ -115,10 +115,10 @@ impl Release {
     }
 }
 
-/// The API through which jobs resume.
+/// The program with which jobs resume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Api {
-    /// The API that started each job.
+    /// The case that started each job. The current code runs those of `Job::new` as `Job::named` without dead letters.
     Original,
     /// `Job::named` with a dead-letter sink, also for jobs that `Job::new` started.
     Named,

@@ -8,6 +8,7 @@ use ratified::{Client, Recovered, TxnError, job::Page, prelude::*};
 use serde_json::Value;
 use sqlx::{Executor as _, PgPool, postgres::PgConnectOptions};
 
+use self::since_ad0744ae::SqlSink;
 use super::{LARGE, line};
 use crate::{
     batch, files, is_first_start, name,
@@ -46,7 +47,7 @@ async fn insert_with_sqlx(case: &str) {
         options = options.extra_float_digits(None);
     }
     let pool = PgPool::connect_with(options).await.unwrap();
-    let sink = SqlxSink::each(&pool, "output", move |db, row: &String| {
+    let sink = SqlSink::each(&pool, "output", move |db, row: &String| {
         Box::pin(async move {
             if escapes {
                 db.execute("ROLLBACK").await?;
@@ -61,7 +62,7 @@ async fn insert_with_sqlx(case: &str) {
         })
     });
     let rows = if case == "direct-sqlx-state" { numbered(lines(), LARGE) } else { lines() };
-    launch(schedule(rows.sink(sink).dead_letters(SqlxSink::dead_letters(&pool, &identifier())))).await;
+    launch(schedule(rows.sink(sink).dead_letters(SqlSink::dead_letters(&pool, &identifier())))).await;
 }
 
 /// Executes one step of `src/client.rs`.

@@ -5,6 +5,8 @@ mod since_97c6e4c1;
 use std::{env, future::pending, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
+// The parent module needs it too, and release 38e495b8 has another name for it.
+pub(super) use ratified::prelude::SqlSink;
 use ratified::{
     Client, TxnError,
     job::{Command, CommandOptions, JobState, Page},
