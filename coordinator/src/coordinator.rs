@@ -12,7 +12,7 @@
 
 use std::{io, net::SocketAddr, pin::Pin, sync::Arc, thread, time::Duration};
 
-use ratified_cluster::{Partition, Partitions};
+use ratified_cluster::partition::{Partition, Partitions};
 use ratified_protocol::{Code, StoreId};
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 
@@ -92,20 +92,10 @@ impl Coordinator {
             return Self::join_cluster(&config).await;
         }
         #[cfg(feature = "postgres")]
-        if config.postgres.enabled {
+        if config.store == StoreKind::Postgres {
             return Self::listen_on_postgres(config).await;
         }
         Self::listen_on_data_dir(config).await
-    }
-
-    /// Like [`Coordinator::start`], but always on the data directory. A program that calls only this does not compile
-    /// the cluster's code.
-    #[doc(hidden)]
-    pub async fn start_on_data_dir(config: Config) -> Result<Handle, StartError> {
-        config.check()?;
-        let mut handle = Self::listen_on_data_dir(config).await?;
-        handle.loaded().await?;
-        Ok(handle)
     }
 
     async fn listen_on_data_dir(config: Config) -> Result<Handle, StartError> {
@@ -113,17 +103,7 @@ impl Coordinator {
         options.mark_interval = Duration::from_millis(config.mark_interval_ms);
         options.segment_bytes = config.log_segment_bytes;
         let store = EmbeddedStore::open(options)?;
-        Self::listen_with(config, Box::new(store)).await
-    }
-
-    /// Like [`Coordinator::listen`], with a caller-supplied store.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub async fn listen_with(config: Config, store: Box<dyn Store>) -> Result<Handle, StartError> {
-        let (handle, components) = Components::start(&config, Partitions::ONE, /* forwarder */ None).await?;
-        components.spawn_partition(config, store)?;
-        Ok(handle)
+        listen_with(config, Box::new(store)).await
     }
 
     #[cfg(feature = "postgres")]
@@ -178,6 +158,28 @@ impl Coordinator {
         });
         Ok(handle)
     }
+}
+
+/// Like [`Coordinator::start`], but always on the data directory. A program that calls only this does not compile the
+/// cluster's code.
+///
+/// # Errors
+/// See [`StartError`].
+pub async fn start_on_data_dir(config: Config) -> Result<Handle, StartError> {
+    config.check()?;
+    let mut handle = Coordinator::listen_on_data_dir(config).await?;
+    handle.loaded().await?;
+    Ok(handle)
+}
+
+/// Like [`Coordinator::listen`], with a caller-supplied store.
+///
+/// # Errors
+/// See [`StartError`].
+pub async fn listen_with(config: Config, store: Box<dyn Store>) -> Result<Handle, StartError> {
+    let (handle, components) = Components::start(&config, Partitions::ONE, /* forwarder */ None).await?;
+    components.spawn_partition(config, store)?;
+    Ok(handle)
 }
 
 /// Returns a function for `map_err` that names the action that failed.

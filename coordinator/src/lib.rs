@@ -34,8 +34,8 @@
 //
 // A module imports only from the rows below its own.
 //
-//   cli/, main.rs    The binary `ratifyd`, which uses only the public API
-//   deprecated.rs    Module paths of earlier releases
+//   cli/, main.rs    The binary `ratifyd`, which uses only the crate's public items
+//   spi.rs           The public paths of the items that are not meant for applications
 //   coordinator.rs   Startup and shutdown
 //   http/            The HTTP API
 //   ui/              The dashboard's static files
@@ -61,36 +61,21 @@ mod clock;
 mod cluster;
 mod config;
 mod coordinator;
-mod deprecated;
 mod error;
 mod http;
-pub mod migration;
+mod migration;
 mod partitions;
 mod reload;
 mod secure_file;
-pub mod store;
+pub mod spi;
+mod store;
 mod systemd;
 mod telemetry;
 mod tls;
 mod ui;
-pub mod writer;
+mod writer;
 
-pub use access::{check_files, issue_token};
-pub use clock::{Clock, SystemClock};
-pub use config::{
-    ClientAuth, Config, ConfigError, EtcdConfig, Periods, PostgresConfig, ServerName, ServerNameError, Sources,
-    StoreKind, TlsVersion,
-};
+pub use access::issue_token;
+pub use config::{ClientAuth, Config, ConfigError, EtcdConfig, PostgresConfig, StoreKind, TlsVersion};
 pub use coordinator::{Coordinator, Handle};
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use deprecated::moving;
-pub use error::{ClusterError, Failure, StartError};
-pub use http::{Frontend, OPENAPI};
-pub use reload::Reloader;
-pub use systemd::Supervisor;
-pub use telemetry::log::{LogFormat, flush_log, log_to_stderr, print_exit_message};
-
-// A former name, kept for compatibility. It is hidden from rustdoc except in the API compatibility check, which builds
-// with `--cfg released_paths`.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use self::print_exit_message as say_last;
+pub use error::{Failure, StartError};

@@ -25,8 +25,8 @@ CONNECTOR_FEATURES=(ratified-features/connectors ratified-crash/connectors inges
 EVERYTHING=(--workspace "${CONNECTOR_FEATURES[@]/#/--features=}" --locked)
 BENCHMARKS=(ratified-bench ratified-compare ratified-loads)
 WORKSPACE=("${EVERYTHING[@]}" "${BENCHMARKS[@]/#/--exclude=}")
-# CI only lints tests/programs, and the demos that repeat the kill matrix. Their areas and `scripts/test long` run them.
-LINTED_ONLY=(ratified-programs orders timely-sink relay kafka-relay pulsar-relay)
+# CI only lints the demos that repeat the kill matrix. Their areas and `scripts/test long` run them.
+LINTED_ONLY=(orders timely-sink relay kafka-relay pulsar-relay)
 TESTED=("${WORKSPACE[@]}" "${LINTED_ONLY[@]/#/--exclude=}")
 REST=("${TESTED[@]}" "${CORE_PACKAGES[@]/#/--exclude=}")
 
@@ -90,7 +90,7 @@ select_area() {
     processes) PACKAGES=(ratified-tests) IS_CORE=true PROGRAMS=(ratified-coordinator ratified-cli) NEEDS=(etcd faults axe) ;;
     simulation) PACKAGES=(ratified-simulation ratified-network ratified-fuzz-targets) ;;
     compat)
-      PACKAGES=(ratified-compat ratified-programs)
+      PACKAGES=(ratified-compat)
       PROGRAMS=(ratified-coordinator ingest) FEATURES=(ingest/parquet ingest/s3) NEEDS=(native etcd mariadb servers kafka iceberg pulsar)
       ;;
     examples)

@@ -1,18 +1,16 @@
 """Renders rustdoc's types as text. Argument names, lifetimes and module paths are left out: they are free to change."""
 
+import re
 from typing import Any
 
 Json = dict[str, Any]
 
 
 class Signatures:
-    def __init__(self, paths: Json, owner: int | None = None, defaults: Json | None = None) -> None:
-        """Type parameters in `defaults` are rendered as a program sees them that does not name them on the type `owner`."""
+    def __init__(self, paths: Json) -> None:
         self.paths = paths
-        self.owner = owner
-        self.defaults = defaults or {}
 
-    def function(self, function: Json) -> str:
+    def function(self, name: str, function: Json) -> str:
         generics, signature = function["generics"], function["sig"]
         bounded = [
             (parameter["name"], parameter["kind"]["type"]["bounds"])
@@ -23,10 +21,14 @@ class Signatures:
             for predicate in generics["where_predicates"]
             if "bound_predicate" in predicate
         ]
-        where = ", ".join(sorted(f"{name}: {self.bounds(bounds)}" for name, bounds in bounded if self.bounds(bounds)))
+        where = ", ".join(sorted(f"{one}: {self.bounds(bounds)}" for one, bounds in bounded if self.bounds(bounds)))
         prefix = "".join(f"{word} " for word in ("const", "async") if function["header"][f"is_{word}"])
         call = self.call([argument for _, argument in signature["inputs"]], signature["output"])
-        return f"{prefix}fn{call}" + (f" where {where}" if where else "")
+        # Shows a method of `#[async_trait]` as it is written.
+        if boxed := re.fullmatch(r"(.*) -> Pin<Box<dyn Future<Output = (.*)> \+ Send>>", call):
+            prefix = "async "
+            call = f"{boxed[1]} -> {boxed[2]}"
+        return f"{prefix}fn {name}{call}" + (f" where {where}" if where else "")
 
     def call(self, inputs: list[Json], output: Json | None) -> str:
         return f"({', '.join(map(self.type, inputs))})" + (f" -> {self.type(output)}" if output else "")
@@ -42,8 +44,6 @@ class Signatures:
             return name + self.call(call["inputs"], call["output"])
         angled = arguments.get("angle_bracketed", {"args": [], "constraints": []})
         types = [one["type"] for one in angled["args"] if "type" in one]
-        if path["id"] == self.owner and types and types[-1].get("generic") in self.defaults:
-            types.pop()
         parts = [self.type(one) for one in types] + [
             f"{one['name']} = {self.type(one['binding']['equality']['type'])}"
             for one in angled["constraints"]
@@ -54,8 +54,6 @@ class Signatures:
     def type(self, value: Json) -> str:
         kind, inner = next(iter(value.items()))
         match kind:
-            case "generic" if inner in self.defaults:
-                return self.type(self.defaults[inner])
             case "generic" | "primitive":
                 return str(inner)
             case "resolved_path":

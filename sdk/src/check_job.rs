@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 
 use ratified_runtime::{
-    job::{JobBuilder, JobOutput, JobSource, RunError, check_job_with},
+    job::{JobBuilder, JobSource, RunError},
+    spi::{JobOutput, check_job_with},
     testkit::MemorySink,
 };
 

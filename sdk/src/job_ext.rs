@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use ratified_runtime::{
     TwoPhaseSink,
-    job::{EmbeddedLauncher, JobBuilder, JobSource, NamedSink},
+    job::{JobBuilder, JobSource, NamedSink},
+    spi::{EmbeddedLauncher, ProcessOptions},
 };
 
 #[cfg(feature = "embedded")]
@@ -35,14 +36,16 @@ pub trait JobExt: sealed::Sealed {
 impl<J: JobSource, S: TwoPhaseSink> sealed::Sealed for JobBuilder<J, S> {}
 
 impl<J: JobSource, S: TwoPhaseSink> JobExt for JobBuilder<J, S> {
-    fn state_dir(self, dir: impl Into<PathBuf>) -> Self {
-        self.with_state_dir(dir.into(), LAUNCHER)
+    fn state_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.set_state_dir(dir.into(), LAUNCHER);
+        self
     }
 
     #[cfg(feature = "prometheus")]
-    fn serve_metrics(self, address: impl std::fmt::Display) -> Self {
+    fn serve_metrics(mut self, address: impl std::fmt::Display) -> Self {
         let service = crate::prometheus::serve(address.to_string(), self.readiness());
-        self.with_service(Box::pin(service))
+        self.set_service(Box::pin(service));
+        self
     }
 }
 
@@ -56,7 +59,8 @@ pub trait JobSinkExt: sealed::Sealed {
 impl<S: TwoPhaseSink> sealed::Sealed for NamedSink<S> {}
 
 impl<S: TwoPhaseSink> JobSinkExt for NamedSink<S> {
-    fn state_dir(self, dir: impl Into<PathBuf>) -> Self {
-        self.with_state_dir(dir.into(), LAUNCHER)
+    fn state_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.set_state_dir(dir.into(), LAUNCHER);
+        self
     }
 }

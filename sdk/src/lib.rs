@@ -84,94 +84,132 @@ pub use ratified_kafka as kafka;
 #[cfg(feature = "object_store")]
 #[doc(inline)]
 pub use ratified_object_store as object_store;
+/// **Feature `postgres`.**
 #[cfg(feature = "postgres")]
-// Inlining would also copy all of rustls and tokio-postgres, which the connector re-exports.
-#[doc(no_inline)]
+#[doc(inline)]
 pub use ratified_postgres as postgres;
 /// **Feature `pulsar`.**
 #[cfg(feature = "pulsar")]
 #[doc(inline)]
 pub use ratified_pulsar as pulsar;
+/// What our own connectors and tests need besides the public API. Nothing there is promised.
+#[doc(no_inline)]
+pub use ratified_runtime::spi;
 /// **Feature `topic`.**
 #[cfg(feature = "topic")]
 #[doc(inline)]
 pub use ratified_runtime::topic;
-// Keeps every released path. The modules below document these items, and scripts/surface checks the paths.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use ratified_runtime::*;
 #[doc(inline)]
 pub use ratified_runtime::{
-    BoxError, Cause, Client, EngineSink, JobSink, RuntimeError, author, half, install_tls_provider, job::Job, runtime,
-    value,
+    BoxError, Cause, Client, EngineSink, JobSink, RuntimeError, author, half, install_tls_provider, job, value,
+};
+
+// Short paths for the most common imports.
+#[doc(no_inline)]
+pub use self::{
+    author::{
+        CheckpointHint, CommitOrder, Committed, ErrorScope, RecordSize, SinkCommitter, SinkError, SinkWriter,
+        TwoPhaseSink, TxnContext, direct,
+    },
+    client::{Credential, Recovered, TxnError, pending},
+    engine::{
+        Barrier, BarrierKind, CheckpointId, EngineSinkBuilder, JobSinkBuilder, Mode, SinkName, Snapshot,
+        SnapshotElement, Worker,
+    },
+    job::Job,
+    protocol::{ApiError, ApiOptions, ClientName, CoordinatorApi, Epoch, Outcome, TxnId, TxnQuery, TxnState},
 };
 
 /// For users of [`Client`]: its transactions, and the settings of a connection to a coordinator.
 pub mod client {
     #[doc(inline)]
     pub use ratified_runtime::{
-        AbortedTxn, ClientBuilder, CommittedTxn, Credential, LastCommit, OpenTxn, PreparedTxn, Recovered, RetryDelays,
-        Tls, Tracer, TxnError, TxnOutcome, pending,
+        AbortedTxn, ClientBuilder, CommittedTxn, Credential, LastCommit, OpenTxn, PreparedTxn, Recovered, Tls,
+        TxnError, TxnOutcome,
     };
+
+    /// The local record of unfinished transaction ids. By default, it is in memory.
+    pub mod pending {
+        #[doc(inline)]
+        pub use ratified_runtime::FileStore;
+    }
 }
 
-/// For users of a stream engine: the barriers, snapshots and settings of an [`EngineSink`].
+/// For programs that drive a sink themselves: the settings of an [`EngineSink`] or a [`JobSink`], and an engine's
+/// barriers and snapshots.
 pub mod engine {
     #[doc(inline)]
     pub use ratified_runtime::{
-        Barrier, BarrierKind, CheckpointId, EngineSinkBuilder, Lost, LostPolicy, Mode, OpenReport, SinkName, Snapshot,
-        SnapshotElement, UnnamedPolicy, Worker, participant,
+        Barrier, BarrierKind, CheckpointId, EngineSinkBuilder, JobSinkBuilder, Lost, LostPolicy, Mode, OpenReport,
+        SinkBuilder, SinkName, Snapshot, SnapshotElement, UnnamedPolicy, Worker, participant,
     };
 }
 
-/// The wire protocol of the coordinator: its types, and [`CoordinatorApi`], which has a method for each route.
+/// [`CoordinatorApi`], which has a method for each route of the coordinator, and the types of transactions and clients.
+///
+/// The crate `ratified-protocol` also has the types of the remaining routes, which serve `ratify` and the dashboard.
 pub mod protocol {
-    #[cfg_attr(not(released_paths), doc(hidden))]
-    #[allow(deprecated, reason = "a released path")]
-    pub use ratified_runtime::MetStore;
     #[doc(inline)]
-    pub use ratified_runtime::{
-        ApiError, ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, DryRun, EventQuery,
-        ParticipantQuery, StoreIdentity, StuckQuery, TxnQuery, protocol::*,
+    pub use ratified_protocol::{
+        AbortRequest, AcceptRequest, BeginRequest, ClientItem, ClientName, Code, CommitRequest, EndReason, Epoch,
+        Generation, IdError, List, MaybeKnown, OpenRequest, OpenResponse, Outcome, ParticipantName, Payload,
+        PrepareRequest, Problem, ShortText, TimeoutMs, Txn, TxnId, TxnState, Verdict,
     };
+    #[doc(inline)]
+    pub use ratified_runtime::{ApiError, ApiOptions, ClientQuery, CoordinatorApi, TxnQuery};
+}
+
+/// **Feature `delta` or `iceberg`.** The sink that both kinds of table share, with its options.
+#[cfg(any(feature = "delta", feature = "iceberg"))]
+pub mod lake {
+    #[doc(inline)]
+    pub use ratified_lake::{LakeSink, format::TableFormat};
 }
 
 /// **Feature `embedded`.** A coordinator that runs inside the job's process.
 #[cfg(feature = "embedded")]
 pub mod embedded {
-    pub use ratified_coordinator::*;
-}
+    #[doc(inline)]
+    pub use ratified_coordinator::{Config, Coordinator, Handle, StartError, issue_token};
 
-/// Jobs that take their own checkpoints: a source, a transform and a sink. Start with [`Job`].
-///
-/// # Compiler errors
-///
-/// * `Serialize` or `Deserialize` is not implemented for your type: the sink or the source needs it. Add the `derive`.
-/// * The same message for an error type: a function in `map` returns a `Result`. Use `try_map(|x| Ok(f(x)?))`.
-/// * The same message for an `async` block: a function in `map` is async. Use `map_async`.
-/// * Type annotations needed at a source: name the record type, as in `CsvSource::<Order>::new(path)`.
-/// * Type annotations needed in `partition_by`: name the closure's argument type, as in `|order: &Order|`.
-/// * Type mismatch resolving `Record`: the sink expects another type than the last step emits. Change the step, or the argument
-///   of `partition_by`.
-/// * No method `parse`: another step precedes it. Move it first, or reject the input in `try_map`.
-/// * No method `state_dir` or `dead_letters`: the call precedes `sink`. Move it after `sink`.
-/// * Expected `Box<dyn Error>`, found `Error` of anyhow: call `.errors::<anyhow::Error>()` before the step.
-/// * Lifetime may not live long enough, in `parse`: that step borrows its input. Clone the value, or use `try_map`.
-/// * `&str` is not a sink: `dead_letters` needs a sink, such as `FileSink::json("rejects")`.
-/// * `FileSource<_>: From<&str>` is not satisfied: `DirectorySource` needs a format. Write
-///   `DirectorySource::new(CsvSource::<Order>::new("inbox/*.csv"))`.
-pub mod job {
-    #[cfg(feature = "postgres")]
-    pub use ratified_postgres::{PostgresPosition, PostgresSource};
-    pub use ratified_runtime::job::*;
+    /// Restores a coordinator's backup into a directory.
+    pub mod backup {
+        #[doc(inline)]
+        pub use ratified_coordinator::backup::restore;
+    }
 }
 
 /// **Feature `testkit`.** Tests for sinks and jobs. See [`SinkHarness`](testkit::SinkHarness) for a sink. With the feature `embedded`, `check_job`
 /// tests a job, `check_client` tests a program with a `Client`, and `TestCoordinator` injects single faults.
 #[cfg(feature = "testkit")]
 pub mod testkit {
-    pub use ratified_runtime::{job::JobOutput, testkit::*};
+    pub use ratified_runtime::testkit::{
+        BEHAVIOURS, CANCELLATION_CHECKS, DIRECT_CHECKS, DIRECT_KILL_CHECKS, Failure, HarnessError, KILL_CHECKS,
+        KillHarness, Medium, MemoryHooks, MemorySink, OPTIONAL_METHOD_CHECKS, Report, SinkCall, SinkHarness,
+        SinkMethod, a_new_process_keeps_earlier_output, abort_leaves_committed_data, abort_leaves_other_transactions,
+        abort_of_nothing_succeeds, abort_removes_staged_data, abort_twice_succeeds,
+        abort_without_a_handle_removes_staged_data, an_older_commit_is_still_already,
+        another_destination_presumes_no_abort, cancelled_abort_can_be_completed, cancelled_commit_can_be_repeated,
+        cancelled_commit_publishes_once, cancelled_direct_commit_is_settled, cancelled_staging_publishes_nothing,
+        check_record_stages_nothing, claims_are_shared_and_apart_from_the_output,
+        commit_after_a_crash_makes_the_records_visible, commit_after_abort_is_rejected,
+        commit_from_another_instance_makes_the_records_visible, commit_makes_exactly_its_records_visible,
+        commit_twice_is_already, commits_at_once_apply_once, commits_keep_their_order, decide_publishes_once,
+        dropped_writer_is_settled_as_aborted, empty_transaction_commits, fence_leaves_prepared_data,
+        frozen_owner_cannot_commit_after_an_abort, handle_survives_its_encoding,
+        invalid_record_is_rejected_before_decide, killed_abort_can_be_completed, killed_commit_publishes_once,
+        killed_direct_commit_is_settled, killed_staging_publishes_nothing, large_transaction_is_whole,
+        list_staged_names_staged_data_only, list_staged_tells_clients_apart, list_visible_names_what_was_committed,
+        lost_response_is_settled_as_committed, one_id_of_two_clients_is_two_transactions,
+        open_data_of_a_crash_is_removed, open_transaction_blocks_no_check, prepared_data_survives_a_kill,
+        proof_of_a_commit_survives_a_kill, run_all, run_cancellations, run_direct, run_direct_kills, run_every_mode,
+        run_kills, run_optional_methods, staged_data_is_invisible, try_write_stages_all_or_nothing,
+        two_transactions_are_independent, undecided_data_is_removed_after_a_kill, undo_write_removes_the_last_batch,
+        wrapper_keeps_optional_methods, write_borrowed_leaves_its_records, write_error_surfaces_at_pre_commit,
+        writers_at_once_are_independent,
+    };
     #[cfg(feature = "sql")]
-    pub use ratified_sqlx::{HandlerCheck, HandlerMistake, check_driver, check_handler};
+    pub use ratified_sqlx::spi::{HandlerCheck, HandlerMistake, check_driver, check_handler};
 
     #[cfg(feature = "embedded")]
     pub use crate::{
@@ -183,21 +221,10 @@ pub mod testkit {
     };
 }
 
-/// The file and composite sinks, and the sinks of the enabled connectors.
+/// The file and composite sinks, and the sink for your own SQL.
 pub mod sinks {
-    #[cfg(feature = "delta")]
-    pub use ratified_delta as delta;
-    #[cfg(feature = "iceberg")]
-    pub use ratified_iceberg as iceberg;
-    #[cfg(feature = "kafka")]
-    pub use ratified_kafka as kafka;
-    #[cfg(feature = "object_store")]
-    pub use ratified_object_store as object_store;
-    #[cfg(feature = "postgres")]
-    pub use ratified_postgres as postgres;
-    #[cfg(feature = "pulsar")]
-    pub use ratified_pulsar as pulsar;
-    pub use ratified_runtime::sinks::*;
+    #[doc(inline)]
+    pub use ratified_runtime::sinks::{composite, file};
     /// **Feature `sql`, or that of a driver.**
     #[cfg(feature = "sql")]
     #[doc(inline)]

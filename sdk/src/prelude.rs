@@ -32,11 +32,9 @@ pub use crate::pulsar::{Pulsar, PulsarEvent, PulsarMessage, PulsarSchema, Pulsar
 /// **Feature of your driver, such as `sqlx08-postgres`.**
 #[cfg(feature = "sql")]
 pub use crate::sinks::sql::SqlSink;
-#[cfg(any(feature = "sqlx-mysql", feature = "sqlx-postgres"))]
-pub use crate::sinks::sql::SqlxSink;
 pub use crate::{
-    BoxError, Cause, JobSink, UnknownFields,
-    author::Partition,
+    BoxError, Cause, JobSink,
+    author::{Partition, UnknownFields},
     direct::{Direct, Spool},
     job::{
         CustomSource, DeadLetter, DeadLetterBudget, DirectorySource, Job, JsonLinesSource, LineSource, MemorySource,

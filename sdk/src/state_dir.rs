@@ -12,11 +12,14 @@ use std::{
     time::Duration,
 };
 
-use ratified_coordinator::{Config, Coordinator, Handle, StartError, issue_token, store::StoreError};
+use ratified_coordinator::{
+    Config, Handle, StartError, issue_token,
+    spi::{start_on_data_dir, store::StoreError},
+};
 use ratified_runtime::{
     ApiOptions, BoxError, Cause, CoordinatorApi, Credential,
-    author::create_private_dir,
-    job::{EmbeddedLauncher, Service, StopHandle},
+    job::StopHandle,
+    spi::{EmbeddedLauncher, Service, create_private_dir},
 };
 
 const PERMISSIONS: &str = "write = [\"*\"]\noperate = [\"*\"]\nmetrics = true\nadmin = true\n";
@@ -68,12 +71,12 @@ async fn start(dir: &Path, done: StopHandle) -> Result<(CoordinatorApi, Service)
 /// The coordinator of a job that was dropped keeps its store until it has finished its last write.
 pub(crate) async fn start_coordinator(config: Config) -> Result<Handle, StartError> {
     for _ in 0..STORE_ATTEMPTS {
-        match Coordinator::start_on_data_dir(config.clone()).await {
+        match start_on_data_dir(config.clone()).await {
             Err(StartError::Store(StoreError::Locked { .. })) => tokio::time::sleep(LOCK_PAUSE).await,
             started => return started,
         }
     }
-    Coordinator::start_on_data_dir(config).await
+    start_on_data_dir(config).await
 }
 
 async fn lock(dir: &Path) -> Result<File, BoxError> {

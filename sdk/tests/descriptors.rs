@@ -4,8 +4,9 @@
 mod support;
 
 use ratified::{
-    pending::{FileStore, PendingStore},
+    pending::FileStore,
     sinks::file::{FileSink, read_target},
+    spi::PendingStore,
 };
 use support::descriptors::{client, dir_of_child, outcomes_with_few_files, run_with_few_files, take_all_but};
 use tempfile::TempDir;

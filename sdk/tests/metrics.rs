@@ -12,9 +12,10 @@ use metrics::{
     Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
 use ratified::{
-    Lost, LostPolicy, SinkError, Snapshot,
-    protocol::{Resolution, ResolveRequest},
+    SinkError, Snapshot,
+    engine::{Lost, LostPolicy},
 };
+use ratified_protocol::{Resolution, ResolveRequest};
 use support::{World, checkpoint, client, completed, name};
 
 type Values = Arc<Mutex<BTreeMap<String, f64>>>;

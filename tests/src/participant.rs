@@ -18,7 +18,7 @@ use std::{
 
 use ratified::{
     BoxError, ClientName, Epoch, TxnId,
-    participant::{Participant, ParticipantError},
+    engine::participant::{Participant, ParticipantError},
     pending::FileStore,
     sinks::file::FileSink,
 };

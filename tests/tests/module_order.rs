@@ -12,22 +12,21 @@ use std::{
 #[rustfmt::skip]
 const PROTOCOL: &[&str] = &[
     "escaped", "forwarding", "job_position", "trace", "json", "ids", "value", "txn_state", "check_back", "store", "backup",
-    "response", "request", "access", "deprecated",
+    "response", "request", "access",
 ];
 
-const CORE: &[&str] =
-    &["types", "client_map", "preserver", "waiting", "state", "requests", "machine", "recovery", "deprecated"];
+const CORE: &[&str] = &["types", "client_map", "preserver", "waiting", "state", "requests", "machine", "recovery"];
 
 #[rustfmt::skip]
 const CLUSTER: &[&str] = &[
     "limits", "partition", "etcd", "schema", "machine", "membership", "ownership", "compaction", "log", "migration",
-    "routing", "deprecated",
+    "routing",
 ];
 
 #[rustfmt::skip]
 const SERVER: &[&str] = &[
     "clock", "secure_file", "systemd", "config", "tls", "access", "store", "telemetry", "reload", "writer", "error",
-    "partitions", "cluster", "backup", "migration", "ui", "http", "coordinator", "deprecated",
+    "partitions", "cluster", "backup", "migration", "ui", "http", "coordinator", "spi",
 ];
 
 #[rustfmt::skip]
@@ -47,8 +46,8 @@ const RUNTIME: &[&str] = &[
     "job",
     // The built-in connectors.
     "files", "topic",
-    // Public names and paths of earlier releases.
-    "deprecated", "runtime",
+    // What our own connectors need besides the public API.
+    "spi",
 ];
 
 /// The folders of the runtime's `job`. Its single files come before all of them.

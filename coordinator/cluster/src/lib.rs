@@ -42,7 +42,6 @@
 //! | [`limits`] | Sizes that keep requests within etcd's limits |
 
 pub mod compaction;
-mod deprecated;
 pub mod etcd;
 pub mod limits;
 pub mod log;
@@ -53,9 +52,3 @@ pub mod ownership;
 pub mod partition;
 pub mod routing;
 pub mod schema;
-
-pub use deprecated::*;
-pub use log::Log;
-pub use membership::View;
-pub use partition::{Partition, Partitions, PartitionsError};
-pub use schema::{Keys, NodeId, Seq};

@@ -10,21 +10,17 @@ pub const MAX_TXN_OPERATIONS: usize = 100;
 /// The maximum size of the keys and values in one write of a log compaction. A larger record is written alone.
 pub const MAX_COMPACTION_TXN_BYTES: usize = 512 * 1024;
 
-/// The lowest value of the setting `etcd_max_entry_bytes`. The largest possible record fits in a log entry of this
-/// size.
-pub const MIN_ENTRY_BYTES: usize = 256 * 1024;
-
 /// The highest and default value of the setting `etcd_max_entry_bytes`. A log entry of this size fits in one etcd
 /// request.
 pub const MAX_ENTRY_BYTES: usize = 1024 * 1024;
 
 /// The maximum number of compacted records per read while a partition is loaded.
-pub const MAP_PAGE: u32 = 500;
+pub(crate) const MAP_PAGE: u32 = 500;
 
 /// The maximum number of log entries per read while a partition is loaded.
 ///
 /// Most entries are short. Their total size is bounded too, because appends wait for compaction when the log is long.
-pub const LOG_PAGE: u32 = 256;
+pub(crate) const LOG_PAGE: u32 = 256;
 
 /// The target size of a page: half of the 4 MiB that the HTTP/JSON gateway of early etcd 3.4 releases can return.
 ///
@@ -34,10 +30,10 @@ pub const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// The maximum number of [cells](crate::schema::Cell) per read during a log compaction. It is small because one cell
 /// can be as large as a log entry.
-pub const CELL_PAGE: usize = 32;
+pub(crate) const CELL_PAGE: usize = 32;
 
 /// The maximum number of nodes in a cluster.
-pub const MAX_MEMBERS: u32 = 1000;
+pub(crate) const MAX_MEMBERS: u32 = 1000;
 
 /// The maximum number of partitions that one node takes over and loads concurrently.
-pub const MAX_LOADS_AT_ONCE: usize = 4;
+pub(crate) const MAX_LOADS_AT_ONCE: usize = 4;

@@ -69,7 +69,7 @@ impl Partitions {
     }
 
     /// Returns the partition of a client, like [`of`](Self::of), given its name as stored bytes.
-    pub fn of_name(self, name: &[u8]) -> Partition {
+    pub(crate) fn of_name(self, name: &[u8]) -> Partition {
         self.of_hash(fnv1a(without_slot(name)))
     }
 

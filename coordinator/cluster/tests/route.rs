@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::{collection::vec, prelude::*};
 use ratified_cluster::{
-    Partition, Partitions,
+    partition::{Partition, Partitions},
     routing::{
         Cursors, ForwardFailure, Owner, PageAllocation, PartitionLocation, PartitionPageTokens, Ranked, RequestRouter,
         RoutingStep, allocate_page, merge_by_name, merge_by_rank,
     },
 };
-use ratified_protocol::{ClientItem, ClientName, Decision, DecisionsAnswer, Epoch, List, Outcome};
+use ratified_protocol::{ClientItem, ClientName, Decision, DecisionsResponse, Epoch, List, Outcome};
 
 /// A list item that is sorted by its rank. The id distinguishes items of equal rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,10 +128,10 @@ proptest! {
             // Request `size` items from each partition. Together that can be more than the merged page holds, but a
             // partition's page cannot be cut short, because its token would then skip the dropped items. So
             // `allocate_page` computes each partition's share of the merged page. It keeps the pages that fit
-            // completely (`whole`). The other partitions with a share (`again`) get a second request, for just that
-            // many items.
+            // completely (`complete`). The other partitions with a share (`partial`) get a second request, for just
+            // that many items.
             let full_pages = starts.keys().map(|partition| request(*partition, size)).collect();
-            let PageAllocation { whole: mut pages, again: shares } = allocate_page(full_pages, size);
+            let PageAllocation { complete: mut pages, partial: shares } = allocate_page(full_pages, size);
             pages.extend(shares.into_iter().map(|(partition, share)| request(partition, share)));
             // Advance each partition's token past the page that is used, and merge the items.
             let mut items = BTreeMap::new();
@@ -228,13 +228,13 @@ proptest! {
         // The number of forwards that reached a node.
         let mut delivered = 0;
         for (poll_count, (location, is_reachable)) in polls.into_iter().enumerate() {
-            // The partition is served by another node, has no owner, is being loaded here, or is served here. `loads`
-            // is the owner's epoch.
+            // The partition is served by another node, has no owner, is being loaded here, or is served here.
+            // `load_count` is the owner's epoch.
             let location = match location {
-                0 => PartitionLocation::There(Owner { url: String::new(), loads: poll_count as u64 }),
-                1 => PartitionLocation::Nowhere,
+                0 => PartitionLocation::Remote(Owner { url: String::new(), load_count: poll_count as u64 }),
+                1 => PartitionLocation::Unserved,
                 2 => PartitionLocation::Loading,
-                _ => PartitionLocation::Here,
+                _ => PartitionLocation::Local,
             };
             // `false` means that the request's deadline has not passed.
             match router.next(&location, poll_count as u64, false) {
@@ -246,14 +246,14 @@ proptest! {
                         delivered += 1;
                         ForwardFailure::NotOwner
                     } else {
-                        ForwardFailure::Unreached
+                        ForwardFailure::NotSent
                     };
                     // `Some` is the error with which the router gives up.
                     if router.on_forward_failure(failure).is_some() {
                         break;
                     }
                 }
-                RoutingStep::Serve | RoutingStep::Refuse(_) => break,
+                RoutingStep::Serve | RoutingStep::Reject(_) => break,
             }
         }
         prop_assert!(delivered <= 2);
@@ -265,7 +265,7 @@ proptest! {
 /// The decisions are numbered from 1, and each carries its number in its client name, `p<partition>.<number>`. `load`
 /// is the epoch of the partition's owner. A cursor is `<load>.<last number returned>`. A cursor from another owner
 /// restarts the poll from the first decision. A response has at most 400 decisions.
-fn poll_partition(partition: Partition, decision_count: u64, load: u64, cursor: Option<&str>) -> DecisionsAnswer {
+fn poll_partition(partition: Partition, decision_count: u64, load: u64, cursor: Option<&str>) -> DecisionsResponse {
     let after: u64 = match cursor.map(|cursor| cursor.split_once('.').unwrap()) {
         Some((cursor_load, number)) if cursor_load == load.to_string() => number.parse().unwrap(),
         _ => 0,
@@ -275,5 +275,5 @@ fn poll_partition(partition: Partition, decision_count: u64, load: u64, cursor: 
     let decision = |number: u64| {
         Decision::new(format!("p{partition}.{number}").parse().unwrap(), id.parse().unwrap(), Outcome::Committed, None)
     };
-    DecisionsAnswer::new((after + 1..=last).map(decision).collect(), format!("{load}.{last}"))
+    DecisionsResponse::new((after + 1..=last).map(decision).collect(), format!("{load}.{last}"))
 }

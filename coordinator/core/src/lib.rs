@@ -55,7 +55,6 @@
 //   types/          Requests, responses, effects, records and other plain values
 
 mod client_map;
-mod deprecated;
 mod machine;
 mod preserver;
 mod recovery;
@@ -64,13 +63,12 @@ mod state;
 mod types;
 mod waiting;
 
-pub use deprecated::*;
 pub use machine::{StateMachine, check_invariants};
 pub use recovery::{LineageFull, LoadHistory, Recovery, RecoveryError, Restoration, StorePart};
 pub use requests::describe_retirement;
 pub use types::{
-    Answer, AuditFrom, AuditRecord, ByRecord, CheckBackEvent, CheckBackRecord, ClientNames, ClientRecord,
-    DecisionRecord, Effect, Gauges, Input, Key, LastCommittedRecord, Limits, Lineage, Now, OperatorAction,
+    ActorRecord, AuditFrom, AuditRecord, CheckBackEvent, CheckBackRecord, ClientNames, ClientRecord, DecisionRecord,
+    Effect, Gauges, Input, Key, LastCommittedRecord, Limits, Lineage, MachineResponse, Now, OperatorAction,
     OperatorRequest, Origin, OutcomeRecord, Ownership, OwnershipEvent, Page, ParticipantEntry, ParticipantRecord,
     Record, Request, Revision, Stats, StuckFilter, SubjectRecord, Success, Sweep, Ticket, TransactionRecord,
     Transition, TxnCall, TxnFilter, Uptime, Write,

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ratified_coordinator::store::StoreError;
+use ratified_coordinator::spi::store::StoreError;
 use walkdir::WalkDir;
 
 use crate::MigrateError;

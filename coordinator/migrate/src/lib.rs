@@ -25,11 +25,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ratified_coordinator::{
-    backup::import_legacy,
+use ratified_coordinator::spi::{
+    import_legacy,
     store::{
         StoreError,
-        log::legacy::{ENGINE, ORIGINAL, Stage, WORK},
+        legacy::{ENGINE, ORIGINAL, Stage, WORK},
     },
 };
 

@@ -2,9 +2,9 @@
 
 use std::{fmt, path::PathBuf};
 
-use ratified_coordinator::store::{
+use ratified_coordinator::spi::store::{
     StoreError,
-    log::legacy::{ORIGINAL, command},
+    legacy::{ORIGINAL, command},
 };
 use thiserror::Error;
 

@@ -15,7 +15,10 @@ use std::{
 
 use ratified_coordinator::{
     backup,
-    store::{EmbeddedOptions, EmbeddedStore, Store as _},
+    spi::{
+        check_store,
+        store::{EmbeddedOptions, EmbeddedStore, Store as _},
+    },
 };
 use rustix::process::{Signal, geteuid, getpid, kill_process};
 use tempfile::TempDir;
@@ -82,7 +85,7 @@ fn assert_needs_migration(dir: &Path) {
     let elsewhere = TempDir::new().unwrap();
     let errors = [
         EmbeddedStore::open(EmbeddedOptions::new(dir)).unwrap_err().to_string(),
-        backup::check(dir).unwrap_err().to_string(),
+        check_store(dir).unwrap_err().to_string(),
         backup::restore(dir, elsewhere.path()).unwrap_err().to_string(),
         backup::restore(elsewhere.path(), dir).unwrap_err().to_string(),
     ];

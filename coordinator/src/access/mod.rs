@@ -19,7 +19,7 @@ use std::{
 
 pub use issue_token::issue_token;
 use rate_limit::RateLimit;
-use ratified_protocol::{CallerName, Grants, Permissions, WallTime, WhoAmIAnswer, check_token};
+use ratified_protocol::{CallerName, Grants, Permissions, WallTime, WhoAmIResponse, check_token};
 use token_file::TokenFile;
 
 use crate::{
@@ -65,8 +65,8 @@ impl Caller {
     }
 
     /// Returns the response to `GET /v1/whoami`.
-    pub(crate) fn who_am_i(&self) -> WhoAmIAnswer {
-        WhoAmIAnswer::new(self.name.clone(), self.expires, self.permissions.granted().clone())
+    pub(crate) fn who_am_i(&self) -> WhoAmIResponse {
+        WhoAmIResponse::new(self.name.clone(), self.expires, self.permissions.granted().clone())
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn write_contents(
 ) -> Result<(), StoreError> {
     // Every write carries a fencing token, called a claim. The lock on the data directory already excludes other
     // writers, so a placeholder is enough.
-    let claim = Claim { loads: 0, nonce: LoadNonce::new(Uuid::nil()) };
+    let claim = Claim { load_count: 0, nonce: LoadNonce::new(Uuid::nil()) };
     let last_batch = 0;
     write_contents_after(store, claim, last_batch, contents, on_progress)
 }

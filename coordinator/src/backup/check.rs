@@ -25,7 +25,7 @@ const RESTORE_BACKUP: &str = "restore a backup";
 /// The remedy for records that are intact but contradict each other.
 const REPORT_BUG: &str = "a coordinator wrote inconsistent records; restore a backup and report the bug";
 
-/// A problem found by [`check`].
+/// A problem found by [`check_store`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
@@ -35,7 +35,7 @@ pub struct Finding {
     pub remedy: &'static str,
 }
 
-/// The result of [`check`].
+/// The result of [`check_store`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CheckReport {
@@ -54,7 +54,7 @@ pub struct CheckReport {
 ///
 /// # Errors
 /// Fails if the path cannot be read, is in use, needs migration, or is not a store. Damage is reported as a finding.
-pub fn check(path: &Path) -> Result<CheckReport, StoreError> {
+pub fn check_store(path: &Path) -> Result<CheckReport, StoreError> {
     match read_records(path) {
         Ok(records) => Ok(check_records(records)),
         Err(error @ (StoreError::Damaged { .. } | StoreError::Missing { .. })) => {

@@ -26,8 +26,8 @@
 // Import:  `legacy_import.rs` writes the records that `ratifyd-migrate` has read from an old format.
 
 mod bulk_write;
-mod check;
-mod legacy_import;
+pub(crate) mod check;
+pub(crate) mod legacy_import;
 mod read;
 mod restore;
 mod stream;
@@ -35,14 +35,7 @@ mod stream;
 pub(crate) use bulk_write::write_contents;
 #[cfg(feature = "postgres")]
 pub(crate) use bulk_write::write_contents_after;
-pub(crate) use check::check_records;
-pub use check::{CheckReport, Finding, check};
-#[doc(hidden)]
-pub use legacy_import::import_legacy;
+pub(crate) use check::{Finding, check_records};
 pub(crate) use restore::new_restoration;
 pub use restore::{RestoreError, Restored, restore};
 pub(crate) use stream::{StreamControl, stream_snapshot};
-
-// Names of earlier releases.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use self::CheckReport as Checked;

@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::{
     bulk_write::write_contents,
-    check::{Finding, check},
+    check::{Finding, check_store},
     read::read_records,
 };
 use crate::{
@@ -44,7 +44,7 @@ pub enum RestoreError {
         path.display(),
         found.display()
     )]
-    Used {
+    NotEmpty {
         /// The target directory.
         path: PathBuf,
         /// One of the directory's entries.
@@ -58,7 +58,7 @@ pub enum RestoreError {
     Lineage(#[from] LineageFull),
     /// The backup was rejected because its records are inconsistent.
     #[error("the backup cannot be used: {}; {}", .0.problem, .0.remedy)]
-    Refused(Finding),
+    Inconsistent(Finding),
 }
 
 impl RestoreError {
@@ -123,12 +123,12 @@ fn build_store(backup: StoreContents, restoration: &Restoration, dir: &Path) -> 
     let from = backup.store.clone();
     // An id is a UUID and a *load count*, the number of starts. `Restoration::loads` skips every count that the
     // original can have reached. The random nonce distinguishes this start from any other with the same count.
-    let new_id = StoreId::new(cluster_id, Restoration::loads(from.max_load_count()));
+    let new_id = StoreId::new(cluster_id, Restoration::next_load_count(from.max_load_count()));
     let (contents, counts) = backup.into_restored(restoration, new_id, LoadNonce::new(Uuid::new_v4()));
     write_contents(&mut store, contents, &mut |_| {})?;
     drop(store);
-    match check(dir)?.findings.into_iter().next() {
-        Some(finding) => Err(RestoreError::Refused(finding)),
+    match check_store(dir)?.findings.into_iter().next() {
+        Some(finding) => Err(RestoreError::Inconsistent(finding)),
         None => Ok(Restored { from, store: cluster_id, clients: counts.clients, dropped: counts.dropped }),
     }
 }
@@ -142,7 +142,7 @@ fn require_empty_dir(dir: &Path) -> Result<(), RestoreError> {
         entries => entries?,
     };
     match entries.into_iter().next() {
-        Some(found) => Err(RestoreError::Used { path: dir.to_owned(), found }),
+        Some(found) => Err(RestoreError::NotEmpty { path: dir.to_owned(), found }),
         None => Ok(()),
     }
 }

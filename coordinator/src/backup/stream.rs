@@ -97,7 +97,7 @@ mod tests {
         let mut store = MemoryStore::new();
         let change = |key: u8| Change { key: vec![key], value: Some(vec![key; 100_000]) };
         // Every write carries a fencing token, called a claim. Its value does not matter here.
-        let claim = Claim { loads: 1, nonce: ratified_protocol::LoadNonce::new(uuid::Uuid::nil()) };
+        let claim = Claim { load_count: 1, nonce: ratified_protocol::LoadNonce::new(uuid::Uuid::nil()) };
         store.write(claim, Batch { number: 1, changes: (1..=9).map(change).collect(), ..Batch::default() }).unwrap();
         // `freeze` takes a snapshot.
         store.freeze().unwrap()

@@ -5,7 +5,7 @@
 
 use std::{path::Path, process::ExitCode};
 
-use ratified_coordinator::backup;
+use ratified_coordinator::{backup, spi::check_store};
 
 use super::{exit_code_for, exit_with_error};
 
@@ -38,7 +38,7 @@ pub(super) fn restore(from: &Path, data_dir: &Path) -> ExitCode {
 
 /// Checks a backup or a data directory, and prints each problem with its remedy.
 pub(super) fn check(path: &Path) -> ExitCode {
-    let report = match backup::check(path) {
+    let report = match check_store(path) {
         Ok(report) => report,
         Err(e) => return exit_with_error(EXIT_UNREADABLE, &e.to_string()),
     };

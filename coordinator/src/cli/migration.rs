@@ -12,8 +12,10 @@ use std::{
 use clap::Args;
 use ratified_coordinator::{
     Config,
-    migration::{self, MoveError, Moved, Progress, Step},
-    print_exit_message,
+    spi::{
+        migration::{self, MoveError, Moved, Progress, Step},
+        print_to_stderr,
+    },
 };
 use tokio::runtime::Runtime;
 
@@ -105,11 +107,9 @@ fn run_with_progress(
         let is_due = last_printed.is_none_or(|(step, at)| step != progress.step || at.elapsed() >= PROGRESS_INTERVAL);
         if is_due {
             last_printed = Some((progress.step, Instant::now()));
-            // `Step::Reach` is the step that connects to etcd. Name the endpoints, so that the operator can spot a
-            // wrong address.
-            let suffix = if progress.step == Step::Reach { format!(" ({endpoints})") } else { String::new() };
-            // Despite its name, this only prints to stderr.
-            print_exit_message(&format!("ratifyd: {progress}{suffix}"));
+            // Name the endpoints, so that the operator can spot a wrong address.
+            let suffix = if progress.step == Step::Connect { format!(" ({endpoints})") } else { String::new() };
+            print_to_stderr(&format!("ratifyd: {progress}{suffix}"));
         }
     };
     match operation(&config, &runtime, &mut print_progress) {

@@ -18,8 +18,8 @@ use std::{
 
 use clap::{Parser, Subcommand, ValueEnum};
 use ratified_coordinator::{
-    LogFormat, Sources, check_files, flush_log, issue_token, log_to_stderr, print_exit_message,
-    store::log::legacy::ensure_migrated,
+    issue_token,
+    spi::{LogFormat, Sources, check_files, flush_log, log_to_stderr, print_to_stderr, store::legacy::ensure_migrated},
 };
 use ratified_protocol::CallerName;
 
@@ -142,9 +142,6 @@ fn serve_with_logging(settings: &Settings, port_file: Option<PathBuf>, log_forma
     if let Err(e) = log_to_stderr(log_format.into(), config.max_log_queue_bytes) {
         return exit_with_error(EXIT_START, &format!("cannot start logging: {e}"));
     }
-    for warning in sources.warnings() {
-        tracing::warn!("{warning}");
-    }
     for variable in sources.unknown_variables() {
         tracing::warn!(variable, "{UNKNOWN_VARIABLE}");
     }
@@ -185,11 +182,11 @@ fn create_token(name: &CallerName, out: &Path) -> ExitCode {
     }
 }
 
-/// Prints the warnings about unknown variables and deprecated keys to stderr, followed by `other_warnings`.
+/// Prints the warnings about unknown variables to stderr, followed by `other_warnings`.
 fn print_warnings(sources: &Sources, other_warnings: Vec<String>) {
     let unknown = sources.unknown_variables().into_iter().map(|variable| format!("{variable}: {UNKNOWN_VARIABLE}"));
-    for warning in unknown.chain(sources.warnings()).chain(other_warnings) {
-        print_exit_message(&format!("ratifyd: warning: {warning}"));
+    for warning in unknown.chain(other_warnings) {
+        print_to_stderr(&format!("ratifyd: warning: {warning}"));
     }
 }
 
@@ -200,6 +197,6 @@ fn exit_code_for(is_io_error: bool) -> u8 {
 
 /// Prints `problem` to stderr, and returns `code` for the process to exit with.
 fn exit_with_error(code: u8, problem: &str) -> ExitCode {
-    print_exit_message(&format!("ratifyd: {problem}"));
+    print_to_stderr(&format!("ratifyd: {problem}"));
     ExitCode::from(code)
 }

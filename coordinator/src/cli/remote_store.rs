@@ -7,11 +7,13 @@
 //! PostgreSQL functions block.
 
 #[cfg(feature = "postgres")]
-use ratified_coordinator::migration::postgres;
+use ratified_coordinator::spi::migration::postgres;
 use ratified_coordinator::{
     Config, StoreKind,
-    migration::{self, Accepted, MoveError, Moved, ProgressCallback},
-    print_exit_message,
+    spi::{
+        migration::{self, Accepted, MoveError, Moved, ProgressCallback},
+        print_to_stderr,
+    },
 };
 use tokio::runtime::Runtime;
 
@@ -20,9 +22,8 @@ use tokio::runtime::Runtime;
 /// The `store` key decides. If it is `"embedded"`, the remote store is the one whose address is configured, and etcd if
 /// both or neither are.
 pub(super) fn is_postgres(config: &Config) -> bool {
-    // `postgres.enabled` is true if `store` is `"postgres"`.
     let is_etcd = config.store == StoreKind::Etcd || !config.etcd.endpoints.is_empty();
-    config.postgres.enabled || (!is_etcd && !config.postgres.url.is_empty())
+    config.store == StoreKind::Postgres || (!is_etcd && !config.postgres.url.is_empty())
 }
 
 pub(super) fn to_postgres(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
@@ -59,7 +60,7 @@ pub(super) fn accept_restore(
 /// Always fails in a build without the PostgreSQL store.
 fn check_and_announce_postgres(config: &Config) -> Result<(), MoveError> {
     config.postgres.check()?;
-    print_exit_message(&format!(
+    print_to_stderr(&format!(
         "ratifyd: using PostgreSQL; waiting up to {} ms if it is unavailable",
         config.storage_timeout_ms
     ));
@@ -74,6 +75,6 @@ mod postgres {
     use super::{Config, MoveError, ProgressCallback};
 
     pub(crate) fn unsupported<T>(_: &Config, _: &mut ProgressCallback<'_>) -> Result<T, MoveError> {
-        Err(MoveError::Refused("this build has no PostgreSQL store".to_owned()))
+        Err(MoveError::Rejected("this build has no PostgreSQL store".to_owned()))
     }
 }

@@ -11,7 +11,10 @@ use std::{
     process::ExitCode,
 };
 
-use ratified_coordinator::{Config, Coordinator, Handle, Reloader, StartError, Supervisor};
+use ratified_coordinator::{
+    Config, Coordinator, Handle, StartError,
+    spi::{Reloader, Supervisor},
+};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{EXIT_START, EXIT_STORAGE, exit_code_for, exit_with_error};

@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use ratified_coordinator::{Config, Sources};
+use ratified_coordinator::{Config, spi::Sources};
 
 /// The maximum size of a configuration file.
 const MAX_CONFIG_BYTES: u64 = 1 << 20;

@@ -5,7 +5,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_cluster::{Keys, NodeId, compaction::CompactionThresholds};
+use ratified_cluster::{
+    compaction::CompactionThresholds,
+    schema::{Keys, NodeId},
+};
 
 use crate::{
     config::Config,
@@ -46,10 +49,9 @@ impl NodeContext {
     /// Returns the options for a partition's store.
     pub(super) fn store_options(&self) -> EtcdOptions {
         EtcdOptions {
-            // `patience` is the timeout of a request with its retries. `fold` means compaction of the partition's log.
-            patience: Duration::from_millis(self.config.storage_timeout_ms),
+            timeout: Duration::from_millis(self.config.storage_timeout_ms),
             max_entry_bytes: self.config.etcd.max_entry_bytes,
-            fold: CompactionThresholds {
+            compaction: CompactionThresholds {
                 bytes: self.config.etcd.fold_log_bytes,
                 entries: CompactionThresholds::ENTRIES,
             },

@@ -9,8 +9,8 @@
 use std::{sync::Arc, time::Duration};
 
 use ratified_cluster::{
-    Partition,
     etcd::{ErrorClass, EtcdError},
+    partition::Partition,
 };
 use tokio::time::sleep;
 
@@ -122,7 +122,7 @@ impl MemberStatuses {
 
     fn endpoint_problem(&self) -> Option<String> {
         let describe = |(endpoint, error): (_, &EtcdError)| match error {
-            EtcdError::Unanswered(problem) => problem.clone(),
+            EtcdError::NoResponse(problem) => problem.clone(),
             EtcdError::Error { .. } => format!("{endpoint}: {error}"),
         };
         let problems: Vec<_> = self.errors().filter(|(_, error)| !error.is_denied()).map(describe).collect();

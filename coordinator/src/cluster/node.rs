@@ -17,11 +17,11 @@ use std::{
 };
 
 use ratified_cluster::{
-    NodeId, Partition, View,
     machine::{Machine, MachineError},
-    membership::{BootstrapCluster, ProbeCompares, ReadView, SetState},
+    membership::{BootstrapCluster, ProbeCompares, ReadView, SetState, View},
     ownership::{LocalNode, OwnershipChange, ReleasePartition, assign},
-    schema::{ClusterState, Member, Meta},
+    partition::Partition,
+    schema::{ClusterState, Member, Meta, NodeId},
 };
 use ratified_protocol::LoadNonce;
 use tokio::{
@@ -276,7 +276,7 @@ impl Node {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             is_leaving: self.is_leaving,
             // Announce the partitions that this node declines, so that other nodes claim them.
-            refuses: self.backoff_until.keys().copied().collect(),
+            declined: self.backoff_until.keys().copied().collect(),
         };
         self.membership.renew(&self.context, member).await?;
         Ok(self.context.gateway.drive(ReadView::new(self.context.keys.clone()), self.context.poll_timeout()).await?)
@@ -295,12 +295,12 @@ impl Node {
             self.members_changed_at = Instant::now();
         }
         let rebalance_delay = Duration::from_secs(self.context.config.etcd.rebalance_delay_seconds);
-        // `busy` lists the partitions that have a thread here. `is_calm` allows rebalancing.
+        // `busy` lists the partitions that have a thread here. `is_stable` allows rebalancing.
         let local = LocalNode {
             node: self.context.node,
             busy: &self.owned.keys().copied().collect(),
             loading: self.owned.values().filter(|owned| !owned.is_serving()).count(),
-            is_calm: self.members_changed_at.elapsed() >= rebalance_delay,
+            is_stable: self.members_changed_at.elapsed() >= rebalance_delay,
         };
         for change in assign(view, &local) {
             match change {

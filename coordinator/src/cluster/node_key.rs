@@ -6,7 +6,7 @@
 use std::fmt;
 
 use axum::http::{HeaderName, HeaderValue};
-use ratified_cluster::NodeId;
+use ratified_cluster::schema::NodeId;
 use ring::digest::{SHA256, digest};
 use uuid::{Builder, Uuid};
 

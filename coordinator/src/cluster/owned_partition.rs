@@ -1,8 +1,8 @@
 //! One partition on this node, from its claim to its release.
 //!
-//! A *claim* is a value in etcd that names the partition's owner. It contains a *load number* (`loads`), which rises
-//! with each new owner like a Raft term. Every write is conditional on the claim being unchanged, which fences earlier
-//! owners. Each partition runs on its own thread:
+//! A *claim* is a value in etcd that names the partition's owner. It contains a *load number* (`load_count`), which
+//! rises with each new owner like a Raft term. Every write is conditional on the claim being unchanged, which fences
+//! earlier owners. Each partition runs on its own thread:
 //!
 //! 1. Register in the partition table, which routes requests.
 //! 2. Claim, load and serve the partition until it is stopped or fails (`partitions/run.rs`).
@@ -19,8 +19,9 @@ use std::{
 };
 
 use ratified_cluster::{
-    Partition, View,
+    membership::View,
     ownership::{FencingToken, ReleasePartition},
+    partition::Partition,
 };
 use ratified_protocol::{Code, LoadNonce};
 use tokio::{runtime::Handle, sync::mpsc::UnboundedSender};
@@ -78,8 +79,8 @@ impl OwnedPartition {
             url: context.url.clone(),
         };
         let store = EtcdStore::new(context.gateway.clone(), Handle::current(), context.store_options(), claim_request);
-        // `hold` returns the slot in which the store will put its fencing token, a copy of the successful claim.
-        let owned = Self { fencing_token: store.hold(), is_serving: Arc::default(), status: store.status() };
+        // `token_slot` returns the slot in which the store will put its fencing token, a copy of the successful claim.
+        let owned = Self { fencing_token: store.token_slot(), is_serving: Arc::default(), status: store.status() };
         let fencing_token = owned.fencing_token.clone();
         let is_serving = owned.is_serving.clone();
         let context = context.clone();
@@ -110,8 +111,8 @@ impl OwnedPartition {
     /// Returns whether `view` shows a newer claim on the partition than this one.
     pub(super) fn is_superseded(&self, partition: Partition, view: &View) -> bool {
         // The view may be older than this claim, so a different claim is not enough. Its load number must be higher.
-        let observed_load = view.claims.get(&partition).map_or(0, |claim| claim.record.loads);
-        self.fencing_token.get().is_some_and(|token| token.claim().loads < observed_load)
+        let observed_load = view.claims.get(&partition).map_or(0, |claim| claim.record.load_count);
+        self.fencing_token.get().is_some_and(|token| token.claim().load_count < observed_load)
     }
 }
 

@@ -170,11 +170,10 @@ impl PeerClient {
         let request = request.header(HOPS_HEADER, "1").header(PARTITION_HEADER, store_id.to_string());
         let request = request.header(&NODE_KEY, self.node_key.as_str());
         let response = request.body(forwarded.body.clone()).send().await.map_err(|error| {
-            // `Unreached` means that the request was not sent. After any other error (`Cut`), the peer may have applied
-            // it.
+            // After any error but a failed connection, the peer may have applied the request.
             let was_never_sent = error.is_connect() || error.is_builder();
             self.record_failure(&owner.url, error);
-            if was_never_sent { ForwardFailure::Unreached } else { ForwardFailure::Cut }
+            if was_never_sent { ForwardFailure::NotSent } else { ForwardFailure::NoResponse }
         })?;
         self.failures().remove(&owner.url);
         if response.headers().contains_key(NOT_OWNER_HEADER) {
@@ -182,7 +181,7 @@ impl PeerClient {
         }
         let status = response.status().as_u16();
         let headers = response.headers().clone();
-        let body = response.bytes().await.map_err(|_| ForwardFailure::Cut)?;
+        let body = response.bytes().await.map_err(|_| ForwardFailure::NoResponse)?;
         Ok(PeerResponse { status, headers, body })
     }
 

@@ -11,7 +11,7 @@ use std::{
     path::PathBuf,
 };
 
-use ratified_cluster::{Keys, Partitions, limits};
+use ratified_cluster::{limits, partition::Partitions, schema::Keys};
 use ratified_core::Limits;
 
 use super::{Config, ConfigError, Endpoint};

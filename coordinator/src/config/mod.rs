@@ -22,7 +22,7 @@ pub use endpoint::{Endpoint, EndpointError};
 pub use etcd::EtcdConfig;
 pub use postgres::PostgresConfig;
 use ratified_core::Limits;
-use ratified_protocol::ConfigAnswer;
+use ratified_protocol::ConfigResponse;
 pub use server_name::{ServerName, ServerNameError};
 pub use sources::{ConfigError, Sources};
 pub use tls::{ClientAuth, TlsVersion};
@@ -35,7 +35,6 @@ pub use tls::{ClientAuth, TlsVersion};
 pub struct Config {
     /// Whether routine state changes are logged at `debug` rather than `info`. It is set for a coordinator that runs
     /// inside a job's process, and has no configuration key.
-    #[doc(hidden)]
     pub is_quiet: bool,
     /// `listen`: listen address; port 0 picks a free port.
     pub listen: SocketAddr,
@@ -60,7 +59,7 @@ pub struct Config {
     pub tls_min_version: TlsVersion,
     /// `data_dir`: data directory; used by one process at a time.
     pub data_dir: PathBuf,
-    /// `store`: the storage backend, unless [`PostgresConfig::enabled`] is set.
+    /// `store`: the storage backend.
     pub store: StoreKind,
     /// Settings for `store = "etcd"`.
     pub etcd: EtcdConfig,
@@ -123,19 +122,19 @@ pub struct Config {
     pub mark_interval_ms: u64,
     /// `log_segment_bytes`: maximum log segment size; segments start at 1 MiB and double, and one is preallocated.
     pub log_segment_bytes: u64,
-    /// `store_cache_bytes`: ignored.
-    #[deprecated(since = "0.2.0", note = "the store has no block cache; remove this setting")]
-    pub store_cache_bytes: u64,
 }
 
 /// The storage backend.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum StoreKind {
     /// A log in the data directory, for a single coordinator.
     #[default]
     Embedded,
     /// etcd, shared by several coordinators.
     Etcd,
+    /// PostgreSQL, for a single coordinator. It needs the `postgres` feature of `ratified-coordinator`.
+    Postgres,
 }
 
 impl StoreKind {
@@ -143,11 +142,12 @@ impl StoreKind {
         match self {
             Self::Embedded => "embedded",
             Self::Etcd => "etcd",
+            Self::Postgres => "postgres",
         }
     }
 
     fn from_name(name: &str) -> Option<Self> {
-        [Self::Embedded, Self::Etcd].into_iter().find(|kind| kind.as_str() == name)
+        [Self::Embedded, Self::Etcd, Self::Postgres].into_iter().find(|kind| kind.as_str() == name)
     }
 }
 
@@ -170,7 +170,6 @@ impl Default for Periods {
 }
 
 impl Default for Config {
-    #[expect(deprecated, reason = "every field needs a value")]
     fn default() -> Self {
         Self {
             is_quiet: false,
@@ -215,7 +214,6 @@ impl Default for Config {
             otlp_endpoint: None,
             mark_interval_ms: 100,
             log_segment_bytes: 64 * 1024 * 1024,
-            store_cache_bytes: 0,
         }
     }
 }
@@ -224,6 +222,11 @@ impl Config {
     /// Returns the defaults with this data directory and a free loopback port, for tests and embedded coordinators.
     pub fn local(data_dir: impl Into<PathBuf>) -> Self {
         Self { data_dir: data_dir.into(), listen: SocketAddr::from(([127, 0, 0, 1], 0)), ..Self::default() }
+    }
+
+    /// Returns whether the store is in `data_dir`.
+    pub fn uses_data_dir(&self) -> bool {
+        self.store == StoreKind::Embedded
     }
 
     /// Validates combinations of keys.
@@ -282,7 +285,7 @@ impl Config {
 
     /// Returns warnings about settings that are ignored because they belong to another kind of store.
     pub fn warnings(&self) -> Vec<String> {
-        let store = self.store_name();
+        let store = self.store.as_str();
         let consequence = if self.uses_data_dir() { ": this coordinator shares no state with others" } else { "" };
         let mut warnings = Vec::new();
         for (other, changed_keys) in keys::changed_keys_by_store(self) {
@@ -338,9 +341,9 @@ impl Config {
     }
 
     /// Returns every key and its value, for the HTTP API.
-    pub(crate) fn to_response(&self) -> ConfigAnswer {
+    pub(crate) fn to_response(&self) -> ConfigResponse {
         let defaults = Self::default();
-        ConfigAnswer::new(keys::all().map(|key| key.to_item(self, &defaults)).collect())
+        ConfigResponse::new(keys::all().map(|key| key.to_item(self, &defaults)).collect())
     }
 
     /// Returns the configuration as a TOML file. A comment above each key gives its purpose and its accepted values.

@@ -14,8 +14,6 @@ const MAX_SCHEMA_BYTES: usize = 63;
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PostgresConfig {
-    /// Whether `store` is `"postgres"`. [`Config::store`] has no variant for it, and must keep its default.
-    pub enabled: bool,
     /// `postgres_url`: URL or `key=value` pairs of the database. It is never displayed.
     pub url: String,
     /// `postgres_schema`: schema of this store's tables.
@@ -28,20 +26,13 @@ pub struct PostgresConfig {
 
 impl Default for PostgresConfig {
     fn default() -> Self {
-        Self {
-            enabled: false,
-            url: String::new(),
-            schema: "ratifyd".to_owned(),
-            password_file: None,
-            request_timeout_ms: 10_000,
-        }
+        Self { url: String::new(), schema: "ratifyd".to_owned(), password_file: None, request_timeout_ms: 10_000 }
     }
 }
 
 impl fmt::Debug for PostgresConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PostgresConfig")
-            .field("enabled", &self.enabled)
             .field("url", &self.redacted_url())
             .field("schema", &self.schema)
             .field("password_file", &self.password_file)
@@ -87,34 +78,10 @@ impl PostgresConfig {
 }
 
 impl Config {
-    /// Returns whether the store is in `data_dir`.
-    pub fn uses_data_dir(&self) -> bool {
-        self.store == StoreKind::Embedded && !self.postgres.enabled
-    }
-
-    /// Returns the value of the key `store`.
-    pub(super) fn store_name(&self) -> &'static str {
-        if self.postgres.enabled { "postgres" } else { self.store.as_str() }
-    }
-
-    /// Sets the key `store`. Returns `None` if `name` is not a kind of store.
-    pub(super) fn set_store(&mut self, name: &str) -> Option<()> {
-        let is_postgres = name == "postgres";
-        self.store = if is_postgres { StoreKind::default() } else { StoreKind::from_name(name)? };
-        self.postgres.enabled = is_postgres;
-        Some(())
-    }
-
     /// Validates the PostgreSQL settings, including the URL's syntax, if that store is enabled.
     pub(super) fn check_postgres(&self) -> Result<(), ConfigError> {
-        if !self.postgres.enabled {
+        if self.store != StoreKind::Postgres {
             return Ok(());
-        }
-        if self.store == StoreKind::Etcd {
-            return Err(ConfigError::invalid_combination(
-                "store",
-                "both etcd and PostgreSQL are enabled; choose one".to_owned(),
-            ));
         }
         self.postgres.check()?;
         #[cfg(feature = "postgres")]

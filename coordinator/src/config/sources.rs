@@ -13,9 +13,6 @@ use super::{
 /// An environment variable that sets a key consists of this prefix and the key in upper case.
 const ENV_PREFIX: &str = "RATIFIED_";
 
-/// Keys of earlier releases that are accepted and ignored.
-const OBSOLETE_KEYS: [&str; 1] = ["store_cache_bytes"];
-
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Origin {
@@ -95,7 +92,7 @@ impl Sources {
                 key.set_text(&mut config, value).map_err(|problem| ConfigError::new(origin, key.name, problem))?;
             }
         }
-        for (name, value) in self.flags.iter().filter(|(name, _)| !is_obsolete(name)) {
+        for (name, value) in &self.flags {
             let key = Key::find(name).ok_or_else(|| unknown_key_error(Origin::Flag, name))?;
             key.set_text(&mut config, value).map_err(|problem| ConfigError::new(Origin::Flag, key.name, problem))?;
         }
@@ -105,35 +102,8 @@ impl Sources {
 
     /// Returns the `RATIFIED_*` variables that match no key. They may be typos, so the caller should warn about them.
     pub fn unknown_variables(&self) -> Vec<&str> {
-        let is_unknown =
-            |variable: &&str| key_name(variable).is_some_and(|name| Key::find(&name).is_none() && !is_obsolete(&name));
+        let is_unknown = |variable: &&str| key_name(variable).is_some_and(|name| Key::find(&name).is_none());
         self.environment.iter().map(|(variable, _)| variable.as_str()).filter(is_unknown).collect()
-    }
-
-    /// Returns one warning for each place that sets a deprecated key.
-    pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        let mut warn_if_obsolete = |origin: Origin, name: &str| {
-            if is_obsolete(name) {
-                warnings.push(format!("{origin}{name} is deprecated and has no effect; remove it"));
-            }
-        };
-        if let Some((path, text)) = &self.file {
-            // A syntax error is ignored here, because `resolve` reports it.
-            let table: Table = text.parse().unwrap_or_default();
-            for name in table.keys() {
-                warn_if_obsolete(Origin::File(path.clone()), name);
-            }
-        }
-        for (variable, _) in &self.environment {
-            if let Some(name) = key_name(variable) {
-                warn_if_obsolete(Origin::Environment(variable.clone()), &name);
-            }
-        }
-        for (name, _) in &self.flags {
-            warn_if_obsolete(Origin::Flag, name);
-        }
-        warnings
     }
 }
 
@@ -142,15 +112,11 @@ fn key_name(variable: &str) -> Option<String> {
     variable.strip_prefix(ENV_PREFIX).map(str::to_ascii_lowercase)
 }
 
-fn is_obsolete(name: &str) -> bool {
-    OBSOLETE_KEYS.contains(&name)
-}
-
 /// Sets the keys in the TOML `text`. `path` is used only in errors.
 fn apply_file(config: &mut Config, path: &std::path::Path, text: &str) -> Result<(), ConfigError> {
     let origin = || Origin::File(path.to_owned());
     let table: Table = text.parse().map_err(|e| ConfigError::new(origin(), "TOML", syntax_error(&e, text)))?;
-    for (name, value) in table.iter().filter(|(name, _)| !is_obsolete(name)) {
+    for (name, value) in &table {
         let key = Key::find(name).ok_or_else(|| unknown_key_error(origin(), name))?;
         key.set(config, value).map_err(|problem| ConfigError::new(origin(), key.name, problem))?;
     }

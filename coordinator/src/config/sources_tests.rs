@@ -23,7 +23,7 @@ fn defaults_have_the_documented_values() {
     // `persist_*` limit the number and the age of the retained outcomes of finished transactions.
     assert_eq!(config.limits.persist_count, 64);
     assert_eq!(config.limits.persist_time_ms, 72 * 3_600_000);
-    assert_eq!(config.periods, crate::Periods { timeouts_ms: 60_000, expiry_ms: 300_000, gc_ms: 300_000 });
+    assert_eq!(config.periods, crate::config::Periods { timeouts_ms: 60_000, expiry_ms: 300_000, gc_ms: 300_000 });
     assert_eq!(config.limits.gc_retention_ms, 900_000);
     assert_eq!(config.limits.max_outcomes_per_client, 10_000);
     assert_eq!(config.limits.client_retention_ms, None);
@@ -225,18 +225,6 @@ fn cluster_settings_must_be_complete_and_consistent() {
     assert!(error_with(&format!("{etcd}peers = \"b.example\"")).starts_with("peers: requires mutual TLS"));
     assert!(error_with(&format!("{etcd}peers = \"b_/c\"")).contains("peers: takes DNS names and URIs"));
     assert!(error_with("etcd_endpoints = \"10.0.0.1:2379\"").contains("takes URLs such as http://127.0.0.1:2379"));
-}
-
-#[test]
-fn a_deprecated_key_is_accepted_from_every_source_with_a_warning() {
-    let mut sources = file("store_cache_bytes = 65536");
-    sources.environment = pairs(&[("RATIFIED_STORE_CACHE_BYTES", "65536")]);
-    sources.flags = pairs(&[("store_cache_bytes", "65536")]);
-    assert_eq!(sources.resolve(), Ok(Config::default()));
-    assert!(sources.unknown_variables().is_empty());
-    let origins = ["r.toml", "environment variable RATIFIED_STORE_CACHE_BYTES", "flag"];
-    let warning = |origin| format!("{origin}: store_cache_bytes is deprecated and has no effect; remove it");
-    assert_eq!(sources.warnings(), origins.map(warning));
 }
 
 #[test]

@@ -1,6 +1,10 @@
 //! Why a coordinator could not join its cluster in etcd, or had to leave it.
 
-use ratified_cluster::{Keys, Partitions, machine::MachineError, schema::ClusterState};
+use ratified_cluster::{
+    machine::MachineError,
+    partition::Partitions,
+    schema::{ClusterState, Keys},
+};
 use thiserror::Error;
 use uuid::Uuid;
 

@@ -19,7 +19,7 @@ use axum::{
     http::{HeaderValue, Method, StatusCode, header, request::Parts},
     response::Response,
 };
-use ratified_cluster::Partition;
+use ratified_cluster::partition::Partition;
 use ratified_protocol::{Code, EmptyRequest, Problem, TraceParent, decode_body};
 
 use super::{

@@ -6,7 +6,7 @@ use ratified_protocol::Code;
 use serde_json::{Value, json};
 
 use super::{
-    OPENAPI,
+    handlers::server_info::OPENAPI,
     middleware::permissions::RequiredPermission,
     routes,
     routes::{BodyKind, Handler, RESOURCES, Resource},

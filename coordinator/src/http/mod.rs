@@ -53,8 +53,9 @@ mod routes;
 use std::sync::Arc;
 
 use axum::{Router, extract::Request};
-use ratified_cluster::Partitions;
+use ratified_cluster::partition::Partitions;
 
+pub use self::frontend::Frontend;
 #[cfg(feature = "postgres")]
 pub(crate) use self::frontend::ownership_check;
 pub(crate) use self::{
@@ -63,7 +64,6 @@ pub(crate) use self::{
     listener::{ConnectionLimits, serve as serve_connections},
     route_match::route_labels,
 };
-pub use self::{frontend::Frontend, handlers::server_info::OPENAPI};
 use crate::{
     access::Authenticator,
     config::{Config, ConfigError},

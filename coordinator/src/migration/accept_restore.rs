@@ -16,8 +16,8 @@
 //! 1. Wait until no coordinator is running. Give the store a new UUID (`cluster_id`), and the state `Accepting`, which
 //!    blocks serving.
 //! 2. Claim every partition of the store. A *claim* is the etcd value that names a partition's owner. It has an owner
-//!    epoch (`loads`, the *load number*) and the owner's random `nonce`. Every write is conditional on the claim, so a
-//!    new claim fences other writers.
+//!    epoch (`load_count`, the *load number*) and the owner's random `nonce`. Every write is conditional on the claim,
+//!    so a new claim fences other writers.
 //! 3. Restore each partition's records.
 //! 4. Mark the cluster as ready.
 //!
@@ -74,8 +74,8 @@ pub async fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<
     let meta = view.meta.record;
     // The lost writes may have contained claims with higher load numbers, which clients have seen. `Restoration::loads`
     // therefore jumps far beyond the highest number in the snapshot.
-    let highest_load_number = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
-    let new_load_number = Restoration::loads(highest_load_number);
+    let highest_load_number = view.claims.values().map(|claim| claim.record.load_count).max().unwrap_or_default();
+    let new_load_number = Restoration::next_load_count(highest_load_number);
     let tokens = etcd.claim_all(&view, new_load_number, "ratifyd accept-restore").await?;
     let mut restorer = PartitionRestorer {
         etcd: &etcd,
@@ -86,7 +86,7 @@ pub async fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<
     let total = tokens.len() as u64;
     let mut empty_partitions = Vec::new();
     for (done, token) in (0..).zip(&tokens) {
-        on_progress(Progress { step: Step::Accept, done, all: total });
+        on_progress(Progress { step: Step::Accept, done, total });
         // `load` reads the partition's records.
         let partition = etcd.load(token, &meta).await?;
         if partition.records.is_empty() {
@@ -128,7 +128,7 @@ impl PartitionRestorer<'_> {
         }
         // `restoration` holds the rules for changing the records, and `into_restored` applies them.
         let restoration = new_restoration(&contents)?;
-        let new_id = StoreId::new(self.result.store, token.claim().loads);
+        let new_id = StoreId::new(self.result.store, token.claim().load_count);
         let (mut restored, counts) = contents.into_restored(&restoration, new_id, self.etcd.nonce);
         // `batch` is the number of the partition's last write. The restore is the next one.
         restored.batch += 1;
@@ -144,9 +144,9 @@ impl PartitionRestorer<'_> {
     /// Does nothing if all partitions are empty.
     async fn initialize_empty(&mut self, token: &FencingToken, partition: Loaded) -> Result<(), MoveError> {
         let Some(lineage) = self.lineage.clone() else { return Ok(()) };
-        let new_id = StoreId::new(self.result.store, token.claim().loads);
+        let new_id = StoreId::new(self.result.store, token.claim().load_count);
         // The partition's history of loads starts with this command's claim, and `part` holds no records.
-        let history = vec![(token.claim().loads, self.etcd.nonce)];
+        let history = vec![(token.claim().load_count, self.etcd.nonce)];
         let contents = StoreContents { store: new_id, batch: 1, history, lineage, part: StorePart::default() };
         self.replace_contents(token, partition, contents).await
     }

@@ -37,7 +37,7 @@ pub(super) fn check_vacant(config: &Config, target_state: &TargetState, cluster_
         TargetState::UnfinishedImport(_, imported_id) if imported_id.is_none_or(|id| id == cluster_id) => Ok(()),
         TargetState::UnfinishedImport(..) | TargetState::Store(_) => {
             let dir = config.data_dir.display();
-            Err(MoveError::Refused(format!("data_dir: {dir} already contains a store; choose an empty directory")))
+            Err(MoveError::Rejected(format!("data_dir: {dir} already contains a store; choose an empty directory")))
         }
     }
 }
@@ -77,7 +77,7 @@ pub(super) fn write_and_verify(
     on_progress(Step::Write.started(total));
     // `done` includes the store's metadata records, which `total` does not.
     write_contents(target, contents.clone(), &mut |done| {
-        on_progress(Progress { step: Step::Write, done: done.min(total), all: total })
+        on_progress(Progress { step: Step::Write, done: done.min(total), total })
     })?;
     on_progress(Step::Compare.started(total));
     let mut copy = BTreeMap::new();

@@ -54,11 +54,11 @@ pub enum MoveError {
     Lineage(#[from] LineageFull),
     /// The records are inconsistent, so no coordinator could load them.
     #[error("the store cannot be used: {}; {}", .0.problem, .0.remedy)]
-    Unsound(Finding),
+    Inconsistent(Finding),
     /// The operation was rejected, for example because a coordinator or another migration is using the store. The
     /// message gives the remedy.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
 }
 
 impl MoveError {
@@ -71,15 +71,15 @@ impl MoveError {
         }
     }
 
-    /// Fails with [`Self::Unsound`] if a coordinator could not start on a store with these keys and values.
+    /// Fails with [`Self::Inconsistent`] if a coordinator could not start on a store with these keys and values.
     pub(super) fn check_loadable(records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<(), Self> {
         match check_records(records.collect()).findings.into_iter().next() {
-            Some(finding) => Err(Self::Unsound(finding)),
+            Some(finding) => Err(Self::Inconsistent(finding)),
             None => Ok(()),
         }
     }
 
     pub(super) fn rejected(problem: impl Into<String>) -> Self {
-        Self::Refused(problem.into())
+        Self::Rejected(problem.into())
     }
 }

@@ -1,9 +1,9 @@
 //! The etcd operations that migrations and `accept-restore` share.
 //!
 //! In etcd, a store is divided into partitions. Each has a *claim*, a record that names its owner and holds an owner
-//! epoch (`loads`, the *load number*). Every write to the partition is conditional on the claim, of which the writer
-//! keeps a copy in its `FencingToken`. A session claims all partitions first. If a coordinator or another migration
-//! then takes one over, the session's next write fails.
+//! epoch (`load_count`, the *load number*). Every write to the partition is conditional on the claim, of which the
+//! writer keeps a copy in its `FencingToken`. A session claims all partitions first. If a coordinator or another
+//! migration then takes one over, the session's next write fails.
 //!
 //! Each operation is a [`Machine`] from `ratified_cluster`: a state machine that produces etcd transactions and
 //! consumes their responses. `drive` runs one to completion.
@@ -16,15 +16,14 @@ use std::{
 
 use bytes::Bytes;
 use ratified_cluster::{
-    Keys, NodeId, View,
     compaction::{CompactLog, FinishedCompaction},
     etcd::{Txn, TxnResponse},
     log::{LoadPartition, Loaded},
     machine::{Machine, MachineError, Progress as MachineProgress},
-    membership::{ProbeCompares, ReadView},
+    membership::{ProbeCompares, ReadView, View},
     migration::{FinishMigration, import_records},
     ownership::{ClaimPartition, ClaimResult, FencingToken},
-    schema::{Claim, ClaimState, Meta, Stored},
+    schema::{Claim, ClaimState, Keys, Meta, NodeId, Stored},
 };
 use ratified_protocol::LoadNonce;
 use uuid::Uuid;
@@ -130,7 +129,7 @@ impl EtcdSession {
             }
             if Instant::now() >= deadline {
                 let problem = format!("coordinators are still running at {}; stop them first", urls.join(", "));
-                return Err(MoveError::Refused(problem));
+                return Err(MoveError::Rejected(problem));
             }
             if !has_reported {
                 has_reported = true;
@@ -153,18 +152,18 @@ impl EtcdSession {
         let mut tokens = Vec::new();
         for partition in view.meta.record.partitions.all() {
             let claim = Claim {
-                loads: min_loads,
+                load_count: min_loads,
                 node: self.node,
                 url: owner_label.to_owned(),
-                // `tenure` says whether the owner still holds the partition. This claim is free from the start: it
+                // This claim is free from the start: it
                 // fences earlier owners, but any coordinator may take over as soon as the cluster is ready.
-                tenure: ClaimState::Free,
+                state: ClaimState::Free,
                 nonce: self.nonce,
             };
             match self.drive(ClaimPartition::for_maintenance(self.keys.clone(), view, partition, claim)).await? {
-                ClaimResult::Ours(token) => tokens.push(*token),
+                ClaimResult::Claimed(token) => tokens.push(*token),
                 // Another process changed the cluster first.
-                ClaimResult::Missed => return Err(MoveError::rejected(STORE_IN_USE)),
+                ClaimResult::Failed => return Err(MoveError::rejected(STORE_IN_USE)),
             }
         }
         Ok(tokens)
@@ -192,7 +191,7 @@ impl EtcdSession {
             // One etcd key can hold several records, so estimate the records from the share of keys written.
             let written_keys = total_keys.saturating_sub(remaining_keys as u64);
             let written = (records.len() as u64).saturating_mul(written_keys) / total_keys;
-            on_progress(Progress { step: Step::Write, done: written_before + written, all: total });
+            on_progress(Progress { step: Step::Write, done: written_before + written, total });
         };
         self.drive(ImportWithProgress { import, on_response }).await?;
         Ok(())
@@ -219,7 +218,7 @@ async fn report_while_connecting<T>(
     let mut connecting = pin!(connecting);
     let mut waited = Duration::ZERO;
     loop {
-        on_progress(Progress { step: Step::Reach, done: waited.as_secs(), all: max_wait.as_secs() });
+        on_progress(Progress { step: Step::Connect, done: waited.as_secs(), total: max_wait.as_secs() });
         if let Ok(result) = tokio::time::timeout(CONNECT_REPORT_INTERVAL, &mut connecting).await {
             return result;
         }
@@ -241,8 +240,8 @@ impl<F: FnMut(usize)> Machine for ImportWithProgress<F> {
         self.import.command()
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<MachineProgress<Self::Done>, MachineError> {
-        let progress = self.import.answer(response)?;
+    fn handle_response(&mut self, response: TxnResponse) -> Result<MachineProgress<Self::Done>, MachineError> {
+        let progress = self.import.handle_response(response)?;
         (self.on_response)(self.import.remaining_keys());
         Ok(progress)
     }

@@ -26,7 +26,7 @@
 // 1. Read. Lock or claim the source, and read all its records.
 // 2. Write. Mark the destination as importing, and write the records.
 // 3. Verify (`Compare`). Read the destination back and compare it.
-// 4. Retire (`GiveUp`). Mark the source as moved. From here on, it cannot be served.
+// 4. Retire (`Retire`). Mark the source as moved. From here on, it cannot be served.
 // 5. Enable. Mark the destination as ready.
 //
 // `etcd_session.rs` and `copy.rs` contain the shared code. `accept_restore.rs` resumes a restored etcd.
@@ -36,7 +36,7 @@ mod copy;
 mod error;
 mod etcd_session;
 #[cfg(feature = "postgres")]
-pub mod postgres;
+pub(crate) mod postgres;
 mod to_dir;
 mod to_etcd;
 
@@ -69,7 +69,7 @@ pub struct Progress {
     /// The number of completed units. The unit is a record, unless the [`Step`] documents another one.
     pub done: u64,
     /// The total number of units.
-    pub all: u64,
+    pub total: u64,
 }
 
 /// The steps of an operation, in order.
@@ -77,7 +77,7 @@ pub struct Progress {
 #[non_exhaustive]
 pub enum Step {
     /// Connecting to etcd. The units are seconds until the timeout.
-    Reach,
+    Connect,
     /// Waiting for the leases of stopped coordinators to expire.
     Wait,
     /// Reading the source.
@@ -89,7 +89,7 @@ pub enum Step {
     /// Recording the restore. The units are partitions.
     Accept,
     /// Retiring the source, so that it can no longer be served.
-    GiveUp,
+    Retire,
     /// Enabling the destination.
     Enable,
 }
@@ -100,21 +100,21 @@ pub type ProgressCallback<'a> = dyn FnMut(Progress) + 'a;
 impl Step {
     /// Returns the progress report for the start of this step, which has `total` units.
     fn started(self, total: u64) -> Progress {
-        Progress { step: self, done: 0, all: total }
+        Progress { step: self, done: 0, total }
     }
 }
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { step, done, all } = self;
+        let Self { step, done, total } = self;
         match step {
-            Step::Reach => write!(f, "connecting to etcd: {done} s of at most {all} s"),
+            Step::Connect => write!(f, "connecting to etcd: {done} s of at most {total} s"),
             Step::Wait => f.write_str("waiting for the coordinators to stop"),
             Step::Read => f.write_str("reading the source"),
-            Step::Write => write!(f, "writing: {done} of {all} records"),
-            Step::Compare => write!(f, "verifying: {done} of {all} records"),
-            Step::Accept => write!(f, "restoring: {done} of {all} partitions"),
-            Step::GiveUp => f.write_str("retiring the source"),
+            Step::Write => write!(f, "writing: {done} of {total} records"),
+            Step::Compare => write!(f, "verifying: {done} of {total} records"),
+            Step::Accept => write!(f, "restoring: {done} of {total} partitions"),
+            Step::Retire => f.write_str("retiring the source"),
             Step::Enable => f.write_str("enabling the store"),
         }
     }

@@ -1,17 +1,17 @@
 //! Migrates a store from etcd to a data directory. This implements `ratifyd move --to-dir`.
 //!
 //! In etcd, a store is divided into partitions. A *claim* is the etcd value that names a partition's owner, with an
-//! owner epoch (`loads`, the *load number*) and a random *nonce*. Every write is conditional on the claim.
+//! owner epoch (`load_count`, the *load number*) and a random *nonce*. Every write is conditional on the claim.
 //!
 //! 1. Wait until no coordinator is running. Claim every partition to fence other writers, and read its records.
 //! 2. Merge the partitions, mark the directory as importing, and write the records. The mark has the nonce of the
 //!    claims, so a repeated command can recognize its own copy.
 //! 3. Read the directory back and compare it.
-//! 4. Retire the cluster by marking it as moved (`Step::GiveUp`).
+//! 4. Retire the cluster by marking it as moved (`Step::Retire`).
 //! 5. Remove the directory's importing mark (`Step::Enable`).
 
 use ratified_cluster::{
-    View,
+    membership::View,
     migration::tokens_for_nonce,
     schema::{ClusterState, Meta},
 };
@@ -32,7 +32,7 @@ use crate::{
 /// changes.
 ///
 /// # Errors
-/// See [`MoveError`]. The copy in etcd stays authoritative until [`Step::GiveUp`].
+/// See [`MoveError`]. The copy in etcd stays authoritative until [`Step::Retire`].
 pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     let etcd = EtcdSession::connect(config, on_progress).await?;
     // A view is one read of the cluster's metadata, members and claims. `cluster_id` is the store's UUID.
@@ -65,7 +65,7 @@ pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> 
         }
     }
     // The copy keeps the store's UUID and takes the highest load number, so that clients see no rollback.
-    let max_loads = tokens.iter().map(|token| token.claim().loads).max().unwrap_or(1);
+    let max_loads = tokens.iter().map(|token| token.claim().load_count).max().unwrap_or(1);
     let contents = merge_partitions(parts, StoreId::new(cluster_id, max_loads), etcd.nonce);
     let new_id = contents.store.clone();
     let total = contents.part.records.len() as u64;
@@ -74,7 +74,7 @@ pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> 
     // `load` creates the empty store and opens it for writing. There are no records to visit.
     target.load(&mut |_, _| Ok(()))?;
     write_and_verify(&mut target, contents, total, on_progress)?;
-    on_progress(Step::GiveUp.started(total));
+    on_progress(Step::Retire.started(total));
     etcd.set_meta(&view.meta, Meta { state: ClusterState::Moved, ..view.meta.record }, tokens).await?;
     on_progress(Step::Enable.started(total));
     target.finish_import()?;
@@ -90,8 +90,9 @@ fn resume(
     on_progress: &mut ProgressCallback<'_>,
 ) -> Result<Moved, MoveError> {
     // The migration stored the path of its destination as the URL of its claims.
-    let newest_claim = view.claims.values().max_by_key(|claim| claim.record.loads);
-    let (loads, destination) = newest_claim.map_or((0, "?"), |claim| (claim.record.loads, claim.record.url.as_str()));
+    let newest_claim = view.claims.values().max_by_key(|claim| claim.record.load_count);
+    let (load_count, destination) =
+        newest_claim.map_or((0, "?"), |claim| (claim.record.load_count, claim.record.url.as_str()));
     let cluster_id = view.meta.record.cluster_id;
     match target_state {
         // The claims carry the nonce of this directory's import, so only the last step is missing.
@@ -103,5 +104,5 @@ fn resume(
         TargetState::Store(id) if *id == cluster_id => {}
         _ => return Err(MoveError::rejected(format!("the store was already moved to {destination}"))),
     }
-    Ok(Moved { store: StoreId::new(cluster_id, loads), records: None })
+    Ok(Moved { store: StoreId::new(cluster_id, load_count), records: None })
 }

@@ -1,6 +1,6 @@
 //! Migrates a store from a data directory to etcd. This implements `ratifyd move --to-etcd`.
 //!
-//! Each start of a coordinator on a store is a *load*, with a growing number (`loads`, like a leader epoch) and a
+//! Each start of a coordinator on a store is a *load*, with a growing number (`load_count`, like a leader epoch) and a
 //! random *nonce*. Clients use the store's history of loads to detect a rollback. The migration keeps that history, and
 //! counts as one more load.
 //!
@@ -8,15 +8,15 @@
 //! 2. Mark the etcd prefix as importing, claim every partition, and write the records. A *claim* is the etcd value that
 //!    names a partition's owner, with its load number and nonce. It fences other writers.
 //! 3. Read the partitions back and compare them (`Step::Compare`).
-//! 4. Retire the directory with a `MOVED` file (`Step::GiveUp`). That file has the nonce too, so a repeated command can
+//! 4. Retire the directory with a `MOVED` file (`Step::Retire`). That file has the nonce too, so a repeated command can
 //!    recognize its own copy.
 //! 5. Mark the cluster as ready.
 
 use ratified_cluster::{
-    Partitions,
     membership::BootstrapCluster,
     migration::{ResetCluster, check_vacant, tokens_for_nonce},
     ownership::FencingToken,
+    partition::Partitions,
     schema::{ClusterState, Meta},
 };
 use ratified_core::LoadHistory;
@@ -35,7 +35,7 @@ use crate::{
 /// changes.
 ///
 /// # Errors
-/// See [`MoveError`]. The directory stays authoritative until [`Step::GiveUp`].
+/// See [`MoveError`]. The directory stays authoritative until [`Step::Retire`].
 pub async fn to_etcd(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     let (source, moved_notice) = EmbeddedStore::open_for_export(&config.data_dir)?;
     let etcd = EtcdSession::connect(config, on_progress).await?;
@@ -72,7 +72,7 @@ pub async fn to_etcd(config: &Config, on_progress: &mut ProgressCallback<'_>) ->
     write_partitions(&etcd, &tokens, &parts, total, on_progress).await?;
     verify_partitions(&etcd, &tokens, &parts, &importing, total, on_progress).await?;
 
-    on_progress(Step::GiveUp.started(total));
+    on_progress(Step::Retire.started(total));
     let endpoints: Vec<_> = config.etcd.endpoints.iter().map(ToString::to_string).collect();
     let text = format!(
         "its state was moved to the etcd at {}, etcd_prefix {}; serve it there, with store = \"etcd\"",
@@ -106,7 +106,7 @@ async fn resume(
         (ClusterState::Ready, _) if source.target_state()? == TargetState::Store(cluster_id) => {}
         _ => return Err(moved_elsewhere()),
     }
-    let max_loads = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
+    let max_loads = view.claims.values().map(|claim| claim.record.load_count).max().unwrap_or_default();
     Ok(Moved { store: StoreId::new(cluster_id, max_loads), records: None })
 }
 
@@ -164,7 +164,7 @@ async fn verify_partitions(
 ) -> Result<(), MoveError> {
     let mut done = 0;
     for (token, part) in tokens.iter().zip(parts) {
-        on_progress(Progress { step: Step::Compare, done, all: total });
+        on_progress(Progress { step: Step::Compare, done, total });
         if etcd.load(token, meta).await?.records != *part {
             let problem = format!("verification failed: partition {} differs from the source", token.partition());
             return Err(StoreError::damaged("etcd", problem).into());

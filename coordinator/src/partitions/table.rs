@@ -16,7 +16,12 @@ use std::{
     time::Duration,
 };
 
-use ratified_cluster::{NodeId, Partition, Partitions, View, ownership::owner_of};
+use ratified_cluster::{
+    membership::View,
+    ownership::owner_of,
+    partition::{Partition, Partitions},
+    schema::NodeId,
+};
 use ratified_core::LoadHistory;
 use ratified_protocol::Code;
 use tokio::{

@@ -51,7 +51,7 @@ use uuid::Uuid;
 use super::{Change, StoreError};
 
 /// The version of the whole encoding, which is stored in the `format` meta record.
-pub const FORMAT: u64 = 1;
+pub(crate) const FORMAT: u64 = 1;
 
 // The tags: the first byte of a key.
 const META: u8 = 1;
@@ -84,12 +84,12 @@ const TYPICAL_VALUE_BYTES: usize = 128;
 /// A record about the store itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Meta {
-    /// The version of the whole encoding; see [`FORMAT`].
+    /// The version of the whole encoding; see `FORMAT`.
     Format(u64),
     /// The store's ID, which is generated when the store is created.
     ClusterId(Uuid),
     /// The number of *loads*, which are the starts of a coordinator on the store. It acts like a leader epoch.
-    Loads(u64),
+    LoadCount(u64),
     /// The sequence number of the last batch, which is one atomic write.
     Batch(u64),
     /// The coordinator's cumulative uptime at the last batch.
@@ -114,7 +114,7 @@ impl Meta {
         match self {
             Self::Format(_) => "format",
             Self::ClusterId(_) => "clusterId",
-            Self::Loads(_) => "loads",
+            Self::LoadCount(_) => "loads",
             Self::Batch(_) => "batch",
             Self::Uptime(_) => "uptime",
             Self::History(_) => "history",
@@ -131,7 +131,7 @@ pub fn encode_meta(meta: &Meta) -> Result<Change, StoreError> {
     let key = [&[META], meta.name().as_bytes()].concat();
     let value = match meta {
         Meta::ClusterId(id) => encode_v1(&key, id.as_bytes())?,
-        Meta::Format(number) | Meta::Loads(number) | Meta::Batch(number) => encode_v1(&key, number)?,
+        Meta::Format(number) | Meta::LoadCount(number) | Meta::Batch(number) => encode_v1(&key, number)?,
         Meta::Uptime(uptime) => encode_v1(&key, uptime)?,
         Meta::History(loads) => {
             let loads: Vec<_> = loads.iter().map(|(number, nonce)| (*number, *nonce.as_bytes())).collect();
@@ -195,7 +195,7 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
 ///
 /// All records of a client belong to the client's partition. The client record and the outcomes, which are small and
 /// change together, share one etcd value: the client's *cell*.
-pub const LAYOUT: Layout = Layout(placement);
+pub(crate) const LAYOUT: Layout = Layout(placement);
 
 fn placement(key: &[u8]) -> Placement<'_> {
     match key.split_first() {
@@ -222,7 +222,7 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
 /// Decodes a sequence of entries. Consecutive entries often belong to one client, and then share one allocation of its
 /// name.
 #[derive(Debug, Default)]
-pub struct Decoder {
+pub(crate) struct Decoder {
     last_client: Option<ClientName>,
 }
 
@@ -231,7 +231,7 @@ impl Decoder {
     ///
     /// # Errors
     /// See [`decode`].
-    pub fn decode(&mut self, key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
+    pub(crate) fn decode(&mut self, key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
         let (tag, rest) = key.split_first().ok_or_else(|| damaged(key, "the key is empty"))?;
         let record = match *tag {
             META => return decode_meta(key, rest, value).map(Entry::Meta),
@@ -301,7 +301,7 @@ fn decode_meta(key: &[u8], name: &[u8], value: &[u8]) -> Result<Meta, StoreError
     match name {
         b"format" => decode_v1(key, value).map(Meta::Format),
         b"clusterId" => decode_v1(key, value).map(|id| Meta::ClusterId(Uuid::from_bytes(id))),
-        b"loads" => decode_v1(key, value).map(Meta::Loads),
+        b"loads" => decode_v1(key, value).map(Meta::LoadCount),
         b"batch" => decode_v1(key, value).map(Meta::Batch),
         b"uptime" => decode_v1(key, value).map(Meta::Uptime),
         b"history" => {
@@ -433,7 +433,7 @@ fn damaged(key: &[u8], problem: impl Into<String>) -> StoreError {
 
 /// Formats a key for messages: its kind, name, id and participant. Bytes that cannot be parsed are shown in
 /// hexadecimal.
-pub fn describe_key(key: &[u8]) -> String {
+pub(crate) fn describe_key(key: &[u8]) -> String {
     let Some((tag, rest)) = key.split_first() else {
         return "key (empty)".to_owned();
     };
@@ -471,7 +471,3 @@ fn hex(bytes: &[u8]) -> String {
 #[cfg(test)]
 #[path = "codec_tests.rs"]
 mod tests;
-
-// A former name, kept for compatibility. Only the API compatibility check sets `released_paths`.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use self::describe_key as place;

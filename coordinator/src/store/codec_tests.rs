@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ratified_core::{
-    AuditRecord, ByRecord, CheckBackRecord, ClientRecord, DecisionRecord, LastCommittedRecord, OutcomeRecord,
+    ActorRecord, AuditRecord, CheckBackRecord, ClientRecord, DecisionRecord, LastCommittedRecord, OutcomeRecord,
     ParticipantEntry, ParticipantRecord, SubjectRecord, TransactionRecord,
 };
 use ratified_protocol::{
@@ -96,7 +96,7 @@ fn transaction_record_with_check_back() -> Record {
     let Record::Transaction(client, id, record) = transaction_record() else { unreachable!() };
     let mut check_back = CheckBackRecord::new(&CheckBack::new("g".parse().unwrap()));
     check_back.max_checks = 300.try_into().ok();
-    check_back.unknown_answers = 2;
+    check_back.unknown_verdicts = 2;
     let decision = Some(DecisionRecord { reason: EndReason::ChecksExhausted, number: 4 });
     Record::Transaction(client, id, TransactionRecord { decision, check_back: Some(Box::new(check_back)), ..record })
 }
@@ -150,9 +150,9 @@ fn audit_record() -> Record {
     let record = AuditRecord {
         time: WallTime::from_unix_millis(3000),
         at: Uptime::from_millis(30),
-        act: OperatorActionKind::Resolve,
+        action: OperatorActionKind::Resolve,
         subject: SubjectRecord::Transaction(client(), id()),
-        by: ByRecord {
+        by: ActorRecord {
             name: Some(short_text("ops")),
             actor: Some(short_text("mk")),
             address: Some(short_text("::1")),
@@ -293,7 +293,7 @@ fn every_meta_record_keeps_its_stored_bytes() {
     for (meta, key, value) in [
         (Meta::Format(1), "01666f726d6174", "0101"),
         (Meta::ClusterId(UUID.parse().unwrap()), "01636c75737465724964", "016ba7b8109dad41d180b400c04fd430c8"),
-        (Meta::Loads(2), "016c6f616473", "0102"),
+        (Meta::LoadCount(2), "016c6f616473", "0102"),
         (Meta::Batch(300), "016261746368", "01ac02"),
         (Meta::Uptime(Uptime::from_millis(128)), "01757074696d65", "018001"),
         // Two entries (`02`), each a number and a 16-byte nonce.
@@ -394,5 +394,5 @@ fn records_are_placed_by_client_and_outcomes_share_the_clients_cell() {
     assert_eq!(placement_of(&Key::Payload(client(), id())), "client c.1");
     assert_eq!(placement_of(&Key::Ack(client(), id(), "p".parse().unwrap())), "client c.1");
     assert_eq!(placement_of(&Key::Participant("p".parse().unwrap())), "partition");
-    assert_eq!(describe_placement(&encode_meta(&Meta::Loads(1)).unwrap().key), "partition");
+    assert_eq!(describe_placement(&encode_meta(&Meta::LoadCount(1)).unwrap().key), "partition");
 }

@@ -51,7 +51,7 @@ impl StoreContents {
         V: AsRef<[u8]>,
     {
         let mut cluster_id = None;
-        let mut loads = None;
+        let mut load_count = None;
         let mut batch = None;
         let mut uptime = None;
         let mut history = None;
@@ -62,7 +62,7 @@ impl StoreContents {
             match decoder.decode(key.as_ref(), value.as_ref())? {
                 Entry::Record(record) => records.push(record),
                 Entry::Meta(Meta::ClusterId(id)) => cluster_id = Some(id),
-                Entry::Meta(Meta::Loads(count)) => loads = Some(count),
+                Entry::Meta(Meta::LoadCount(count)) => load_count = Some(count),
                 Entry::Meta(Meta::Batch(number)) => batch = Some(number),
                 Entry::Meta(Meta::Uptime(stored)) => uptime = Some(stored),
                 Entry::Meta(Meta::History(recent_loads)) => history = Some(recent_loads),
@@ -78,7 +78,7 @@ impl StoreContents {
         let missing = |name: &str| StoreError::damaged(format!("meta {name}"), "the record is missing");
         let cluster_id = cluster_id.ok_or_else(|| missing("clusterId"))?;
         Ok(Self {
-            store: StoreId::new(cluster_id, loads.ok_or_else(|| missing("loads"))?),
+            store: StoreId::new(cluster_id, load_count.ok_or_else(|| missing("loads"))?),
             batch: batch.ok_or_else(|| missing("batch"))?,
             history: history.ok_or_else(|| missing("history"))?,
             lineage,
@@ -136,7 +136,7 @@ impl StoreContents {
         let mut meta = vec![
             Meta::Format(FORMAT),
             Meta::ClusterId(store.cluster_id()),
-            Meta::Loads(store.max_load_count()),
+            Meta::LoadCount(store.max_load_count()),
             Meta::History(history),
         ];
         if lineage != Lineage::default() {

@@ -11,7 +11,7 @@ pub enum ErrorKind {
     /// Another coordinator has taken over the store. Stop using it.
     LostOwnership,
     /// The operation did not happen. Fix the cause before retrying.
-    Refused,
+    Rejected,
     /// The operation may have happened. Load the store again to find out.
     Indeterminate,
 }
@@ -82,7 +82,7 @@ pub enum StoreError {
     },
     /// The store rejected the operation.
     #[error("{action} was rejected: {problem}")]
-    Refused {
+    Rejected {
         /// The operation.
         action: &'static str,
         /// The cause.
@@ -119,9 +119,9 @@ impl StoreError {
         Self::Indeterminate { action, problem: problem.to_string() }
     }
 
-    /// Creates a [`StoreError::Refused`], for an operation that did not take effect.
+    /// Creates a [`StoreError::Rejected`], for an operation that did not take effect.
     pub fn rejected(action: &'static str, problem: impl ToString) -> Self {
-        Self::Refused { action, problem: problem.to_string() }
+        Self::Rejected { action, problem: problem.to_string() }
     }
 
     /// Returns whether the cause is an I/O failure rather than the stored data.
@@ -140,8 +140,8 @@ impl StoreError {
             | Self::Damaged { .. }
             | Self::Missing { .. }
             | Self::Restored { .. }
-            | Self::Refused { .. }
-            | Self::File { .. } => ErrorKind::Refused,
+            | Self::Rejected { .. }
+            | Self::File { .. } => ErrorKind::Rejected,
         }
     }
 }

@@ -23,14 +23,14 @@
 //   status.rs     Size and health, readable from other threads
 //   error.rs      Storage errors
 
-pub mod codec;
+pub(crate) mod codec;
 mod contents;
 mod error;
-pub mod etcd;
-pub mod log;
+pub(crate) mod etcd;
+pub(crate) mod log;
 mod memory;
 #[cfg(feature = "postgres")]
-pub mod postgres;
+pub(crate) mod postgres;
 mod snapshot;
 mod status;
 
@@ -76,7 +76,7 @@ pub struct Batch {
 
 impl Batch {
     /// Keeps only the last change to each key, because a store may apply the changes of a batch in any order.
-    pub fn keep_last_of_each_key(&mut self) {
+    pub(crate) fn keep_last_of_each_key(&mut self) {
         // The sort is stable, so the changes to one key stay in their order.
         self.changes.sort_by(|a, b| a.key.cmp(&b.key));
         self.changes.dedup_by(|later, kept| {
@@ -116,7 +116,7 @@ impl BatchLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Claim {
     /// The load number, which increases with each load of the store.
-    pub loads: u64,
+    pub load_count: u64,
     /// The load's random nonce.
     pub nonce: LoadNonce,
 }
@@ -207,10 +207,6 @@ pub trait Store: Send {
         Ok(())
     }
 }
-
-// Names of earlier releases.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use self::{Snapshot as Frozen, Throttle as Pace};
 
 #[cfg(test)]
 mod tests {

@@ -18,7 +18,7 @@ pub struct StoreStatus {
 
 impl StoreStatus {
     /// Returns whether the store is low on space. If so, only requests that finish transactions should be accepted.
-    pub fn is_low_on_space(&self) -> bool {
+    pub(crate) fn is_low_on_space(&self) -> bool {
         self.is_low_on_space.load(Ordering::Relaxed)
     }
 
@@ -33,7 +33,7 @@ impl StoreStatus {
     }
 
     /// Sets [`outage`](Self::outage) and returns its previous value.
-    pub fn set_outage(&self, cause: Option<String>) -> Option<String> {
+    pub(crate) fn set_outage(&self, cause: Option<String>) -> Option<String> {
         std::mem::replace(&mut self.outage.lock().unwrap_or_else(PoisonError::into_inner), cause)
     }
 
@@ -54,11 +54,11 @@ impl StoreStatus {
     }
 
     /// Returns the bytes that a compaction would free if it started now.
-    pub fn old_bytes(&self) -> u64 {
+    pub(crate) fn old_bytes(&self) -> u64 {
         self.old_bytes.load(Ordering::Relaxed)
     }
 
-    /// Sets [`log_bytes`](Self::log_bytes) and [`old_bytes`](Self::old_bytes).
+    /// Sets [`log_bytes`](Self::log_bytes) and `old_bytes`.
     pub fn set_log_bytes(&self, bytes: u64, old_bytes: u64) {
         self.log_bytes.store(bytes, Ordering::Relaxed);
         self.old_bytes.store(old_bytes, Ordering::Relaxed);

@@ -11,7 +11,7 @@ use std::{
 };
 
 use ratified_core::{Gauges, Stats};
-use ratified_protocol::{Oldest, Outcome, OverviewAnswer, Point, Totals, TxnState, WallTime};
+use ratified_protocol::{Oldest, Outcome, OverviewResponse, Point, Totals, TxnState, WallTime};
 
 /// The interval between samples, which is also the time that one point covers.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -61,10 +61,10 @@ impl Overview {
     ///
     /// `None` means that a writer did not respond. The response then repeats the last sample, and reports that the
     /// coordinator is not ready.
-    pub(crate) fn to_response(&self, current: Option<WriterStats>, is_low_on_space: bool) -> OverviewAnswer {
+    pub(crate) fn to_response(&self, current: Option<WriterStats>, is_low_on_space: bool) -> OverviewResponse {
         let history = self.lock();
         let sample = current.unwrap_or(history.last_sample);
-        let mut response = OverviewAnswer::new(env!("CARGO_PKG_VERSION").to_owned(), millis(SAMPLE_INTERVAL));
+        let mut response = OverviewResponse::new(env!("CARGO_PKG_VERSION").to_owned(), millis(SAMPLE_INTERVAL));
         response.ready = current.is_some();
         if current.is_none() {
             response

@@ -129,10 +129,10 @@ mod tests {
         assert_eq!(compaction(3_500, 1000).bytes_to_copy(10), None, "the threshold is 3 * live + slack / 2");
         let mut compaction = compaction(3_501, 1000);
         assert_eq!(compaction.bytes_to_copy(10), Some(0));
-        // The second `Loads` record replaces the first. `Batch` is not kept, because every batch writes it.
-        compaction.remember_meta(&[Meta::Loads(1), Meta::Batch(3)]);
-        compaction.remember_meta(&[Meta::Loads(2)]);
-        assert_eq!(compaction.begin_round(7), [Meta::Loads(2)]);
+        // The second `LoadCount` record replaces the first. `Batch` is not kept, because every batch writes it.
+        compaction.remember_meta(&[Meta::LoadCount(1), Meta::Batch(3)]);
+        compaction.remember_meta(&[Meta::LoadCount(2)]);
+        assert_eq!(compaction.begin_round(7), [Meta::LoadCount(2)]);
         assert_eq!(compaction.begin_round(8), []);
         // The log's limit is 4 * 1000 + 1000, so the headroom is 5000 - 3501 - 1000. The share is 10 * 1000 / 499.
         assert_eq!(compaction.bytes_to_copy(10), Some(20), "1000 bytes to copy, with 499 of headroom");

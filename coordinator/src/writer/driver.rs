@@ -19,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_core::{Answer, Input, Now, Ticket};
+use ratified_core::{Input, MachineResponse, Now, Ticket};
 use ratified_protocol::Code;
 use tokio::sync::oneshot;
 
@@ -104,7 +104,7 @@ pub(crate) struct Writer {
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
     /// The response channel of each applied request that has no response yet.
-    replies: HashMap<Ticket, oneshot::Sender<Result<Answer, Code>>>,
+    replies: HashMap<Ticket, oneshot::Sender<Result<MachineResponse, Code>>>,
     /// Durable changes that have not been logged yet.
     unlogged: Vec<Release>,
     next_ticket: u64,
@@ -255,7 +255,7 @@ impl Writer {
         if capacity.requests > 0 {
             self.run_due_sweeps(turn.sweep_at)?;
         }
-        let mut requests = turn.arrivals.into_iter();
+        let mut requests = turn.requests.into_iter();
         while self.pipeline.remaining_capacity().requests > 0 {
             let Some(request) = requests.next() else { break };
             self.apply(request)?;
@@ -439,10 +439,10 @@ impl Writer {
                 Release::Reply(ticket, response) => self.reply(ticket, Ok(response)),
                 Release::Transition(transition, trace) => log::transition(&transition, trace, self.is_quiet),
                 // A check-back asks a producer group for the outcome of an undecided transaction.
-                Release::Checked(check_back) => log::check_result(&check_back),
+                Release::CheckBack(check_back) => log::check_result(&check_back),
                 Release::Ownership(ownership) => log::ownership_change(&ownership, self.is_quiet),
                 Release::Audit(number, record) => {
-                    self.metrics.record_operator_action(record.act);
+                    self.metrics.record_operator_action(record.action);
                     log::operator_action(number, &record);
                 }
             }
@@ -452,7 +452,7 @@ impl Writer {
         }
     }
 
-    fn reply(&mut self, ticket: Ticket, response: Result<Answer, Code>) {
+    fn reply(&mut self, ticket: Ticket, response: Result<MachineResponse, Code>) {
         if let Some(reply) = self.replies.remove(&ticket) {
             // Sending fails if the caller has disconnected. Its request stays applied.
             let _ = reply.send(response);

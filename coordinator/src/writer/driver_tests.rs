@@ -16,7 +16,7 @@ use crate::{
     writer::{RandomIds, load},
 };
 
-type Response = oneshot::Receiver<Result<Answer, Code>>;
+type Response = oneshot::Receiver<Result<MachineResponse, Code>>;
 
 /// Returns a writer with one batch in flight, the job that writes it, and the channel of its only request.
 fn writer_with_batch_in_flight() -> (Writer, StoreJob, Response) {
@@ -47,10 +47,10 @@ fn syncing_thread_responds_and_applies_requests_that_the_other_thread_has_not_ta
     let NextAction::Sync(job) = writer.on_job_done(job.run()) else {
         panic!("the second request should start a write")
     };
-    assert!(matches!(first.try_recv(), Ok(Ok(Answer::Open(_)))));
+    assert!(matches!(first.try_recv(), Ok(Ok(MachineResponse::Open(_)))));
     assert!(second.try_recv().is_err(), "the second batch is not synced yet");
     assert!(matches!(writer.on_job_done(job.run()), NextAction::Sleep(..)));
-    assert!(matches!(second.try_recv(), Ok(Ok(Answer::Open(_)))));
+    assert!(matches!(second.try_recv(), Ok(Ok(MachineResponse::Open(_)))));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn syncing_thread_responds_and_leaves_logging_to_the_other_thread() {
     let mut second = open(&writer, "b");
     assert!(matches!(writer.run_turn(), NextAction::Sleep(..)), "another batch is being written");
     assert!(matches!(writer.on_job_done(job.run()), NextAction::WakeOtherAndSync(_)));
-    assert!(matches!(first.try_recv(), Ok(Ok(Answer::Open(_)))));
+    assert!(matches!(first.try_recv(), Ok(Ok(MachineResponse::Open(_)))));
     assert!(second.try_recv().is_err(), "the second batch is not synced yet");
     // The first batch's changes are not logged until the other thread runs its next turn.
     assert!(!writer.unlogged.is_empty());

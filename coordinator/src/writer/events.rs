@@ -21,7 +21,7 @@ use tokio::{
 };
 
 /// The number of changes that the feed keeps. A watcher that falls further behind gets a gap.
-pub const MAX_EVENTS: usize = 10_000;
+pub(crate) const MAX_EVENTS: usize = 10_000;
 /// The number of watchers that may wait at once. Any more get an immediate response, even if it is empty.
 const MAX_WATCHERS: usize = 1000;
 /// How long a woken watcher waits for further changes, so that a busy coordinator does not get one poll per change.
@@ -44,20 +44,20 @@ struct NumberedChange<'a> {
 
 /// Selects changes from the feed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct EventFilter {
+pub(crate) struct EventFilter {
     /// The cursor of an earlier response: a load number and a change number. `None` selects the newest changes.
-    pub after: Option<(u64, u64)>,
+    pub(crate) after: Option<(u64, u64)>,
     /// Selects only clients whose names start with this prefix.
-    pub client_prefix: String,
+    pub(crate) client_prefix: String,
     /// The clients whose transactions the caller has permission to read.
-    pub visible: NameSet,
+    pub(crate) visible: NameSet,
     /// The maximum number of changes to return.
-    pub size: usize,
+    pub(crate) size: usize,
 }
 
 /// The newest state changes since the store was loaded.
 #[derive(Debug)]
-pub struct Events {
+pub(crate) struct Events {
     ring: Mutex<Ring>,
     /// Publishes the number of the newest change, to wake the watchers.
     newest: watch::Sender<u64>,
@@ -72,7 +72,7 @@ impl Default for Events {
 
 impl Events {
     /// Appends changes that have become durable, oldest first, and wakes the watchers.
-    pub fn push(&self, time: WallTime, transitions: Vec<Transition>) {
+    pub(crate) fn push(&self, time: WallTime, transitions: Vec<Transition>) {
         if transitions.is_empty() {
             return;
         }
@@ -88,7 +88,7 @@ impl Events {
 
     /// Returns the changes that match `filter`. If there is none after the filter's cursor, waits up to `wait` for one.
     /// `current_load` is the number of the store's current load.
-    pub async fn watch(&self, current_load: u64, filter: &EventFilter, wait: Duration) -> Feed<EventItem> {
+    pub(crate) async fn watch(&self, current_load: u64, filter: &EventFilter, wait: Duration) -> Feed<EventItem> {
         let deadline = Instant::now() + wait;
         let mut newest = self.newest.subscribe();
         let permit = if wait.is_zero() { None } else { self.watchers.try_acquire().ok() };

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_core::{Answer, Gauges, Now, Request, Stats};
+use ratified_core::{Gauges, MachineResponse, Now, Request, Stats};
 use ratified_protocol::{CallerName, Code, TraceId};
 use tokio::sync::oneshot;
 
@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The channel for a snapshot of the store as of its last synced batch.
-pub type FreezeReply = oneshot::Sender<Result<Box<dyn Snapshot>, StoreError>>;
+pub(crate) type FreezeReply = oneshot::Sender<Result<Box<dyn Snapshot>, StoreError>>;
 
 /// Extra queue slots for operators, whose requests must get through even when the queue is full.
 const OPERATOR_SLOTS: usize = 64;
@@ -53,7 +53,7 @@ pub struct QueuedRequest {
     /// The request for the state machine.
     pub request: Request,
     /// The channel for the response. The caller may have dropped its end.
-    pub reply: oneshot::Sender<Result<Answer, Code>>,
+    pub reply: oneshot::Sender<Result<MachineResponse, Code>>,
     /// The size of the request body.
     pub bytes: usize,
     /// The request's sender.
@@ -76,11 +76,11 @@ pub enum SubmitError {
 #[derive(Debug, Default)]
 pub struct Turn {
     /// The requests, in the order in which to apply them.
-    pub arrivals: Vec<QueuedRequest>,
+    pub requests: Vec<QueuedRequest>,
     /// Requests for the state machine's statistics. See [`Inbox::probe`].
-    pub probes: Vec<oneshot::Sender<(Stats, Gauges)>>,
+    pub(crate) probes: Vec<oneshot::Sender<(Stats, Gauges)>>,
     /// Requests for a snapshot of the store. See [`Inbox::freeze`].
-    pub freezes: Vec<FreezeReply>,
+    pub(crate) freezes: Vec<FreezeReply>,
     /// The time at which to evaluate the periodic scans for timeouts (*sweeps*). It is the arrival of the oldest queued
     /// request, or now if there is none. Time in the queue therefore cannot make a transaction time out.
     pub sweep_at: Now,
@@ -215,7 +215,7 @@ impl Inbox {
 
     /// Applies the limits to the sum of all inboxes that share `total`. Call it before any request is queued.
     #[must_use]
-    pub fn with_shared_usage(self, total: Arc<QueueUsage>) -> Self {
+    pub(crate) fn with_shared_usage(self, total: Arc<QueueUsage>) -> Self {
         // Replace the still empty state with one whose counts are also added to `total`.
         Self { state: Mutex::new(State { usage: InboxUsage::within(total), ..State::default() }), ..self }
     }
@@ -229,7 +229,7 @@ impl Inbox {
         &self,
         request: Request,
         bytes: usize,
-    ) -> Result<oneshot::Receiver<Result<Answer, Code>>, SubmitError> {
+    ) -> Result<oneshot::Receiver<Result<MachineResponse, Code>>, SubmitError> {
         self.submit_as(Sender::default(), request, bytes)
     }
 
@@ -237,12 +237,12 @@ impl Inbox {
     ///
     /// # Errors
     /// The queue is full or closed, or this sender fills half of it. The request was not queued.
-    pub fn submit_as(
+    pub(crate) fn submit_as(
         &self,
         sender: Sender,
         request: Request,
         bytes: usize,
-    ) -> Result<oneshot::Receiver<Result<Answer, Code>>, SubmitError> {
+    ) -> Result<oneshot::Receiver<Result<MachineResponse, Code>>, SubmitError> {
         let mut state = self.lock();
         if let Some(code) = state.closed {
             return Err(SubmitError::Closed(code));
@@ -260,17 +260,17 @@ impl Inbox {
     }
 
     /// Requests the state machine's statistics. The writer responds in its next turn, so this also tests its liveness.
-    pub fn probe(&self) -> oneshot::Receiver<(Stats, Gauges)> {
+    pub(crate) fn probe(&self) -> oneshot::Receiver<(Stats, Gauges)> {
         self.request_outside_queue(|state| &mut state.stats_requests)
     }
 
     /// Requests a snapshot that can be read while the store keeps serving. The writer responds between two writes.
-    pub fn freeze(&self) -> oneshot::Receiver<Result<Box<dyn Snapshot>, StoreError>> {
+    pub(crate) fn freeze(&self) -> oneshot::Receiver<Result<Box<dyn Snapshot>, StoreError>> {
         self.request_outside_queue(|state| &mut state.snapshot_requests)
     }
 
     /// Makes the writer check that no other coordinator has taken over the store. This uses no slot in the queue.
-    pub fn request_ownership_check(&self) {
+    pub(crate) fn request_ownership_check(&self) {
         self.lock().ownership_check_requested = true;
         self.wake_writer();
     }
@@ -315,7 +315,7 @@ impl Inbox {
     }
 
     /// Returns the feed in which the writer publishes durable state changes.
-    pub const fn events(&self) -> &Events {
+    pub(crate) const fn events(&self) -> &Events {
         &self.events
     }
 
@@ -329,7 +329,7 @@ impl Inbox {
         self.len() == 0
     }
 
-    /// Waits until there is new work or the inbox closes. This replaces [`Inbox::sleep`] for a writer that is a task.
+    /// Waits until there is new work or the inbox closes. This replaces `sleep` for a writer that is a task.
     pub async fn changed(&self) {
         self.task_waker.notified().await;
     }
@@ -338,15 +338,15 @@ impl Inbox {
     pub fn take(&self, capacity: BatchCapacity) -> Turn {
         let mut state = self.lock();
         let sweep_at = state.queue.oldest_arrival().unwrap_or_else(|| self.clock.now());
-        let mut arrivals = Vec::new();
+        let mut requests = Vec::new();
         let mut bytes = 0;
-        while arrivals.len() < capacity.requests && bytes < capacity.bytes {
+        while requests.len() < capacity.requests && bytes < capacity.bytes {
             let Some(queued) = state.pop() else { break };
             bytes = bytes.saturating_add(queued.bytes);
-            arrivals.push(queued);
+            requests.push(queued);
         }
         Turn {
-            arrivals,
+            requests,
             probes: std::mem::take(&mut state.stats_requests),
             freezes: std::mem::take(&mut state.snapshot_requests),
             sweep_at,
@@ -356,7 +356,7 @@ impl Inbox {
 
     /// Returns requests that were just taken, but did not fit in the batch, to the front of the queue. They keep their
     /// order. If the inbox has closed meanwhile, they are rejected.
-    pub fn requeue(&self, requests: impl DoubleEndedIterator<Item = QueuedRequest>) {
+    pub(crate) fn requeue(&self, requests: impl DoubleEndedIterator<Item = QueuedRequest>) {
         let mut state = self.lock();
         for queued in requests.rev() {
             match state.closed {
@@ -368,7 +368,7 @@ impl Inbox {
 
     /// Blocks until there is work, [`Inbox::wake_writer`] is called, or `timeout` passes. Requests count as work only
     /// if the batch has `capacity` for them. The caller must then call [`Inbox::take`].
-    pub fn sleep(&self, capacity: BatchCapacity, timeout: Duration) {
+    pub(crate) fn sleep(&self, capacity: BatchCapacity, timeout: Duration) {
         let mut state = self.lock();
         state.is_batch_full = capacity.requests == 0;
         if !state.has_work() && !state.wake_pending {
@@ -383,7 +383,7 @@ impl Inbox {
     }
 
     /// Leaves queued and future work to the other writer thread. A thread calls this before it blocks on the store.
-    pub fn hand_off(&self) {
+    pub(crate) fn hand_off(&self) {
         let mut state = self.lock();
         state.writer_will_check = false;
         // The calling thread has just closed a batch for writing, so the next batch is empty.

@@ -75,7 +75,7 @@ fn request_wakes_no_thread_while_one_is_awake() {
     assert!(!wake_pending(&inbox));
     // A request is queued, so this returns at once.
     inbox.sleep(CAPACITY, Duration::MAX);
-    assert_eq!(inbox.take(CAPACITY).arrivals.len(), 1);
+    assert_eq!(inbox.take(CAPACITY).requests.len(), 1);
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn take_next(inbox: &Inbox, requests: usize) -> Vec<(String, usize)> {
         Request::Preserver { client } => (client.to_string(), queued.bytes),
         _ => panic!("unexpected kind of request"),
     };
-    inbox.take(BatchCapacity { requests, bytes: usize::MAX }).arrivals.into_iter().map(client_and_size).collect()
+    inbox.take(BatchCapacity { requests, bytes: usize::MAX }).requests.into_iter().map(client_and_size).collect()
 }
 
 #[test]
@@ -193,14 +193,14 @@ fn requeued_requests_come_first_and_sweeps_use_the_oldest_arrival_time() {
     let (request, bytes) = request_of("b", 9);
     inbox.submit(request, bytes).unwrap();
     // The fair order starts with the first request of each client: 0 of "a", and 9 of "b".
-    let taken = inbox.take(BatchCapacity { requests: 2, bytes: usize::MAX }).arrivals;
+    let taken = inbox.take(BatchCapacity { requests: 2, bytes: usize::MAX }).requests;
     assert_eq!(taken.iter().map(|queued| queued.bytes).collect::<Vec<_>>(), [0, 9]);
     let oldest = taken[0].now;
     inbox.requeue(taken.into_iter());
     let turn = inbox.take(BatchCapacity { requests: 4, bytes: usize::MAX });
     // `sweep_at` is the time at which the scans for timeouts (sweeps) are evaluated.
     assert_eq!(turn.sweep_at, oldest);
-    assert_eq!(turn.arrivals.iter().map(|queued| queued.bytes).collect::<Vec<_>>(), [0, 9, 1, 2]);
+    assert_eq!(turn.requests.iter().map(|queued| queued.bytes).collect::<Vec<_>>(), [0, 9, 1, 2]);
 }
 
 #[test]

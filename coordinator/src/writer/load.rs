@@ -129,7 +129,7 @@ pub fn load(
     }
     // `max_load_count` is the number of this load.
     let store_id = history.store_id();
-    let claim = Claim { loads: store_id.max_load_count(), nonce: random_ids.nonce };
+    let claim = Claim { load_count: store_id.max_load_count(), nonce: random_ids.nonce };
 
     // Timeouts are measured in the store's cumulative uptime, so the clock continues from the stored value.
     clock.resume(stored.uptime.unwrap_or_default());
@@ -142,7 +142,7 @@ pub fn load(
     let mut load_meta = vec![
         Meta::Format(FORMAT),
         Meta::ClusterId(store_id.cluster_id()),
-        Meta::Loads(store_id.max_load_count()),
+        Meta::LoadCount(store_id.max_load_count()),
         Meta::History(history.loads().collect()),
     ];
     if stored.lineage != Lineage::default() {
@@ -226,7 +226,7 @@ impl StoredMeta {
                 return Err(StoreError::damaged("meta format", problem));
             }
             Meta::ClusterId(id) => self.cluster_id = Some(id),
-            Meta::Loads(number) => self.last_load = Some(number),
+            Meta::LoadCount(number) => self.last_load = Some(number),
             Meta::Batch(number) => self.last_batch = Some(number),
             Meta::Uptime(uptime) => self.uptime = Some(uptime),
             Meta::History(loads) => self.history = Some(loads),

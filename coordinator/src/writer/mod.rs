@@ -50,17 +50,10 @@ mod sweeps;
 mod threads;
 
 pub(crate) use driver::{Writer, WriterExit};
-pub use events::{EventFilter, Events, MAX_EVENTS};
-pub use inbox::{FreezeReply, Inbox, QueuedRequest, Sender, SubmitError, Turn};
+pub(crate) use events::EventFilter;
+pub use inbox::{Inbox, QueuedRequest, Sender, SubmitError, Turn};
 pub use load::{LoadError, Loaded, RandomIds, load};
 pub use pipeline::{BatchCapacity, Pipeline, Release};
-pub use queue_usage::QueueUsage;
+pub(crate) use queue_usage::QueueUsage;
 pub use sweeps::Sweeps;
 pub(crate) use threads::WriterThreads;
-
-// Names of earlier releases.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use self::{
-    BatchCapacity as Room, EventFilter as Watched, QueueUsage as Queued, QueuedRequest as Arrival, RandomIds as Drawn,
-    SubmitError as Refused,
-};

@@ -21,7 +21,7 @@ use std::{
 };
 
 use ratified_core::{
-    Answer, AuditRecord, CheckBackEvent, Effect, Input, Now, OperatorAction, Ownership, Request, Revision,
+    AuditRecord, CheckBackEvent, Effect, Input, MachineResponse, Now, OperatorAction, Ownership, Request, Revision,
     StateMachine, Sweep, Ticket, Transition, TxnCall,
 };
 use ratified_protocol::{Code, Problem, TraceId};
@@ -43,11 +43,11 @@ const RETAINED_EFFECTS: usize = 1024;
 #[non_exhaustive]
 pub enum Release {
     /// The response to the request with this ticket.
-    Reply(Ticket, Answer),
+    Reply(Ticket, MachineResponse),
     /// A transaction's state change to log, with the trace of the request that caused it.
     Transition(Transition, Option<TraceId>),
     /// The result of a check-back to log. A check-back asks a producer group for a transaction's outcome.
-    Checked(Box<CheckBackEvent>),
+    CheckBack(Box<CheckBackEvent>),
     /// A client's new owner, or the fencing of an old one, to log.
     Ownership(Ownership),
     /// An operator action to log, with its number in the audit log.
@@ -155,7 +155,7 @@ impl Pipeline {
     /// Makes the pipeline follow the store's status, to compact its log and to notice low space. `live_bytes` is the
     /// size of the keys and values that were loaded.
     #[must_use]
-    pub fn with_store_status(self, status: Arc<StoreStatus>, live_bytes: u64) -> Self {
+    pub(crate) fn with_store_status(self, status: Arc<StoreStatus>, live_bytes: u64) -> Self {
         Self { compaction: Compaction::new(status, live_bytes), ..self }
     }
 
@@ -186,7 +186,7 @@ impl Pipeline {
     ///
     /// # Errors
     /// A record cannot be encoded. That is a bug, and the caller must stop.
-    pub fn step_with_trace(
+    pub(crate) fn step_with_trace(
         &mut self,
         trace: Option<TraceId>,
         now: Now,
@@ -208,7 +208,7 @@ impl Pipeline {
         if let Input::Request { ticket, request } = &input
             && let Some(problem) = self.too_large_problem(request, bytes)
         {
-            self.released.push(Release::Reply(*ticket, Answer::Problem(Box::new(problem))));
+            self.released.push(Release::Reply(*ticket, MachineResponse::Problem(Box::new(problem))));
             return Ok(());
         }
         let request_info = match &input {
@@ -289,7 +289,7 @@ impl Pipeline {
     ///
     /// The check is then in flight like a batch. The caller must call [`Store::confirm`](crate::store::Store::confirm),
     /// and then [`Pipeline::synced`], [`Pipeline::fail_ownership_check`] or [`Pipeline::fail`].
-    pub fn begin_ownership_check(&mut self) -> bool {
+    pub(crate) fn begin_ownership_check(&mut self) -> bool {
         !self.staged.held.is_empty() && self.begin_idle_ownership_check()
     }
 
@@ -305,7 +305,7 @@ impl Pipeline {
 
     /// Ends an ownership check that showed neither ownership nor a takeover. Returns the requests that waited for it,
     /// each with its error, so that their callers retry. Nothing is lost, because the check wrote nothing.
-    pub fn fail_ownership_check(&mut self) -> Vec<(Ticket, Code)> {
+    pub(crate) fn fail_ownership_check(&mut self) -> Vec<(Ticket, Code)> {
         let held_effects = self.in_flight.take().map(|check| check.held).unwrap_or_default();
         let mut rejected = Vec::new();
         for held in held_effects {
@@ -332,10 +332,10 @@ impl Pipeline {
         loop {
             let changes_before = self.staged.batch.changes.len();
             let now = Now { uptime: self.machine.uptime(), ..Now::default() };
-            // `Rewrite` is the compaction's sweep. It marks the next page of live records as changed, so that `seal`
+            // `Compaction` is the compaction's sweep. It marks the next page of live records as changed, so that `seal`
             // writes them again.
-            self.machine.step(now, Input::Sweep(Sweep::Rewrite), &mut self.effects);
-            let has_more_pages = self.effects.contains(&Effect::SweepAgain(Sweep::Rewrite));
+            self.machine.step(now, Input::Sweep(Sweep::Compaction), &mut self.effects);
+            let has_more_pages = self.effects.contains(&Effect::SweepAgain(Sweep::Compaction));
             // Discard that `SweepAgain`. The next batch continues the compaction, so it must not be scheduled as well.
             self.effects.clear();
             self.machine.seal(&mut self.effects);
@@ -407,7 +407,7 @@ impl Pipeline {
     }
 
     /// Returns how many requests and sweeps have joined the staged batch.
-    pub fn staged_steps(&self) -> usize {
+    pub(crate) fn staged_steps(&self) -> usize {
         self.staged.steps
     }
 
@@ -443,7 +443,7 @@ impl Pipeline {
                 Effect::SweepAgain(sweep) => self.unfinished_sweeps.push(sweep),
                 // This response needs proof that the coordinator still owned the store when it computed the response.
                 // The write in flight may have reached the store before then, so only the next write is proof.
-                Effect::Reply { ref answer, .. } if self.is_shared && !answer.is_final() => {
+                Effect::Reply { ref response, .. } if self.is_shared && !response.is_final() => {
                     self.staged.held.push(HeldEffect { effect, trace });
                 }
                 // `after` is the newest revision that the effect depends on.
@@ -454,7 +454,7 @@ impl Pipeline {
                     Some(in_flight) if after <= in_flight.revision => in_flight.held.push(HeldEffect { effect, trace }),
                     _ => self.staged.held.push(HeldEffect { effect, trace }),
                 },
-                Effect::Transition(_) | Effect::Checked(_) | Effect::Audit(..) => {
+                Effect::Transition(_) | Effect::CheckBack(_) | Effect::Audit(..) => {
                     self.staged.held.push(HeldEffect { effect, trace });
                 }
             }
@@ -467,12 +467,12 @@ impl Pipeline {
 
     fn release(&mut self, HeldEffect { effect, trace }: HeldEffect) {
         match effect {
-            Effect::Reply { ticket, answer, .. } => {
+            Effect::Reply { ticket, response, .. } => {
                 self.waiting.remove(&ticket);
-                self.released.push(Release::Reply(ticket, answer));
+                self.released.push(Release::Reply(ticket, response));
             }
             Effect::Transition(transition) => self.released.push(Release::Transition(transition, trace)),
-            Effect::Checked(check_back) => self.released.push(Release::Checked(check_back)),
+            Effect::CheckBack(check_back) => self.released.push(Release::CheckBack(check_back)),
             Effect::Ownership { ownership, .. } => self.released.push(Release::Ownership(ownership)),
             Effect::Audit(number, record) => self.released.push(Release::Audit(number, record)),
             // `route_effects` never holds these back.
@@ -493,7 +493,7 @@ fn reply_ticket(held: &HeldEffect) -> Option<Ticket> {
 fn is_decision(request: &Request) -> bool {
     match request {
         Request::Txn { call, .. } => matches!(call, TxnCall::Commit(_) | TxnCall::Abort(_)),
-        Request::Operate(operate) => matches!(operate.act, OperatorAction::Resolve { .. }) && !operate.is_dry_run,
+        Request::Operator(operate) => matches!(operate.action, OperatorAction::Resolve { .. }) && !operate.is_dry_run,
         _ => false,
     }
 }

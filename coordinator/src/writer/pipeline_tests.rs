@@ -55,7 +55,7 @@ fn opened_with_limits(capacity: BatchCapacity, limits: BatchLimits) -> Pipeline 
 /// Returns a request that opens the client for the process with this number. A new process raises the epoch.
 fn open(process: u8) -> Request {
     let incarnation = Incarnation::new(uuid::Uuid::from_bytes([process; 16]));
-    let body = OpenRequest { incarnation, owner: None, create: true, generation: None };
+    let body = OpenRequest { incarnation, owner: None, create: true, generation: None, if_epoch: None };
     Request::Open { client: client(), body, by: None }
 }
 
@@ -186,8 +186,10 @@ fn commit_without_participants_completes_in_one_batch() {
     sync(&mut pipeline);
     assert_eq!(pipeline.seal().unwrap(), None);
     let released = pipeline.take_released();
-    let is_commit =
-        |r: &&Release| matches!(r, Release::Reply(Ticket(2), Answer::Txn(_, txn)) if txn.state == TxnState::Committed);
+    let is_commit = |r: &&Release| match r {
+        Release::Reply(Ticket(2), MachineResponse::Txn(_, txn)) => txn.state == TxnState::Committed,
+        _ => false,
+    };
     assert_eq!(released.iter().filter(is_commit).count(), 1);
 }
 
@@ -253,7 +255,7 @@ fn request_above_the_store_limits_is_rejected_and_not_applied() {
     let mut apply = |ticket, request, bytes| {
         pipeline.step(now(), Input::Request { ticket: Ticket(ticket), request }, bytes).unwrap();
         match pipeline.take_released().pop() {
-            Some(Release::Reply(_, Answer::Problem(problem))) => Some((problem.code, problem.detail)),
+            Some(Release::Reply(_, MachineResponse::Problem(problem))) => Some((problem.code, problem.detail)),
             _ => None,
         }
     };

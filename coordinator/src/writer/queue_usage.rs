@@ -11,19 +11,19 @@ use std::sync::{
 
 /// The number and size of the requests in all inboxes that share this value.
 #[derive(Debug, Default)]
-pub struct QueueUsage {
+pub(crate) struct QueueUsage {
     requests: AtomicUsize,
     bytes: AtomicUsize,
 }
 
 impl QueueUsage {
     /// Returns the number of queued requests.
-    pub fn requests(&self) -> usize {
+    pub(crate) fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
     }
 
     /// Returns the total size of their bodies.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 }

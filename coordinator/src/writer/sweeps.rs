@@ -66,9 +66,9 @@ fn period_ms(periods: &Periods, sweep: Sweep) -> u64 {
         Sweep::Timeouts | Sweep::Calls => periods.timeouts_ms,
         // `Expiry` removes retained outcomes by their age.
         Sweep::Expiry => periods.expiry_ms,
-        // `Gc` removes a client's outcomes beyond a maximum count. `Rewrite` is the log compaction. It is listed only
-        // to complete the match: writes drive it, so it is not in `Sweep::ALL`.
-        Sweep::Gc | Sweep::IdleClients | Sweep::Rewrite => periods.gc_ms,
+        // `Gc` removes a client's outcomes beyond a maximum count. `Compaction` is the log compaction. It is listed
+        // only to complete the match: writes drive it, so it is not in `Sweep::ALL`.
+        Sweep::Gc | Sweep::IdleClients | Sweep::Compaction => periods.gc_ms,
     }
 }
 

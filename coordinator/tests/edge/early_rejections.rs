@@ -3,7 +3,7 @@
 //! The coordinator drains the unread body, so that the connection can be reused. If the body exceeds the limits on
 //! draining, it closes the connection instead.
 
-use ratified_coordinator::{Config, Coordinator, Handle};
+use ratified_coordinator::{Config, Handle, spi::listen_with};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
@@ -42,7 +42,7 @@ async fn assert_connection_is_reusable(handle: &Handle, sent_head: &str, expecte
 async fn early_rejection_drains_the_body_and_keeps_the_connection() {
     let control = StoreControl::new();
     control.hold_load();
-    let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
+    let mut handle = listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
     let txn_path = format!("/v1/clients/c/txns/{T1}");
     let loading = request_head("PUT", &txn_path, "", BODY.len());
     assert_connection_is_reusable(&handle, &loading, ("503", "COORDINATOR_LOADING")).await;

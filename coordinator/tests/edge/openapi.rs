@@ -1,7 +1,7 @@
 //! The served OpenAPI document lists the generic errors, such as 405, 413 and 503, for every operation that can return
 //! them. The tests provoke each error on each operation. `permissions.rs` reuses the list of operations.
 
-use ratified_coordinator::{Coordinator, Handle};
+use ratified_coordinator::{Handle, spi::listen_with};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
@@ -165,7 +165,7 @@ async fn assert_store_operations_fail(handle: &Handle, headers: &[(&str, &str)],
 async fn store_errors_are_documented_for_every_operation_that_uses_the_store() {
     let control = StoreControl::new();
     control.hold_load();
-    let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
+    let mut handle = listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
     assert_store_operations_fail(&handle, &[], (503, "COORDINATOR_LOADING")).await;
     control.release();
     handle.loaded().await.unwrap();

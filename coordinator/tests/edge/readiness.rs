@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use ratified_coordinator::{
-    Config, Frontend, SystemClock,
-    store::MemoryStore,
-    writer::{BatchCapacity, Inbox, RandomIds, load},
+    Config,
+    spi::{
+        Frontend, SystemClock,
+        store::MemoryStore,
+        writer::{BatchCapacity, Inbox, RandomIds, load},
+    },
 };
 use ratified_core::Limits;
 use ratified_protocol::Code;

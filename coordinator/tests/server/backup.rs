@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use ratified_coordinator::{
     Config, Coordinator, Handle, backup,
-    store::codec::{Entry, Meta, decode},
+    spi::{
+        check_store,
+        store::codec::{Entry, Meta, decode},
+    },
 };
 use ratified_protocol::{BackupReader, BackupSummary};
 use serde_json::{Value, json};
@@ -160,7 +163,7 @@ async fn restored_store_has_a_new_id_and_blocks_clients_until_accepted() {
         assert_eq!(opened["unfinished"][0]["state"], "PREPARED");
         assert_eq!(opened["unfinished"][0]["deadlineInMs"], Value::Null);
         handle.shutdown().await.unwrap();
-        let checked = backup::check(&target).unwrap();
+        let checked = check_store(&target).unwrap();
         assert_eq!((checked.store, checked.findings), (Some(store), vec![]));
     }
 }
@@ -177,7 +180,7 @@ async fn restore_rejects_a_used_directory_or_a_damaged_backup_and_writes_nothing
     handle.shutdown().await.unwrap();
     let error = backup::restore(&backup_file, &data).unwrap_err().to_string();
     assert!(error.starts_with(&format!("{} is not empty: it contains ", data.display())), "{error}");
-    assert!(backup::check(&data).unwrap().findings.is_empty());
+    assert!(check_store(&data).unwrap().findings.is_empty());
 
     // Flip a bit in the middle or in the last byte, or cut off the last byte or the whole trailer. Offset 0 means that
     // no bit is flipped.
@@ -191,10 +194,10 @@ async fn restore_rejects_a_used_directory_or_a_damaged_backup_and_writes_nothing
         let error = backup::restore(&backup_file, &target).unwrap_err().to_string();
         assert!(error.starts_with("damaged or unknown data at "), "{error}");
         assert!(!target.exists());
-        let checked = backup::check(&backup_file).unwrap();
+        let checked = check_store(&backup_file).unwrap();
         assert_eq!((checked.findings.len(), checked.findings[0].remedy), (1, "restore a backup"));
     }
-    assert!(backup::check(&dir.path().join("nothing")).unwrap_err().is_io_error());
+    assert!(check_store(&dir.path().join("nothing")).unwrap_err().is_io_error());
 }
 
 #[tokio::test]
@@ -219,7 +222,7 @@ async fn check_reports_each_undecodable_or_orphaned_record() {
             writer.record(key, value);
         }
         fs::write(&backup_file, writer.finish()).unwrap();
-        backup::check(&backup_file).unwrap().findings.into_iter().map(|finding| finding.problem).collect::<Vec<_>>()
+        check_store(&backup_file).unwrap().findings.into_iter().map(|finding| finding.problem).collect::<Vec<_>>()
     };
     assert_eq!(find_problems(&records), Vec::<String>::new());
     // A key with tag 2 is a client's record, and 9 is an unknown version.

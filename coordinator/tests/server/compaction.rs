@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
-use ratified_coordinator::{
+use ratified_coordinator::spi::{
     SystemClock,
     store::{Batch, EmbeddedOptions, EmbeddedStore, Store},
     writer::{BatchCapacity, Loaded, Pipeline, RandomIds, load},

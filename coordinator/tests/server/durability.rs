@@ -8,7 +8,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use ratified_coordinator::{Failure, StartError};
+use ratified_coordinator::{Failure, StartError, spi::listen_with};
 use serde_json::{Value, json};
 
 use crate::support::{Fault, Http, Response, StoreControl, T1, T2, T3, T4, TestStore, config, start};
@@ -315,7 +315,7 @@ async fn load_error_names_the_undecodable_record() {
         let damaged = control.crash();
         damaged.put(&key, &value);
         let store = Box::new(TestStore(damaged.clone()));
-        let mut handle = ratified_coordinator::Coordinator::listen_with(config(), store).await.unwrap();
+        let mut handle = listen_with(config(), store).await.unwrap();
         let Err(StartError::Failed(failure)) = handle.loaded().await else { panic!("{problem}: the load succeeded") };
         let expected = format!("the load was rejected: damaged or unknown data at {problem}");
         assert!(failure.to_string().starts_with(&expected), "{failure}");
@@ -337,7 +337,7 @@ async fn missing_meta_record_is_reported_as_damage() {
             }
         }
         let store = Box::new(TestStore(damaged));
-        let mut handle = ratified_coordinator::Coordinator::listen_with(config(), store).await.unwrap();
+        let mut handle = listen_with(config(), store).await.unwrap();
         let error = handle.loaded().await.unwrap_err().to_string();
         assert_eq!(
             error,

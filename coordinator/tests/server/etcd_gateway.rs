@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use ratified_cluster::{
-    Keys,
     etcd::{Compare, ErrorClass, EtcdError, KeyRange, Op, OpResult, Revision, Txn, TxnResponse},
     machine::{Machine, MachineError, Progress},
     membership::ProbeCompares,
+    schema::Keys,
 };
-use ratified_coordinator::store::etcd::{Gateway, GatewayOptions, Login, TlsFiles};
+use ratified_coordinator::spi::store::etcd::{Gateway, GatewayOptions, Login, TlsFiles};
 use ratified_servers::Etcd;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,7 +40,7 @@ fn single_op(op: Op) -> Txn {
 fn grpc_code(error: &EtcdError) -> u32 {
     match error {
         EtcdError::Error { code, .. } => *code,
-        EtcdError::Unanswered(cause) => panic!("{cause}"),
+        EtcdError::NoResponse(cause) => panic!("{cause}"),
     }
 }
 
@@ -79,7 +79,7 @@ async fn transactions_compare_write_and_read_and_errors_are_classified() {
     assert_eq!(gateway.txn(&read_at(1)).await.unwrap_err().classify(), ErrorClass::Compacted);
     assert_eq!(gateway.txn(&read_at(1000)).await.unwrap_err().classify(), ErrorClass::Restored);
     let large = Txn { then: vec![Op::put("a".into(), vec![0; 1_600_000].into())], ..Txn::default() };
-    assert!(matches!(gateway.drive(SingleTxn(large), TIMEOUT).await, Err(MachineError::Refused(_))));
+    assert!(matches!(gateway.drive(SingleTxn(large), TIMEOUT).await, Err(MachineError::Rejected(_))));
     assert!(gateway.db_size().await.unwrap().in_use > 0);
 }
 
@@ -93,7 +93,7 @@ impl Machine for SingleTxn {
         self.0.clone()
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<TxnResponse>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<TxnResponse>, MachineError> {
         Ok(Progress::Done(response))
     }
 }
@@ -109,7 +109,7 @@ async fn revoking_a_lease_deletes_its_keys() {
     gateway.revoke_lease(lease).await.unwrap();
     assert!(gateway.txn(&single_op(Op::get("m".into()))).await.unwrap().key_values(0).is_empty());
     assert!(!gateway.renew_lease(lease).await.unwrap(), "the lease was revoked");
-    assert_eq!(gateway.txn(&single_op(member)).await.unwrap_err().classify(), ErrorClass::Refused);
+    assert_eq!(gateway.txn(&single_op(member)).await.unwrap_err().classify(), ErrorClass::Rejected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,7 +149,7 @@ async fn gateway_logs_in_again_when_its_token_is_invalidated() {
     let gateway = Gateway::new(options).unwrap();
     gateway.drive(SingleTxn(put("ours/a", "1")), TIMEOUT).await.unwrap();
     let denied = gateway.drive(SingleTxn(put("theirs/a", "1")), TIMEOUT).await;
-    assert_eq!(denied, Err(MachineError::Refused("error 7: etcdserver: permission denied".to_owned())));
+    assert_eq!(denied, Err(MachineError::Rejected("error 7: etcdserver: permission denied".to_owned())));
     // Turning authentication off and on invalidates every token, as expiry would.
     let invalidate = || {
         etcd.ctl(&["--user=root:secret", "auth", "disable"]);
@@ -177,7 +177,7 @@ async fn write_that_exceeds_the_quota_has_an_unknown_result() {
         }
     };
     // Code 8 is `RESOURCE_EXHAUSTED`.
-    assert_eq!((grpc_code(&full), full.classify()), (8, ErrorClass::Again));
+    assert_eq!((grpc_code(&full), full.classify()), (8, ErrorClass::Retry));
     // From then on etcd rejects writes, but still serves reads.
     assert_eq!(grpc_code(&gateway.txn(&put("b", "1")).await.unwrap_err()), 8);
     gateway.txn(&single_op(Op::get("b".into()))).await.unwrap();

@@ -11,14 +11,14 @@ use std::{
 };
 
 use ratified_cluster::{
-    Keys, NodeId, Partition, Partitions, View,
     compaction::CompactionThresholds,
     etcd::{ErrorClass, LeaseId},
     machine::Machine,
-    membership::{BootstrapCluster, ReadView, RegisterMember},
-    schema::{ClusterState, Member, Meta},
+    membership::{BootstrapCluster, ReadView, RegisterMember, View},
+    partition::{Partition, Partitions},
+    schema::{ClusterState, Keys, Member, Meta, NodeId},
 };
-use ratified_coordinator::store::{
+use ratified_coordinator::spi::store::{
     Batch, Change, Claim, ErrorKind, Store, StoreError,
     etcd::{ClaimRequest, EtcdOptions, EtcdStore, Gateway, GatewayOptions, TlsFiles},
 };
@@ -78,11 +78,11 @@ impl Cluster {
         let lease = wait_for("a lease", grant);
         let node = NodeId::new(Uuid::from_u128(number));
         let url = format!("http://{number}");
-        let member = Member { url: url.clone(), version: "1".to_owned(), is_leaving: false, refuses: BTreeSet::new() };
+        let member = Member { url: url.clone(), version: "1".to_owned(), is_leaving: false, declined: BTreeSet::new() };
         self.run(RegisterMember::new(&self.keys, node, &member, lease));
         let view: Arc<View> = Arc::new(self.run(ReadView::new(self.keys.clone())));
         let claim_request = ClaimRequest { keys: self.keys.clone(), view, partition: Partition::FIRST, node, url };
-        let options = EtcdOptions { patience: timeout, max_entry_bytes: 256 * 1024, fold: compaction };
+        let options = EtcdOptions { timeout, max_entry_bytes: 256 * 1024, compaction };
         (lease, EtcdStore::new(self.gateway.clone(), self.runtime.handle().clone(), options, claim_request))
     }
 
@@ -91,7 +91,7 @@ impl Cluster {
         wait_for("the end of a lease", || {
             let result = self.runtime.block_on(self.gateway.revoke_lease(lease)).map_err(|error| error.classify());
             // etcd rejects the request if an earlier attempt has already revoked the lease.
-            matches!(result, Ok(()) | Err(ErrorClass::Refused)).then_some(())
+            matches!(result, Ok(()) | Err(ErrorClass::Rejected)).then_some(())
         });
     }
 }
@@ -99,14 +99,14 @@ impl Cluster {
 /// Claims the store and loads it. Returns the claim, which is the fencing token for writes, and the records.
 pub(crate) fn load(store: &mut dyn Store, nonce: u128) -> (Claim, Records) {
     let nonce = LoadNonce::new(Uuid::from_u128(nonce));
-    let loads = store.claim(nonce).unwrap().unwrap();
+    let load_count = store.claim(nonce).unwrap().unwrap();
     let mut records = Records::new();
     let mut visit = |key: &[u8], value: &[u8]| -> Result<(), StoreError> {
         records.insert(key.to_owned(), value.to_owned());
         Ok(())
     };
     store.load(&mut visit).unwrap();
-    (Claim { loads, nonce }, records)
+    (Claim { load_count, nonce }, records)
 }
 
 /// Builds a batch from keys and values. A value of `None` deletes the key.
@@ -143,7 +143,7 @@ fn new_owner_finds_acknowledged_writes_and_fences_the_previous_owner() {
     let (lease, mut second) = cluster.join(3, RARE_COMPACTION);
     let (second_claim, found) = load(&mut second, 3);
     assert_eq!(found, records(&[("\x02a", "1"), ("\x05a\0", "1")]));
-    assert!(second_claim.loads > first_claim.loads);
+    assert!(second_claim.load_count > first_claim.load_count);
 
     let late = first.write(first_claim, batch(2, &[("\x02a", Some("late"))])).unwrap_err();
     assert_eq!(late.kind(), ErrorKind::LostOwnership, "{late}");

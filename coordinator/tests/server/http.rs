@@ -1,7 +1,7 @@
 //! The HTTP API in general: routing, validation, body limits, response headers, and one pass through the protocol's
 //! calls. The transaction rules themselves are tested in `ratified-core`.
 
-use ratified_coordinator::{Coordinator, store::MemoryStore};
+use ratified_coordinator::spi::{listen_with, store::MemoryStore};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -11,7 +11,7 @@ use crate::support::{Http, Response, StoreControl, T1, T2, TestStore, config, st
 async fn errors_follow_the_precedence_of_the_protocol() {
     let control = StoreControl::new();
     control.hold_load();
-    let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
+    let mut handle = listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
     let http = Http::to(&handle);
     let huge = "x".repeat(1024 * 1024 + 1);
     let invalid = r#"{"epoch":"one"}"#;
@@ -58,14 +58,14 @@ async fn errors_follow_the_precedence_of_the_protocol() {
 async fn only_informational_routes_are_served_while_loading() {
     let control = StoreControl::new();
     control.hold_load();
-    let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
+    let mut handle = listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
     let http = Http::to(&handle);
     for (path, status) in [("/v1", 200), ("/healthz", 200), ("/metrics", 200), ("/openapi.json", 200), ("/readyz", 503)]
     {
         assert_eq!(http.get(path).await.status, status, "{path}");
     }
-    let single_node = |id, state, loads| {
-        let owners = json!([{"partition": 0, "state": state, "url": null, "loads": loads}]);
+    let single_node = |id, state, load_count| {
+        let owners = json!([{"partition": 0, "state": state, "url": null, "loads": load_count}]);
         json!({"clusterId": id, "partitions": 1, "members": [], "owners": owners})
     };
     assert_eq!(http.get("/v1/cluster").await.body, single_node(Value::Null, "LOADING", 0));
@@ -288,8 +288,8 @@ async fn protocol_calls_work_end_to_end() {
 
 #[tokio::test]
 async fn coordinators_in_one_process_have_separate_metrics() {
-    let mut first = Coordinator::listen_with(config(), Box::new(MemoryStore::new())).await.unwrap();
-    let mut second = Coordinator::listen_with(config(), Box::new(MemoryStore::new())).await.unwrap();
+    let mut first = listen_with(config(), Box::new(MemoryStore::new())).await.unwrap();
+    let mut second = listen_with(config(), Box::new(MemoryStore::new())).await.unwrap();
     first.loaded().await.unwrap();
     second.loaded().await.unwrap();
     assert_ne!(first.store_id(), second.store_id());

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ratified_coordinator::{Coordinator, Handle};
+use ratified_coordinator::{Handle, spi::listen_with};
 use serde_json::{Value, json};
 
 use crate::support::{Http, Response, StoreControl, T1, TestStore, config, start};
@@ -111,7 +111,7 @@ async fn store_check_runs_after_validation_and_loading_but_before_lookups() {
 
     let held = control.crash();
     held.hold_load();
-    let loading = Coordinator::listen_with(config(), Box::new(TestStore(held.clone()))).await.unwrap();
+    let loading = listen_with(config(), Box::new(TestStore(held.clone()))).await.unwrap();
     assert_eq!(begin(&loading, &[&first]).await.rejection(), (503, "COORDINATOR_LOADING"));
     held.release();
 }

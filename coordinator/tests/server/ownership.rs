@@ -2,7 +2,7 @@
 //!
 //! Each start of a coordinator on a store is a numbered *load*, and the newest load fences all earlier ones.
 
-use ratified_coordinator::{Coordinator, Failure};
+use ratified_coordinator::{Failure, spi::listen_with};
 use serde_json::json;
 
 use crate::support::{Fault, Http, Response, StoreControl, T1, T2, TestStore, config, start};
@@ -53,7 +53,7 @@ async fn nothing_is_served_until_ownership_is_confirmed() {
     let control = StoreControl::new();
     control.fail(Fault::OwnershipLost);
     let store = Box::new(TestStore(control.clone()));
-    let mut handle = Coordinator::listen_with(config(), store).await.unwrap();
+    let mut handle = listen_with(config(), store).await.unwrap();
     let error = handle.loaded().await.unwrap_err().to_string();
     assert_eq!(error, "the load was rejected: another coordinator has taken over the store: load 2 supersedes load 1");
     assert_eq!(control.confirms(), 1);

@@ -11,9 +11,12 @@ use std::{
 };
 
 use ratified_coordinator::{
-    Clock, Config, Frontend, Periods,
-    store::{Claim, MemoryStore, Store},
-    writer::{BatchCapacity, Inbox, Pipeline, RandomIds, Release, Sweeps, load},
+    Config,
+    spi::{
+        Clock, Frontend, Periods,
+        store::{Claim, MemoryStore, Store},
+        writer::{BatchCapacity, Inbox, Pipeline, RandomIds, Release, Sweeps, load},
+    },
 };
 use ratified_core::{Input, Limits, Now, Ticket, Uptime};
 use ratified_protocol::{LoadNonce, WallTime};
@@ -58,7 +61,7 @@ async fn run_writer(
         for sweep in sweeps.take_due(turn.sweep_at.uptime, pipeline.machine().next_deadline()) {
             pipeline.step(turn.sweep_at, Input::Sweep(sweep), 0).unwrap();
         }
-        for arrival in turn.arrivals {
+        for arrival in turn.requests {
             last_ticket += 1;
             replies.insert(Ticket(last_ticket), arrival.reply);
             let input = Input::Request { ticket: Ticket(last_ticket), request: arrival.request };

@@ -12,8 +12,11 @@ use std::{
 };
 
 use ratified_coordinator::{
-    Config, Coordinator, Handle,
-    store::{Batch, BatchLimits, Claim, Store, StoreError, Visit},
+    Config, Handle,
+    spi::{
+        listen_with,
+        store::{Batch, BatchLimits, Claim, Store, StoreError, Visit},
+    },
 };
 use ratified_protocol::LoadNonce;
 use reqwest::{Method, RequestBuilder};
@@ -201,7 +204,7 @@ impl Store for TestStore {
             return Err(StoreError::indeterminate("confirm", "no answer"));
         }
         if state.fault == Some(Fault::OwnershipLost) || state.claimed != Some(claim.nonce) {
-            return Err(StoreError::LostOwnership { ours: claim.loads, found: claim.loads + 1 });
+            return Err(StoreError::LostOwnership { ours: claim.load_count, found: claim.load_count + 1 });
         }
         Ok(())
     }
@@ -210,7 +213,7 @@ impl Store for TestStore {
         let mut state = self.0.state.lock().unwrap();
         if state.claimed != Some(claim.nonce) {
             assert!(state.is_shared, "write without the current claim");
-            return Err(StoreError::LostOwnership { ours: claim.loads, found: claim.loads + 1 });
+            return Err(StoreError::LostOwnership { ours: claim.load_count, found: claim.load_count + 1 });
         }
         state.writes += 1;
         state.written_keys.push(batch.changes.iter().map(|change| change.key.clone()).collect());
@@ -255,7 +258,7 @@ pub fn config() -> Config {
 
 /// Starts a coordinator on the store behind `control`, and waits until it has loaded.
 pub async fn start(control: &Arc<StoreControl>, config: Config) -> Handle {
-    let mut handle = Coordinator::listen_with(config, Box::new(TestStore(control.clone()))).await.unwrap();
+    let mut handle = listen_with(config, Box::new(TestStore(control.clone()))).await.unwrap();
     handle.loaded().await.unwrap();
     handle
 }

@@ -17,9 +17,8 @@ const TABLES: [&str; 2] =
 /// Runs the job. Returns whether it succeeded, and its standard output and standard error.
 fn run(dir: &Path, database: &str, coordinator: &str, args: &[&str]) -> (bool, String) {
     let mut job = Command::new(env!("CARGO_BIN_EXE_csv-to-postgres"));
-    let job = job.current_dir(dir).args(args).env("DATABASE_URL", database).env("RATIFYD_URL", coordinator);
-    // RATIFYD_URL takes precedence.
-    let output = job.env("RATIFY_URL", "not a URL").output().unwrap();
+    let job = job.current_dir(dir).args(args).env("DATABASE_URL", database);
+    let output = job.env("RATIFY_URL", coordinator).output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
     (output.status.success(), String::from_utf8(printed).unwrap())
 }
@@ -137,7 +136,6 @@ async fn one_command_line_with_a_token_survives_a_database_crash_and_sigterm() {
     fs::write(path("orders.csv"), format!("id,customer,cents\nbad\n{}", rows.concat())).unwrap();
     let mut job = Command::new(env!("CARGO_BIN_EXE_csv-to-postgres"));
     job.current_dir(&dir).env("DATABASE_URL", server.url()).env("RATIFY_URL", coordinator.base_url());
-    job.env_remove("RATIFYD_URL");
     job.env("RATIFY_TOKEN_FILE", "token").stdout(Stdio::piped()).stderr(Stdio::piped());
 
     let running = job.spawn().unwrap();

@@ -11,7 +11,7 @@ use ratified_postgres::{Database, PostgresSink, Table};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Copies purchases from a Kafka topic to another topic and to PostgreSQL, exactly once. Set DATABASE_URL to the
-/// database and RATIFY_URL (or RATIFYD_URL) to the coordinator.
+/// database and RATIFY_URL to the coordinator.
 #[derive(Debug, Parser)]
 #[command(max_term_width = 100)]
 struct Cli {
@@ -44,7 +44,7 @@ async fn main() -> anyhow::Result<()> {
         let (property, value) = property.split_once('=').context("--set takes PROPERTY=VALUE")?;
         brokers = brokers.set(property, value)?;
     }
-    let coordinator = env::var("RATIFYD_URL").or_else(|_| env::var("RATIFY_URL")).context("RATIFY_URL")?;
+    let coordinator = env::var("RATIFY_URL").context("RATIFY_URL")?;
     let database = Database::new(&env::var("DATABASE_URL").context("DATABASE_URL")?)?;
     database
         .run(

@@ -21,9 +21,7 @@ mod kafka {
         let run = |args: &[&str]| {
             let mut job = Command::new(env!("CARGO_BIN_EXE_kafka-relay"));
             job.args(["--brokers", &kafka.brokers(), "--until-end"]).args(args).current_dir(dir.path());
-            // Both variables must lead to the same job.
-            let variable = if args.contains(&"--first-start") { "RATIFYD_URL" } else { "RATIFY_URL" };
-            job.env_remove("RATIFYD_URL").env_remove("RATIFY_URL").env(variable, coordinator.base_url());
+            job.env("RATIFY_URL", coordinator.base_url());
             let output = job.env("DATABASE_URL", server.url()).output().unwrap();
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
             String::from_utf8(output.stdout).unwrap()

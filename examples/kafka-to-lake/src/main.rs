@@ -14,14 +14,12 @@ use clap::Parser;
 use indicatif::{HumanCount, ProgressBar, ProgressFinish};
 use ratified::{
     job::{DeadLetter, JobBuilder, JobSource},
-    prelude::*,
-    sinks::{
-        delta::{LakeSink, TableFormat},
-        object_store::{
-            JsonLines, ObjectStoreSink,
-            store::aws::{AmazonS3Builder, AmazonS3ConfigKey},
-        },
+    lake::{LakeSink, TableFormat},
+    object_store::{
+        JsonLines, ObjectStoreSink,
+        store::aws::{AmazonS3Builder, AmazonS3ConfigKey},
     },
+    prelude::*,
 };
 use tracing_subscriber::filter::LevelFilter;
 

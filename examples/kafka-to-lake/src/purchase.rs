@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ratified::sinks::delta::arrow::schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
+use ratified::delta::arrow::schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use serde::{Deserialize, Serialize};
 
 /// A row of `examples/data/transactions.csv`, or a JSON object with the same fields.

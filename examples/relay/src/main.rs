@@ -14,7 +14,7 @@ use ratified_postgres::{Database, PostgresSink, Table};
 use relay::{fill, sink, transform};
 
 /// Copies purchases from the topic `purchases` to the topic `sales` and to PostgreSQL, exactly once. Set DATABASE_URL and
-/// RATIFY_URL (or RATIFYD_URL). By default the topics are subdirectories of the working directory.
+/// RATIFY_URL. By default the topics are subdirectories of the working directory.
 #[derive(Debug, Parser)]
 #[command(max_term_width = 100)]
 struct Cli {
@@ -65,7 +65,7 @@ async fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         .source(purchases.reader().until_end())
         .map(transform)
         .sink(sink(PostgresSink::builder(database, tables).build()?, &sales)?)
-        .coordinator(variable("RATIFYD_URL").or_else(|_| variable("RATIFY_URL"))?)
+        .coordinator(variable("RATIFY_URL")?)
         .sink_options(|options| options.pending(FileStore::new("relay.pending")))
         .first_start(cli.first_start)
         .run()

@@ -13,10 +13,8 @@ use relay::{Output, read};
 
 fn run(dir: &Path, database: &str, coordinator: &str, args: &[&str]) -> String {
     let mut job = Command::new(env!("CARGO_BIN_EXE_relay"));
-    // Both variables must lead to the same job.
-    let variable = if args.contains(&"--first-start") { "RATIFYD_URL" } else { "RATIFY_URL" };
     job.current_dir(dir).args(args).env("DATABASE_URL", database);
-    let output = job.env_remove("RATIFYD_URL").env_remove("RATIFY_URL").env(variable, coordinator).output().unwrap();
+    let output = job.env("RATIFY_URL", coordinator).output().unwrap();
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }
 

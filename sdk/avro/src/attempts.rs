@@ -3,7 +3,7 @@
 //! serde hides the field types of flattened structs and of tagged or untagged enums. They show only in what the type accepts,
 //! and in the errors that an untagged enum or a flattened `Option` discards.
 
-use ratified_runtime::value::document::WOULD_LOSE_QUOTES;
+use ratified_runtime::spi::document::WOULD_LOSE_QUOTES;
 use serde::de::DeserializeOwned;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::any::type_name;
 
-use ratified_runtime::value::{
+use ratified_runtime::spi::{
     document::{PLACEHOLDER, QUOTED_PLACEHOLDER, is_quoted_json},
     is_decimal, visit_text,
 };

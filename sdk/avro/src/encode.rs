@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use ratified_runtime::value::document::{PLACEHOLDER, QUOTED_PLACEHOLDER, is_json};
+use ratified_runtime::spi::document::{PLACEHOLDER, QUOTED_PLACEHOLDER, is_json};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -32,13 +32,6 @@ pub fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &mut Vec
 }
 
 impl Schema {
-    /// Does nothing.
-    #[deprecated(
-        since = "0.5.0",
-        note = "set `ReadOptions::rejects_quoted_json` in the source if `has_json_field` is true"
-    )]
-    pub fn announce_writer(&self) {}
-
     /// Whether the schema has Debezium's `Json` anywhere.
     pub fn has_json_field(&self) -> bool {
         self.nodes.contains(&Node::String(Text::Json))

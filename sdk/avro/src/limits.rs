@@ -1,6 +1,6 @@
 //! Bounds the memory that a schema or a datum can need, and the text that an error can quote.
 
-use ratified_runtime::protocol::Escaped;
+use ratified_protocol::Escaped;
 
 use super::Problem;
 

@@ -2,7 +2,10 @@
 
 use std::any::type_name;
 
-use ratified_runtime::value::{Json, LongNumbers, document::Wrapped, is_decimal, parse_float, visit_text};
+use ratified_runtime::{
+    spi::{LongNumbers, document::Wrapped, is_decimal, parse_float, visit_text},
+    value::Json,
+};
 use serde::de::{Deserializer as _, IgnoredAny, Visitor, value::SeqDeserializer};
 
 use super::{Problem, RAW_VALUE, logical::Logical, schema::Integer};

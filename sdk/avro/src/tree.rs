@@ -2,7 +2,7 @@
 
 use std::{any::type_name, borrow::Cow};
 
-use ratified_runtime::value::{JsonNumber, from_json};
+use ratified_runtime::{spi::JsonNumber, value::from_json};
 use serde::{
     Serialize, Serializer,
     ser::{

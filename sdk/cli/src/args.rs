@@ -10,10 +10,8 @@ use std::{env, path::PathBuf, time::Duration};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use humantime::parse_duration;
-use ratified_runtime::{
-    ClientName, ParticipantName, TxnId, TxnState,
-    protocol::{Resolution, ShortText},
-};
+use ratified_protocol::{ParticipantName, Resolution, ShortText};
+use ratified_runtime::{ClientName, TxnId, TxnState};
 
 const EXIT_CODES_HELP: &str = "\
 Exit codes:

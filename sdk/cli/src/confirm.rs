@@ -7,7 +7,7 @@
 
 use std::io::{self, IsTerminal};
 
-use ratified_runtime::protocol::Preview;
+use ratified_protocol::Preview;
 use serde::Serialize;
 
 use crate::{
@@ -73,7 +73,6 @@ fn format_preview(preview: &Preview, subject: &str, confirmation_word: &str) -> 
         .with_row([confirmation_word, subject])
         .with_row(["current state", &preview.before.to_string()])
         .with_row(["new state", &preview.after.to_string()])
-        // `means` is the coordinator's description of the effect.
-        .with_row(["effect", &preview.means]);
+        .with_row(["effect", &preview.description]);
     table.to_string()
 }

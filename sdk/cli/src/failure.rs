@@ -66,7 +66,7 @@ impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let exit = match &error {
             // The coordinator itself rejected the request. `problem` is its error response.
-            ApiError::Refused(problem) => exit_for_http_status(problem.status).unwrap_or(Exit::Rejected),
+            ApiError::Rejected(problem) => exit_for_http_status(problem.status).unwrap_or(Exit::Rejected),
             // Another server responded, such as a proxy. It can deny access, but its other statuses prove nothing
             // about the coordinator's state: its 404 does not mean that a transaction is unknown.
             ApiError::NotTheCoordinator { status, .. } => match exit_for_http_status(*status) {
@@ -74,7 +74,7 @@ impl From<ApiError> for Failure {
                 _ => Exit::NoResponse,
             },
             // No response arrived before the deadline.
-            ApiError::Unanswered { .. } => Exit::NoResponse,
+            ApiError::Unavailable { .. } => Exit::NoResponse,
             // The URL or the TLS settings are invalid.
             ApiError::Setup(_) => Exit::Usage,
             _ => Exit::Failed,
@@ -109,13 +109,13 @@ const fn exit_for_http_status(status: u16) -> Option<Exit> {
 
 #[cfg(test)]
 mod tests {
-    use ratified_runtime::{Code, Problem};
+    use ratified_protocol::{Code, Problem};
 
     use super::*;
 
     #[test]
     fn exit_code_depends_on_the_kind_of_rejection() {
-        let exit = |code| Failure::from(ApiError::Refused(Box::new(Problem::new(code, "x")))).exit;
+        let exit = |code| Failure::from(ApiError::Rejected(Box::new(Problem::new(code, "x")))).exit;
         assert_eq!(exit(Code::TxnNotFound), Exit::NotFound);
         assert_eq!(exit(Code::OutcomeExpired), Exit::NotFound);
         assert_eq!(exit(Code::InvalidTxnState), Exit::Rejected);

@@ -1,9 +1,7 @@
 //! Shared by the commands that list items: fetching pages up to `--limit`, and the notes below an incomplete table.
 
-use ratified_runtime::{
-    ApiError,
-    protocol::{Escaped, List},
-};
+use ratified_protocol::{Escaped, List};
+use ratified_runtime::ApiError;
 
 use crate::failure::Failure;
 

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Write as _};
 
-use ratified_runtime::protocol::{Escaped, WallTime};
+use ratified_protocol::{Escaped, WallTime};
 
 /// Formats a duration in its largest unit and the next smaller one, such as `1h 2m`. A zero in the latter is omitted.
 pub(crate) fn format_duration(ms: u64) -> String {

@@ -362,43 +362,23 @@ impl fmt::Display for Generation {
 /// The idempotency key of one `open` request. Reuse it only to retry that request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Incarnation {
-    uuid: Uuid,
-    /// Sent as the query parameter `ifEpoch`, and never stored. It is here because users build `OpenRequest` with
-    /// struct literals, which a new field would break.
-    #[serde(skip)]
-    required_epoch: Option<Epoch>,
-}
+pub struct Incarnation(Uuid);
 
 impl Incarnation {
     /// Creates an incarnation from a random UUID.
     pub const fn new(uuid: Uuid) -> Self {
-        Self { uuid, required_epoch: None }
+        Self(uuid)
     }
 
     /// Returns the incarnation as a UUID.
     pub const fn as_uuid(self) -> Uuid {
-        self.uuid
-    }
-
-    /// Makes the `open` fail with [`Code::Fenced`](crate::Code::Fenced) unless the client has this epoch. Epoch 0
-    /// stands for a client that is unknown, or that an operator has deleted with `forget`. Retries of an `open` that
-    /// took effect still succeed.
-    #[must_use]
-    pub const fn if_epoch(mut self, epoch: Option<Epoch>) -> Self {
-        self.required_epoch = epoch;
-        self
-    }
-
-    /// Returns the condition set by [`if_epoch`](Self::if_epoch).
-    pub const fn required_epoch(self) -> Option<Epoch> {
-        self.required_epoch
+        self.0
     }
 }
 
 impl fmt::Display for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.uuid.hyphenated(), f)
+        fmt::Display::fmt(&self.0.hyphenated(), f)
     }
 }
 

@@ -8,7 +8,7 @@
 //! the coordinator that retains outcomes, so that a retried commit gets the same result. "PIP" refers to a Pulsar
 //! Improvement Proposal: PIP-255 for the preserver, and PIP-31 for [`CheckBack`].
 //!
-//! A type whose name ends in `Answer` is a response body, and [`Problem`] is the error response.
+//! A type whose name ends in `Response` is a response body, and [`Problem`] is the error response.
 
 // The types that one commit passes through:
 //
@@ -35,7 +35,6 @@
 mod access;
 mod backup;
 mod check_back;
-mod deprecated;
 mod escaped;
 mod forwarding;
 mod ids;
@@ -50,13 +49,12 @@ mod value;
 
 pub use access::{
     Grants, MissingPermission, NamePattern, NameSet, Permission, Permissions, RequestedAccess, TOKEN_PREFIX,
-    WhoAmIAnswer, check_token, encode_token, hide_tokens,
+    WhoAmIResponse, check_token, encode_token, hide_tokens,
 };
 pub use backup::{
     BACKUP_MEDIA_TYPE, BackupHeader, BackupProblem, BackupReader, BackupSummary, BackupWriter, VisitRecord,
 };
 pub use check_back::{CheckBack, CheckCount, MAX_CHECKS, Verdict};
-pub use deprecated::*;
 pub use escaped::{Escaped, needs_escaping};
 pub use forwarding::{CALLER_HEADER, HOPS_HEADER, NOT_OWNER_HEADER, OWNER_HEADER, PARTITION_HEADER};
 pub use ids::{
@@ -72,14 +70,14 @@ pub use request::{
     RetireRequest, decode_body,
 };
 pub use response::{
-    AuditActor, AuditItem, BatchAnswer, BatchResult, Check, CheckBackState, ChecksAnswer, Choice, ChoiceKind,
-    ClientItem, ClusterAnswer, Code, ConfigAnswer, ConfigItem, Decision, DecisionsAnswer, EventItem, Feed,
-    LastCommitted, List, ManyAnswer, Member, Oldest, OpenAnswer, OperatorActionKind, OverviewAnswer,
-    PROBLEM_MEDIA_TYPE, ParticipantAnswer, ParticipantItem, ParticipantState, PartitionOwner, PartitionState, Point,
-    PreservedOutcome, PreserverAnswer, Preview, Problem, StuckItem, Subject, SubjectState, Totals, Txn, VersionAnswer,
-    WaitsFor, WaitsForKind,
+    AuditActor, AuditItem, BatchResponse, BatchResult, Check, CheckBackState, ChecksResponse, Choice, ChoiceKind,
+    ClientItem, ClusterResponse, Code, ConfigItem, ConfigResponse, Decision, DecisionsResponse, EventItem, Feed,
+    LastCommitted, List, ManyResponse, Member, Oldest, OpenResponse, OperatorActionKind, OverviewResponse,
+    PROBLEM_MEDIA_TYPE, ParticipantItem, ParticipantResponse, ParticipantState, PartitionOwner, PartitionState, Point,
+    PreservedOutcome, PreserverResponse, Preview, Problem, StuckItem, Subject, SubjectState, Totals, Txn,
+    VersionResponse, WaitsFor, WaitsForKind,
 };
-pub use store::{KNOWN_HEADER, KnownStore, LOAD_HEADER, LoadNonce, Loads, MAX_PARTITIONS, STORE_HEADER, StoreId};
+pub use store::{KNOWN_HEADER, KnownStore, LOAD_HEADER, LoadCounts, LoadNonce, MAX_PARTITIONS, STORE_HEADER, StoreId};
 pub use trace::{TRACE_HEADER, TraceError, TraceId, TraceParent};
 pub use txn_state::{EndReason, Outcome, TxnState};
 pub use value::{

@@ -99,7 +99,7 @@ pub(crate) fn remedy(error: &io::Error) -> &'static str {
 ///
 /// # Errors
 /// The path contains `://`. The error's kind is `InvalidInput`.
-pub fn check_local(dir: &Path) -> io::Result<()> {
+pub(crate) fn check_local(dir: &Path) -> io::Result<()> {
     if dir.to_string_lossy().contains("://") {
         let why =
             "it is a URL, not a local directory. Pass a path, or use the object store connector for an s3:// bucket";
@@ -131,7 +131,7 @@ pub(crate) fn private_dirs() -> fs::DirBuilder {
 /// Makes renames and removals in a directory durable. Blocks.
 ///
 /// # Errors
-/// Pass the error to [`FailedSync::judge`].
+/// Pass the error to [`FailedSync::classify`].
 pub fn sync_dir(path: &Path) -> Result<(), FileError> {
     File::open(path).map_err(at("open", path))?.sync_all().map_err(at(SYNC, path))
 }
@@ -228,7 +228,7 @@ impl FailedSync {
     ///
     /// # Errors
     /// Always: permanent for a failed sync, otherwise indeterminate.
-    pub fn judge(&self, error: FileError) -> Result<(), SinkError> {
+    pub fn classify(&self, error: FileError) -> Result<(), SinkError> {
         if error.action == SYNC { self.note(error) } else { Err(error.into()) }
     }
 
@@ -304,6 +304,13 @@ pub async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(traced_blocking(work)).await.map_err(SinkError::indeterminate)?
 }
 
+/// The permanent error of a commit that finds different content. `kind` is a noun such as "file" or "object".
+pub fn not_as_staged(what: &impl std::fmt::Display, kind: &str, why: &str) -> SinkError {
+    SinkError::lost(format!(
+        "{what} is not the {kind} that was staged: {why}. Restore it, or move the foreign {kind} away"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -312,11 +319,11 @@ mod tests {
     fn a_failure_to_open_a_directory_is_retryable_and_a_failed_sync_is_not() {
         let dir = tempfile::tempdir().unwrap();
         let (failed, missing) = (FailedSync::default(), dir.path().join("missing"));
-        let error = failed.judge(sync_dir(&missing).unwrap_err()).unwrap_err();
+        let error = failed.classify(sync_dir(&missing).unwrap_err()).unwrap_err();
         assert!(matches!(error, SinkError::Retry { .. }), "{error}");
         failed.check().unwrap();
 
-        let error = failed.judge(at(SYNC, &missing)(io::Error::other("EIO"))).unwrap_err();
+        let error = failed.classify(at(SYNC, &missing)(io::Error::other("EIO"))).unwrap_err();
         assert!(matches!(error, SinkError::Rejected(_)), "{error}");
         assert!(failed.check().unwrap_err().to_string().contains("check the storage, then open the sink again"));
     }

@@ -5,7 +5,6 @@
 
 /// Compiles the items only with the feature `drill`.
 #[cfg(feature = "drill")]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! if_drill {
     ($($item:tt)*) => { $($item)* };
@@ -13,7 +12,6 @@ macro_rules! if_drill {
 
 /// Compiles the items only with the feature `drill`.
 #[cfg(not(feature = "drill"))]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! if_drill {
     ($($item:tt)*) => {};

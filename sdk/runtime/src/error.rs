@@ -173,29 +173,6 @@ impl Cause {
         self.0.is_lost
     }
 
-    /// Names the commands that resolve a source's error, such as "To read the new table, use `seek --to start`". A
-    /// named job appends this sentence to its error.
-    #[must_use]
-    pub fn with_remedy(mut self, remedy: &'static str) -> Self {
-        Arc::make_mut(&mut self.0).remedy = Some(remedy);
-        self
-    }
-
-    /// Makes a job commit the records that its source has returned so far, before it handles this error of
-    /// [`read`](crate::job::Source::read). A job always does that for a [temporary](Self::temporary) error.
-    #[must_use]
-    pub fn after_commit(mut self) -> Self {
-        Arc::make_mut(&mut self.0).commits_first = true;
-        self
-    }
-
-    /// Sets a version of the message without transaction ids or options, which a named job prints beside its commands.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_summary(self, summary: String) -> Self {
-        self.attach(Summary(summary))
-    }
-
     pub(crate) fn summary(&self) -> String {
         self.attached::<Summary>().map_or_else(|| self.to_string(), |summary| redacted(&summary.0, MAX_SHOWN_BYTES))
     }
@@ -319,8 +296,8 @@ pub enum Certainty {
 /// [`Job`](crate::job::Job) reacts.
 ///
 /// A sink should state the scope. With an unknown scope, the job bisects the checkpoint in transactions that it aborts. If 1%
-/// of the records are bad, that sends each record up to about 30 times, and commits in smaller pieces. A sink avoids both by
-/// implementing [`try_write`](crate::SinkWriter::try_write).
+/// of the records are bad, that sends each record up to about 30 times, and commits in smaller pieces. A `DirectSink` avoids both
+/// by implementing [`try_write`](crate::direct::DirectSink::try_write).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorScope {
@@ -531,10 +508,10 @@ pub(crate) fn is_permanent(kind: std::io::ErrorKind) -> bool {
 pub enum ApiError {
     /// The coordinator rejected the request; see [`Problem::code`].
     #[error("the coordinator rejected the request: {0}")]
-    Refused(Box<Problem>),
+    Rejected(Box<Problem>),
     /// No response arrived before the deadline, so the result is unknown. Retry with the same id.
     #[error("the coordinator is unavailable: {cause}{}", tried(*attempts))]
-    Unanswered {
+    Unavailable {
         /// The name of the call.
         call: &'static str,
         /// The number of attempts.
@@ -594,9 +571,42 @@ impl ApiError {
     /// The coordinator's error code, if there is one that this release knows.
     pub fn code(&self) -> Option<Code> {
         match self {
-            Self::Refused(problem) => problem.code.known(),
+            Self::Rejected(problem) => problem.code.known(),
             _ => None,
         }
+    }
+}
+
+/// What the built-in connectors add to a [`Cause`].
+pub trait CauseExt: Sized {
+    /// Names the commands that resolve a source's error, such as "To read the new table, use `seek --to start`". A
+    /// named job appends this sentence to its error.
+    #[must_use]
+    fn with_remedy(self, remedy: &'static str) -> Self;
+
+    /// Makes a job commit the records that its source has returned so far, before it handles this error of
+    /// [`read`](crate::job::Source::read). A job always does that for a [temporary](Cause::temporary) error.
+    #[must_use]
+    fn after_commit(self) -> Self;
+
+    /// Sets a version of the message without transaction ids or options, which a named job prints beside its commands.
+    #[must_use]
+    fn with_summary(self, summary: String) -> Self;
+}
+
+impl CauseExt for Cause {
+    fn with_remedy(mut self, remedy: &'static str) -> Self {
+        Arc::make_mut(&mut self.0).remedy = Some(remedy);
+        self
+    }
+
+    fn after_commit(mut self) -> Self {
+        Arc::make_mut(&mut self.0).commits_first = true;
+        self
+    }
+
+    fn with_summary(self, summary: String) -> Self {
+        self.attach(Summary(summary))
     }
 }
 

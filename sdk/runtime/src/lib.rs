@@ -1,7 +1,7 @@
 //! Sink traits, job runtime, coordinator client and file connectors of Ratified.
 //!
-//! Jobs depend on the `ratified` crate, which re-exports everything here under the same paths and adds a feature per
-//! connector. The examples in this crate use those paths. Connector crates depend on this crate directly.
+//! Jobs depend on the `ratified` crate, which re-exports these items and adds a feature per connector. The examples in
+//! this crate use its paths. Connector crates depend on this crate directly, and also use [`spi`].
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // The path of one commit:
@@ -20,7 +20,7 @@
 //
 // A module imports only from the rows below its own. `tests/tests/module_order.rs` has the exact order, and checks it.
 //
-//   deprecated.rs, runtime.rs   Public names and paths of earlier releases
+//   spi.rs                      What our own connectors need besides the public API
 //   files/, topic/              The built-in sources and sinks
 //   job/                        Jobs that take their own checkpoints
 //   testkit/                    Tests for sinks
@@ -41,7 +41,6 @@ mod boxed;
 mod client;
 mod commit;
 mod connector;
-mod deprecated;
 mod disk;
 mod drill;
 mod error;
@@ -50,12 +49,12 @@ pub mod half;
 mod ids;
 pub mod job;
 pub mod participant;
-pub mod pending;
+mod pending;
 mod plural;
 mod redact;
-pub mod runtime;
 mod sink;
 mod span;
+pub mod spi;
 mod store_identity;
 #[cfg(feature = "testkit")]
 pub mod testkit;
@@ -69,33 +68,27 @@ pub mod sinks {
     pub use crate::{connector::composite, files::sink as file};
 }
 
-#[cfg(feature = "simulation")]
-#[doc(hidden)]
-pub use api::connection::transport;
-pub use api::{
-    ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, Credential, DryRun, EventQuery,
-    ParticipantQuery, StuckQuery, Tls, Tracer, TxnQuery, install_tls_provider,
-};
-pub use client::{
-    AbortedTxn, Client, ClientBuilder, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered, TxnError, TxnOutcome,
-};
-pub use connector::{
-    Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, CommitRecord, Committed, Decider, MAX_VISIBLE,
-    Place, RecordChange, RecordSize, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext, UnknownFields,
-    WriterCapabilities, author, direct,
-};
-pub use deprecated::*;
-pub use error::{ApiError, BoxError, Cause, Certainty, ErrorScope, SinkError};
-pub use ratified_protocol as protocol;
-pub use ratified_protocol::{
-    CheckpointId, ClientName, Code, EndReason, Epoch, Generation, MaybeKnown, Outcome, ParticipantName, Problem,
-    StoreId, TxnId, TxnState,
-};
-pub use runtime::{
-    Barrier, BarrierKind, EngineDriven, EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, Lost, LostPolicy, Mode,
-    OpenReport, Point, RuntimeError, SelfCheckpointing, SinkBuilder, SinkName, Snapshot, SnapshotElement,
-    UnnamedPolicy, Worker,
-};
-pub use store_identity::StoreIdentity;
+pub use ratified_protocol::{CheckpointId, ClientName, Epoch, Outcome, TxnId, TxnState};
 
-pub use self::backoff::RetryDelays;
+pub use self::{
+    api::{
+        ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, Credential, DryRun, EventQuery,
+        ParticipantQuery, StuckQuery, Tls, TxnQuery, install_tls_provider,
+    },
+    client::{
+        AbortedTxn, Client, ClientBuilder, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered, TxnError,
+        TxnOutcome,
+    },
+    commit::{
+        Barrier, BarrierKind, Lost, LostPolicy, Mode, OpenReport, RuntimeError, SinkName, Snapshot, SnapshotElement,
+        UnnamedPolicy, Worker,
+    },
+    connector::{
+        CheckpointHint, CommitOrder, Committed, RecordSize, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
+        author, direct,
+    },
+    error::{ApiError, BoxError, Cause, ErrorScope, SinkError},
+    pending::FileStore,
+    sink::{EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, SinkBuilder},
+    store_identity::StoreIdentity,
+};

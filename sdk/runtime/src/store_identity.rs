@@ -86,13 +86,6 @@ impl StoreIdentity {
         self.loads.iter().filter_map(|(key, load)| self.to_known_store(*key, load))
     }
 
-    /// Returns the store's id with the load count of each known partition, or else with the unpartitioned count.
-    pub(crate) fn store_id(&self) -> StoreId {
-        let partitions = self.loads.iter().filter_map(|(key, load)| Some(((*key)?, load.loads))).collect();
-        StoreId::partitioned(self.cluster_id, partitions)
-            .unwrap_or_else(|_| StoreId::new(self.cluster_id, self.max_load_count()))
-    }
-
     /// Converts one load to the value of a `Ratified-Known` header. Returns `None` if its nonce is not known.
     fn to_known_store(&self, key: PartitionKey, load: &Load) -> Option<KnownStore> {
         let store = match key {

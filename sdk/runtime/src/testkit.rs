@@ -33,11 +33,11 @@ mod commit;
 mod direct;
 mod kill;
 mod listing;
-mod memory;
+pub(crate) mod memory;
 mod optional;
-mod probe;
+pub(crate) mod probe;
 mod recovery;
-mod report;
+pub(crate) mod report;
 mod scene;
 mod stage;
 #[cfg(test)]
@@ -52,6 +52,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::connector::TwoPhaseSink;
 
+pub(crate) use self::report::Verdict;
 pub use self::{
     abort::{
         abort_leaves_committed_data, abort_leaves_other_transactions, abort_of_nothing_succeeds,
@@ -83,13 +84,12 @@ pub use self::{
         fence_leaves_prepared_data, list_staged_names_staged_data_only, list_staged_tells_clients_apart,
         list_visible_names_what_was_committed, one_id_of_two_clients_is_two_transactions,
     },
-    memory::{MemoryContents, MemoryHandle, MemoryHooks, MemorySink, MemoryWriter, SinkCall, SinkMethod},
+    memory::{MemoryHooks, MemorySink, SinkCall, SinkMethod},
     optional::{
         check_record_stages_nothing, try_write_stages_all_or_nothing, undo_write_removes_the_last_batch,
         write_borrowed_leaves_its_records,
     },
-    probe::Probe,
-    report::{Failure, Report, Verdict},
+    report::{Failure, Report},
     stage::{
         empty_transaction_commits, large_transaction_is_whole, staged_data_is_invisible,
         two_transactions_are_independent, write_error_surfaces_at_pre_commit, writers_at_once_are_independent,

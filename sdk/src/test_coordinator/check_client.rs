@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use ratified_runtime::{ApiOptions, BoxError, Client, ClientBuilder, CoordinatorApi, RetryDelays};
+use ratified_runtime::{ApiOptions, BoxError, Client, ClientBuilder, CoordinatorApi, spi::RetryDelays};
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{

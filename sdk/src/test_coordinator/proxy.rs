@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::{ApiOptions, CoordinatorApi, RetryDelays};
+use ratified_runtime::{ApiOptions, CoordinatorApi, spi::RetryDelays};
 use tokio::{net::TcpListener, runtime, sync::oneshot, time::timeout};
 
 use super::{

@@ -7,9 +7,9 @@ use ratified::{
     RuntimeError, SinkError, TxnContext,
     author::{Wrapped, Wrapper},
     job::NamedSink,
-    pending::{MemoryStore, PendingStore as _},
     prelude::*,
-    testkit::{MemoryHandle, MemoryHooks, MemorySink, SinkCall, SinkMethod},
+    spi::{MemoryHandle, MemoryStore, PendingStore as _},
+    testkit::{MemoryHooks, MemorySink, SinkCall, SinkMethod},
 };
 use tokio::sync::oneshot;
 

@@ -7,11 +7,10 @@ use crate::support;
 use std::time::Duration;
 
 use ratified::{
-    ApiError, ApiOptions, ClientName, Code, CoordinatorApi, Outcome, TxnId, TxnState,
-    protocol::{
-        AbortRequest, BeginRequest, CommitRequest, Incarnation, OpenRequest, ParticipantSet, Payload, PrepareRequest,
-    },
+    ApiError, ApiOptions, ClientName, CoordinatorApi, Outcome, TxnId, TxnState,
+    protocol::{AbortRequest, BeginRequest, Code, CommitRequest, OpenRequest, Payload, PrepareRequest},
 };
+use ratified_protocol::{Incarnation, ParticipantSet};
 use support::World;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -28,8 +27,13 @@ fn caller(n: u64) -> (ClientName, TxnId) {
 }
 
 async fn open(api: &CoordinatorApi, name: &ClientName) -> ratified::Epoch {
-    let request =
-        OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create: true, generation: None };
+    let request = OpenRequest {
+        incarnation: Incarnation::new(Uuid::new_v4()),
+        owner: None,
+        create: true,
+        generation: None,
+        if_epoch: None,
+    };
     api.open(name, &request).await.unwrap().epoch
 }
 
@@ -160,6 +164,6 @@ async fn dropping_one_tokio_runtime_does_not_block_calls_on_another() {
     let calls = [api.get(&name, id, None), api.get(&name, id, None), api.get(&name, id, None)];
     let results = tokio::time::timeout(Duration::from_secs(30), futures_util::future::join_all(calls)).await.unwrap();
     for result in results {
-        assert!(matches!(result, Err(ApiError::Refused(_))), "{result:?}");
+        assert!(matches!(result, Err(ApiError::Rejected(_))), "{result:?}");
     }
 }

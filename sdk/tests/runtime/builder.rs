@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use ratified::{
-    ApiOptions, ClientQuery, Code, CoordinatorApi, Credential, SinkError,
+    ApiOptions, CoordinatorApi, Credential, SinkError,
     job::{JobBuilder, JobError, channel, encode_position},
     prelude::*,
+    protocol::{ClientQuery, Code},
 };
 
 use crate::support::{World, sink::TestSink};

@@ -10,8 +10,8 @@ use std::sync::{
 };
 
 use ratified::{
-    Point,
     job::{ChannelError, ChannelSource, Job, JobBuilder, channel},
+    spi::Point,
 };
 use support::{World, sink::TestSink};
 

@@ -6,9 +6,10 @@ use std::{
 };
 
 use ratified::{
-    Point, RuntimeError,
+    RuntimeError,
     job::{Command, CommandOptions, JobError, SeekTarget},
     prelude::*,
+    spi::Point,
 };
 
 use crate::support::site::{Running, Site, advised};
@@ -175,7 +176,7 @@ async fn a_backup_from_the_middle_of_the_last_commit_is_completed() {
     site.append(1..=2);
     let shared = site.clone();
     let sink = FileSink::json(site.path("out")).on_step(move |step| {
-        if matches!(step, ratified::sinks::file::FileStep::Rename { .. }) {
+        if matches!(step, ratified::spi::FileStep::Rename { .. }) {
             shared.copy("out", "backup");
         }
         Ok(())

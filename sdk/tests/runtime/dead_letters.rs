@@ -148,7 +148,7 @@ async fn a_broken_sink_stops_the_job_however_small_the_input() {
         (SinkError::rejected("broken"), 60),
         (SinkError::invalid_record("broken"), 3),
         (std::io::Error::new(std::io::ErrorKind::PermissionDenied, "broken").into(), 3),
-        (ratified::author::at("write", "broken".as_ref())(std::io::ErrorKind::PermissionDenied.into()).into(), 3),
+        (ratified::spi::at("write", "broken".as_ref())(std::io::ErrorKind::PermissionDenied.into()).into(), 3),
     ] {
         reject(&world, "write", error, |_| true);
         let error = plan.run(&world, MemorySource::new(0..inputs), borrowing(&world)).await.unwrap_err();

@@ -7,13 +7,14 @@ use std::{
 };
 
 use ratified::{
-    Point, RuntimeError, TwoPhaseSink, TxnState,
+    RuntimeError, TwoPhaseSink, TxnState,
     job::{Command, CommandOptions, JobBackup, JobBuilder, JobError, SeekTarget, StateDirectory, Summary},
     prelude::*,
-    protocol::{Resolution, ResolveRequest, deciding_sink},
     sinks::composite::Composite,
+    spi::Point,
     testkit::MemorySink,
 };
+use ratified_protocol::{Resolution, ResolveRequest, deciding_sink};
 use tokio::task::JoinHandle;
 
 use crate::support::{

@@ -12,7 +12,7 @@ use std::{
 use ratified::{
     job::{Command, CommandOptions, DirectorySource, JobBuilder, SeekTarget, StateDirectory},
     prelude::*,
-    sinks::file::FileStep,
+    spi::FileStep,
     topic::{LocalLog, Topic},
 };
 

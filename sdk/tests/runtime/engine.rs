@@ -4,9 +4,10 @@
 use crate::support;
 
 use ratified::{
-    Barrier, CheckpointId, Code, RuntimeError, SinkError, Snapshot, TxnState,
-    protocol::{Outcome, ReinstateRequest, RetireRequest},
+    Barrier, CheckpointId, RuntimeError, SinkError, Snapshot, TxnState,
+    protocol::{Code, Outcome},
 };
+use ratified_protocol::{ReinstateRequest, RetireRequest};
 use support::{World, checkpoint, client, completed};
 
 #[tokio::test]

@@ -3,9 +3,8 @@
 use std::{fs, path::Path};
 
 use ratified::{
-    EngineSink, EngineSinkBuilder, RuntimeError, SinkCommitter, Snapshot, TwoPhaseSink, TxnId,
-    sinks::file::FileSink,
-    testkit::{MemoryContents, MemorySink},
+    EngineSink, EngineSinkBuilder, RuntimeError, SinkCommitter, Snapshot, TwoPhaseSink, TxnId, sinks::file::FileSink,
+    spi::MemoryContents, testkit::MemorySink,
 };
 
 use crate::support::{World, checkpoint, client, completed, name, suggested_id, worker};

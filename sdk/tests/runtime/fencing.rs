@@ -4,11 +4,12 @@
 use crate::support;
 
 use ratified::{
-    CheckpointId, EngineSink, Epoch, Generation, RuntimeError, SinkError, Snapshot, TxnState,
+    CheckpointId, EngineSink, Epoch, RuntimeError, SinkError, Snapshot, TxnState,
     pending::FileStore,
-    protocol::{Incarnation, OpenRequest, ShortText, TimeoutMs},
+    protocol::{Generation, OpenRequest, ShortText, TimeoutMs},
     testkit::{CoordinatorProxy, NetworkFault},
 };
+use ratified_protocol::Incarnation;
 use support::{World, api_at, checkpoint, client, completed, name, sink::TestSink};
 
 fn text(text: &str) -> ShortText {
@@ -101,6 +102,7 @@ async fn the_new_owner_is_named_among_more_clients_than_a_page_lists() {
             owner: None,
             create: true,
             generation: None,
+            if_epoch: None,
         };
         world.api().open(&format!("a.{number}").parse().unwrap(), &open).await.unwrap();
     }
@@ -188,12 +190,13 @@ async fn a_late_duplicate_of_an_old_open_does_not_disturb_the_new_owner() {
         owner: None,
         create: true,
         generation: None,
+        if_epoch: None,
     };
     world.api().open(&client(0), &late).await.unwrap();
     let mut new = world.restore(0, Snapshot::default()).await.unwrap();
     new.write("1".into()).await.unwrap();
     let rejected = world.api().open(&client(0), &late).await.unwrap_err();
-    assert_eq!(rejected.code(), Some(ratified::Code::Fenced));
+    assert_eq!(rejected.code(), Some(ratified::protocol::Code::Fenced));
     new.pre_commit(checkpoint(1)).await.unwrap();
     new.checkpoint_completed(completed(1)).unwrap();
     new.flush_commits().await.unwrap();

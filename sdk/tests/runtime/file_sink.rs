@@ -6,7 +6,8 @@ use crate::support;
 
 use async_trait::async_trait;
 use ratified::{
-    sinks::file::{FileSink, FileStep, TargetName, read_target},
+    sinks::file::{FileSink, TargetName, read_target},
+    spi::{FileSinkTuning as _, FileStep},
     testkit::HarnessError,
 };
 use support::contract::{DiskSpace, Place, Setup, passes_the_testkit, survives_interruptions};

@@ -12,10 +12,11 @@ use std::{
 use ratified::{
     CoordinatorApi,
     job::{
-        BadLine, BadRow, CsvSource, CustomSource, DEFAULT_MAX_LINE_BYTES, DEFAULT_MAX_RECORD_BYTES, Job, Line,
-        LineSource, MemorySource, Row, Source,
+        BadRow, CsvSource, CustomSource, DEFAULT_MAX_LINE_BYTES, DEFAULT_MAX_RECORD_BYTES, Job, LineSource,
+        MemorySource, Row, Source,
     },
     sinks::file::{DEFAULT_MAX_TARGETS, FileSink, TargetName, read_target},
+    spi::{BadLine, Line},
 };
 use ratified_coordinator::{Config, Coordinator};
 use serde::Serialize;

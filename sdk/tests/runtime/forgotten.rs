@@ -3,11 +3,12 @@
 //! The coordinator then knows the client but not its position, so only the destination can prevent a duplicate.
 
 use ratified::{
-    ClientQuery, EngineSinkBuilder, JobSinkBuilder, RuntimeError,
+    EngineSinkBuilder, JobSinkBuilder, RuntimeError,
     job::{Command, CommandOptions, SeekTarget},
-    protocol::{ForgetRequest, Incarnation, OpenRequest},
+    protocol::{ClientQuery, OpenRequest},
     testkit::MemorySink,
 };
+use ratified_protocol::{ForgetRequest, Incarnation};
 use uuid::Uuid;
 
 use crate::support::{World, checkpoint, client, completed, name, reason, site::Site};

@@ -10,10 +10,11 @@ use std::{
 };
 
 use ratified::{
-    EndReason, SinkError, TxnState,
+    SinkError, TxnState,
     half::{Half, HalfError, HalfId, HalfMessages, HalfMessagesBuilder, HalfState},
-    protocol::{Check, Verdict},
+    protocol::{EndReason, Verdict},
 };
+use ratified_protocol::Check;
 use tokio::sync::Notify;
 
 use crate::support::{World, sink::TestSink};

@@ -7,9 +7,10 @@ use async_trait::async_trait;
 use ratified::{
     RuntimeError, SinkCommitter as _, SinkError, TxnContext,
     author::{Wrapped, Wrapper},
-    job::{Command, CommandOptions, DeadLetter, JobError, JobSource, Runner, SplitPositions, StoredPosition, Summary},
+    job::{Command, CommandOptions, DeadLetter, JobError, JobInput, JobSource, Summary},
     prelude::*,
-    testkit::{MemoryHandle, MemoryHooks, MemorySink, SinkCall, SinkMethod},
+    spi::{JobHooks, MemoryHandle, Runner, SplitPositions, StoredPosition},
+    testkit::{MemoryHooks, MemorySink, SinkCall, SinkMethod},
 };
 use tempfile::TempDir;
 use tokio::{
@@ -364,7 +365,6 @@ async fn a_direct_commit_record_is_settled_only_if_it_follows_the_newest_head() 
 /// A partitioned source that only hands out its access to the positions.
 struct PositionsOnly(oneshot::Sender<SplitPositions>);
 
-#[async_trait]
 impl JobSource for PositionsOnly {
     type Source = Numbers;
     type Value = u64;
@@ -381,6 +381,13 @@ impl JobSource for PositionsOnly {
         CustomSource::<Numbers>::dead_letter(record, reason)
     }
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl JobHooks for PositionsOnly {
     async fn run(self, job: Runner<Numbers>) -> Result<(), JobError> {
         self.0.send(job.positions("mover".to_owned().try_into().unwrap())).unwrap();
         std::future::pending().await

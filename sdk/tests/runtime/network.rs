@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use ratified::{CheckpointId, SinkName, Slot, Snapshot, TxnState, testkit::CoordinatorProxy};
+use ratified::{CheckpointId, SinkName, Snapshot, TxnState, spi::Slot, testkit::CoordinatorProxy};
 use support::{QUICK_FAULTS, World, api_at, checkpoint, client, completed, log_of, name, sink::TestSink};
 
 /// The requests that a job makes, each identified by a part of its request line.

@@ -5,10 +5,11 @@
 use crate::support;
 
 use ratified::{
-    CheckpointId, Lost, LostPolicy, RuntimeError, Snapshot, SnapshotElement, TxnState,
+    CheckpointId, RuntimeError, Snapshot, SnapshotElement, TxnState,
+    engine::{Lost, LostPolicy},
     pending::FileStore,
-    protocol::{ForgetRequest, Resolution, ResolveRequest},
 };
+use ratified_protocol::{ForgetRequest, Resolution, ResolveRequest};
 use support::{World, checkpoint, client, completed, copy_dir, name, one_committed_one_prepared, reason};
 
 #[tokio::test]

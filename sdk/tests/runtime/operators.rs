@@ -4,13 +4,15 @@
 use std::time::Duration;
 
 use ratified::{
-    AuditStart, Code, CoordinatorApi, EventQuery, ParticipantQuery, StuckQuery, TxnId, TxnState,
-    protocol::{
-        BeginRequest, ChoiceKind, Epoch, ForgetRequest, Incarnation, OpenRequest, OperatorActionKind, PrepareRequest,
-        ReinstateRequest, Resolution, ResolveRequest, RetireRequest, ShortText, SubjectState, WaitsForKind,
-    },
+    CoordinatorApi, TxnId, TxnState,
+    protocol::{BeginRequest, Code, Epoch, OpenRequest, PrepareRequest, ShortText},
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
+use ratified_protocol::{
+    ChoiceKind, ForgetRequest, Incarnation, OperatorActionKind, ReinstateRequest, Resolution, ResolveRequest,
+    RetireRequest, SubjectState, WaitsForKind,
+};
+use ratified_runtime::{AuditStart, EventQuery, ParticipantQuery, StuckQuery};
 use uuid::Uuid;
 
 fn reason() -> ShortText {
@@ -71,7 +73,7 @@ async fn an_operator_lists_stuck_transactions_previews_actions_and_applies_them(
     assert!(coordinator.forget(&client, &forget).await.unwrap().forgotten);
 
     let audit = coordinator.audit(&AuditStart::Newest, Some(3)).await.unwrap();
-    let actions: Vec<_> = audit.items.iter().map(|action| (action.number, action.act.known().unwrap())).collect();
+    let actions: Vec<_> = audit.items.iter().map(|action| (action.number, action.action.known().unwrap())).collect();
     assert_eq!(
         actions,
         [(2, OperatorActionKind::Retire), (3, OperatorActionKind::Reinstate), (4, OperatorActionKind::Forget)]

@@ -7,11 +7,15 @@ use crate::support;
 use std::{future::Future as _, task::Poll, time::Duration};
 
 use ratified::{
-    ApiError, ApiOptions, ClientName, Code, CoordinatorApi, Epoch, LostPolicy, Outcome, SinkError, TxnId, TxnState,
-    participant::{Branch, Participant, ParticipantBuilder, ParticipantError},
-    pending::{MAX_PENDING_ENTRIES, MemoryStore},
-    protocol::{BeginRequest, CommitRequest, EpochRequest, Incarnation, OpenRequest},
+    ApiError, ApiOptions, ClientName, CoordinatorApi, Epoch, Outcome, SinkError, TxnId, TxnState,
+    engine::{
+        LostPolicy,
+        participant::{Branch, Participant, ParticipantBuilder, ParticipantError},
+    },
+    protocol::{BeginRequest, Code, CommitRequest, OpenRequest},
+    spi::{MAX_PENDING_ENTRIES, MemoryStore, ParticipantTuning as _},
 };
+use ratified_protocol::{EpochRequest, Incarnation};
 use support::{World, copy_dir, log_of, sink::TestSink};
 use uuid::Uuid;
 
@@ -28,8 +32,13 @@ fn builder(world: &World) -> ParticipantBuilder<TestSink> {
 
 async fn begin(world: &World, name: &str) -> TxnId {
     let id = TxnId::try_from(Uuid::now_v7()).unwrap();
-    let opening =
-        OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create: true, generation: None };
+    let opening = OpenRequest {
+        incarnation: Incarnation::new(Uuid::new_v4()),
+        owner: None,
+        create: true,
+        generation: None,
+        if_epoch: None,
+    };
     assert_eq!(world.api().open(&client(name), &opening).await.unwrap().epoch, Epoch::FIRST);
     let request = BeginRequest { epoch: Some(Epoch::FIRST), ..BeginRequest::default() };
     world.api().begin(&client(name), id, &request).await.unwrap();
@@ -357,7 +366,7 @@ async fn a_join_without_a_response_is_cleaned_up_whether_or_not_it_arrived() {
     let id = begin(&world, "a").await;
     world.stop_coordinator().await;
     let error = participant.join(&client("a"), id, Epoch::FIRST).await.unwrap_err();
-    assert!(matches!(error, ParticipantError::Coordinator(ApiError::Unanswered { .. })), "{error}");
+    assert!(matches!(error, ParticipantError::Coordinator(ApiError::Unavailable { .. })), "{error}");
     let again = participant.join(&client("a"), id, Epoch::FIRST).await.unwrap_err();
     assert!(matches!(again, ParticipantError::Twice { .. }), "{again}");
     world.start_coordinator().await;

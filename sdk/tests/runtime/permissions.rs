@@ -6,10 +6,12 @@ use crate::support;
 use std::{fs, path::PathBuf, time::Duration};
 
 use ratified::{
-    ApiError, ApiOptions, Client, ClientName, Code, CoordinatorApi, Credential, RuntimeError, Tls, TxnId,
-    protocol::{BeginRequest, Incarnation, OpenRequest},
+    ApiError, ApiOptions, Client, ClientName, CoordinatorApi, Credential, RuntimeError, TxnId,
+    client::Tls,
+    protocol::{BeginRequest, Code, OpenRequest},
 };
 use ratified_coordinator::{ClientAuth, issue_token};
+use ratified_protocol::Incarnation;
 use ratified_servers::Authority;
 use support::{World, name};
 use tempfile::TempDir;
@@ -55,7 +57,7 @@ fn api(world: &World, credential: Credential) -> CoordinatorApi {
 
 async fn open(api: &CoordinatorApi, client: &ClientName) -> Result<ratified::Epoch, ApiError> {
     let incarnation = Incarnation::new(Uuid::new_v4());
-    let request = OpenRequest { incarnation, owner: None, create: true, generation: None };
+    let request = OpenRequest { incarnation, owner: None, create: true, generation: None, if_epoch: None };
     Ok(api.open(client, &request).await?.epoch)
 }
 
@@ -164,7 +166,7 @@ async fn a_job_authenticates_by_certificate_and_reloads_a_new_one_and_a_new_auth
     let api = |tls| CoordinatorApi::with_options(&url, options(tls)).unwrap();
     let client = "job.0".parse().unwrap();
     for untrusting in [Tls::default(), Tls::default().only_ca(&ca)] {
-        assert!(matches!(open(&api(untrusting), &client).await, Err(ApiError::Unanswered { .. })));
+        assert!(matches!(open(&api(untrusting), &client).await, Err(ApiError::Unavailable { .. })));
     }
     for trusting in [Tls::default().only_ca(&ca), Tls::default().add_ca(&ca)] {
         // On a busy machine, the handshake can take longer than the short deadline of the failing calls above.
@@ -204,7 +206,7 @@ async fn a_plain_client_commits_over_tls_with_its_token_and_no_other() {
         Client::named("orders").coordinator_api(api).pending_dir(directory.join("pending")).open().await
     };
     let error = open(&other).await.unwrap_err();
-    assert!(matches!(&error, ratified::TxnError::Coordinator(ApiError::Refused(_))), "{error}");
+    assert!(matches!(&error, ratified::TxnError::Coordinator(ApiError::Rejected(_))), "{error}");
     let client = open(&own).await.unwrap();
     client.begin().await.unwrap().commit("a").await.unwrap().finish().await.unwrap();
     assert_eq!(client.last_commit().unwrap().payload::<String>().unwrap(), "a");

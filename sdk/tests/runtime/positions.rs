@@ -9,7 +9,8 @@ use std::{collections::BTreeMap, fmt};
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{CustomSource, Job, JobError, PositionError, Read, Source, channel},
+    job::{CustomSource, Job, JobError, Read, Source, channel},
+    spi::PositionError,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use support::{World, last_error};

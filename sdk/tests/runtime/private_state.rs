@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt as _, path::Path};
 
 use ratified::{
-    author::SpoolFile,
     job::{StateDirectory, StateStore as _},
     prelude::*,
+    spi::SpoolFile,
 };
 
 fn mode(path: &Path) -> u32 {

@@ -9,13 +9,15 @@ use std::sync::{
 };
 
 use ratified::{
-    CheckpointId, Code, CoordinatorApi, Epoch, Mode, Outcome, Point, RuntimeError, SinkError, Snapshot, TxnState,
-    UnnamedPolicy,
-    pending::{FileStore, MemoryStore, PendingStore},
-    protocol::{
-        BatchItem, BatchOp, BatchRequest, BeginRequest, EpochRequest, ForgetRequest, Incarnation, OpenRequest,
-        PrepareRequest, ReinstateRequest, Resolution, ResolveRequest, RetireRequest,
-    },
+    CheckpointId, CoordinatorApi, Epoch, Mode, Outcome, RuntimeError, SinkError, Snapshot, TxnState,
+    engine::UnnamedPolicy,
+    pending::FileStore,
+    protocol::{BeginRequest, Code, OpenRequest, PrepareRequest},
+    spi::{MemoryStore, PendingStore, Point},
+};
+use ratified_protocol::{
+    BatchItem, BatchOp, BatchRequest, EpochRequest, ForgetRequest, Incarnation, ReinstateRequest, Resolution,
+    ResolveRequest, RetireRequest,
 };
 use support::{
     World, checkpoint, client, completed, log_of, name, one_committed_one_prepared, one_committed_one_prepared_with,
@@ -353,6 +355,7 @@ async fn open_finishes_more_transactions_than_fit_in_one_response() {
         owner: None,
         create: true,
         generation: None,
+        if_epoch: None,
     };
     coordinator.open(&other, &open).await.unwrap();
     coordinator.begin(&other, id, &BeginRequest { epoch, ..Default::default() }).await.unwrap();
@@ -455,8 +458,8 @@ async fn every_typed_call_of_the_client_is_understood() {
     assert_eq!(begun.state, TxnState::Prepared);
     assert!(coordinator.retire(&participant, &RetireRequest::new(reason())).await.unwrap().retired);
     assert!(!coordinator.reinstate(&participant, &ReinstateRequest::default()).await.unwrap().retired);
-    let get = ratified::protocol::BatchItem { txn_id: ids[0], op: ratified::protocol::BatchOp::Get };
-    let batch = ratified::protocol::BatchRequest::new(&[get], true);
+    let get = ratified_protocol::BatchItem { txn_id: ids[0], op: ratified_protocol::BatchOp::Get };
+    let batch = ratified_protocol::BatchRequest::new(&[get], true);
     assert_eq!(coordinator.batch(&client(0), &batch).await.unwrap().results[0].status, 200);
     let busy = coordinator.forget(&client(0), &ForgetRequest::new(reason())).await.unwrap_err();
     assert_eq!(busy.code(), Some(Code::ClientBusy));

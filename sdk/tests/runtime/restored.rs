@@ -4,8 +4,8 @@
 use crate::support;
 
 use ratified::{
-    CheckpointId, JobSink, RuntimeError, SinkName, Snapshot, TxnState, UnnamedPolicy, pending::MemoryStore,
-    protocol::ShortText,
+    CheckpointId, JobSink, RuntimeError, SinkName, Snapshot, TxnState, engine::UnnamedPolicy, protocol::ShortText,
+    spi::MemoryStore,
 };
 use support::{
     World, checkpoint, client, completed, copy_dir, name, one_committed_one_prepared, sink::TestSink, worker,

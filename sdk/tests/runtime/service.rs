@@ -11,9 +11,9 @@ use std::{
 
 use async_trait::async_trait;
 use ratified::{
-    RetryDelays,
     job::{Command, CommandOptions, Read, Source, SourceCapabilities},
     prelude::*,
+    spi::RetryDelays,
     testkit::MemorySink,
 };
 use tokio::sync::Notify;

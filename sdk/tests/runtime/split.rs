@@ -9,10 +9,12 @@ use std::sync::{
 };
 
 use ratified::{
-    ClientName, EngineSinkBuilder, JobSink, Point, RuntimeError, SinkError, Snapshot, TxnState,
-    protocol::{BeginRequest, CommitRequest, Incarnation, OpenRequest, Payload, PrepareRequest},
+    ClientName, EngineSinkBuilder, JobSink, RuntimeError, SinkError, Snapshot, TxnState,
+    protocol::{BeginRequest, CommitRequest, OpenRequest, Payload, PrepareRequest},
+    spi::Point,
     testkit::{CoordinatorProxy, NetworkFault},
 };
+use ratified_protocol::Incarnation;
 use support::{QUICK_FAULTS, World, api_at, sink::TestSink};
 
 fn split() -> ClientName {
@@ -228,6 +230,7 @@ async fn a_transaction_that_an_engine_prepared_under_the_same_name_is_aborted() 
         owner: None,
         create: false,
         generation: None,
+        if_epoch: None,
     };
     let coordinator = world.api();
     let epoch = Some(coordinator.open(&split(), &open).await.unwrap().epoch);
@@ -250,6 +253,7 @@ async fn a_last_commit_without_a_position_is_never_taken_for_an_empty_start() {
             owner: None,
             create: false,
             generation: None,
+            if_epoch: None,
         };
         let coordinator = world.api();
         let epoch = Some(coordinator.open(&split(), &open).await.unwrap().epoch);
@@ -284,7 +288,7 @@ async fn an_engines_transaction_cannot_be_committed_before_it_is_prepared() {
     let id = world.sink.ids(&client)[0];
     let commit = CommitRequest { epoch: Some(ratified::Epoch::FIRST), ..Default::default() };
     let rejected = world.api().commit(&client, id, &commit, None).await.unwrap_err();
-    assert_eq!(rejected.code(), Some(ratified::Code::TxnNotPrepared));
+    assert_eq!(rejected.code(), Some(ratified::protocol::Code::TxnNotPrepared));
 }
 
 #[tokio::test]

@@ -13,8 +13,9 @@ use async_trait::async_trait;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use ratified::{
     SinkError,
-    job::{LagProbe, Read, Source, SourceProgress},
+    job::{Read, Source, SourceProgress},
     prelude::*,
+    spi::{LagProbe, SourceHooks},
     testkit::{MemoryHooks, MemorySink, SinkCall, SinkMethod},
 };
 use tokio::time::sleep;
@@ -117,6 +118,12 @@ impl Source for Remote {
         0
     }
 
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+impl SourceHooks<u64> for Remote {
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<u64>>> {
         Some(Arc::new(self.clone()))
     }

@@ -11,6 +11,7 @@ use ratified::{
     SinkError,
     job::{Command, CommandOptions, Page, Read, SeekTarget, Source as _},
     prelude::*,
+    spi::SourceHooks as _,
     testkit::{MemorySink, SinkMethod},
 };
 use serde_json::{Value, json};

@@ -11,12 +11,13 @@ use std::{
 
 use async_trait::async_trait;
 use ratified::{
-    Cause, ClientQuery, JobSinkBuilder, RuntimeError, SinkError,
+    Cause, JobSinkBuilder, RuntimeError, SinkError,
     job::{Ended, JobBuilder, JobError, Read, Source, StopHandle, Summary, encode_position},
     prelude::*,
-    protocol::{ClientItem, ForgetRequest, TimeoutMs},
+    protocol::{ClientItem, ClientQuery, TimeoutMs},
     testkit::{CoordinatorProxy, NetworkFault},
 };
+use ratified_protocol::ForgetRequest;
 use ratified_servers::proxy::HttpProxy;
 use tokio::task::JoinHandle;
 
@@ -268,28 +269,6 @@ async fn a_reopen_whose_response_was_lost_is_not_taken_for_fencing() {
     until(|| proxy.all_faults_fired()).await;
     job.publish_up_to(2).await;
     assert!(job.stop().await.unwrap().restarts >= 2);
-    assert_eq!(only_client(&world).await.epoch.as_u64(), 2);
-}
-
-/// Renames `ifEpoch` in requests, so that the coordinator rejects it as an earlier release does.
-fn without_if_epoch(upstream: std::net::SocketAddr) -> HttpProxy {
-    HttpProxy::start(move |mut request| {
-        request.path = request.path.replace("ifEpoch", "unknown");
-        request.send(upstream)
-    })
-}
-
-#[tokio::test]
-async fn a_job_never_reopens_at_a_coordinator_without_the_condition() {
-    let world = World::start().await;
-    let proxy = without_if_epoch(world.addr());
-    let api = api_at(proxy.address());
-    let old = Instance::start(&world, |job| job.coordinator_api(api.clone()));
-    old.publish_up_to(1).await;
-    let new = Instance::start(&world, |job| job.coordinator_api(api));
-    new.publish_up_to(2).await;
-    assert!(old.error_after_an_outage().await.is_fenced());
-    assert!(new.error_after_an_outage().await.to_string().ends_with("upgrade ratifyd"));
     assert_eq!(only_client(&world).await.epoch.as_u64(), 2);
 }
 

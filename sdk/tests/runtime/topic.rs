@@ -16,10 +16,11 @@ use std::{
 use ratified::{
     Committed, Epoch, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _, TxnContext,
     job::{Read, Source as _},
-    topic::{LocalLog, Log as _, Message, Position, Topic},
+    spi::Position,
+    topic::{LocalLog, Log as _, Message, Topic},
 };
 use ratified_servers::tally;
-use ratified_topic::{Frame, invariants::Invariants};
+use ratified_topic::{Frame, Invariants};
 use tempfile::TempDir;
 
 const DIR: &str = "TOPIC_DIR";

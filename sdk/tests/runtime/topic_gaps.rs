@@ -13,9 +13,9 @@ use ratified::{
     SinkError,
     job::{Command, CommandOptions, SeekTarget},
     prelude::*,
+    spi::{AppendError, Bounds, Position, ReadFrame},
     topic::{
-        Log, Message, Position, Topic,
-        log::{AppendError, Bounds, ReadFrame},
+        Log, Message, Topic,
         nats::{Durability, NatsLog},
     },
 };

@@ -6,10 +6,12 @@ use crate::support;
 use std::{net::SocketAddr, time::Duration};
 
 use ratified::{
-    ApiOptions, CoordinatorApi, RetryDelays,
-    protocol::{Incarnation, OpenRequest},
+    ApiOptions, CoordinatorApi,
+    protocol::OpenRequest,
+    spi::RetryDelays,
     testkit::{CoordinatorProxy, NetworkFault},
 };
+use ratified_protocol::Incarnation;
 use ratified_servers::{Cutter, process::reserved_port};
 use support::{World, checkpoint, client, completed, name};
 use tokio::net::TcpListener;
@@ -40,7 +42,7 @@ async fn an_attempt_that_fails_goes_to_the_next_url_at_once() {
         bad.inject("/open", fault);
         let coordinator = never_waits(&format!("http://{closed}, http://{}, http://{good}", bad.address()));
         let incarnation = Incarnation::new(uuid::Uuid::new_v4());
-        let request = OpenRequest { incarnation, owner: None, create: true, generation: None };
+        let request = OpenRequest { incarnation, owner: None, create: true, generation: None, if_epoch: None };
         coordinator.open(&client(0), &request).await.unwrap();
         assert!(bad.all_faults_fired(), "{fault:?}");
     }

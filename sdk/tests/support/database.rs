@@ -8,7 +8,8 @@ use std::{
 use async_trait::async_trait;
 use ratified::{
     SinkError, TxnContext, TxnId,
-    testkit::{MemoryContents, MemoryHooks, MemorySink, SinkCall, SinkMethod},
+    spi::MemoryContents,
+    testkit::{MemoryHooks, MemorySink, SinkCall, SinkMethod},
 };
 use tokio::sync::watch;
 

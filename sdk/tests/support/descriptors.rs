@@ -8,7 +8,7 @@ use std::{
 };
 
 use ratified::{
-    Certainty, ClientName, Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext,
+    ClientName, Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, spi::Certainty,
 };
 
 const DIR: &str = "SINK_SCARCE_DIR";

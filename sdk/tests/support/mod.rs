@@ -21,14 +21,16 @@ use std::{
 };
 
 use ratified::{
-    ApiOptions, CheckpointId, ClientName, ClientQuery, CoordinatorApi, EngineSink, EngineSinkBuilder, JobSinkBuilder,
-    RetryDelays, RuntimeError, SinkBuilder, SinkName, Snapshot, TxnQuery, TxnState, Worker,
+    ApiOptions, CheckpointId, ClientName, CoordinatorApi, EngineSink, EngineSinkBuilder, JobSinkBuilder, RuntimeError,
+    SinkName, Snapshot, TxnQuery, TxnState, Worker,
+    engine::SinkBuilder,
     job::{JobBuilder, JobError, JobReport, JobSource, Pipeline, RetryPolicy, RunError, Summary},
-    pending::{MemoryStore, PendingStore},
-    protocol::{BeginRequest, CommitRequest, ParticipantSet, PrepareRequest, Txn},
+    protocol::{BeginRequest, ClientQuery, CommitRequest, PrepareRequest, Txn},
+    spi::{MemoryStore, PendingStore, RetryDelays},
     testkit::NetworkFault,
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
+use ratified_protocol::ParticipantSet;
 use sink::TestSink;
 use tempfile::TempDir;
 
@@ -143,7 +145,7 @@ impl World {
         states
     }
 
-    pub(crate) async fn client_store_id(&self) -> Option<ratified::StoreIdentity> {
+    pub(crate) async fn client_store_id(&self) -> Option<ratified_runtime::StoreIdentity> {
         let api = self.api();
         api.version().await.unwrap();
         api.known_store()
@@ -222,7 +224,7 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
 pub(crate) async fn log_of(
     store: &impl PendingStore,
     client: &ClientName,
-) -> std::sync::Arc<dyn ratified::pending::PendingLog> {
+) -> std::sync::Arc<dyn ratified::spi::PendingLog> {
     store.open(client).await.unwrap()
 }
 

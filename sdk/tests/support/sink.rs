@@ -5,8 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use ratified::{
-    Capabilities, ClientName, SinkError, TwoPhaseSink, TxnContext, TxnId,
-    testkit::{MemoryHandle, MemoryHooks, MemorySink, MemoryWriter, SinkCall, SinkMethod},
+    ClientName, SinkError, TwoPhaseSink, TxnContext, TxnId,
+    author::Capabilities,
+    spi::{MemoryHandle, MemoryWriter},
+    testkit::{MemoryHooks, MemorySink, SinkCall, SinkMethod},
 };
 use tokio::sync::watch;
 

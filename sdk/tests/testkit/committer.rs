@@ -206,7 +206,7 @@ impl SinkCommitter for FileSink {
         Ok(self.fault.is_none().then(|| self.ids(&output, client)))
     }
 
-    fn claims(&self, client: &ClientName) -> Vec<ratified::Claims> {
+    fn claims(&self, client: &ClientName) -> Vec<ratified::author::Claims> {
         let shared = "all".parse().ok().filter(|_| self.has(Fault::SharesClaims));
         vec![ratified::author::claims_in_directory(&self.root, shared.as_ref().unwrap_or(client))]
     }

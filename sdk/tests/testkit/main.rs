@@ -10,8 +10,9 @@ mod writer;
 use std::collections::BTreeSet;
 
 use fault::Fault;
-use ratified::testkit::{
-    self, BEHAVIOURS, CANCELLATION_CHECKS, KILL_CHECKS, OPTIONAL_METHOD_CHECKS, Verdict, run_every_mode,
+use ratified::{
+    spi::Verdict,
+    testkit::{self, BEHAVIOURS, CANCELLATION_CHECKS, KILL_CHECKS, OPTIONAL_METHOD_CHECKS, run_every_mode},
 };
 use sink::{Harness, Io};
 

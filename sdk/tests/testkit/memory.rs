@@ -4,9 +4,10 @@ use async_trait::async_trait;
 use ratified::{
     Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext,
     sinks::composite::{Composite, CompositeError},
+    spi::MemoryHandle,
     testkit::{
-        BEHAVIOURS, CANCELLATION_CHECKS, DIRECT_CHECKS, HarnessError, Medium, MemoryHandle, MemoryHooks, MemorySink,
-        SinkCall, SinkHarness, SinkMethod, run_all, run_cancellations, run_direct, run_optional_methods,
+        BEHAVIOURS, CANCELLATION_CHECKS, DIRECT_CHECKS, HarnessError, Medium, MemoryHooks, MemorySink, SinkCall,
+        SinkHarness, SinkMethod, run_all, run_cancellations, run_direct, run_optional_methods,
     },
 };
 

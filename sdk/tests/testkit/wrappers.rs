@@ -5,7 +5,8 @@ use ratified::{
     ClientName, Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
     author::{Wrapped, Wrapper},
     sinks::composite::Composite,
-    testkit::{Verdict, wrapper_keeps_optional_methods},
+    spi::Verdict,
+    testkit::wrapper_keeps_optional_methods,
 };
 
 struct Unchanged;

@@ -8,7 +8,10 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified::{SinkError, SinkWriter, TxnContext, WriterCapabilities};
+use ratified::{
+    SinkError, SinkWriter, TxnContext,
+    spi::{WriterCapabilities, WriterHooks, WriterRecordHooks},
+};
 
 use crate::{
     fault::Fault,
@@ -56,10 +59,6 @@ impl SinkWriter for Writer {
     type Record = String;
     type Handle = PathBuf;
 
-    fn capabilities(&self) -> WriterCapabilities {
-        WriterCapabilities::default().can_undo(true)
-    }
-
     async fn begin(&mut self, txn: &TxnContext) -> Result<PathBuf, SinkError> {
         let staged = self.sink.path("staged", txn);
         self.file = Some(BufWriter::new(self.sink.run(&staged, |path| File::create(path)).await?));
@@ -72,6 +71,35 @@ impl SinkWriter for Writer {
         self.write_borrowed(txn, handle, &mut rows).await
     }
 
+    async fn pre_commit(&mut self, txn: &TxnContext, staged: &mut PathBuf) -> Result<(), SinkError> {
+        self.file()?.get_ref().sync_all()?;
+        match self.sink.fault {
+            Some(Fault::PublishesInPreCommit) => fs::hard_link(staged, self.sink.path("output", txn))?,
+            Some(Fault::TearsManifest) => {
+                self.sink.overwrite(&self.sink.path("markers", txn), self.lengths.1.to_string()).await?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl WriterHooks for Writer {
+    fn capabilities(&self) -> WriterCapabilities {
+        WriterCapabilities::default().can_undo(true)
+    }
+}
+
+#[async_trait]
+impl WriterRecordHooks for Writer {
     async fn write_borrowed(
         &mut self,
         txn: &TxnContext,
@@ -112,18 +140,6 @@ impl SinkWriter for Writer {
             let length = self.lengths.0;
             self.file()?.get_ref().set_len(length)?;
             self.lengths.1 = length;
-        }
-        Ok(())
-    }
-
-    async fn pre_commit(&mut self, txn: &TxnContext, staged: &mut PathBuf) -> Result<(), SinkError> {
-        self.file()?.get_ref().sync_all()?;
-        match self.sink.fault {
-            Some(Fault::PublishesInPreCommit) => fs::hard_link(staged, self.sink.path("output", txn))?,
-            Some(Fault::TearsManifest) => {
-                self.sink.overwrite(&self.sink.path("markers", txn), self.lengths.1.to_string()).await?;
-            }
-            _ => {}
         }
         Ok(())
     }

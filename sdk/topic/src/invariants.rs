@@ -1,7 +1,7 @@
 //! Checks that a whole log is well-formed, for tests and for diagnosing a damaged log.
 //!
 //! A log is a sequence of *frames* (batches of items). The frames of one writer form its *lane*, in which a *snapshot*
-//! (`Item::Checkpoint`) occasionally stores the lane's state for recovery.
+//! (`Item::Snapshot`) occasionally stores the lane's state for recovery.
 //!
 //! 1. Positions ascend. Each frame points to its lane's previous frame and to its lane's newest snapshot.
 //! 2. A snapshot is the first item of its frame, and equals the state that results from the lane's earlier frames.
@@ -74,8 +74,8 @@ impl Invariants {
         if frame.after != previous_frame {
             return Err(with_location(format!("it does not follow what it says: {:?}", frame.after)));
         }
-        if frame.checkpoint != lane.last_snapshot {
-            let why = format!("the newest checkpoint is {:?}, not {:?}", lane.last_snapshot, frame.checkpoint);
+        if frame.previous_snapshot != lane.last_snapshot {
+            let why = format!("the newest checkpoint is {:?}, not {:?}", lane.last_snapshot, frame.previous_snapshot);
             return Err(with_location(why));
         }
         for (item, index) in frame.items.iter().zip(0_u32..) {
@@ -89,11 +89,11 @@ impl Invariants {
 impl LaneChecker {
     fn check_item(&mut self, at: Position, index: u32, item: &Item) -> Result<(), String> {
         match item {
-            Item::Checkpoint(state) => self.check_snapshot(at, index, state),
+            Item::Snapshot(state) => self.check_snapshot(at, index, state),
             Item::Data(data) => self.check_chunk(at, data),
             Item::Prepared(prepared) => self.check_prepare_record(at, prepared),
             Item::End(marker) => self.check_marker(marker),
-            Item::Plain(_) | Item::Fence(_) | Item::Seen(_) | Item::Gone => Ok(()),
+            Item::Plain(_) | Item::Fence(_) | Item::Progress(_) | Item::Unregister => Ok(()),
         }
     }
 

@@ -44,7 +44,7 @@ pub enum Consumed {
     /// The consumer has read everything before this position.
     UpTo(Position),
     /// The consumer was unregistered.
-    Gone,
+    Unregistered,
 }
 
 /// The state of a lane (the frames of one client or named consumer), as a snapshot stores it.
@@ -78,8 +78,6 @@ pub(crate) enum StateChange {
 }
 
 impl From<&Item> for StateChange {
-    /// Four items have another name here. `End` is a marker, and `Checkpoint` is a snapshot. `Seen` is a consumer's
-    /// progress, and `Gone` unregisters the consumer.
     fn from(item: &Item) -> Self {
         match item {
             Item::Data(data) => Self::Data(data.txn_id, data.epoch),
@@ -87,9 +85,9 @@ impl From<&Item> for StateChange {
             Item::End(marker) => Self::Marker(marker.txn_id, marker.outcome),
             Item::Plain(_) => Self::Plain,
             Item::Fence(epoch) => Self::Fence(*epoch),
-            Item::Checkpoint(state) => Self::Snapshot(state.trimmed_below),
-            Item::Seen(position) => Self::Consumed(Consumed::UpTo(*position)),
-            Item::Gone => Self::Consumed(Consumed::Gone),
+            Item::Snapshot(state) => Self::Snapshot(state.trimmed_below),
+            Item::Progress(position) => Self::Consumed(Consumed::UpTo(*position)),
+            Item::Unregister => Self::Consumed(Consumed::Unregistered),
         }
     }
 }
@@ -135,7 +133,7 @@ impl LaneState {
     ///
     /// This lets the lane recognise a repeated commit whose marker was deleted. A trim never passes an ongoing
     /// transaction, so one that was prepared before the trim point must already have had its marker.
-    pub const fn trimmed_below(&self) -> Position {
+    pub(crate) const fn trimmed_below(&self) -> Position {
         self.trimmed_below
     }
 
@@ -150,7 +148,7 @@ impl LaneState {
     pub fn needed_from(&self) -> Option<Position> {
         let consumed = match self.consumed {
             Consumed::UpTo(position) => Some(position),
-            Consumed::Nothing | Consumed::Gone => None,
+            Consumed::Nothing | Consumed::Unregistered => None,
         };
         self.ongoing.values().map(|txn| txn.first).chain(consumed).min()
     }

@@ -45,11 +45,11 @@ pub struct Trim {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TrimStep {
     /// Send this request to the lane, and pass the response to [`Trim::handle_response`].
-    Ask(LaneName, LaneRequest),
+    Send(LaneName, LaneRequest),
     /// Read consecutive frames of all lanes from this position on, and pass them to [`Trim::read`].
     Read(Position),
     /// The computation is complete. Frames before this position may be removed.
-    Cut(Position),
+    Done(Position),
 }
 
 impl Trim {
@@ -64,18 +64,18 @@ impl Trim {
     /// Returns the next step.
     pub fn step(&self) -> TrimStep {
         match self.pending_lanes.front() {
-            Some(lane) => TrimStep::Ask(lane.clone(), LaneRequest::Trim(self.trim_point)),
+            Some(lane) => TrimStep::Send(lane.clone(), LaneRequest::Trim(self.trim_point)),
             None if self.scan_from <= self.scan_through => TrimStep::Read(self.scan_from),
-            None => TrimStep::Cut(self.trim_point),
+            None => TrimStep::Done(self.trim_point),
         }
     }
 
-    /// Handles a lane's response to [`TrimStep::Ask`]. The caller handles responses other than `Trimmable` and
+    /// Handles a lane's response to [`TrimStep::Send`]. The caller handles responses other than `Trimmable` and
     /// `NeededFrom`.
     pub fn handle_response(&mut self, response: &LaneResponse) {
         match response {
             // The lane stays in the queue, so the next step proposes the lower point to it.
-            LaneResponse::Refused(Rejection::NeededFrom(needed)) => {
+            LaneResponse::Rejected(Rejection::NeededFrom(needed)) => {
                 self.trim_point = self.trim_point.min(*needed);
                 // A consumer has read only up to `needed`, so the markers from there on are unread.
                 if matches!(self.pending_lanes.front(), Some(LaneName::Consumer(_))) {

@@ -15,8 +15,8 @@
 use bytes::Bytes;
 use ratified_protocol::{Epoch, TxnId};
 use ratified_topic::{
-    Batch, Buffer, Chunks, Command, Cursor, Frame, LaneName, LaneRequest, LaneResponse, Limits, LogResponse, Message,
-    Next, Order, Position, Reader, ReaderError, Rejection, StagedAt, frame::Item,
+    Batch, Buffer, Chunks, Command, Cursor, Frame, Item, LaneName, LaneRequest, LaneResponse, Limits, LogResponse,
+    Message, Next, Order, Position, Reader, ReaderError, Rejection, StagedAt,
 };
 use uuid::Uuid;
 
@@ -48,8 +48,8 @@ impl Log {
     fn execute(&mut self, command: Command) -> LogResponse {
         let next = Position::new(self.frames.len() as u64 + 1);
         match command {
-            // `Look` reads the log's bounds and the lane's last frame.
-            Command::Look => LogResponse::Looked { first: Position::new(1), next, last: self.entries().last() },
+            // `Refresh` reads the log's bounds and the lane's last frame.
+            Command::Refresh => LogResponse::Refreshed { first: Position::new(1), next, last: self.entries().last() },
             Command::Read(from) => LogResponse::Read(self.entries().filter(|(at, _)| *at >= from).collect()),
             // An append succeeds only if the last frame is the one that the buffer expects.
             Command::Append { after, frame } if after == self.entries().last().map(|(at, _)| at) => {
@@ -158,8 +158,8 @@ fn frame_with_a_lost_response_is_appended_exactly_once() {
         }
         buffer.handle_log_response(LogResponse::Unknown).unwrap();
         // The buffer must read the lane's last frame to find out. It resends the same frame only if that is missing.
-        assert_eq!(buffer.command(), Some(Command::Look));
-        buffer.handle_log_response(log.execute(Command::Look)).unwrap();
+        assert_eq!(buffer.command(), Some(Command::Refresh));
+        buffer.handle_log_response(log.execute(Command::Refresh)).unwrap();
         if !was_appended {
             assert_eq!(buffer.command(), Some(sent.clone()));
             buffer.handle_log_response(log.execute(sent)).unwrap();
@@ -181,7 +181,7 @@ fn commit_distinguishes_prepared_committed_aborted_and_lost_transactions() {
     // A commit of transaction 1 that names the location of transaction 2 must be rejected.
     assert_eq!(
         log.request(&mut writer, LaneRequest::Commit(id(1), aborted)),
-        LaneResponse::Refused(Rejection::StagedElsewhere)
+        LaneResponse::Rejected(Rejection::StagedElsewhere)
     );
     assert_eq!(log.request(&mut writer, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedNow);
     assert_eq!(log.request(&mut writer, LaneRequest::Abort(id(2))), LaneResponse::Done);
@@ -193,14 +193,14 @@ fn commit_distinguishes_prepared_committed_aborted_and_lost_transactions() {
         assert_eq!(log.request(&mut other, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedBefore);
         assert_eq!(
             log.request(&mut other, LaneRequest::Commit(id(2), aborted)),
-            LaneResponse::Refused(Rejection::Aborted)
+            LaneResponse::Rejected(Rejection::Aborted)
         );
         // Transaction 3 is not in the log, so its commit must report a loss. But the buffer might have read a lagging
         // replica. It therefore first appends a snapshot, which succeeds only if it has seen the lane's last frame.
         let frames = log.frames.len();
         assert_eq!(
             log.request(&mut other, LaneRequest::Commit(id(3), committed)),
-            LaneResponse::Refused(Rejection::Lost)
+            LaneResponse::Rejected(Rejection::Lost)
         );
         assert_eq!(log.frames.len(), frames + 1, "the buffer must append a frame before it reports a loss");
     }
@@ -218,7 +218,7 @@ fn abort_before_the_first_chunk_rejects_that_chunk() {
     chunks.push(Message::new("x")).unwrap();
     assert_eq!(
         log.request(&mut writer, LaneRequest::Data(chunks.take().unwrap())),
-        LaneResponse::Refused(Rejection::Closed)
+        LaneResponse::Rejected(Rejection::Closed)
     );
     // The late chunk has not made the transaction ongoing: the list of ongoing transactions is empty.
     assert_eq!(log.request(&mut writer, LaneRequest::List), LaneResponse::Staged(Vec::new()));
@@ -234,7 +234,7 @@ fn fenced_owner_cannot_write_but_can_still_commit() {
     // A newer process fences the writer's epoch 1. The writer's next chunk and prepare must be rejected.
     log.request(&mut new_owner, LaneRequest::Fence(Epoch::new(2)));
     submit_txn(&mut writer, id(2), &["y"]);
-    let fenced = LaneResponse::Refused(Rejection::Fenced(Epoch::new(2)));
+    let fenced = LaneResponse::Rejected(Rejection::Fenced(Epoch::new(2)));
     // The begin succeeds, because it writes nothing and the writer has not seen the fence yet.
     assert_eq!(log.run_until_idle(&mut writer), [LaneResponse::Done, fenced.clone(), fenced]);
     // A commit only applies the coordinator's decision, so the fence does not stop it.
@@ -243,7 +243,7 @@ fn fenced_owner_cannot_write_but_can_still_commit() {
 
 #[test]
 fn fence_after_a_reset_is_stored() {
-    let fenced = LaneResponse::Refused(Rejection::Fenced(Epoch::new(3)));
+    let fenced = LaneResponse::Rejected(Rejection::Fenced(Epoch::new(3)));
     let mut log = Log::default();
     let mut writer = buffer(1);
     // The reset and the requests that follow it are queued together.
@@ -271,7 +271,7 @@ fn frames_of_a_transaction_are_limited_to_what_its_prepare_record_can_list() {
         let response = log.request(&mut writer, LaneRequest::Data(chunks.take().unwrap()));
         (response != LaneResponse::Done).then_some(response)
     });
-    assert_eq!(rejection, Some(LaneResponse::Refused(Rejection::TooManyFrames)));
+    assert_eq!(rejection, Some(LaneResponse::Rejected(Rejection::TooManyFrames)));
     // Each frame takes one byte of the record, of which 84 bytes are reserved.
     assert_eq!(log.frames.len(), 117);
 }
@@ -285,10 +285,10 @@ fn ongoing_transactions_are_limited_and_fit_in_one_snapshot() {
     for number in 1..=max_ongoing {
         submit_txn(&mut writer, id(number), &["x"]);
     }
-    assert!(log.run_until_idle(&mut writer).iter().all(|response| !matches!(response, LaneResponse::Refused(_))));
+    assert!(log.run_until_idle(&mut writer).iter().all(|response| !matches!(response, LaneResponse::Rejected(_))));
     assert_eq!(
         log.request(&mut writer, LaneRequest::Begin(id(max_ongoing + 1), EPOCH)),
-        LaneResponse::Refused(Rejection::Full(10_000))
+        LaneResponse::Rejected(Rejection::Full(10_000))
     );
     // A snapshot, one item that stores the lane's state, is due every 10,000 items. The abort's frame therefore begins
     // with one, which must hold all transactions that were ongoing before the abort.
@@ -329,7 +329,7 @@ fn read(log: &Log, reader: &mut Reader, max_messages: usize) -> Vec<(String, Opt
     loop {
         match reader.next(max_messages).unwrap() {
             // The reader delivers messages.
-            Next::Tell(messages) => {
+            Next::Deliver(messages) => {
                 let text = |payload: &Bytes| String::from_utf8(payload.to_vec()).unwrap();
                 return messages.iter().map(|delivered| (text(&delivered.message.payload), delivered.txn_id)).collect();
             }
@@ -402,7 +402,7 @@ fn commit_order_detects_a_missing_chunk() {
     let mut frame = Frame::decode(&log.frames[0]).unwrap();
     assert!(matches!(frame.items.remove(1), Item::Data(_)));
     // Insert an item that readers ignore, so that the prepare record keeps the index that the commit marker points to.
-    frame.items.insert(0, Item::Gone);
+    frame.items.insert(0, Item::Unregister);
     let mut reader = Reader::new(Order::Commit, Cursor::before(Position::new(1)));
     let frames = [frame.encode(), log.frames[1].clone()];
     let frames = frames.into_iter().zip(1..).map(|(frame, at)| (Position::new(at), lane(), frame)).collect();
@@ -544,7 +544,7 @@ fn log_order_detects_a_missing_chunk() {
     for (damaged_index, reason) in [(0, missing), (1, too_few)] {
         let mut frames = log.frames.clone();
         let mut frame = Frame::decode(&frames[damaged_index]).unwrap();
-        assert!(matches!(std::mem::replace(&mut frame.items[0], Item::Gone), Item::Data(_)));
+        assert!(matches!(std::mem::replace(&mut frame.items[0], Item::Unregister), Item::Data(_)));
         frames[damaged_index] = frame.encode();
         let mut reader = Reader::new(Order::Position, Cursor::before(Position::new(1)));
         let frames = frames.into_iter().zip(1..).map(|(frame, at)| (Position::new(at), lane(), frame)).collect();

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ratified::{
-    ClaimStore, Claims, ClientName, Committed, Epoch, Outcome, Place, SinkCommitter, SinkError, TxnContext, TxnId,
+    ClientName, Committed, Epoch, Outcome, SinkCommitter, SinkError, TxnContext, TxnId,
+    author::{ClaimStore, Claims, Place},
 };
 
 use crate::{control::Control, job::OUT};

@@ -12,7 +12,7 @@ use std::{
     thread,
 };
 
-use ratified::{Committed, Point};
+use ratified::{Committed, spi::Point};
 
 use crate::{
     message::{Command, Event},

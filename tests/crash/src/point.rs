@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ratified::Point;
+use ratified::spi::Point;
 
 /// A step of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -11,9 +11,9 @@ use std::{
 use async_trait::async_trait;
 use clap::ValueEnum;
 use ratified::{
-    Capabilities, Committed, Decider, Outcome, RecordSize, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink,
-    TxnContext, TxnId,
-    author::{Wrapped, Wrapper},
+    Committed, Outcome, RecordSize, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
+    author::{Capabilities, Wrapped, Wrapper},
+    spi::{Decider, SinkRecordHooks},
 };
 use serde::{Deserialize, Serialize};
 
@@ -104,10 +104,6 @@ impl<S: TwoPhaseSink> TwoPhaseSink for InstrumentedSink<S> {
         self.inner.capabilities()
     }
 
-    fn record_size(&self, record: &S::Record) -> Option<RecordSize> {
-        self.inner.record_size(record)
-    }
-
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
         self.inner.writer().await
     }
@@ -118,6 +114,16 @@ impl<S: TwoPhaseSink> TwoPhaseSink for InstrumentedSink<S> {
 
     async fn committer(&self) -> Result<Self::Committer, SinkError> {
         Ok(TracedCommitter { inner: self.inner.committer().await?, tracer: self.tracer.clone() })
+    }
+
+    fn record_hooks(&self) -> Option<&dyn SinkRecordHooks<Self::Record>> {
+        Some(self)
+    }
+}
+
+impl<S: TwoPhaseSink> SinkRecordHooks<S::Record> for InstrumentedSink<S> {
+    fn record_size(&self, record: &S::Record) -> Option<RecordSize> {
+        self.inner.record_size(record)
     }
 }
 

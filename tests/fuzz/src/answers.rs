@@ -6,10 +6,10 @@ use std::{cell::RefCell, fmt::Debug, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use ratified_protocol::{
-    ClientItem, Code, DecisionsAnswer, LOAD_HEADER, List, ManyAnswer, OpenAnswer, ParticipantAnswer, PreservedOutcome,
-    PreserverAnswer, Problem, STORE_HEADER, Txn,
+    ClientItem, Code, DecisionsResponse, LOAD_HEADER, List, ManyResponse, OpenResponse, ParticipantResponse,
+    PreservedOutcome, PreserverResponse, Problem, STORE_HEADER, Txn,
 };
-use ratified_runtime::{ApiError, ApiOptions, Cause, ClientName, CoordinatorApi, TxnId, transport::HttpTransport};
+use ratified_runtime::{ApiError, ApiOptions, Cause, ClientName, CoordinatorApi, TxnId, spi::transport::HttpTransport};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::runtime::{Builder, Runtime};
 
@@ -53,12 +53,12 @@ pub fn answers(data: &[u8]) {
     RUNTIME.with_borrow(|runtime| runtime.block_on(check_get(status, has_store_headers, body)));
     check_round_trip::<Txn>(body);
     check_round_trip::<Problem>(body);
-    check_round_trip::<OpenAnswer>(body);
-    check_round_trip::<ManyAnswer>(body);
-    check_round_trip::<DecisionsAnswer>(body);
-    check_round_trip::<ParticipantAnswer>(body);
+    check_round_trip::<OpenResponse>(body);
+    check_round_trip::<ManyResponse>(body);
+    check_round_trip::<DecisionsResponse>(body);
+    check_round_trip::<ParticipantResponse>(body);
     check_round_trip::<PreservedOutcome>(body);
-    check_round_trip::<PreserverAnswer>(body);
+    check_round_trip::<PreserverResponse>(body);
     check_round_trip::<List<ClientItem>>(body);
 }
 
@@ -84,7 +84,7 @@ async fn check_get(status: u16, has_store_headers: bool, body: &[u8]) {
             let is_decided = ["COMMITTING", "COMMITTED", "ABORTING", "ABORTED"].contains(&txn.state.as_str());
             assert_eq!(txn.state.outcome().is_some(), is_decided, "{}", txn.state.as_str());
         }
-        Err(ApiError::Refused(problem)) => {
+        Err(ApiError::Rejected(problem)) => {
             assert!(status >= 300 && !is_retryable, "{status} was treated as a final error: {problem}");
             assert_eq!(problem.code.known().map_or(problem.status, Code::status), status);
             assert!(problem.txn.is_none_or(|txn| (&txn.client_name, txn.txn_id) == (&client, id)));
@@ -94,7 +94,7 @@ async fn check_get(status: u16, has_store_headers: bool, body: &[u8]) {
             assert!(status >= 300 && !is_retryable, "{status} was treated as a final error");
         }
         Err(ApiError::StoreChanged { .. }) => assert!(has_store_headers && status == 409),
-        Err(ApiError::Unanswered { .. }) => {}
+        Err(ApiError::Unavailable { .. }) => {}
         Err(error) => panic!("{error}"),
     }
 }

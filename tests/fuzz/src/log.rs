@@ -1,14 +1,11 @@
 //! Fuzzes the file format of the coordinator's local log. A log segment is a header block followed by batches of
 //! changes, and each has a checksum that depends on the store's key.
 
-use ratified_coordinator::store::{
+use ratified_coordinator::spi::store::{
     Batch, Change,
     log::{
-        chain::{Chain, Key},
-        format::{
-            HEADER_BLOCK, Kind, Place, SECTOR, SegmentHeader, decode_header, encode_batch, encode_end, encode_header,
-            encoded_bytes, read_batch,
-        },
+        BatchPosition, Chain, HEADER_BLOCK, Key, Kind, SECTOR, SegmentHeader, decode_header, encode_batch, encode_end,
+        encode_header, encoded_bytes, read_batch,
     },
 };
 use uuid::Uuid;
@@ -29,7 +26,7 @@ pub fn log(data: &[u8]) {
         |(key, value): (&[u8], Option<&[u8]>)| Change { key: key.to_vec(), value: value.map(<[u8]>::to_vec) };
     let changes: Vec<_> = decoded.changes().map(to_change).collect();
     let batch = Batch { number: decoded.number, changes, rewritten_since: None };
-    let place = Place { number: decoded.number, oldest: decoded.oldest, before: Chain::default() };
+    let place = BatchPosition { number: decoded.number, oldest: decoded.oldest, before: Chain::default() };
     let mut encoded = Vec::new();
     match decoded.kind {
         Kind::Changes => drop(encode_batch(&KEY, &place, &batch.changes, &mut encoded)),
@@ -47,7 +44,7 @@ pub fn log(data: &[u8]) {
 /// Returns a header block, a batch, and the marker that ends a segment.
 pub fn log_seeds() -> Vec<Vec<u8>> {
     let header = SegmentHeader { cluster_id: CLUSTER, first: 17, bytes: 65_536, chain: Chain::new([3; 16]) };
-    let place = Place { number: 17, oldest: 1, before: Chain::new([5; 16]) };
+    let place = BatchPosition { number: 17, oldest: 1, before: Chain::new([5; 16]) };
     let changes = [
         Change { key: b"key".to_vec(), value: Some(b"value".to_vec()) },
         Change { key: b"gone".to_vec(), value: None },

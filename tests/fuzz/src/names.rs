@@ -18,7 +18,7 @@ pub fn names(data: &[u8]) {
             parts.iter().map(|(partition, _)| *partition).is_sorted_by(|earlier, later| earlier < later),
             "partitions repeat or are out of order"
         );
-        assert_eq!(parts.iter().map(|(_, loads)| *loads).max(), Some(id.max_load_count()));
+        assert_eq!(parts.iter().map(|(_, load_count)| *load_count).max(), Some(id.max_load_count()));
         assert!(!text.contains(['+', ' ']) && text.bytes().all(|byte| !byte.is_ascii_uppercase()));
     }
     if let Some(known) = parse_canonical::<KnownStore>(text) {

@@ -3,7 +3,7 @@
 
 use ratified_runtime::{
     ClientName, TxnId,
-    pending::{PendingContents, inspect},
+    spi::{PendingContents, inspect},
 };
 
 fn client() -> ClientName {

@@ -1,7 +1,7 @@
 //! Fuzzes the sink state that an engine such as Flink stores in its checkpoints. A snapshot is a list of elements,
 //! which name the sink's prepared transactions.
 
-use ratified_runtime::runtime::{Snapshot, SnapshotElement};
+use ratified_runtime::{Snapshot, SnapshotElement};
 
 /// Decodes the input as a snapshot, and as one element. The element gets a valid checksum appended, because almost
 /// every mutation would otherwise fail at the checksum.

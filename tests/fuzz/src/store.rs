@@ -2,7 +2,7 @@
 //! and the first byte of a value is its format version.
 
 use bytes::Bytes;
-use ratified_coordinator::store::codec::{Entry, Meta, decode, encode_meta, encode_write};
+use ratified_coordinator::spi::store::codec::{Entry, Meta, decode, encode_meta, encode_write};
 use ratified_core::{
     CheckBackRecord, ClientRecord, DecisionRecord, LastCommittedRecord, Origin, OutcomeRecord, ParticipantEntry,
     ParticipantRecord, Record, TransactionRecord, Uptime, Write,
@@ -125,7 +125,7 @@ fn with_check_back(mut record: Record) -> Option<Record> {
                 after_ms: TimeoutMs::DEFAULT,
                 every_ms: TimeoutMs::DEFAULT,
                 max_checks: None,
-                unknown_answers: 2,
+                unknown_verdicts: 2,
             }));
         }
         _ => return None,
@@ -135,7 +135,7 @@ fn with_check_back(mut record: Record) -> Option<Record> {
 
 /// Returns one entry of each kind of record and metadata.
 pub fn store_seeds() -> Vec<Vec<u8>> {
-    let meta = [Meta::Format(1), Meta::ClusterId(Uuid::from_bytes([7; 16])), Meta::Loads(3), Meta::Batch(300)];
+    let meta = [Meta::Format(1), Meta::ClusterId(Uuid::from_bytes([7; 16])), Meta::LoadCount(3), Meta::Batch(300)];
     let more_meta =
         [Meta::Uptime(Uptime::from_millis(9)), Meta::History(vec![(3, LoadNonce::new(Uuid::from_bytes([8; 16])))])];
     let entries = records().into_iter().map(Entry::Record).chain(meta.into_iter().chain(more_meta).map(Entry::Meta));

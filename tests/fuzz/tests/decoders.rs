@@ -39,13 +39,13 @@ fn seed_inputs_are_accepted() {
     let bytes = ratified_fuzz_targets::store_seeds().remove(0);
     let (length, rest) = bytes.split_first().expect("a length");
     let (key, value) = rest.split_at(usize::from(*length));
-    assert!(ratified_coordinator::store::codec::decode(key, value).is_ok());
+    assert!(ratified_coordinator::spi::store::codec::decode(key, value).is_ok());
     let mut newer = value.to_vec();
     newer[0] = 6;
-    let error = ratified_coordinator::store::codec::decode(key, &newer).expect_err("a newer version is rejected");
+    let error = ratified_coordinator::spi::store::codec::decode(key, &newer).expect_err("a newer version is rejected");
     assert!(error.to_string().contains("unknown version 6"), "{error}");
     for file in ratified_fuzz_targets::pending_seeds() {
         let client = "job.0".parse().expect("a name");
-        assert!(ratified_runtime::pending::inspect::read(&file, &client).is_ok());
+        assert!(ratified_runtime::spi::inspect::read(&file, &client).is_ok());
     }
 }

@@ -11,7 +11,8 @@ use std::{
 };
 
 use ratified::{
-    Barrier, CheckpointId, EngineSink, EngineSinkBuilder, Lost, LostPolicy, RuntimeError, Snapshot,
+    Barrier, CheckpointId, EngineSink, EngineSinkBuilder, RuntimeError, Snapshot,
+    engine::{Lost, LostPolicy},
     sinks::file::FileSink,
 };
 use ratified_crash::{

@@ -9,13 +9,15 @@
 use std::{fs::File, process::Stdio, time::Duration};
 
 use ratified::{
-    ApiOptions, ClientName, CoordinatorApi, Epoch, Outcome, RetryDelays, TxnId, TxnState,
-    protocol::{BeginRequest, CommitRequest, EpochRequest, Incarnation, OpenRequest, ParticipantName, RetireRequest},
+    ApiOptions, ClientName, CoordinatorApi, Epoch, Outcome, TxnId, TxnState,
+    protocol::{BeginRequest, CommitRequest, OpenRequest, ParticipantName},
+    spi::RetryDelays,
 };
 use ratified_crash::{
     check::check_exactly_once,
     job::{Api, JobSpec},
 };
+use ratified_protocol::{EpochRequest, Incarnation, RetireRequest};
 use ratified_tests::{
     config::Config,
     poll,
@@ -62,8 +64,13 @@ impl Harness {
 
     /// Opens the client as a new owner, which fences the previous epoch.
     async fn open_owner(&mut self) {
-        let request =
-            OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create: true, generation: None };
+        let request = OpenRequest {
+            incarnation: Incarnation::new(Uuid::new_v4()),
+            owner: None,
+            create: true,
+            generation: None,
+            if_epoch: None,
+        };
         self.epoch = self.owner.open(&self.client, &request).await.unwrap().epoch;
     }
 

@@ -4,7 +4,8 @@ use std::{cell::RefCell, collections::BTreeMap, panic::AssertUnwindSafe, process
 
 use futures_util::FutureExt as _;
 use ratified::{
-    TxnError, TxnId, TxnOutcome,
+    TxnError, TxnId,
+    client::TxnOutcome,
     testkit::{TestProcess, check_client},
 };
 

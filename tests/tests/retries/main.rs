@@ -32,7 +32,7 @@ async fn open(coordinator: &TestCoordinator) -> Client {
 }
 
 /// Returns a builder for the same client on another host, which has its own pending directory.
-fn on_host(coordinator: &TestCoordinator, host: &str) -> ratified::ClientBuilder {
+fn on_host(coordinator: &TestCoordinator, host: &str) -> ratified::client::ClientBuilder {
     coordinator.client("orders").pending_dir(coordinator.pending_dir().join(host))
 }
 

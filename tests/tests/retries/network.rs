@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified::{TxnOutcome, testkit::NetworkFault};
+use ratified::{client::TxnOutcome, testkit::NetworkFault};
 use tokio::task::JoinSet;
 
 use super::*;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use ratified::{EndReason, TxnError, TxnOutcome, testkit::NetworkFault};
+use ratified::{TxnError, client::TxnOutcome, protocol::EndReason, testkit::NetworkFault};
 
 use super::*;
 

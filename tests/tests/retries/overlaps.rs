@@ -11,7 +11,8 @@ use std::{
 
 use futures_util::FutureExt as _;
 use ratified::{
-    TxnError, TxnId, TxnOutcome,
+    TxnError, TxnId,
+    client::TxnOutcome,
     testkit::{TestProcess, check_client},
 };
 use tokio::sync::Mutex;

@@ -9,8 +9,8 @@
 //! latest value again. For the same reason, only batches that etcd has acknowledged are compacted: the map must never
 //! hold a change that the log might lack.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -80,7 +80,7 @@ enum Stage {
     Truncate,
 }
 
-/// The result of a compaction, to be passed to [`Log::finish_compaction`](crate::Log::finish_compaction).
+/// The result of a compaction, to be passed to [`Log::finish_compaction`](crate::log::Log::finish_compaction).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FinishedCompaction {
     pub(crate) state: CompactionState,
@@ -280,21 +280,21 @@ impl Machine for CompactLog {
         }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
         if let Stage::ReadCells(cell_keys) = &mut self.stage {
             let cell_keys = std::mem::take(cell_keys);
             // Size the next read from the size of these cells.
             self.cell_page.adapt((0..cell_keys.len()).flat_map(|index| response.key_values(index)));
             self.merge_cells(cell_keys, &response)?;
             self.plan_next_stage();
-            return Ok(Progress::Goes);
+            return Ok(Progress::Continue);
         }
         self.check_applied(&response)?;
         self.state = self.next_state();
         if let Stage::Write(op_count) = self.stage {
             self.ready.drain(..op_count);
             self.plan_next_stage();
-            return Ok(Progress::Goes);
+            return Ok(Progress::Continue);
         }
         // The write was the truncation, which is the last step.
         Ok(Progress::Done(FinishedCompaction { state: self.state, last_batch: self.last_batch }))

@@ -12,7 +12,7 @@ use crate::schema::{Change, Layout, Placement};
 ///
 /// Some records of a client share one etcd value, a [cell](crate::schema::Cell). The set omits those records, because
 /// compaction reads a cell before it writes it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone)]
 pub(crate) struct MapKeys {
     layout: Layout,
     keys: BTreeSet<Box<[u8]>>,

@@ -7,7 +7,7 @@ use thiserror::Error;
 pub enum EtcdError {
     /// No complete response arrived: the connection failed or broke, or `etcd_request_timeout_ms` passed.
     #[error("{0}")]
-    Unanswered(String),
+    NoResponse(String),
     /// etcd returned an error.
     #[error("error {code}: {message}")]
     Error {
@@ -22,7 +22,7 @@ pub enum EtcdError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorClass {
     /// The outcome is unknown, or the error is transient. Retry the same request.
-    Again,
+    Retry,
     /// The request had no valid auth token and was not applied. Authenticate, then retry it.
     Login,
     /// The request was not applied, because etcd has compacted the revision that it reads.
@@ -31,7 +31,7 @@ pub enum ErrorClass {
     /// to have been restored from a snapshot.
     Restored,
     /// etcd rejected the request without applying it, and a retry cannot succeed.
-    Refused,
+    Rejected,
 }
 
 // gRPC status codes.
@@ -55,7 +55,7 @@ const MEMBER_ERRORS: [&str; 3] = ["rpc not supported for learner", "not capable"
 impl EtcdError {
     /// Returns whether a message exceeded a gRPC size limit. Up to etcd 3.4.16, the JSON gateway limits responses to
     /// 4 MiB.
-    pub fn is_too_large(&self) -> bool {
+    pub(crate) fn is_too_large(&self) -> bool {
         matches!(self, Self::Error { code: RESOURCE_EXHAUSTED, message } if message.contains("message larger than max"))
     }
 
@@ -66,11 +66,11 @@ impl EtcdError {
 
     /// Returns how the caller must handle this error.
     ///
-    /// An error counts as a rejection (`Refused`) only if etcd returns its code before it proposes the request to Raft,
-    /// so that the request was certainly not applied. `RESOURCE_EXHAUSTED` gives no such guarantee: etcd applies the
-    /// first write that exceeds its quota, and still returns that code. It therefore means a retry (`Again`).
+    /// An error counts as a rejection (`Rejected`) only if etcd returns its code before it proposes the request to
+    /// Raft, so that the request was certainly not applied. `RESOURCE_EXHAUSTED` gives no such guarantee: etcd applies
+    /// the first write that exceeds its quota, and still returns that code. It therefore means a retry (`Retry`).
     pub fn classify(&self) -> ErrorClass {
-        let Self::Error { code, message } = self else { return ErrorClass::Again };
+        let Self::Error { code, message } = self else { return ErrorClass::Retry };
         let mentions = |text: &str| message.contains(text);
         match *code {
             UNAUTHENTICATED => ErrorClass::Login,
@@ -78,11 +78,11 @@ impl EtcdError {
             UNKNOWN | INVALID_ARGUMENT if TOKEN_ERRORS.into_iter().any(mentions) => ErrorClass::Login,
             OUT_OF_RANGE if mentions("compacted") => ErrorClass::Compacted,
             OUT_OF_RANGE if mentions("future revision") => ErrorClass::Restored,
-            FAILED_PRECONDITION if MEMBER_ERRORS.into_iter().any(mentions) => ErrorClass::Again,
+            FAILED_PRECONDITION if MEMBER_ERRORS.into_iter().any(mentions) => ErrorClass::Retry,
             INVALID_ARGUMENT | NOT_FOUND | PERMISSION_DENIED | FAILED_PRECONDITION | OUT_OF_RANGE => {
-                ErrorClass::Refused
+                ErrorClass::Rejected
             }
-            _ => ErrorClass::Again,
+            _ => ErrorClass::Retry,
         }
     }
 }
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn each_response_has_its_class() {
-        use ErrorClass::{Again, Compacted, Login, Refused, Restored};
+        use ErrorClass::{Compacted, Login, Rejected, Restored, Retry};
         // The numbers are gRPC status codes. The constants at the top of this file name them.
         let cases = [
             // A missing or outdated auth token needs a new login, whichever code etcd uses for it.
@@ -103,37 +103,37 @@ mod tests {
             ("etcd 3.4", 2, "auth: revision in header is old", Login),
             ("etcd 3.4", 2, "auth: invalid auth token", Login),
             // These requests had no effect, and every member would reject them.
-            ("etcd", 3, "etcdserver: authentication failed, invalid user ID or password", Refused),
-            ("etcd", 3, "etcdserver: request is too large", Refused),
-            ("etcd", 3, "etcdserver: too many operations in txn request", Refused),
-            ("etcd", 5, "etcdserver: requested lease not found", Refused),
-            ("etcd", 7, "etcdserver: permission denied", Refused),
-            ("etcd", 9, "etcdserver: authentication is not enabled", Refused),
-            ("etcd", 9, "etcdserver: lease already exists", Refused),
-            ("etcd", 11, "etcdserver: too large lease TTL", Refused),
+            ("etcd", 3, "etcdserver: authentication failed, invalid user ID or password", Rejected),
+            ("etcd", 3, "etcdserver: request is too large", Rejected),
+            ("etcd", 3, "etcdserver: too many operations in txn request", Rejected),
+            ("etcd", 5, "etcdserver: requested lease not found", Rejected),
+            ("etcd", 7, "etcdserver: permission denied", Rejected),
+            ("etcd", 9, "etcdserver: authentication is not enabled", Rejected),
+            ("etcd", 9, "etcdserver: lease already exists", Rejected),
+            ("etcd", 11, "etcdserver: too large lease TTL", Rejected),
             // One code covers a revision that is too old and one that is too new, so the message distinguishes them.
             ("etcd", 11, "etcdserver: mvcc: required revision has been compacted", Compacted),
             ("etcd", 11, "etcdserver: mvcc: required revision is a future revision", Restored),
             // Another member can serve these requests.
-            ("etcd 3.5", 14, "etcdserver: rpc not supported for learner", Again),
-            ("etcd 3.6", 9, "etcdserver: rpc not supported for learner", Again),
-            ("etcd 3.5", 14, "etcdserver: not capable", Again),
-            ("etcd 3.6", 9, "etcdserver: not capable", Again),
-            ("etcd", 9, "etcdserver: not leader", Again),
-            ("etcd", 8, "etcdserver: too many requests", Again),
-            ("etcd", 14, "etcdserver: no leader", Again),
+            ("etcd 3.5", 14, "etcdserver: rpc not supported for learner", Retry),
+            ("etcd 3.6", 9, "etcdserver: rpc not supported for learner", Retry),
+            ("etcd 3.5", 14, "etcdserver: not capable", Retry),
+            ("etcd 3.6", 9, "etcdserver: not capable", Retry),
+            ("etcd", 9, "etcdserver: not leader", Retry),
+            ("etcd", 8, "etcdserver: too many requests", Retry),
+            ("etcd", 14, "etcdserver: no leader", Retry),
             // These requests may have been applied.
-            ("etcd", 8, "etcdserver: mvcc: database space exceeded", Again),
-            ("etcd", 14, "etcdserver: leader changed", Again),
-            ("etcd", 14, "etcdserver: request timed out", Again),
-            ("etcd", 14, "etcdserver: server stopped", Again),
-            ("etcd", 4, "context deadline exceeded", Again),
+            ("etcd", 8, "etcdserver: mvcc: database space exceeded", Retry),
+            ("etcd", 14, "etcdserver: leader changed", Retry),
+            ("etcd", 14, "etcdserver: request timed out", Retry),
+            ("etcd", 14, "etcdserver: server stopped", Retry),
+            ("etcd", 4, "context deadline exceeded", Retry),
         ];
-        let unlisted = [1, 2, 6, 10, 12, 13, 15, 17].map(|code| ("any", code, "", Again));
+        let unlisted = [1, 2, 6, 10, 12, 13, 15, 17].map(|code| ("any", code, "", Retry));
         for (server, code, message, class) in cases.into_iter().chain(unlisted) {
             let error = EtcdError::Error { code, message: message.to_owned() };
             assert_eq!(error.classify(), class, "{server}: {error}");
         }
-        assert_eq!(EtcdError::Unanswered("connection reset".to_owned()).classify(), Again);
+        assert_eq!(EtcdError::NoResponse("connection reset".to_owned()).classify(), Retry);
     }
 }

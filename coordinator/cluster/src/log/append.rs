@@ -10,8 +10,8 @@
 //!    duplicate of an old append would then pass condition 2. It fails this one, because compaction deletes from the
 //!    front of the log, and so has deleted the previous entry too.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
 
 use std::collections::VecDeque;
 
@@ -56,8 +56,8 @@ impl AppendBatch {
         batch: Batch,
         max_entry_bytes: usize,
     ) -> Result<Self, EntryError> {
-        // Each entry carries the owner's epoch, `loads`, which lets a later replay check the order of the writers.
-        let entries = encode_batch(token.partition(), first_seq, token.claim().loads, &batch, max_entry_bytes)?;
+        // Each entry carries the owner's epoch, `load_count`, which lets a later replay check the order of the writers.
+        let entries = encode_batch(token.partition(), first_seq, token.claim().load_count, &batch, max_entry_bytes)?;
         Ok(Self { token, logged: LoggedBatch { first_seq, batch }, seq: first_seq, entries: entries.into() })
     }
 
@@ -105,7 +105,7 @@ impl Machine for AppendBatch {
         Txn { compares, then: vec![Op::put(key, entry)], otherwise }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Appended>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<Appended>, MachineError> {
         // If the position holds these exact bytes, an earlier attempt was applied and its response was lost. The entry
         // is then durable, even if the partition has a new owner.
         let is_written = response.succeeded || response.value(ENTRY_READ) == self.entries.front();
@@ -115,7 +115,7 @@ impl Machine for AppendBatch {
         self.entries.pop_front();
         self.seq = self.seq.next();
         if !self.entries.is_empty() {
-            return Ok(Progress::Goes);
+            return Ok(Progress::Continue);
         }
         Ok(Progress::Done(Appended { logged: self.logged.clone(), next_seq: self.seq }))
     }

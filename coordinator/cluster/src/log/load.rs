@@ -5,8 +5,8 @@
 //! load reads the map, and then replays the log over it. Both are read in pages, all at one etcd revision. For most
 //! partitions, the first transaction returns everything.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ use crate::{
 ///
 /// Afterwards, the caller must rebuild its state from the records, and append a first batch of changes that records the
 /// change of owner. Only then may it serve requests, check for timeouts, or expire or list anything.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone)]
 pub struct LoadPartition {
     token: FencingToken,
     partitions: Partitions,
@@ -68,7 +68,7 @@ const MAP_READ: usize = 2;
 const LOG_READ: usize = 3;
 
 /// A loaded partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Loaded {
     /// The latest value of each record, by key.
     pub records: BTreeMap<Bytes, Bytes>,
@@ -227,7 +227,7 @@ impl Machine for LoadPartition {
         Txn { then, ..Txn::default() }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
         // The transaction of a `Map` or `Log` stage has a single read, so its operation index is 0.
         let next_stage = match std::mem::replace(&mut self.stage, Stage::Begin) {
             Stage::Begin => self.handle_first_response(&response)?,
@@ -242,7 +242,7 @@ impl Machine for LoadPartition {
         };
         let Some(next_stage) = next_stage else { return Ok(Progress::Done(self.finish()?)) };
         self.stage = next_stage;
-        Ok(Progress::Goes)
+        Ok(Progress::Continue)
     }
 
     /// Reads fewer keys at once, because etcd's response was too large. Returns `false` if the read cannot shrink.

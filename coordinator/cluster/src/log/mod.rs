@@ -21,6 +21,3 @@ pub use self::{
     load::{LoadPartition, Loaded},
     state::Log,
 };
-// The name that earlier releases exported here. `deprecated.rs` has the other former names.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use crate::compaction::CompactionThresholds as FoldLimits;

@@ -3,10 +3,10 @@
 //! A *batch* is a set of changes that take effect atomically. Batches are numbered consecutively. A large batch is
 //! split into *parts*, one for each entry, and takes effect only if all parts are present.
 //!
-//! Each entry's header, a `Part`, has the writer's epoch (`loads`, which grows with each change of owner), the batch
-//! number, the part's index, and whether the part is the last. This log is valid:
+//! Each entry's header, a `Part`, has the writer's epoch (`load_count`, which grows with each change of owner), the
+//! batch number, the part's index, and whether the part is the last. This log is valid:
 //!
-//! | `loads` | `batch` | `index` | `is_last` | Effect |
+//! | `load_count` | `batch` | `index` | `is_last` | Effect |
 //! |---|---|---|---|---|
 //! | 1 | 7 | 0 | true | Batch 7 is applied. |
 //! | 1 | 8 | 0 | false | None yet. The owner crashes before it writes part 1. |
@@ -78,7 +78,7 @@ impl Replay {
             self.incomplete = Some((part, logged));
             return Ok(&[]);
         }
-        self.newest_complete = Some((part.loads, part.batch));
+        self.newest_complete = Some((part.load_count, part.batch));
         self.batches.push_back(logged);
         Ok(self.batches.back().map_or(&[], |logged| &logged.batch.changes))
     }
@@ -89,19 +89,21 @@ impl Replay {
         // A part other than the first must directly follow the previous part of its batch, from the same owner.
         if part.index > 0 {
             let continues_batch = previous_part.is_some_and(|previous| {
-                previous.loads == part.loads && previous.batch == part.batch && previous.index + 1 == part.index
+                previous.load_count == part.load_count
+                    && previous.batch == part.batch
+                    && previous.index + 1 == part.index
             });
             return if continues_batch { Ok(()) } else { Err("the first part of the batch is missing") };
         }
         // This entry starts a batch. An owner finishes each batch before it starts the next, so only a later owner may
         // start one after an incomplete batch.
-        if previous_part.is_some_and(|previous| previous.loads >= part.loads) {
+        if previous_part.is_some_and(|previous| previous.load_count >= part.load_count) {
             return Err("the previous batch is incomplete");
         }
         // Compared with the newest complete batch, the epoch must not decrease, and the batch number must be the next
         // one.
         match self.newest_complete {
-            Some((loads, _)) if loads > part.loads => Err("the entry was written by a fenced owner"),
+            Some((load_count, _)) if load_count > part.load_count => Err("the entry was written by a fenced owner"),
             Some((_, batch)) if batch + 1 != part.batch => Err("the batch number is out of sequence"),
             _ => Ok(()),
         }

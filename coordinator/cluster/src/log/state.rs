@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The state of a partition's log: its next position, and the batches that await compaction.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone)]
 pub struct Log {
     next_seq: Seq,
     /// The progress of compaction as stored in etcd. The next compaction is conditional on this value.

@@ -1,7 +1,7 @@
 //! Handles retries, backoff and the detection of a restored etcd for any [`Machine`].
 //!
 //! A *machine* is one operation on etcd, written as a state machine without I/O. Its current transaction is its
-//! *command*, and its method `answer` takes the response.
+//! *command*, and its method `handle_response` takes the response.
 //!
 //! The caller loops: it gets a transaction from [`Driver::command`], sends it to etcd, passes the result to
 //! [`Driver::handle_response`], and follows the returned [`NextAction`].
@@ -19,10 +19,10 @@ use crate::etcd::{ErrorClass, EtcdError, OpResult, Revision, Txn, TxnResponse};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NextAction<T> {
     /// Send [`Driver::command`] now.
-    Ask,
+    Send,
     /// Wait this long, then send [`Driver::command`] to the next etcd endpoint.
-    AskAnother(Duration),
-    /// Authenticate, then continue as for [`NextAction::AskAnother`].
+    SendToNextEndpoint(Duration),
+    /// Authenticate, then continue as for [`NextAction::SendToNextEndpoint`].
     Login(Duration),
     /// The machine has finished with this result.
     Done(T),
@@ -88,14 +88,14 @@ impl<M: Machine> Driver<M> {
             // read was merely stale. Retry that read on another member.
             Ok(_) if self.is_confirming => {
                 self.is_confirming = false;
-                self.handle_error(now, EtcdError::Unanswered("an etcd member returned a stale read".to_owned()))
+                self.handle_error(now, EtcdError::NoResponse("an etcd member returned a stale read".to_owned()))
             }
             Ok(response) => {
                 self.first_sent_at = None;
                 self.failures = 0;
-                match self.machine.answer(response)? {
-                    // The machine has a further transaction, which the caller sends at once (`Ask`).
-                    Progress::Goes => Ok(NextAction::Ask),
+                match self.machine.handle_response(response)? {
+                    // The machine has a further transaction, which the caller sends at once (`Send`).
+                    Progress::Continue => Ok(NextAction::Send),
                     Progress::Done(output) => Ok(NextAction::Done(output)),
                 }
             }
@@ -103,7 +103,11 @@ impl<M: Machine> Driver<M> {
             // so its timeout starts over.
             Err(error) if error.is_too_large() && self.machine.command().is_read_only() => {
                 self.first_sent_at = None;
-                if self.machine.shrink() { Ok(NextAction::Ask) } else { Err(MachineError::Refused(error.to_string())) }
+                if self.machine.shrink() {
+                    Ok(NextAction::Send)
+                } else {
+                    Err(MachineError::Rejected(error.to_string()))
+                }
             }
             Err(error) => self.handle_error(now, error),
         }
@@ -123,7 +127,7 @@ impl<M: Machine> Driver<M> {
             return Err(MachineError::REVISION_DECREASED);
         }
         self.is_confirming = true;
-        Ok(NextAction::Ask)
+        Ok(NextAction::Send)
     }
 
     /// Schedules a retry, unless the error is permanent or the timeout has passed.
@@ -131,25 +135,29 @@ impl<M: Machine> Driver<M> {
         let class = error.classify();
         match class {
             // etcd rejected the request for good.
-            ErrorClass::Refused => return Err(MachineError::Refused(error.to_string())),
+            ErrorClass::Rejected => return Err(MachineError::Rejected(error.to_string())),
             // The command reads a revision that etcd reports as a future one, although etcd returned it earlier.
             ErrorClass::Restored => return self.handle_old_revision(),
             // etcd has discarded the revision that the command reads. The machine starts over if it can.
             ErrorClass::Compacted => {
                 self.first_sent_at = None;
                 self.machine.compacted()?;
-                return Ok(NextAction::Ask);
+                return Ok(NextAction::Send);
             }
             // The error is transient, or the auth token must be renewed.
-            ErrorClass::Again | ErrorClass::Login => {}
+            ErrorClass::Retry | ErrorClass::Login => {}
         }
         let backoff = MAX_BACKOFF.min(INITIAL_BACKOFF.saturating_mul(1 << self.failures.min(10)));
         self.failures = self.failures.saturating_add(1);
         let first_sent_at = *self.first_sent_at.get_or_insert(now);
         if now.saturating_sub(first_sent_at) >= self.timeout {
-            return Err(MachineError::TimedOut { patience: self.timeout, last: error });
+            return Err(MachineError::TimedOut { timeout: self.timeout, last: error });
         }
-        // Retry on the next endpoint (`AskAnother`), after a new login if the auth token was the cause.
-        Ok(if class == ErrorClass::Login { NextAction::Login(backoff) } else { NextAction::AskAnother(backoff) })
+        // Retry on the next endpoint (`SendToNextEndpoint`), after a new login if the auth token was the cause.
+        Ok(if class == ErrorClass::Login {
+            NextAction::Login(backoff)
+        } else {
+            NextAction::SendToNextEndpoint(backoff)
+        })
     }
 }

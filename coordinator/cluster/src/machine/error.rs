@@ -34,12 +34,12 @@ pub enum MachineError {
     Damaged(#[from] CorruptRecord),
     /// etcd rejected the request without applying it. A retry cannot succeed, on this node or any other.
     #[error("etcd rejected the request: {0}")]
-    Refused(String),
+    Rejected(String),
     /// No attempt succeeded within the timeout. The request may have been applied.
-    #[error("etcd request timed out after {patience:?}; last error: {last}")]
+    #[error("etcd request timed out after {timeout:?}; last error: {last}")]
     TimedOut {
         /// The timeout: how long the request was retried.
-        patience: Duration,
+        timeout: Duration,
         /// The error of the last attempt.
         last: EtcdError,
     },

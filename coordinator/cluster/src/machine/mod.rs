@@ -2,7 +2,8 @@
 //!
 //! 1. [`Machine::command`] returns the next etcd transaction, and the coordinator sends it.
 //! 2. [`Driver`] handles the result. It retries transient errors, and detects that etcd was restored (`driver.rs`).
-//! 3. [`Machine::answer`] takes the response. The machine continues at step 1, finishes, or fails (`error.rs`).
+//! 3. [`Machine::handle_response`] takes the response. The machine continues at step 1, finishes, or fails
+//!    (`error.rs`).
 
 mod driver;
 mod error;
@@ -28,14 +29,14 @@ pub trait Machine {
     ///
     /// # Errors
     /// See [`MachineError`].
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Self::Done>, MachineError>;
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<Self::Done>, MachineError>;
 
     /// Handles the error that etcd has compacted the revision that the command reads.
     ///
     /// # Errors
     /// The machine cannot continue without that revision. This is the default.
     fn compacted(&mut self) -> Result<(), MachineError> {
-        Err(MachineError::Refused("the revision is compacted".to_owned()))
+        Err(MachineError::Rejected("the revision is compacted".to_owned()))
     }
 
     /// Reduces the size of a read whose response was too large. Returns `false` if the machine cannot read less.
@@ -48,7 +49,7 @@ pub trait Machine {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress<T> {
     /// The machine continues, and has another command to send.
-    Goes,
+    Continue,
     /// The machine has finished with this result.
     Done(T),
 }

@@ -3,8 +3,8 @@
 //! The metadata is one etcd value with the cluster's id, partition count and state. Error messages call the cluster's
 //! data the *store*.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it.
 
 use crate::{
     etcd::{Compare, Op, Txn, TxnResponse},
@@ -40,14 +40,14 @@ impl Machine for BootstrapCluster {
         }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
         if response.succeeded {
             return Ok(Progress::Done(Stored { record: self.wanted, bytes: self.wanted.encode() }));
         }
         // The key exists, so the `otherwise` branch ran. Its only read has the index 0.
         let found = response
             .value(0)
-            .ok_or(MachineError::Refused("the store's metadata is reported as both present and absent".to_owned()))?;
+            .ok_or(MachineError::Rejected("the store's metadata is reported as both present and absent".to_owned()))?;
         // `see` decodes the value and keeps its bytes, which later transactions compare.
         Ok(Progress::Done(Meta::see(&self.keys.meta(), found)?))
     }

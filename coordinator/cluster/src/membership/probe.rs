@@ -3,8 +3,8 @@
 //! A compare is a condition of an etcd transaction. Each write to a partition has one that fails if the partition has a
 //! new owner. That is what *fences* the previous owner.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it.
 
 use crate::{
     etcd::{Compare, Op, Txn, TxnResponse},
@@ -29,10 +29,10 @@ impl Machine for ProbeCompares {
         Txn { compares, then: Vec::new(), otherwise: vec![Op::get(absent_key)] }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<()>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<()>, MachineError> {
         // Success means that the impossible condition was ignored.
         if response.succeeded {
-            return Err(MachineError::Refused(
+            return Err(MachineError::Rejected(
                 "transaction compares are ignored; connect to etcd without the proxy".to_owned(),
             ));
         }

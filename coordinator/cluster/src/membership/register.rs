@@ -2,8 +2,8 @@
 //!
 //! A *node* is one coordinator process. The other nodes read the registrations to learn which nodes are alive.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it.
 
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ impl Machine for RegisterMember {
         Txn { then: vec![put], ..Txn::default() }
     }
 
-    fn answer(&mut self, _: TxnResponse) -> Result<Progress<()>, MachineError> {
+    fn handle_response(&mut self, _: TxnResponse) -> Result<Progress<()>, MachineError> {
         Ok(Progress::Done(()))
     }
 }

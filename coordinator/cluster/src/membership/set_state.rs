@@ -2,8 +2,8 @@
 //!
 //! The state is a field of the cluster's metadata, and determines whether coordinators may serve requests.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
 
 use crate::{
     etcd::{Compare, Op, Txn, TxnResponse},
@@ -46,7 +46,7 @@ impl Machine for SetState {
         }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
         let wanted = self.wanted();
         if response.succeeded {
             return Ok(Progress::Done(Stored { record: wanted, bytes: wanted.encode() }));
@@ -60,7 +60,7 @@ impl Machine for SetState {
         Ok(if self.last_read.record.state == self.target {
             Progress::Done(self.last_read.clone())
         } else {
-            Progress::Goes
+            Progress::Continue
         })
     }
 }

@@ -4,8 +4,8 @@
 //!
 //! A *node* is one coordinator process, and a *member* is a node whose etcd lease is alive.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ impl Machine for ReadView {
         Txn { then: vec![Op::get(self.0.meta()), members, claims], ..Txn::default() }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<View>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<View>, MachineError> {
         let keys = &self.0;
         // No operation deletes the metadata, so a missing key means that etcd was restored from an older snapshot.
         let meta = response.value(META_READ).ok_or(MachineError::Restored("the store's metadata key is missing"))?;

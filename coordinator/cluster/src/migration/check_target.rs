@@ -31,20 +31,20 @@ pub enum Occupied {
 /// Checks that the store `cluster_id` may be imported under an etcd prefix. `view` is a snapshot of that prefix's
 /// metadata and partition owners.
 ///
-/// `loads` is the highest owner epoch in the copy to be imported. The epoch grows each time that a coordinator or a
-/// migration takes the store over, so of two copies of a store, the one with the lower epoch is older.
+/// `load_count` is the highest owner epoch in the copy to be imported. The epoch grows each time that a coordinator or
+/// a migration takes the store over, so of two copies of a store, the one with the lower epoch is older.
 ///
 /// # Errors
 /// See [`Occupied`].
-pub fn check_vacant(view: &View, cluster_id: Uuid, loads: u64) -> Result<(), Occupied> {
+pub fn check_vacant(view: &View, cluster_id: Uuid, load_count: u64) -> Result<(), Occupied> {
     let Meta { cluster_id: existing_id, state, .. } = view.meta.record;
     // Find the highest epoch under the prefix. Each partition's claim has the epoch of its last owner.
-    let existing_loads = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
+    let existing_loads = view.claims.values().map(|claim| claim.record.load_count).max().unwrap_or_default();
     match state {
         // The data of a different store must stay.
         ClusterState::Importing | ClusterState::Moved if existing_id != cluster_id => Err(Occupied::Other(existing_id)),
         // For example, the store was exported at epoch 9, and the copy to import is a backup from epoch 5.
-        ClusterState::Moved if existing_loads > loads => Err(Occupied::Newer),
+        ClusterState::Moved if existing_loads > load_count => Err(Occupied::Newer),
         // This store's own interrupted import, or its obsolete export, may be overwritten.
         ClusterState::Importing | ClusterState::Moved => Ok(()),
         // The cluster is in use, or will be again once an operator has accepted a restore of etcd.

@@ -5,8 +5,8 @@
 //! writing each partition's *claim*, the etcd value that names its owner, and kept a copy in a `FencingToken`. Any
 //! other writer must replace a claim first. If all claims are unchanged, so is the data.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it.
 
 use ratified_protocol::LoadNonce;
 
@@ -52,7 +52,7 @@ impl Machine for FinishMigration {
         Txn { compares, then, otherwise: vec![Op::get(meta_key), Op::get(first_claim_key)] }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
         // If a compare failed, an earlier attempt may have been applied and its response lost. Two things show that:
         // 1. The stored metadata equals `wanted`.
         // 2. Partition 0 still has this migration's claim. A rival migration could have written the same metadata, but

@@ -5,8 +5,8 @@
 //!    fences the earlier migration, because its writes to a partition are conditional on its claim.
 //! 2. Delete the logs, compacted records and compaction states of all partitions.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
 
 use bytes::Bytes;
 
@@ -77,7 +77,7 @@ impl Machine for ResetCluster {
         Txn { compares: vec![meta_unchanged, claim_unchanged], then, otherwise }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
         if !response.succeeded {
             // An earlier attempt may have been applied, and its response lost. The metadata is then the wanted one, and
             // the claims are gone. Any other state means that another process changed the cluster.
@@ -91,6 +91,6 @@ impl Machine for ResetCluster {
             return Ok(Progress::Done(true));
         }
         self.has_replaced_meta = true;
-        Ok(Progress::Goes)
+        Ok(Progress::Continue)
     }
 }

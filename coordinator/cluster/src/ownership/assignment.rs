@@ -32,7 +32,7 @@ pub struct LocalNode<'a> {
     /// How many of those it is claiming or loading.
     pub loading: usize,
     /// Whether the membership has been stable for `rebalance_delay_seconds`.
-    pub is_calm: bool,
+    pub is_stable: bool,
 }
 
 /// A change of ownership that the local node must start.
@@ -66,8 +66,8 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
     // If every partition has an owner, only a rebalance can be due.
     let distribution = Distribution::new(view);
     if distribution.free.is_empty() {
-        // `is_calm` means that the membership is stable. Waiting for that avoids needless moves while nodes restart.
-        if local.is_calm
+        // `is_stable` means that the membership is stable. Waiting for that avoids needless moves while nodes restart.
+        if local.is_stable
             && let Some(partition) = distribution.partition_to_rebalance(view, local.node)
         {
             changes.push(OwnershipChange::Release(partition));
@@ -92,8 +92,8 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
 /// Returns `None` if the partition is free: it was never claimed, it was released, or its owner is no longer a member.
 pub fn owner_of(view: &View, partition: Partition) -> Option<NodeId> {
     let claim = &view.claims.get(&partition)?.record;
-    // A released claim still names its last owner, but its `tenure` is `Free` instead of `Held`.
-    let is_owned = claim.tenure == ClaimState::Held && view.members.contains_key(&claim.node);
+    // A released claim still names its last owner, but its `state` is `Free` instead of `Held`.
+    let is_owned = claim.state == ClaimState::Held && view.members.contains_key(&claim.node);
     is_owned.then_some(claim.node)
 }
 
@@ -128,8 +128,8 @@ impl Distribution {
     ///
     /// That is the member with the fewest partitions, excluding members that recently failed to serve this one.
     fn best_candidate(&self, members: &BTreeMap<NodeId, Member>, partition: Partition) -> Option<(usize, NodeId)> {
-        // `refuses` lists the partitions that the member recently failed to serve.
-        let accepts = |node: &NodeId| members.get(node).is_some_and(|member| !member.refuses.contains(&partition));
+        // `declined` lists the partitions that the member recently failed to serve.
+        let accepts = |node: &NodeId| members.get(node).is_some_and(|member| !member.declined.contains(&partition));
         let candidates = self.owned_counts.iter().filter(|(node, _)| accepts(node));
         // A hash breaks ties, so that every node makes the same choice and no node is always preferred.
         let tie_breaker =

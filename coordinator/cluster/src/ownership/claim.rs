@@ -5,8 +5,8 @@
 //! A coordinator process, or *node*, is a *member* of the cluster while its etcd lease is alive. It decides to claim a
 //! partition from its latest *view*: a snapshot of the members and the claims.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it.
 
 use ratified_protocol::LoadNonce;
 
@@ -41,24 +41,24 @@ pub struct ClaimPartition {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClaimResult {
     /// This node owns the partition, and can load it.
-    Ours(Box<FencingToken>),
+    Claimed(Box<FencingToken>),
     /// The claim failed. The next view shows the partition's current state.
-    Missed,
+    Failed,
 }
 
 impl ClaimPartition {
     /// Creates a claim for `node`, which is reachable at `url`. `nonce` must be a new random value, which makes the
     /// claim unique.
     pub fn new(keys: Keys, view: &View, partition: Partition, node: NodeId, url: String, nonce: LoadNonce) -> Self {
-        // `loads` is the owner's epoch, like a Raft term. It is at least etcd's revision, so that the numbering does
-        // not start over in a restored etcd. `if_unchanged` also raises it above the previous claim's epoch. `tenure`
-        // stays `Held` until the owner releases the partition.
-        let claim = Claim { loads: view.revision.0, node, url, tenure: ClaimState::Held, nonce };
+        // `load_count` is the owner's epoch, like a Raft term. It is at least etcd's revision, so that the numbering
+        // does not start over in a restored etcd. `if_unchanged` also raises it above the previous claim's epoch.
+        // `state` stays `Held` until the owner releases the partition.
+        let claim = Claim { load_count: view.revision.0, node, url, state: ClaimState::Held, nonce };
         // Require that this node is still a member.
         let mut compares = vec![Compare::Present(keys.member(node))];
         // If the previous claim was never released and names another node, require that node's lease to have expired.
         if let Some(previous) = view.claims.get(&partition)
-            && previous.record.tenure == ClaimState::Held
+            && previous.record.state == ClaimState::Held
             && previous.record.node != node
         {
             compares.push(Compare::Absent(keys.member(previous.record.node)));
@@ -71,7 +71,7 @@ impl ClaimPartition {
     ///
     /// `claim` must be [`ClaimState::Free`]. It fences the previous owner all the same, because it replaces that
     /// owner's claim. It needs no release: any member can take the partition as soon as the cluster is ready. If
-    /// necessary, its epoch (`loads`) is raised above that of the previous claim.
+    /// necessary, its epoch (`load_count`) is raised above that of the previous claim.
     pub fn for_maintenance(keys: Keys, view: &View, partition: Partition, claim: Claim) -> Self {
         Self::if_unchanged(keys, view, partition, claim, Vec::new())
     }
@@ -85,8 +85,8 @@ impl ClaimPartition {
         mut compares: Vec<Compare>,
     ) -> Self {
         let previous = view.claims.get(&partition);
-        let previous_loads = previous.map_or(0, |previous| previous.record.loads);
-        claim.loads = claim.loads.max(previous_loads.saturating_add(1));
+        let previous_loads = previous.map_or(0, |previous| previous.record.load_count);
+        claim.load_count = claim.load_count.max(previous_loads.saturating_add(1));
 
         let claim_key = keys.claim(partition);
         compares.push(Compare::Equals(keys.meta(), view.meta.bytes.clone()));
@@ -104,10 +104,10 @@ impl ClaimPartition {
     }
 }
 
-/// Returns the first entry of a new log: batch 0, with no changes, written at the epoch `loads`. It ensures that a log
-/// is never empty, so an owner that finds no entries knows that the log was lost.
-fn first_entry(loads: u64) -> Entry {
-    Entry { part: Part { loads, batch: 0, index: 0, is_last: true }, changes: Vec::new() }
+/// Returns the first entry of a new log: batch 0, with no changes, written at the epoch `load_count`. It ensures that a
+/// log is never empty, so an owner that finds no entries knows that the log was lost.
+fn first_entry(load_count: u64) -> Entry {
+    Entry { part: Part { load_count, batch: 0, index: 0, is_last: true }, changes: Vec::new() }
 }
 
 impl Machine for ClaimPartition {
@@ -119,18 +119,18 @@ impl Machine for ClaimPartition {
         let mut then = vec![Op::put(self.token.claim_key(), self.token.claim_bytes())];
         // The first claim also creates the partition's log, and the key that tracks the log's compaction.
         if self.is_first_claim {
-            let entry = first_entry(self.token.claim().loads).encode(partition, Seq(0));
+            let entry = first_entry(self.token.claim().load_count).encode(partition, Seq(0));
             then.push(Op::put(keys.entry(partition, Seq(0)), entry));
             then.push(Op::put(keys.compaction_state(partition), CompactionState::default().encode()));
         }
         Txn { compares: self.compares.clone(), then, otherwise: vec![Op::get(self.token.claim_key())] }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<ClaimResult>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<ClaimResult>, MachineError> {
         // If a condition failed, etcd read the stored claim instead (result 0). If that is this claim, an earlier
         // attempt was applied and its response was lost.
         let is_ours = response.succeeded || self.token.is_same_claim(response.value(0));
-        let result = if is_ours { ClaimResult::Ours(Box::new(self.token.clone())) } else { ClaimResult::Missed };
+        let result = if is_ours { ClaimResult::Claimed(Box::new(self.token.clone())) } else { ClaimResult::Failed };
         Ok(Progress::Done(result))
     }
 }

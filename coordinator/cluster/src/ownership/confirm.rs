@@ -5,8 +5,8 @@
 //! responses, holds them back, and compares the claim in etcd with the copy in its `FencingToken`. A replaced claim
 //! never returns, so a match proves that the node was still the owner when it computed them.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it.
 
 use super::FencingToken;
 use crate::{
@@ -36,7 +36,7 @@ impl Machine for ConfirmOwnership {
         Txn { then: vec![Op::get(self.0.claim_key())], ..Txn::default() }
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<()>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<()>, MachineError> {
         let stored_claim = response.value(0);
         if self.0.is_same_claim(stored_claim) {
             Ok(Progress::Done(()))

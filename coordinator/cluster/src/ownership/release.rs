@@ -3,8 +3,8 @@
 //! Another coordinator process, or *node*, can then take the partition at once, instead of waiting for this node's etcd
 //! lease to expire.
 //!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
-//! handles etcd's response to it.
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
+//! `handle_response` handles etcd's response to it.
 
 use bytes::Bytes;
 use ratified_protocol::LoadNonce;
@@ -33,7 +33,7 @@ impl ReleasePartition {
     /// Creates a release of the token's partition. `nonce` must be a new random value, which keeps the free claim
     /// different from every other claim.
     pub fn new(token: FencingToken, nonce: LoadNonce) -> Self {
-        let free = Claim { tenure: ClaimState::Free, nonce, ..token.claim().clone() };
+        let free = Claim { state: ClaimState::Free, nonce, ..token.claim().clone() };
         Self { token, free_claim: free.encode() }
     }
 
@@ -57,7 +57,7 @@ impl Machine for ReleasePartition {
         }
     }
 
-    fn answer(&mut self, _: TxnResponse) -> Result<Progress<()>, MachineError> {
+    fn handle_response(&mut self, _: TxnResponse) -> Result<Progress<()>, MachineError> {
         // A failed compare means that the claim was already replaced. Either way, this node is no longer the owner.
         Ok(Progress::Done(()))
     }

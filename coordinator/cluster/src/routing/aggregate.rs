@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified_protocol::{Oldest, OverviewAnswer, ParticipantAnswer, Point, Totals};
+use ratified_protocol::{Oldest, OverviewResponse, ParticipantResponse, Point, Totals};
 
 /// Merges the partitions' responses to an operator action on a participant. Returns `None` if there are no responses.
 ///
@@ -17,8 +17,8 @@ use ratified_protocol::{Oldest, OverviewAnswer, ParticipantAnswer, Point, Totals
 /// attempt was interrupted, some partitions have already retired the participant and report no change. The operator
 /// must see that work remains, so the merge prefers a preview that reports a change.
 pub fn merge_participant_responses(
-    responses: impl IntoIterator<Item = ParticipantAnswer>,
-) -> Option<ParticipantAnswer> {
+    responses: impl IntoIterator<Item = ParticipantResponse>,
+) -> Option<ParticipantResponse> {
     responses.into_iter().reduce(|mut merged, response| {
         merged.retired |= response.retired;
         merged.reason = merged.reason.or(response.reason);
@@ -39,7 +39,7 @@ pub fn merge_participant_responses(
 ///
 /// Counts are summed, and of two ages the greater is kept. An overview also has a time series, `points`. Each node
 /// samples it at its own moments, so the series are aligned at their newest points and not by timestamp.
-pub fn merge_overviews(responses: impl IntoIterator<Item = OverviewAnswer>) -> Option<OverviewAnswer> {
+pub fn merge_overviews(responses: impl IntoIterator<Item = OverviewResponse>) -> Option<OverviewResponse> {
     responses.into_iter().reduce(|mut merged, response| {
         merged.ready &= response.ready;
         for warning in response.warnings {
@@ -107,10 +107,10 @@ mod tests {
 
     /// Returns one partition's response to a dry run that retires a participant in the state `before`.
     ///
-    /// The preview's description, its field `means`, is the name of that state. It shows which preview a merge has
+    /// The preview's description is the name of that state. It shows which preview a merge has
     /// kept.
-    fn dry_run_response(before: SubjectState, affected: u64) -> ParticipantAnswer {
-        let mut response = ParticipantAnswer::new("p".parse().unwrap(), before == SubjectState::Retired, None);
+    fn dry_run_response(before: SubjectState, affected: u64) -> ParticipantResponse {
+        let mut response = ParticipantResponse::new("p".parse().unwrap(), before == SubjectState::Retired, None);
         let preview =
             Preview::new(OperatorActionKind::Retire, before, SubjectState::Retired, affected, format!("{before:?}"));
         response.dry_run = Some(Box::new(preview));
@@ -125,15 +125,15 @@ mod tests {
             let preview = merged.dry_run.unwrap();
             // In either order, the merged preview reports a change, counts 3 + 3 transactions, and comes from the
             // partition in which the participant is still active.
-            assert_eq!((preview.changes(), preview.affected, preview.means.as_str()), (true, 6, "Active"));
+            assert_eq!((preview.changes(), preview.affected, preview.description.as_str()), (true, 6, "Active"));
         }
         assert_eq!(merge_participant_responses([]), None);
     }
 
     /// Returns the overview of a node with one client and `open` OPEN transactions, of which the oldest is `oldest` ms
     /// old. `begun` is its time series, oldest first: the number of transactions begun at each point.
-    fn overview(begun: &[u64], open: u64, oldest: u64) -> OverviewAnswer {
-        let mut response = OverviewAnswer::new("1".to_owned(), 10_000);
+    fn overview(begun: &[u64], open: u64, oldest: u64) -> OverviewResponse {
+        let mut response = OverviewResponse::new("1".to_owned(), 10_000);
         response.totals.clients = 1;
         response.totals.transactions.insert(TxnState::Open.into(), open);
         response.oldest.open_ms = oldest;

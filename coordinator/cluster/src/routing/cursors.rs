@@ -6,13 +6,13 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use ratified_protocol::{Decision, DecisionsAnswer, MAX_RESPONSE_PAYLOAD_BYTES, Payload};
+use ratified_protocol::{Decision, DecisionsResponse, MAX_RESPONSE_PAYLOAD_BYTES, Payload};
 use thiserror::Error;
 
 use crate::partition::{Partition, Partitions};
 
 /// The maximum number of decisions in one response. The next poll returns the rest.
-pub const MAX_DECISIONS: usize = 1000;
+pub(crate) const MAX_DECISIONS: usize = 1000;
 
 /// A caller's position in each partition. Its text form is `<partition>:<cursor>`, joined by commas: `0:17,3:9`.
 ///
@@ -71,9 +71,9 @@ impl Cursors {
     #[must_use]
     pub fn merge_decisions(
         mut self,
-        mut responses: BTreeMap<Partition, DecisionsAnswer>,
+        mut responses: BTreeMap<Partition, DecisionsResponse>,
         turn: usize,
-    ) -> DecisionsAnswer {
+    ) -> DecisionsResponse {
         let mut order: Vec<_> = responses.keys().copied().collect();
         let first = turn % order.len().max(1);
         order.rotate_left(first);
@@ -92,7 +92,7 @@ impl Cursors {
                 self.0.insert(partition, response.cursor);
             }
         }
-        DecisionsAnswer::new(decisions, self.to_string())
+        DecisionsResponse::new(decisions, self.to_string())
     }
 }
 
@@ -103,12 +103,12 @@ fn payload_bytes(decision: &Decision) -> usize {
 /// Returns whether `text` is the cursor of a single partition or of a standalone coordinator.
 ///
 /// A cursor is the sequence number of an item. It is a plain number, such as `17`, if the numbering continues across
-/// owners of the partition. If each owner renumbers the items, the owner's epoch (`loads`) comes first: `5.7` is
+/// owners of the partition. If each owner renumbers the items, the owner's epoch (`load_count`) comes first: `5.7` is
 /// item 7 of epoch 5.
 fn is_single_cursor(text: &str) -> bool {
     let is_canonical_number = |text: &str| text.parse::<u64>().is_ok_and(|number| number.to_string() == text);
     match text.split_once('.') {
-        Some((loads, number)) => is_canonical_number(loads) && is_canonical_number(number),
+        Some((load_count, number)) => is_canonical_number(load_count) && is_canonical_number(number),
         None => is_canonical_number(text),
     }
 }
@@ -144,14 +144,14 @@ mod tests {
     }
 
     /// Returns `count` decisions of the client `name`, each with a payload of `payload` bytes.
-    fn response(name: &str, count: usize, payload: usize, cursor: &str) -> DecisionsAnswer {
+    fn response(name: &str, count: usize, payload: usize, cursor: &str) -> DecisionsResponse {
         let payload = (payload > 0).then(|| Payload::new(vec![0; payload]));
         let decision = Decision::new(name.parse().unwrap(), ID.parse().unwrap(), Outcome::Committed, payload);
-        DecisionsAnswer::new(vec![decision; count], cursor.to_owned())
+        DecisionsResponse::new(vec![decision; count], cursor.to_owned())
     }
 
     /// Returns the client names of all decisions, concatenated.
-    fn clients(response: &DecisionsAnswer) -> String {
+    fn clients(response: &DecisionsResponse) -> String {
         response.decisions.iter().map(|decision| decision.client_name.as_str()).collect()
     }
 

@@ -28,13 +28,13 @@ const MAX_NOT_OWNER_RESPONSES: u8 = 2;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum PartitionLocation {
     /// This node serves it.
-    Here,
+    Local,
     /// This node will serve it, but is still loading it from the store.
     Loading,
     /// Another node owns it.
-    There(Owner),
+    Remote(Owner),
     /// No node is known to serve it.
-    Nowhere,
+    Unserved,
 }
 
 /// The remote owner of a partition.
@@ -43,7 +43,7 @@ pub struct Owner {
     /// The owner's URL.
     pub url: String,
     /// The owner's epoch, which grows with each change of owner like a leader epoch in Kafka.
-    pub loads: u64,
+    pub load_count: u64,
 }
 
 /// What the coordinator must do next with a request.
@@ -56,7 +56,7 @@ pub enum RoutingStep {
     /// Wait until the partition's location changes, or until the next poll of the cluster.
     Wait,
     /// Reject the request. It was not applied.
-    Refuse(RoutingError),
+    Reject(RoutingError),
 }
 
 /// Why forwarding a request produced no response that can be returned to the caller.
@@ -65,9 +65,9 @@ pub enum ForwardFailure {
     /// The other node does not own the partition, and did not apply the request.
     NotOwner,
     /// The connection failed, so the request was not sent.
-    Unreached,
+    NotSent,
     /// The request was sent, but no complete response arrived. It may have been applied.
-    Cut,
+    NoResponse,
 }
 
 /// Why routing a request failed.
@@ -105,21 +105,23 @@ impl RequestRouter {
     /// poll. `is_past_deadline` is whether the request has used up its time to wait for an owner.
     pub fn next(&mut self, location: &PartitionLocation, poll_count: u64, is_past_deadline: bool) -> RoutingStep {
         match location {
-            PartitionLocation::Here => RoutingStep::Serve,
+            PartitionLocation::Local => RoutingStep::Serve,
             // Another node forwarded the request, but this node is not the owner. Reject it, so that the sender
             // retries.
-            PartitionLocation::There(_) | PartitionLocation::Nowhere if self.was_forwarded => {
-                RoutingStep::Refuse(RoutingError::NotOwner)
+            PartitionLocation::Remote(_) | PartitionLocation::Unserved if self.was_forwarded => {
+                RoutingStep::Reject(RoutingError::NotOwner)
             }
             // The time to find an owner is over. `RoutingError::Loading` covers every reason for having none.
-            _ if is_past_deadline => RoutingStep::Refuse(RoutingError::Loading),
+            _ if is_past_deadline => RoutingStep::Reject(RoutingError::Loading),
             // Forward the request, but at most once per poll. After a failure, only a newer view can show a different
             // owner, so until then the request waits in the arm below.
-            PartitionLocation::There(owner) if self.forwarded_at_poll.is_none_or(|last| poll_count > last) => {
+            PartitionLocation::Remote(owner) if self.forwarded_at_poll.is_none_or(|last| poll_count > last) => {
                 self.forwarded_at_poll = Some(poll_count);
                 RoutingStep::Forward(owner.clone())
             }
-            PartitionLocation::There(_) | PartitionLocation::Loading | PartitionLocation::Nowhere => RoutingStep::Wait,
+            PartitionLocation::Remote(_) | PartitionLocation::Loading | PartitionLocation::Unserved => {
+                RoutingStep::Wait
+            }
         }
     }
 
@@ -128,9 +130,9 @@ impl RequestRouter {
     pub fn on_forward_failure(&mut self, failure: ForwardFailure) -> Option<RoutingError> {
         match failure {
             // The connection failed before anything was sent, so a retry is safe.
-            ForwardFailure::Unreached => None,
+            ForwardFailure::NotSent => None,
             // The request was sent and its response was lost, so only the caller can decide to retry.
-            ForwardFailure::Cut => Some(RoutingError::Unknown),
+            ForwardFailure::NoResponse => Some(RoutingError::Unknown),
             ForwardFailure::NotOwner => {
                 // This node's view was outdated. Retry once, and then report that the partition has no owner yet.
                 self.not_owner_responses += 1;
@@ -163,15 +165,15 @@ impl RoutingError {
 impl View {
     /// Returns the location of a partition that `local_node` is neither serving nor loading.
     ///
-    /// If the view still names `local_node` as the owner, the result is [`PartitionLocation::Nowhere`].
+    /// If the view still names `local_node` as the owner, the result is [`PartitionLocation::Unserved`].
     pub fn locate(&self, partition: Partition, local_node: NodeId) -> PartitionLocation {
         // A partition's claim is the etcd value that names its owner.
         let claim = self.claims.get(&partition).map(|claim| &claim.record);
         match (owner_of(self, partition), claim) {
             (Some(owner), Some(claim)) if owner != local_node => {
-                PartitionLocation::There(Owner { url: claim.url.clone(), loads: claim.loads })
+                PartitionLocation::Remote(Owner { url: claim.url.clone(), load_count: claim.load_count })
             }
-            _ => PartitionLocation::Nowhere,
+            _ => PartitionLocation::Unserved,
         }
     }
 }
@@ -182,7 +184,7 @@ impl View {
 /// have taken over the owner's URL. The address reuses the type `StoreId`, which is a cluster id with a list of
 /// partitions and their epochs. Here the list has exactly one partition.
 pub fn forwarding_target(cluster: Uuid, partition: Partition, owner: &Owner) -> Option<StoreId> {
-    StoreId::partitioned(cluster, BTreeMap::from([(partition.number(), owner.loads)])).ok()
+    StoreId::partitioned(cluster, BTreeMap::from([(partition.number(), owner.load_count)])).ok()
 }
 
 /// Returns the partition that a forwarded request is for, given its [`forwarding_target`].
@@ -206,12 +208,12 @@ mod tests {
     use super::*;
 
     /// Returns the location of a remote owner with this epoch.
-    fn there(loads: u64) -> PartitionLocation {
-        PartitionLocation::There(owner(loads))
+    fn there(load_count: u64) -> PartitionLocation {
+        PartitionLocation::Remote(owner(load_count))
     }
 
-    fn owner(loads: u64) -> Owner {
-        Owner { url: format!("http://{loads}"), loads }
+    fn owner(load_count: u64) -> Owner {
+        Owner { url: format!("http://{load_count}"), load_count }
     }
 
     #[test]
@@ -220,16 +222,16 @@ mod tests {
         // `is_past_deadline`.
         //
         // The owner serves a request, forwarded or not, even past the deadline. Any other node forwards it.
-        assert_eq!(RequestRouter::new(false).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
-        assert_eq!(RequestRouter::new(true).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
+        assert_eq!(RequestRouter::new(false).next(&PartitionLocation::Local, 1, true), RoutingStep::Serve);
+        assert_eq!(RequestRouter::new(true).next(&PartitionLocation::Local, 1, true), RoutingStep::Serve);
         assert_eq!(RequestRouter::new(false).next(&there(5), 1, false), RoutingStep::Forward(owner(5)));
     }
 
     #[test]
     fn forwarded_request_is_never_forwarded_again() {
         // A node that is not the owner rejects a forwarded request, whether or not it knows the owner.
-        for location in [there(5), PartitionLocation::Nowhere] {
-            assert_eq!(RequestRouter::new(true).next(&location, 1, false), RoutingStep::Refuse(RoutingError::NotOwner));
+        for location in [there(5), PartitionLocation::Unserved] {
+            assert_eq!(RequestRouter::new(true).next(&location, 1, false), RoutingStep::Reject(RoutingError::NotOwner));
         }
         // An owner that is still loading holds the request until the deadline, and then rejects it.
         assert_eq!(
@@ -239,7 +241,7 @@ mod tests {
         );
         assert_eq!(
             RequestRouter::new(true).next(&PartitionLocation::Loading, 1, true),
-            RoutingStep::Refuse(RoutingError::Loading)
+            RoutingStep::Reject(RoutingError::Loading)
         );
     }
 
@@ -258,16 +260,16 @@ mod tests {
     #[test]
     fn unreachable_owner_is_retried_until_the_deadline() {
         let mut router = RequestRouter::new(false);
-        // Each connection fails (`Unreached`), and the request is forwarded again after each new poll.
+        // Each connection fails (`NotSent`), and the request is forwarded again after each new poll.
         for poll_count in 1..=5 {
             assert_eq!(router.next(&there(5), poll_count, false), RoutingStep::Forward(owner(5)));
-            assert_eq!(router.on_forward_failure(ForwardFailure::Unreached), None);
+            assert_eq!(router.on_forward_failure(ForwardFailure::NotSent), None);
         }
         // The deadline ends the retries.
-        assert_eq!(router.next(&there(5), 6, true), RoutingStep::Refuse(RoutingError::Loading));
-        // In contrast, a connection that breaks after the request was sent (`Cut`) ends the routing at once.
+        assert_eq!(router.next(&there(5), 6, true), RoutingStep::Reject(RoutingError::Loading));
+        // In contrast, a connection that breaks after the request was sent (`NoResponse`) ends the routing at once.
         assert_eq!(
-            router.on_forward_failure(ForwardFailure::Cut),
+            router.on_forward_failure(ForwardFailure::NoResponse),
             Some(RoutingError::Unknown),
             "the request may have been applied"
         );
@@ -275,9 +277,9 @@ mod tests {
 
     #[test]
     fn request_without_an_owner_waits_and_is_rejected_at_the_deadline() {
-        for location in [PartitionLocation::Nowhere, PartitionLocation::Loading] {
+        for location in [PartitionLocation::Unserved, PartitionLocation::Loading] {
             assert_eq!(RequestRouter::new(false).next(&location, 1, false), RoutingStep::Wait);
-            assert_eq!(RequestRouter::new(false).next(&location, 1, true), RoutingStep::Refuse(RoutingError::Loading));
+            assert_eq!(RequestRouter::new(false).next(&location, 1, true), RoutingStep::Reject(RoutingError::Loading));
         }
         // The caller sees the same error code in both cases in which the request was certainly not applied.
         let code = |error: RoutingError| error.problem().code.known();

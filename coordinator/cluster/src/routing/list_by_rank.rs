@@ -84,10 +84,10 @@ impl<T: Ranked> Paged for Feed<T> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageAllocation<P> {
     /// The pages that fit completely.
-    pub whole: BTreeMap<Partition, P>,
+    pub complete: BTreeMap<Partition, P>,
     /// The partitions whose page fits only in part, with the number of items that fit. The caller must request that
     /// many items from each, with the same token as before.
-    pub again: BTreeMap<Partition, usize>,
+    pub partial: BTreeMap<Partition, usize>,
 }
 
 /// Computes how many of the first `size` items, in merged order, come from each partition.
@@ -100,7 +100,7 @@ pub fn allocate_page<P: Paged>(mut pages: BTreeMap<Partition, P>, size: usize) -
     // Keep the pages that fit completely. Any other partition with a share needs a second request.
     pages.retain(|partition, page| shares.get(partition) == Some(&page.items().len()));
     shares.retain(|partition, share| *share > 0 && !pages.contains_key(partition));
-    PageAllocation { whole: pages, again: shares }
+    PageAllocation { complete: pages, partial: shares }
 }
 
 /// Runs a k-way merge of the pages, and returns the partition of each item in merged order.
@@ -232,10 +232,10 @@ mod tests {
                 pages.into_iter().map(|(partition, page)| (partition, List::new(page, None))).collect(),
                 size,
             );
-            let whole: Vec<_> = allocation.whole.into_keys().map(Partition::number).collect();
-            let again: Vec<_> =
-                allocation.again.into_iter().map(|(partition, share)| (partition.number(), share)).collect();
-            (whole, again)
+            let complete: Vec<_> = allocation.complete.into_keys().map(Partition::number).collect();
+            let partial: Vec<_> =
+                allocation.partial.into_iter().map(|(partition, share)| (partition.number(), share)).collect();
+            (complete, partial)
         };
         // The merged order of the ranks is 1, 2, 3, 4, 9. Partition 3 has an empty page, which always fits.
         assert_eq!(allocate(9), (vec![0, 1, 2, 3], vec![]));

@@ -20,7 +20,7 @@ mod split_batch;
 
 pub use self::{
     aggregate::{merge_overviews, merge_participant_responses},
-    cursors::{Cursors, CursorsError, MAX_DECISIONS},
+    cursors::{Cursors, CursorsError},
     forwarding::{
         ForwardFailure, Owner, PartitionLocation, RequestRouter, RoutingError, RoutingStep, forwarding_target,
         target_partition,

@@ -1,11 +1,11 @@
 //! Splits a batch request with operations on many clients by partition, and reassembles the partitions' responses.
 //!
-//! Each operation, such as a commit, concerns one client, and each client belongs to one partition. A `ManyAnswer` is
+//! Each operation, such as a commit, concerns one client, and each client belongs to one partition. A `ManyResponse` is
 //! the response to a batch, with one `BatchResult` for each operation. A `Problem` is an error response.
 
 use std::collections::BTreeMap;
 
-use ratified_protocol::{BatchResult, ManyAnswer, Problem};
+use ratified_protocol::{BatchResult, ManyResponse, Problem};
 
 use super::RoutingError;
 use crate::partition::Partition;
@@ -46,8 +46,8 @@ impl SplitBatch {
     pub fn join(
         &self,
         local_results: BTreeMap<usize, BatchResult>,
-        mut responses: BTreeMap<Partition, Result<ManyAnswer, Problem>>,
-    ) -> ManyAnswer {
+        mut responses: BTreeMap<Partition, Result<ManyResponse, Problem>>,
+    ) -> ManyResponse {
         let outcome_unknown = || BatchResult::rejected(RoutingError::Unknown.problem());
         let mut results = local_results;
         for (partition, indexes) in &self.indexes {
@@ -63,7 +63,7 @@ impl SplitBatch {
             }
         }
         let in_order = (0..self.operation_count).map(|index| results.remove(&index).unwrap_or_else(outcome_unknown));
-        ManyAnswer::new(in_order.collect())
+        ManyResponse::new(in_order.collect())
     }
 }
 
@@ -91,9 +91,9 @@ mod tests {
         // Partition 1 succeeds, partition 0 fails, partition 2 returns too few results, and partition 3 does not
         // respond.
         let responses = BTreeMap::from([
-            (one, Ok(ManyAnswer::new(vec![committed("a"), committed("d")]))),
+            (one, Ok(ManyResponse::new(vec![committed("a"), committed("d")]))),
             (zero, Err(RoutingError::Loading.problem())),
-            (two, Ok(ManyAnswer::new(Vec::new()))),
+            (two, Ok(ManyResponse::new(Vec::new()))),
         ]);
         let joined = split.join(BTreeMap::from([(1, malformed)]), responses);
         // Describe a success by its client's name, and an error by its HTTP status and its code.

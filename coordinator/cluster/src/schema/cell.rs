@@ -5,10 +5,7 @@
 //! key each. A client's own record and its transaction outcomes are small and change together, and an etcd key costs
 //! about as much as such a value. These records therefore share a key.
 
-use std::{
-    collections::BTreeMap,
-    hash::{Hash, Hasher},
-};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -39,20 +36,6 @@ impl Layout {
     }
 }
 
-// A program has only one layout, so all layouts compare equal. These impls let the types that hold a layout derive `Eq`
-// and `Hash`.
-impl PartialEq for Layout {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Layout {}
-
-impl Hash for Layout {
-    fn hash<H: Hasher>(&self, _: &mut H) {}
-}
-
 /// The first byte of a cell's key. The client's name follows it.
 const CELL_TAG: u8 = 0;
 
@@ -61,7 +44,7 @@ const CELL_TAG: u8 = 0;
 pub struct Cell(pub BTreeMap<Bytes, Bytes>);
 
 /// Returns the map key under which a record is stored: the key of its client's cell, or else its own key.
-pub fn map_key(layout: Layout, record: &Bytes) -> Bytes {
+pub(crate) fn map_key(layout: Layout, record: &Bytes) -> Bytes {
     match layout.placement(record) {
         Placement::Cell(client) => [&[CELL_TAG], client].concat().into(),
         Placement::Partition | Placement::Client(_) => record.clone(),
@@ -70,7 +53,7 @@ pub fn map_key(layout: Layout, record: &Bytes) -> Bytes {
 
 impl Cell {
     /// Returns whether this map key holds a cell.
-    pub fn is_cell_key(key: &[u8]) -> bool {
+    pub(crate) fn is_cell_key(key: &[u8]) -> bool {
         key.first() == Some(&CELL_TAG)
     }
 

@@ -20,13 +20,13 @@ use super::{NodeId, codec::PostcardRecord};
 pub struct Claim {
     /// The load number, which grows with each claim like a leader epoch in Kafka. It is at least the etcd revision at
     /// which the node decided to claim, so the numbering does not start over in a restored etcd.
-    pub loads: u64,
+    pub load_count: u64,
     /// The owner, or the last owner if the partition was released.
     pub node: NodeId,
     /// The URL of that node.
     pub url: String,
     /// Whether the node still holds the partition or has released it.
-    pub tenure: ClaimState,
+    pub state: ClaimState,
     /// A random value that makes this claim unique.
     #[serde(with = "nonce")]
     pub nonce: LoadNonce,
@@ -45,9 +45,9 @@ impl PostcardRecord for Claim {}
 
 impl fmt::Display for Claim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.tenure {
-            ClaimState::Held => write!(f, "load {} of {}", self.loads, self.url),
-            ClaimState::Free => write!(f, "load {}, released by {}", self.loads, self.url),
+        match self.state {
+            ClaimState::Held => write!(f, "load {} of {}", self.load_count, self.url),
+            ClaimState::Free => write!(f, "load {}, released by {}", self.load_count, self.url),
         }
     }
 }

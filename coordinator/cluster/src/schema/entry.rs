@@ -46,8 +46,8 @@ pub struct Entry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Part {
     /// The writer's load number, which grows with each change of the partition's owner like a leader epoch in Kafka.
-    /// See [`Claim::loads`](super::Claim::loads).
-    pub loads: u64,
+    /// See [`Claim::load_count`](super::Claim::load_count).
+    pub load_count: u64,
     /// The number of the batch.
     pub batch: u64,
     /// The index of this part in the batch, counted from 0.
@@ -125,14 +125,14 @@ impl Entry {
 
 /// Encodes a batch as consecutive log entries of at most `max_bytes` each, starting at position `first_seq`.
 ///
-/// `loads` is the writer's load number. An empty batch takes one entry.
+/// `load_count` is the writer's load number. An empty batch takes one entry.
 ///
 /// # Errors
 /// A single change does not fit in an entry.
 pub fn encode_batch(
     partition: Partition,
     first_seq: Seq,
-    loads: u64,
+    load_count: u64,
     batch: &Batch,
     max_bytes: usize,
 ) -> Result<Vec<Bytes>, EntryError> {
@@ -159,7 +159,7 @@ pub fn encode_batch(
     let mut entries = Vec::with_capacity(parts.len());
     for (index, range) in parts.into_iter().enumerate() {
         let part = Part {
-            loads,
+            load_count,
             batch: batch.number,
             index: u32::try_from(index).unwrap_or(u32::MAX),
             is_last: index == last,

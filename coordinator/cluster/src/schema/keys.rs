@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::{etcd::KeyRange, partition::Partition};
 
 /// The maximum length of `etcd_prefix`, in characters.
-pub const MAX_PREFIX_CHARS: usize = 200;
+pub(crate) const MAX_PREFIX_CHARS: usize = 200;
 
 /// The configured `etcd_prefix` is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -199,7 +199,7 @@ impl Keys {
     }
 
     /// Returns the key of the record or cell that an etcd key holds, or `None` if it is not in this partition's map.
-    pub fn parse_record(&self, partition: Partition, key: &Bytes) -> Option<Bytes> {
+    pub(crate) fn parse_record(&self, partition: Partition, key: &Bytes) -> Option<Bytes> {
         strip_range_prefix(key, &self.map(partition)).map(|record| key.slice_ref(record))
     }
 }

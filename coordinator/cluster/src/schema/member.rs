@@ -19,7 +19,7 @@ pub struct Member {
     /// Whether the node is shutting down. It then releases its partitions and claims no others.
     pub is_leaving: bool,
     /// The partitions that the node will not claim for a while, because it recently failed to serve them.
-    pub refuses: BTreeSet<Partition>,
+    pub declined: BTreeSet<Partition>,
 }
 
 impl PostcardRecord for Member {}

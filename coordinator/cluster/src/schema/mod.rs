@@ -27,13 +27,14 @@ mod meta;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::cell::map_key;
 pub use self::{
-    cell::{Cell, Layout, Placement, map_key},
+    cell::{Cell, Layout, Placement},
     claim::{Claim, ClaimState},
     codec::{CorruptRecord, Record, Stored},
     compaction_state::CompactionState,
     entry::{Batch, Change, Entry, EntryError, Part, encode_batch},
-    keys::{Keys, MAX_PREFIX_CHARS, NodeId, PrefixError, Seq},
+    keys::{Keys, NodeId, PrefixError, Seq},
     member::Member,
     meta::{ClusterState, Meta},
 };

@@ -39,21 +39,21 @@ fn version_1_values_match_their_golden_bytes() {
     let meta = Meta { cluster_id: ID, partitions, state: ClusterState::Halted };
     // `01` version, `10` length of the id, the id, `10` 16 partitions, `04` `Halted`.
     check_encoding(&meta, &format!("0110{ID_HEX}1004"));
-    // A member is a live coordinator. `refuses` lists the partitions that it recently failed to serve.
+    // A member is a live coordinator. `declined` lists the partitions that it recently failed to serve.
     let member = Member {
         url: "http://a".to_owned(),
         version: "1.2.3".to_owned(),
         is_leaving: true,
-        refuses: BTreeSet::from([partition(3)]),
+        declined: BTreeSet::from([partition(3)]),
     };
     // `01` version, `08 68..61` the URL, `05 31..33` "1.2.3", `01` is leaving, `01 03` a set with partition 3.
     check_encoding(&member, "0108687474703a2f2f6105312e322e33010103");
-    // A claim names a partition's owner. `loads` is the owner's epoch.
+    // A claim names a partition's owner. `load_count` is the owner's epoch.
     let claim = Claim {
-        loads: 300,
+        load_count: 300,
         node: NodeId::new(ID),
         url: "http://a".to_owned(),
-        tenure: ClaimState::Free,
+        state: ClaimState::Free,
         nonce: LoadNonce::new(Uuid::from_u128(7)),
     };
     // `01` version, `ac02` 300, `10` length of the id, the id, `08 68..61` the URL, `01` `Free`, 16 bytes of nonce.
@@ -64,9 +64,9 @@ fn version_1_values_match_their_golden_bytes() {
 
 #[test]
 fn entry_and_cell_match_their_golden_bytes() {
-    // A log entry holds one part of an atomic batch of changes. Its header, a `Part`, has the writer's epoch (`loads`),
-    // the batch number, and the part's index. This entry is at position 9 of partition 3.
-    let part = Part { loads: 2, batch: 300, index: 1, is_last: true };
+    // A log entry holds one part of an atomic batch of changes. Its header, a `Part`, has the writer's epoch
+    // (`load_count`), the batch number, and the part's index. This entry is at position 9 of partition 3.
+    let part = Part { load_count: 2, batch: 300, index: 1, is_last: true };
     let entry = Entry { part, changes: vec![change("ab", Some("x")), change("c", None)] };
     let bytes = entry.encode(partition(3), Seq(9));
     // Byte 0 is the version. Bytes 1 to 4 are the checksum.
@@ -87,7 +87,7 @@ fn entry_and_cell_match_their_golden_bytes() {
 
 #[test]
 fn corrupt_or_misplaced_entry_is_rejected() {
-    let part = Part { loads: 1, batch: 0, index: 0, is_last: true };
+    let part = Part { load_count: 1, batch: 0, index: 0, is_last: true };
     let entry = Entry { part, changes: vec![change("a", Some("x"))] };
     let bytes = entry.encode(partition(3), Seq(9));
     let decode_error = |partition, seq, bytes: &[u8]| {
@@ -122,7 +122,7 @@ fn large_batch_is_split_into_parts_within_the_limit() {
     // The ten changes take four parts, and only the final one is marked as last.
     assert_eq!(headers, [(0, false), (1, false), (2, false), (3, true)]);
     // Every part names the same epoch and batch, and together they hold all changes in order.
-    assert!(parts.iter().all(|entry| (entry.part.loads, entry.part.batch) == (2, 8)));
+    assert!(parts.iter().all(|entry| (entry.part.load_count, entry.part.batch) == (2, 8)));
     assert_eq!(parts.into_iter().flat_map(|entry| entry.changes).collect::<Vec<_>>(), batch.changes);
 }
 

@@ -4,9 +4,9 @@
 //! 1), and a new log with one empty entry at position `Seq(0)`.
 
 use ratified_cluster::{
-    Seq,
     etcd::{Op, Txn},
     machine::{Machine, MachineError, WriteApplied},
+    schema::Seq,
 };
 
 use crate::support::{append, batch, compact, keys, load, owned_partition, partition, take_over};
@@ -92,7 +92,7 @@ fn split_batch_is_loaded_only_if_all_its_parts_were_written() {
     let mut machine = log.append(old_token, large.clone(), 70).unwrap();
     for _ in 0..2 {
         let response = etcd.txn(&machine.command()).unwrap();
-        machine.answer(response).unwrap();
+        machine.handle_response(response).unwrap();
     }
     let new_token = take_over(&mut etcd, 2);
     let (mut log, records) = load(&mut etcd, &new_token).unwrap();

@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 
 use ratified_cluster::{
-    Partition,
     membership::SetState,
     ownership::{LocalNode, OwnershipChange, ReleasePartition, assign},
+    partition::Partition,
     schema::ClusterState,
 };
 use ratified_etcd_model::Etcd;
@@ -20,12 +20,12 @@ use crate::support::{bootstrapped_etcd, claim, expire_lease, join, keys, member,
 /// Returns the claims and releases that a node would start now, without applying them.
 ///
 /// The node is assumed to be serving (`busy` with) every partition whose claim names it, and to be loading none.
-/// `is_calm` is whether the membership has been stable for long enough to rebalance.
-fn changes_of(etcd: &mut Etcd, node_number: u128, is_calm: bool) -> Vec<OwnershipChange> {
+/// `is_stable` is whether the membership has been stable for long enough to rebalance.
+fn changes_of(etcd: &mut Etcd, node_number: u128, is_stable: bool) -> Vec<OwnershipChange> {
     let view = read_view(etcd);
     let own_claims = view.claims.iter().filter(|(_, claim)| claim.record.node == node(node_number));
     let busy: BTreeSet<Partition> = own_claims.map(|(partition, _)| *partition).collect();
-    assign(&view, &LocalNode { node: node(node_number), busy: &busy, loading: 0, is_calm })
+    assign(&view, &LocalNode { node: node(node_number), busy: &busy, loading: 0, is_stable })
 }
 
 /// Lets the nodes apply their claims and releases in turn, until none has any left.
@@ -70,7 +70,7 @@ fn free_partitions_are_spread_evenly_and_a_node_claims_at_most_four_at_once() {
     let view = read_view(&mut etcd);
     let no_partitions = BTreeSet::new();
     let claims_of = |number, loading| {
-        assign(&view, &LocalNode { node: node(number), busy: &no_partitions, loading, is_calm: true })
+        assign(&view, &LocalNode { node: node(number), busy: &no_partitions, loading, is_stable: true })
     };
     // Each node's share is five or six partitions, but it starts only four claims at once.
     assert_eq!([1, 2, 3].map(|number| claims_of(number, 0).len()), [4, 4, 4]);
@@ -120,8 +120,8 @@ fn partition_is_neither_assigned_nor_rebalanced_to_a_node_that_declines_it() {
     let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     let mut declining = member(2);
-    // A node lists in `refuses` the partitions that it recently failed to serve.
-    declining.refuses = BTreeSet::from([partition(0), partition(1)]);
+    // A node lists in `declined` the partitions that it recently failed to serve.
+    declining.declined = BTreeSet::from([partition(0), partition(1)]);
     join(&mut etcd, 2, &declining);
     assert_eq!(changes_of(&mut etcd, 2, true), []);
     // Node 1 gets both partitions, and keeps them despite the imbalance.
@@ -157,7 +157,7 @@ fn node_releases_a_partition_that_it_owns_but_does_not_serve() {
     let no_partitions = BTreeSet::new();
     // etcd names node 1 as the owner, but the node is not working on the partition. No other node may take it, so node
     // 1 must release it.
-    let local = LocalNode { node: node(1), busy: &no_partitions, loading: 0, is_calm: false };
+    let local = LocalNode { node: node(1), busy: &no_partitions, loading: 0, is_stable: false };
     assert_eq!(assign(&view, &local), [OwnershipChange::Release(partition(0))]);
 }
 

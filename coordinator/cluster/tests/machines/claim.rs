@@ -8,11 +8,10 @@
 //! returns the owner's fencing token.
 
 use ratified_cluster::{
-    Seq,
     machine::{Machine, MachineError, WriteApplied},
     membership::{BootstrapCluster, ProbeCompares, SetState},
     ownership::{ClaimResult, ConfirmOwnership, ReleasePartition},
-    schema::{Claim, ClaimState, ClusterState, Record},
+    schema::{Claim, ClaimState, ClusterState, Record, Seq},
 };
 
 use crate::support::{
@@ -41,14 +40,14 @@ fn load_number_exceeds_the_previous_one_and_is_at_least_the_revision_of_the_view
     join(&mut etcd, 1, &member(1));
     let view_revision = read_view(&mut etcd).revision;
     let first = claim(&mut etcd, 0, 1, 10);
-    // The load number, `loads`, is the owner's epoch. Without a previous claim, it is the view's etcd revision.
-    assert_eq!(first.claim().loads, view_revision.0);
+    // The load number, `load_count`, is the owner's epoch. Without a previous claim, it is the view's etcd revision.
+    assert_eq!(first.claim().load_count, view_revision.0);
     etcd.run(ReleasePartition::new(first, nonce(11))).unwrap();
     // The stored load number can be far above etcd's revision, for example after a restore. Imitate that with a
     // released claim whose load number is 1000. The next claim must still exceed it.
-    let high_claim = Claim { loads: 1000, tenure: ClaimState::Free, ..claim(&mut etcd, 0, 1, 12).claim().clone() };
+    let high_claim = Claim { load_count: 1000, state: ClaimState::Free, ..claim(&mut etcd, 0, 1, 12).claim().clone() };
     etcd.set(keys().claim(partition(0)), Some(high_claim.encode()));
-    assert_eq!(claim(&mut etcd, 0, 1, 13).claim().loads, 1001);
+    assert_eq!(claim(&mut etcd, 0, 1, 13).claim().load_count, 1001);
 }
 
 #[test]
@@ -58,9 +57,9 @@ fn only_one_of_two_claims_from_the_same_view_succeeds() {
     join(&mut etcd, 2, &member(2));
     let view = read_view(&mut etcd);
     // `claim_machine` builds a claim from a given view, and takes the same numbers as `claim`. Both nodes saw the
-    // partition as free. Node 1 wins it (`Ours`), so the claim of node 2 fails (`Missed`).
-    assert!(matches!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Ours(..))));
-    assert_eq!(etcd.run(claim_machine(&view, 0, 2, 20)), Ok(ClaimResult::Missed));
+    // partition as free. Node 1 wins it (`Claimed`), so the claim of node 2 fails (`Failed`).
+    assert!(matches!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Claimed(..))));
+    assert_eq!(etcd.run(claim_machine(&view, 0, 2, 20)), Ok(ClaimResult::Failed));
 }
 
 #[test]
@@ -74,11 +73,11 @@ fn owner_that_rejoins_before_a_takeover_keeps_its_partition() {
     let view_without_owner = read_view(&mut etcd);
     join(&mut etcd, 1, &member(1));
     // The claim of node 2 is conditional on node 1 not being a member, so it fails. Node 1 is still the owner.
-    assert_eq!(etcd.run(claim_machine(&view_without_owner, 0, 2, 20)), Ok(ClaimResult::Missed));
+    assert_eq!(etcd.run(claim_machine(&view_without_owner, 0, 2, 20)), Ok(ClaimResult::Failed));
     assert_eq!(etcd.run(ConfirmOwnership::new(token)), Ok(()));
     // Once the owner's lease has expired again, a claim from the same view succeeds.
     expire_lease(&mut etcd, 1);
-    assert!(matches!(etcd.run(claim_machine(&view_without_owner, 0, 2, 21)), Ok(ClaimResult::Ours(..))));
+    assert!(matches!(etcd.run(claim_machine(&view_without_owner, 0, 2, 21)), Ok(ClaimResult::Claimed(..))));
 }
 
 #[test]
@@ -88,12 +87,12 @@ fn claim_fails_if_the_node_is_not_a_member_or_the_metadata_has_changed() {
     let view = read_view(&mut etcd);
     // The node's own lease expires after it has read the view, so its claim fails.
     expire_lease(&mut etcd, 1);
-    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Missed));
+    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Failed));
     join(&mut etcd, 1, &member(1));
     // The node is a member again, but the cluster is halted after the view was read, so the claim fails again.
     let halted = etcd.run(SetState::new(keys(), view.meta.clone(), ClusterState::Halted)).unwrap();
     assert_eq!(halted.record.state, ClusterState::Halted);
-    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Missed));
+    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Failed));
 }
 
 #[test]
@@ -104,7 +103,7 @@ fn retried_claim_succeeds_if_the_first_attempt_was_applied() {
     let machine = claim_machine(&view, 0, 1, 10);
     // etcd applies the first attempt, but its response is lost.
     etcd.txn(&machine.command()).unwrap();
-    let Ok(ClaimResult::Ours(token)) = etcd.run(machine) else { panic!("the retry must recognize its own claim") };
+    let Ok(ClaimResult::Claimed(token)) = etcd.run(machine) else { panic!("the retry must recognize its own claim") };
     // The token from the retry matches the claim in etcd.
     assert_eq!(etcd.run(ConfirmOwnership::new(*token)), Ok(()));
 }
@@ -135,10 +134,10 @@ fn node_without_a_token_releases_its_claim_from_the_view() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     claim(&mut etcd, 0, 1, 10);
-    // The token was discarded, so the release uses the claim in the view. `tenure` then shows that it is free.
+    // The token was discarded, so the release uses the claim in the view. `state` then shows that it is free.
     let current = read_view(&mut etcd).claims.remove(&partition(0)).unwrap();
     etcd.run(ReleasePartition::from_view(keys(), partition(0), current, nonce(11))).unwrap();
-    assert_eq!(read_view(&mut etcd).claims[&partition(0)].record.tenure, ClaimState::Free);
+    assert_eq!(read_view(&mut etcd).claims[&partition(0)].record.state, ClaimState::Free);
 }
 
 #[test]
@@ -163,6 +162,6 @@ fn probe_rejects_an_etcd_that_ignores_compares() {
     unconditional.compares.clear();
     unconditional.then = std::mem::take(&mut unconditional.otherwise);
     let response = etcd.txn(&unconditional).unwrap();
-    // Fencing depends on conditions, so the probe must report a permanent error (`Refused`) for such an etcd.
-    assert!(matches!(machine.answer(response), Err(MachineError::Refused(_))));
+    // Fencing depends on conditions, so the probe must report a permanent error (`Rejected`) for such an etcd.
+    assert!(matches!(machine.handle_response(response), Err(MachineError::Rejected(_))));
 }

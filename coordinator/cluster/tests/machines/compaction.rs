@@ -16,12 +16,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
 use ratified_cluster::{
-    Seq,
     compaction::CompactionThresholds,
     etcd::{Op, Txn},
     limits::{MAX_COMPACTION_TXN_BYTES, MAX_TXN_OPERATIONS},
     machine::{Machine, MachineError, Progress},
-    schema::{Batch, Change},
+    schema::{Batch, Change, Seq},
 };
 use ratified_etcd_model::Etcd;
 
@@ -118,7 +117,7 @@ proptest! {
                     if let Some(mut compaction) = compaction {
                         for _ in 0..=value {
                             let response = etcd.txn(&compaction.command()).unwrap();
-                            if let Progress::Done(_) = compaction.answer(response).unwrap() {
+                            if let Progress::Done(_) = compaction.handle_response(response).unwrap() {
                                 break;
                             }
                         }
@@ -183,7 +182,7 @@ fn compaction_can_be_interrupted_at_any_step() {
         let txn = compaction.command();
         let response = etcd.txn(&txn).unwrap();
         sent.push(txn);
-        if let Progress::Done(finished) = compaction.answer(response).unwrap() {
+        if let Progress::Done(finished) = compaction.handle_response(response).unwrap() {
             log.finish_compaction(finished);
             break;
         }
@@ -216,7 +215,7 @@ fn retried_compaction_write_succeeds_if_the_first_attempt_was_applied() {
         if first != second {
             writes += 1;
         }
-        if let Progress::Done(finished) = compaction.answer(second).unwrap() {
+        if let Progress::Done(finished) = compaction.handle_response(second).unwrap() {
             log.finish_compaction(finished);
             break;
         }
@@ -264,7 +263,7 @@ fn compaction_writes_stay_within_the_transaction_limits() {
             writes += 1;
         }
         let response = etcd.txn(&compaction.command()).unwrap();
-        if let Progress::Done(_) = compaction.answer(response).unwrap() {
+        if let Progress::Done(_) = compaction.handle_response(response).unwrap() {
             break;
         }
     }

@@ -1,7 +1,7 @@
 //! Tests `Driver`, which runs an operation on etcd: retries, backoff, timeouts, and the detection of a restored etcd.
 //!
 //! The driver does no I/O. `command(now, known_revision)` returns the transaction to send, given the highest etcd
-//! revision seen so far. `handle_response(now, result)` returns the next action: `Ask` means to send the next
+//! revision seen so far. `handle_response(now, result)` returns the next action: `Send` means to send the next
 //! transaction at once, and `AskAnother(delay)` means to retry on another endpoint after that delay.
 //!
 //! A read can return a revision below the known one for two reasons: the etcd member lags, or etcd was restored from a
@@ -45,11 +45,11 @@ fn failed_request_is_retried_on_another_endpoint_with_backoff_until_the_timeout(
     let unavailable = || Err(error(14, "unavailable"));
     // The first attempt is at 1000 ms. Each retry sends the same transaction, and the delay doubles.
     let first = driver.command(millis(1000), Revision(0));
-    assert_eq!(driver.handle_response(millis(1001), unavailable()), Ok(NextAction::AskAnother(millis(10))));
+    assert_eq!(driver.handle_response(millis(1001), unavailable()), Ok(NextAction::SendToNextEndpoint(millis(10))));
     assert_eq!(driver.command(millis(1011), Revision(0)), first);
-    assert_eq!(driver.handle_response(millis(1012), unavailable()), Ok(NextAction::AskAnother(millis(20))));
+    assert_eq!(driver.handle_response(millis(1012), unavailable()), Ok(NextAction::SendToNextEndpoint(millis(20))));
     // The timeout of 10 s counts from the first attempt, so it ends at 11,000 ms.
-    assert_eq!(driver.handle_response(millis(10_999), unavailable()), Ok(NextAction::AskAnother(millis(40))));
+    assert_eq!(driver.handle_response(millis(10_999), unavailable()), Ok(NextAction::SendToNextEndpoint(millis(40))));
     let error = driver.handle_response(millis(11_000), unavailable()).unwrap_err();
     assert_eq!(error.to_string(), "etcd request timed out after 10s; last error: error 14: unavailable");
 }
@@ -57,7 +57,7 @@ fn failed_request_is_retried_on_another_endpoint_with_backoff_until_the_timeout(
 #[test]
 fn invalid_auth_token_causes_a_login_and_permission_denied_is_permanent() {
     let (_, mut driver) = confirmation_driver();
-    // The first error means to log in and retry after 10 ms. The second ends the operation (`Refused`).
+    // The first error means to log in and retry after 10 ms. The second ends the operation (`Rejected`).
     driver.command(millis(0), Revision(0));
     assert_eq!(
         driver.handle_response(millis(0), Err(error(16, "invalid auth token"))),
@@ -65,7 +65,7 @@ fn invalid_auth_token_causes_a_login_and_permission_denied_is_permanent() {
     );
     assert_eq!(
         driver.handle_response(millis(0), Err(error(7, "permission denied"))),
-        Err(MachineError::Refused("error 7: permission denied".to_owned()))
+        Err(MachineError::Rejected("error 7: permission denied".to_owned()))
     );
 }
 
@@ -82,12 +82,12 @@ fn stale_read_is_retried_after_a_barrier_shows_no_data_loss() {
         driver.command(millis(0), known_revision);
         // The driver suspects a restore (`is_confirming`), and sends a barrier at once. The barrier must look like a
         // write, because etcd serves a read without its Raft log.
-        assert_eq!(driver.handle_response(millis(0), suspicious), Ok(NextAction::Ask));
+        assert_eq!(driver.handle_response(millis(0), suspicious), Ok(NextAction::Send));
         let barrier = driver.command(millis(0), known_revision);
         assert!(driver.is_confirming() && !barrier.is_read_only());
         // The barrier returns the known revision, so nothing was lost. The original read is retried on another
         // endpoint.
-        assert!(matches!(driver.handle_response(millis(0), etcd.txn(&barrier)), Ok(NextAction::AskAnother(_))));
+        assert!(matches!(driver.handle_response(millis(0), etcd.txn(&barrier)), Ok(NextAction::SendToNextEndpoint(_))));
         // The barrier must not raise the revision. Otherwise barriers could bring a restored etcd back up to the known
         // revision, and the restore would go unnoticed.
         assert_eq!(etcd.revision(), known_revision, "the barrier must not hide a loss");
@@ -104,7 +104,7 @@ fn old_revision_confirmed_by_a_barrier_means_etcd_was_restored() {
     let known_revision = Revision(etcd.revision().0 + 1);
     let read = driver.command(millis(0), known_revision);
     // The read returns an old revision, so a barrier follows. Its first attempt fails.
-    assert_eq!(driver.handle_response(millis(0), etcd.txn(&read)), Ok(NextAction::Ask));
+    assert_eq!(driver.handle_response(millis(0), etcd.txn(&read)), Ok(NextAction::Send));
     let barrier = driver.command(millis(0), known_revision);
     driver.handle_response(millis(0), Err(error(14, "unavailable"))).unwrap();
     assert_eq!(driver.command(millis(0), known_revision), barrier, "a failed barrier must be retried");

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ratified_cluster::{
-    Log, Partitions, Seq,
     etcd::Op,
-    log::LoadPartition,
+    log::{LoadPartition, Log},
     machine::{Driver, Machine, MachineError, NextAction, Progress},
     ownership::FencingToken,
-    schema::{Entry, Part},
+    partition::Partitions,
+    schema::{Entry, Part, Seq},
 };
 use ratified_etcd_model::Etcd;
 
@@ -71,11 +71,11 @@ fn paged_load_returns_everything_acknowledged_before_the_claim() {
 
 #[test]
 fn load_ignores_writes_made_after_its_first_page() {
-    // 501 records need two pages. Read the first one. `Progress::Goes` means that another request must follow.
+    // 501 records need two pages. Read the first one. `Progress::Continue` means that another request must follow.
     let (mut etcd, token, _) = partition_with(501, 1);
     let mut machine = LoadPartition::new(token, Partitions::ONE, LAYOUT);
     let response = etcd.txn(&machine.command()).unwrap();
-    assert_eq!(machine.answer(response), Ok(Progress::Goes));
+    assert!(matches!(machine.handle_response(response), Ok(Progress::Continue)));
     // Add a record that would be on the second page. That page is read at the revision of the first, and omits it.
     etcd.set(keys().record(partition(0), b"mz"), Some("late".into()));
     assert_eq!(etcd.run(machine).unwrap().records.len(), 501);
@@ -99,7 +99,7 @@ fn load_restarts_when_its_revision_is_compacted_unless_it_is_fenced() {
     let (mut etcd, token, _) = partition_with(501, 1);
     let mut machine = LoadPartition::new(token, Partitions::ONE, LAYOUT);
     let response = etcd.txn(&machine.command()).unwrap();
-    assert_eq!(machine.answer(response), Ok(Progress::Goes));
+    assert!(matches!(machine.handle_response(response), Ok(Progress::Continue)));
     // After the first of two pages, etcd discards the revision that the load is reading.
     etcd.set("other".into(), Some("1".into()));
     etcd.compact(etcd.revision());
@@ -133,11 +133,11 @@ fn load_reports_damage_with_the_affected_key() {
     let key_text = |seq| format!("r/log/00/{seq:020}");
     // Encodes an empty entry that ends a batch. The arguments are the writer's epoch, the batch number, the entry's
     // index within the batch, and its log position.
-    let encoded = |loads, number, index, seq| {
-        let part = Part { loads, batch: number, index, is_last: true };
+    let encoded = |load_count, number, index, seq| {
+        let part = Part { load_count, batch: number, index, is_last: true };
         Some(Entry { part, changes: Vec::new() }.encode(partition(0), Seq(seq)))
     };
-    let loads = token.claim().loads;
+    let load_count = token.claim().load_count;
     // Each case is a key, its damaged value (`None` deletes it), and the expected error.
     let cases: Vec<(Bytes, Option<Bytes>, String)> = vec![
         // A gap in the log, in the middle or at the start, is reported at the entry that follows it.
@@ -146,15 +146,19 @@ fn load_reports_damage_with_the_affected_key() {
         // A valid entry at the wrong position fails its checksum, which covers the position.
         (entry_key(2), etcd.get(&entry_key(1)).cloned(), format!("{}: checksum mismatch", key_text(2))),
         // Batch 7 follows batch 2.
-        (entry_key(3), encoded(loads, 7, 0, 3), format!("{}: the batch number is out of sequence", key_text(3))),
+        (entry_key(3), encoded(load_count, 7, 0, 3), format!("{}: the batch number is out of sequence", key_text(3))),
         (
             entry_key(3),
             // The writer's epoch is lower than that of the previous entry.
-            encoded(loads - 1, 3, 0, 3),
+            encoded(load_count - 1, 3, 0, 3),
             format!("{}: the entry was written by a fenced owner", key_text(3)),
         ),
         // The entry has the index 1 in batch 3, but no entry has the index 0.
-        (entry_key(3), encoded(loads, 3, 1, 3), format!("{}: the first part of the batch is missing", key_text(3))),
+        (
+            entry_key(3),
+            encoded(load_count, 3, 1, 3),
+            format!("{}: the first part of the batch is missing", key_text(3)),
+        ),
         // The key that stores the position at which the log starts is missing.
         (keys().compaction_state(partition(0)), None, "r/fold/00: the record is missing".to_owned()),
         (

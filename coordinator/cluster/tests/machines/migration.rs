@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ratified_cluster::{
-    View,
     machine::Machine,
+    membership::View,
     migration::{FinishMigration, Occupied, ResetCluster, check_vacant, import_records, tokens_for_nonce},
     ownership::{ClaimPartition, ClaimResult, FencingToken},
     schema::{Claim, ClaimState, ClusterState, Meta},
@@ -29,16 +29,21 @@ fn meta_with_state(etcd: &mut Etcd, state: ClusterState) -> Meta {
 
 /// Claims every partition, as a migration does, and returns the fencing tokens.
 ///
-/// The *nonce* is a unique value that identifies the migration in its claims. `loads` is the minimum for their *load
-/// number*, an owner epoch that must keep growing across a migration.
-fn claim_all(etcd: &mut Etcd, nonce_number: u128, loads: u64) -> Vec<FencingToken> {
+/// The *nonce* is a unique value that identifies the migration in its claims. `load_count` is the minimum for their
+/// *load number*, an owner epoch that must keep growing across a migration.
+fn claim_all(etcd: &mut Etcd, nonce_number: u128, load_count: u64) -> Vec<FencingToken> {
     let view = read_view(etcd);
     let mut claim_one = |partition| {
-        let claim =
-            Claim { loads, node: node(99), url: String::new(), tenure: ClaimState::Free, nonce: nonce(nonce_number) };
+        let claim = Claim {
+            load_count,
+            node: node(99),
+            url: String::new(),
+            state: ClaimState::Free,
+            nonce: nonce(nonce_number),
+        };
         match etcd.run(ClaimPartition::for_maintenance(keys(), &view, partition, claim)).unwrap() {
-            ClaimResult::Ours(token) => *token,
-            ClaimResult::Missed => panic!("the migration failed to claim partition {partition}"),
+            ClaimResult::Claimed(token) => *token,
+            ClaimResult::Failed => panic!("the migration failed to claim partition {partition}"),
         }
     };
     view.meta.record.partitions.all().map(&mut claim_one).collect()
@@ -82,7 +87,7 @@ fn import_replaces_an_exported_cluster_and_load_numbers_keep_growing() {
     // Delete the old data, and claim the partition for an import (nonce 60) of a store whose load number is 700.
     assert!(reset(&mut etcd, &view));
     let tokens = claim_all(&mut etcd, 60, 700);
-    assert_eq!(tokens[0].claim().loads, 700);
+    assert_eq!(tokens[0].claim().load_count, 700);
     // Import four records. Those named `c<client>/...` stand for a client's outcomes, and share one etcd value.
     let expected = records(&[("ca/1", "x"), ("ca/2", "y"), ("ma", "new"), ("pa/2", "z")]);
     let import = import_records(tokens[0].clone(), LAYOUT, &expected).unwrap();
@@ -93,7 +98,7 @@ fn import_replaces_an_exported_cluster_and_load_numbers_keep_growing() {
     assert!(finish(&mut etcd, ClusterState::Ready, &tokens));
     // Node 1 takes the imported partition. Its load number continues from the import's, and it can append.
     let new_token = claim(&mut etcd, 0, 1, 70);
-    assert_eq!(new_token.claim().loads, 701);
+    assert_eq!(new_token.claim().load_count, 701);
     let (mut log, _) = load(&mut etcd, &new_token).unwrap();
     append(&mut etcd, &new_token, &mut log, batch(1, &["ma=newer"]));
     assert_eq!(load(&mut etcd, &new_token).unwrap().1, ["ca/1=x", "ca/2=y", "ma=newer", "pa/2=z"]);
@@ -111,13 +116,13 @@ fn export_finishes_only_if_all_its_claims_are_unchanged() {
     let first = claim_all(&mut etcd, 51, 0);
     let second = claim_all(&mut etcd, 52, 0);
     assert!(!finish(&mut etcd, ClusterState::Moved, &first), "another migration has replaced the claims");
-    // Node 1 reads the cluster just before the export finishes. A claim based on that snapshot must fail (`Missed`),
+    // Node 1 reads the cluster just before the export finishes. A claim based on that snapshot must fail (`Failed`),
     // because the cluster's state has changed since.
     let view_before_export = read_view(&mut etcd);
     assert!(finish(&mut etcd, ClusterState::Moved, &second));
     assert_eq!(
         etcd.run(claim_machine(&view_before_export, 0, 1, 11)),
-        Ok(ClaimResult::Missed),
+        Ok(ClaimResult::Failed),
         "no node may claim a partition after the export"
     );
     let view = read_view(&mut etcd);
@@ -135,9 +140,9 @@ fn delayed_writes_of_a_crashed_import_do_not_affect_the_next_import() {
     // old data. Its write of a record and its final update of the state are sent, but do not arrive yet.
     let mut crashed_reset = ResetCluster::new(keys(), &view, wanted);
     let mut sent = vec![crashed_reset.command()];
-    crashed_reset.answer(etcd.txn(&sent[0]).unwrap()).unwrap();
+    crashed_reset.handle_response(etcd.txn(&sent[0]).unwrap()).unwrap();
     sent.push(crashed_reset.command());
-    crashed_reset.answer(etcd.txn(&sent[1]).unwrap()).unwrap();
+    crashed_reset.handle_response(etcd.txn(&sent[1]).unwrap()).unwrap();
     // The import claims the partition, with the nonce 60 and the load number 5.
     let old_tokens = claim_all(&mut etcd, 60, 5);
     sent.push(import_records(old_tokens[0].clone(), LAYOUT, &records(&[("ma", "dead")])).unwrap().command());
@@ -192,17 +197,17 @@ fn prefix_is_vacant_only_for_the_exported_store_and_not_for_an_older_copy() {
     // This is the id that `bootstrapped_etcd` gives every cluster.
     let cluster_id = Uuid::from_u128(9);
     let view = read_view(&mut etcd);
-    let loads = view.claims[&partition(0)].record.loads;
+    let load_count = view.claims[&partition(0)].record.load_count;
     // `check_vacant` decides whether a store with this id and load number may be imported under the etcd key prefix.
     // The exported store may return. An older copy of it may not, and neither may a different store.
-    assert_eq!(check_vacant(&view, cluster_id, loads), Ok(()));
-    assert_eq!(check_vacant(&view, cluster_id, loads - 1), Err(Occupied::Newer));
-    assert_eq!(check_vacant(&view, Uuid::nil(), loads), Err(Occupied::Other(cluster_id)));
+    assert_eq!(check_vacant(&view, cluster_id, load_count), Ok(()));
+    assert_eq!(check_vacant(&view, cluster_id, load_count - 1), Err(Occupied::Newer));
+    assert_eq!(check_vacant(&view, Uuid::nil(), load_count), Err(Occupied::Other(cluster_id)));
     // Start an import, and leave it unfinished.
     assert!(reset(&mut etcd, &view));
     assert_eq!(check_vacant(&read_view(&mut etcd), cluster_id, 0), Ok(()), "an interrupted import may be repeated");
     // A cluster that is in use (`Served`) is never overwritten.
-    assert_eq!(check_vacant(&read_view(&mut bootstrapped_etcd(1)), cluster_id, loads), Err(Occupied::Served));
+    assert_eq!(check_vacant(&read_view(&mut bootstrapped_etcd(1)), cluster_id, load_count), Err(Occupied::Served));
 }
 
 #[test]

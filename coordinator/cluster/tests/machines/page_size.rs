@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use ratified_cluster::{
-    Partitions,
     etcd::EtcdError,
     limits::MAX_ENTRY_BYTES,
     log::LoadPartition,
     machine::{Driver, Machine, MachineError, NextAction},
+    partition::Partitions,
 };
 use ratified_etcd_model::Etcd;
 
@@ -73,7 +73,7 @@ fn large_log_entries_records_and_cells_are_read_in_smaller_pages() {
 #[test]
 fn load_fails_permanently_if_even_the_smallest_page_is_too_large() {
     let (mut etcd, token, _) = owned_partition();
-    // No response fits in 1 byte, so the load must give up (`Refused`) instead of retrying forever.
+    // No response fits in 1 byte, so the load must give up (`Rejected`) instead of retrying forever.
     let loaded = run_with_limit(&mut etcd, LoadPartition::new(token, Partitions::ONE, LAYOUT), 1);
-    assert!(matches!(loaded, Err(MachineError::Refused(message)) if message.contains("larger than max")));
+    assert!(matches!(loaded, Err(MachineError::Rejected(message)) if message.contains("larger than max")));
 }

@@ -8,13 +8,13 @@
 use std::collections::BTreeSet;
 
 use ratified_cluster::{
-    Keys, Log, NodeId, Partition, Partitions, View,
     etcd::LeaseId,
-    log::LoadPartition,
+    log::{LoadPartition, Log},
     machine::MachineError,
-    membership::{BootstrapCluster, ReadView, RegisterMember},
+    membership::{BootstrapCluster, ReadView, RegisterMember, View},
     ownership::{ClaimPartition, ClaimResult, FencingToken},
-    schema::{Batch, Change, ClusterState, Layout, Member, Meta, Placement},
+    partition::{Partition, Partitions},
+    schema::{Batch, Change, ClusterState, Keys, Layout, Member, Meta, NodeId, Placement},
 };
 use ratified_etcd_model::Etcd;
 use ratified_protocol::LoadNonce;
@@ -39,7 +39,7 @@ pub(crate) fn partition(number: u16) -> Partition {
 
 /// Returns the registration of a node that accepts every partition.
 pub(crate) fn member(number: u128) -> Member {
-    Member { url: format!("http://{number}"), version: "1".to_owned(), is_leaving: false, refuses: BTreeSet::new() }
+    Member { url: format!("http://{number}"), version: "1".to_owned(), is_leaving: false, declined: BTreeSet::new() }
 }
 
 /// Returns an etcd that holds a new cluster with this many partitions, and no members.
@@ -83,8 +83,8 @@ pub(crate) fn claim_machine(
 pub(crate) fn claim(etcd: &mut Etcd, partition_number: u16, node_number: u128, nonce_number: u128) -> FencingToken {
     let view = read_view(etcd);
     match etcd.run(claim_machine(&view, partition_number, node_number, nonce_number)).unwrap() {
-        ClaimResult::Ours(token) => *token,
-        ClaimResult::Missed => panic!("node {node_number} failed to claim partition {partition_number}"),
+        ClaimResult::Claimed(token) => *token,
+        ClaimResult::Failed => panic!("node {node_number} failed to claim partition {partition_number}"),
     }
 }
 

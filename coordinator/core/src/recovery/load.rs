@@ -65,12 +65,12 @@ pub struct Recovery {
 impl Recovery {
     /// Starts a recovery without any records.
     ///
-    /// `loads` is the number of times that the store has been loaded, including this start. Poll cursors contain it, so
-    /// that the state machine can ignore a cursor from another start.
-    pub const fn new(limits: Limits, loads: u64) -> Self {
+    /// `load_count` is the number of times that the store has been loaded, including this start. Poll cursors contain
+    /// it, so that the state machine can ignore a cursor from another start.
+    pub const fn new(limits: Limits, load_count: u64) -> Self {
         Self {
             limits,
-            load_number: loads,
+            load_number: load_count,
             lineage: Lineage::new(Vec::new(), None),
             clients: BTreeMap::new(),
             transactions: BTreeMap::new(),

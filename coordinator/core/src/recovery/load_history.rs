@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::load::RecoveryError;
 use crate::types::{Lineage, Request};
 
-/// The newest [`LoadHistory::MAX_LOADS`] loads (starts) of a store, each as its number and its random nonce.
+/// The newest `LoadHistory::MAX_LOADS` loads (starts) of a store, each as its number and its random nonce.
 ///
 /// A store that is rolled back to an older copy reuses load numbers, so its store id can equal one that callers have
 /// already seen. The nonce distinguishes the two. A store that was joined from several partitions has the loads of all
@@ -32,7 +32,7 @@ use crate::types::{Lineage, Request};
 pub struct LoadHistory {
     cluster_id: Uuid,
     /// The number of the current load.
-    loads: u64,
+    load_count: u64,
     /// The nonce of the current load.
     nonce: LoadNonce,
     /// The recent loads, including the current one.
@@ -47,15 +47,15 @@ pub struct LoadHistory {
 impl LoadHistory {
     /// The number of loads that the history keeps. A caller whose last response is from an even older load is rejected,
     /// because the store cannot prove that it has not been rolled back since.
-    pub const MAX_LOADS: usize = 1024;
+    pub(crate) const MAX_LOADS: usize = 1024;
 
-    /// Creates the history of a new store, whose first load has the number `loads`.
-    pub fn new(cluster_id: Uuid, loads: u64, nonce: LoadNonce) -> Self {
-        let remembered = BTreeSet::from([(loads, nonce)]);
-        Self { cluster_id, loads, nonce, remembered, lineage: Lineage::default(), partition: None }
+    /// Creates the history of a new store, whose first load has the number `load_count`.
+    pub fn new(cluster_id: Uuid, load_count: u64, nonce: LoadNonce) -> Self {
+        let remembered = BTreeSet::from([(load_count, nonce)]);
+        Self { cluster_id, load_count, nonce, remembered, lineage: Lineage::default(), partition: None }
     }
 
-    /// Adds a load with the number `loads` to the stored history `remembered`.
+    /// Adds a load with the number `load_count` to the stored history `remembered`.
     ///
     /// # Errors
     /// Fails if the stored history is too long, unsorted or empty, or if its newest load is not older than the new one.
@@ -63,7 +63,7 @@ impl LoadHistory {
     pub fn resume(
         cluster_id: Uuid,
         remembered: Vec<(u64, LoadNonce)>,
-        loads: u64,
+        load_count: u64,
         nonce: LoadNonce,
     ) -> Result<Self, RecoveryError> {
         let invalid = |problem: &str| RecoveryError { place: "meta history".to_owned(), problem: problem.to_owned() };
@@ -73,15 +73,15 @@ impl LoadHistory {
         if !remembered.is_sorted_by(|before, after| before < after) {
             return Err(invalid("the load history is out of order"));
         }
-        if remembered.last().is_none_or(|(newest, _)| *newest >= loads) {
+        if remembered.last().is_none_or(|(newest, _)| *newest >= load_count) {
             return Err(invalid("the newest recorded load is not older than the current load"));
         }
         let mut remembered: BTreeSet<_> = remembered.into_iter().collect();
         if remembered.len() == Self::MAX_LOADS {
             remembered.pop_first();
         }
-        remembered.insert((loads, nonce));
-        Ok(Self { cluster_id, loads, nonce, remembered, lineage: Lineage::default(), partition: None })
+        remembered.insert((load_count, nonce));
+        Ok(Self { cluster_id, load_count, nonce, remembered, lineage: Lineage::default(), partition: None })
     }
 
     /// Merges the histories of several partitions that become one store. The inputs and the result are oldest first.
@@ -116,11 +116,11 @@ impl LoadHistory {
     /// Returns the id that identifies the store, its partition if any, and the current load.
     pub fn store_id(&self) -> StoreId {
         if let Some(partition) = self.partition
-            && let Ok(id) = StoreId::partitioned(self.cluster_id, BTreeMap::from([(partition, self.loads)]))
+            && let Ok(id) = StoreId::partitioned(self.cluster_id, BTreeMap::from([(partition, self.load_count)]))
         {
             return id;
         }
-        StoreId::new(self.cluster_id, self.loads)
+        StoreId::new(self.cluster_id, self.load_count)
     }
 
     /// Returns the nonce of the current load.
@@ -190,7 +190,7 @@ impl LoadHistory {
         let has_other_nonce = self.remembered.iter().any(|(number, _)| *number == known_number);
         if has_other_nonce {
             store_changed("a diverged copy of the store")
-        } else if known_number > self.loads {
+        } else if known_number > self.load_count {
             store_changed("an older copy of the store")
         } else {
             store_changed("the expected load is not in this store's history")
@@ -208,9 +208,9 @@ mod tests {
         LoadNonce::new(Uuid::from_u128(n))
     }
 
-    /// Returns what a caller sends if it last saw load number `loads` with the nonce `n`.
-    fn known(cluster_id: Uuid, loads: u64, n: u128) -> KnownStore {
-        KnownStore { store: StoreId::new(cluster_id, loads), nonce: nonce(n) }
+    /// Returns what a caller sends if it last saw load number `load_count` with the nonce `n`.
+    fn known(cluster_id: Uuid, load_count: u64, n: u128) -> KnownStore {
+        KnownStore { store: StoreId::new(cluster_id, load_count), nonce: nonce(n) }
     }
 
     /// Asserts that the history rejects `known`, and returns the reason that starts the error message.
@@ -223,8 +223,9 @@ mod tests {
     /// Builds a history with the loads `1..=count`. Each load's nonce equals its number.
     fn history_with_loads(count: u64) -> LoadHistory {
         let mut history = LoadHistory::new(CLUSTER, 1, nonce(1));
-        for loads in 2..=count {
-            history = LoadHistory::resume(CLUSTER, history.loads().collect(), loads, nonce(loads.into())).unwrap();
+        for load_count in 2..=count {
+            history =
+                LoadHistory::resume(CLUSTER, history.loads().collect(), load_count, nonce(load_count.into())).unwrap();
         }
         history
     }
@@ -246,8 +247,8 @@ mod tests {
     fn partition_checks_its_own_loads_and_those_of_the_unpartitioned_store() {
         let history = history_with_loads(3).of_partition(Some(5));
         assert_eq!(history.store_id().to_string(), format!("{CLUSTER}.5:3"));
-        let known_partition = |partition, loads, n: u128| {
-            let store = StoreId::partitioned(CLUSTER, BTreeMap::from([(partition, loads)])).unwrap();
+        let known_partition = |partition, load_count, n: u128| {
+            let store = StoreId::partitioned(CLUSTER, BTreeMap::from([(partition, load_count)])).unwrap();
             KnownStore { store, nonce: nonce(n) }
         };
         assert_eq!(history.check(&known_partition(5, 2, 2)), Ok(()));
@@ -304,9 +305,9 @@ mod tests {
 
     #[test]
     fn invalid_stored_history_is_rejected() {
-        let resume = |remembered: &[u64], loads| {
+        let resume = |remembered: &[u64], load_count| {
             let remembered = remembered.iter().map(|n| (*n, nonce(1))).collect();
-            LoadHistory::resume(CLUSTER, remembered, loads, nonce(1)).unwrap_err().to_string()
+            LoadHistory::resume(CLUSTER, remembered, load_count, nonce(1)).unwrap_err().to_string()
         };
         let too_many: Vec<u64> = (1..=1025).collect();
         assert_eq!(resume(&[], 1), "meta history: the newest recorded load is not older than the current load");

@@ -18,7 +18,9 @@ use thiserror::Error;
 
 use crate::{
     state::MAX_INCARNATIONS,
-    types::{AuditRecord, ByRecord, ClientRecord, EPOCHS_PER_RESTORE, Lineage, Origin, Record, SubjectRecord, Uptime},
+    types::{
+        ActorRecord, AuditRecord, ClientRecord, EPOCHS_PER_RESTORE, Lineage, Origin, Record, SubjectRecord, Uptime,
+    },
 };
 
 /// The margin for clock skew: one week.
@@ -27,7 +29,7 @@ use crate::{
 /// id as used whose timestamp is at most this long after the restore, or after the client's newest id.
 const CLOCK_SKEW_MARGIN_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The store has been restored [`Lineage::MAX_STORES`] times in succession.
+/// The store has been restored `Lineage::MAX_STORES` times in succession.
 ///
 /// Each restore uses up a range of epochs, so the number is limited. Normal operation never reaches the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -93,8 +95,8 @@ impl Restoration {
     ///
     /// Poll cursors contain the count, so the restored store must not repeat a count that the lost store reached after
     /// the backup. It skips ahead by the same large step as the epochs, which is why this uses `EPOCHS_PER_RESTORE`.
-    pub const fn loads(loads: u64) -> u64 {
-        loads.saturating_add(EPOCHS_PER_RESTORE)
+    pub const fn next_load_count(load_count: u64) -> u64 {
+        load_count.saturating_add(EPOCHS_PER_RESTORE)
     }
 
     /// Returns the record as the restored store must hold it, or `None` if it must be left out.
@@ -121,9 +123,9 @@ impl Restoration {
         AuditRecord {
             time: self.now,
             at: uptime,
-            act: OperatorActionKind::Restore,
+            action: OperatorActionKind::Restore,
             subject: SubjectRecord::Store(self.from.clone()),
-            by: ByRecord { actor: Some(self.owner.clone()), ..ByRecord::default() },
+            by: ActorRecord { actor: Some(self.owner.clone()), ..ActorRecord::default() },
             reason: None,
             before: SubjectState::BackedUp,
             after: SubjectState::Restored,

@@ -7,7 +7,7 @@
 //! Each function also returns a [`Revision`]: the sequence number of the latest change that must be durable before the
 //! response is sent.
 
-use ratified_protocol::{BatchAnswer, BatchItem, BatchOp, BatchResult, ClientName, ManyAnswer, ManyItem, Problem};
+use ratified_protocol::{BatchItem, BatchOp, BatchResponse, BatchResult, ClientName, ManyItem, ManyResponse, Problem};
 
 use super::context::{PayloadBudget, Rejection, Step};
 use crate::types::{Revision, TxnCall};
@@ -21,7 +21,7 @@ impl Step<'_> {
         name: &ClientName,
         items: Vec<Result<BatchItem, Problem>>,
         ordered: bool,
-    ) -> Result<(BatchAnswer, Revision), Rejection> {
+    ) -> Result<(BatchResponse, Revision), Rejection> {
         self.require_client(name)?;
         let mut results = Vec::with_capacity(items.len());
         let mut stopped_at = None;
@@ -40,12 +40,12 @@ impl Step<'_> {
                 break;
             }
         }
-        Ok((BatchAnswer::new(results, stopped_at), revision))
+        Ok((BatchResponse::new(results, stopped_at), revision))
     }
 
     /// Handles `POST /v1/batch`, in which each item names its own client. It never stops early, and an unknown client
     /// fails only that client's items.
-    pub(crate) fn multi_client_batch(&mut self, items: Vec<Result<ManyItem, Problem>>) -> (ManyAnswer, Revision) {
+    pub(crate) fn multi_client_batch(&mut self, items: Vec<Result<ManyItem, Problem>>) -> (ManyResponse, Revision) {
         let mut results = Vec::with_capacity(items.len());
         let mut revision = Revision::default();
         let mut budget = PayloadBudget::new();
@@ -57,7 +57,7 @@ impl Step<'_> {
             revision = revision.max(item_revision);
             results.push(result);
         }
-        (ManyAnswer::new(results), revision)
+        (ManyResponse::new(results), revision)
     }
 
     /// Runs one item through the same handler as a single request.

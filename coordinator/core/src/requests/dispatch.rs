@@ -8,7 +8,7 @@
 //! - The others return only a result, which waits for the latest revision.
 
 use super::context::Step;
-use crate::types::{Answer, Request, Ticket};
+use crate::types::{MachineResponse, Request, Ticket};
 
 impl Step<'_> {
     /// Handles a request. Every request gets exactly one response, in this step or a later one.
@@ -28,48 +28,48 @@ impl Step<'_> {
             // `Batch` holds several operations of one client, and `Many` those of several clients.
             Request::Batch { client, items, ordered } => {
                 let result = self.batch(&client, items, ordered);
-                self.reply(ticket, result.map(|(response, revision)| (Answer::Batch(response), revision)));
+                self.reply(ticket, result.map(|(response, revision)| (MachineResponse::Batch(response), revision)));
             }
             Request::Many { items } => {
                 let (response, revision) = self.multi_client_batch(items);
-                self.reply(ticket, Ok((Answer::Many(response), revision)));
+                self.reply(ticket, Ok((MachineResponse::Many(response), revision)));
             }
             Request::Decisions { participant, after, wait_ms } => {
                 self.poll_decisions(ticket, participant, after.as_deref(), wait_ms);
             }
             // A poll for check-backs: PREPARED transactions whose outcome a group of producers must report.
-            Request::Checks { group, most: max_checks, wait_ms } => {
+            Request::Checks { group, max_checks, wait_ms } => {
                 self.poll_checks(ticket, group, max_checks, wait_ms);
             }
             // An operator action, such as forcing a transaction's outcome.
-            Request::Operate(request) => self.dispatch_operator_action(ticket, &request),
+            Request::Operator(request) => self.dispatch_operator_action(ticket, &request),
             // In each listing, `visible` holds the names that the caller has permission to see.
             Request::Stuck { filter, visible, page } => {
                 let result = self.list_stuck(&filter, &visible, &page);
-                self.reply_result_at_latest_revision(ticket, result.map(Answer::Stuck));
+                self.reply_result_at_latest_revision(ticket, result.map(MachineResponse::Stuck));
             }
             Request::Participants { prefix, visible, page } => {
                 let result = self.list_participants(&prefix, &visible, &page);
-                self.reply_result_at_latest_revision(ticket, result.map(Answer::Participants));
+                self.reply_result_at_latest_revision(ticket, result.map(MachineResponse::Participants));
             }
             Request::Audit { from, visible, size } => {
                 let result = self.list_audit(&from, &visible, size);
-                self.reply_result_at_latest_revision(ticket, result.map(Answer::Audit));
+                self.reply_result_at_latest_revision(ticket, result.map(MachineResponse::Audit));
             }
             // The preserver is the table of recent outcomes. `Preserver` lists a client's, and `PreserverLookup`
             // returns one.
             Request::Preserver { client } => self.list_outcomes(ticket, client),
             Request::PreserverLookup { client, txn_id } => {
                 let result = self.get_outcome(&client, txn_id);
-                self.reply(ticket, result.map(|(outcome, revision)| (Answer::Preserved(outcome), revision)));
+                self.reply(ticket, result.map(|(outcome, revision)| (MachineResponse::Preserved(outcome), revision)));
             }
             Request::Clients { names, visible, page } => {
                 let result = self.list_clients(&names, &visible, &page);
-                self.reply_result_at_latest_revision(ticket, result.map(Answer::Clients));
+                self.reply_result_at_latest_revision(ticket, result.map(MachineResponse::Clients));
             }
             Request::Txns { filter, visible, page } => {
                 let result = self.list_txns(&filter, &visible, &page);
-                self.reply_result_at_latest_revision(ticket, result.map(Answer::Txns));
+                self.reply_result_at_latest_revision(ticket, result.map(MachineResponse::Txns));
             }
         }
     }

@@ -7,7 +7,7 @@ use ratified_protocol::{ClientName, TxnId};
 
 use super::context::{Step, TxnResult};
 use crate::{
-    types::{Answer, Success, Ticket, TxnCall},
+    types::{MachineResponse, Success, Ticket, TxnCall},
     waiting::WaitFor,
 };
 
@@ -55,7 +55,7 @@ impl Step<'_> {
             // A participant waited for a commit or abort to apply.
             WaitFor::Decision { participant, after } => {
                 let response = self.pending_decisions(participant, *after);
-                self.reply_at_latest_revision(ticket, Answer::Decisions(response));
+                self.reply_at_latest_revision(ticket, MachineResponse::Decisions(response));
             }
             // A producer waited for a *check-back*, in which the coordinator asks for the outcome of a PREPARED
             // transaction. Only this kind of poll may be parked again.

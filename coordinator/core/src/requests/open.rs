@@ -10,12 +10,12 @@
 
 use std::ops::Bound;
 
-use ratified_protocol::{ClientName, Code, Epoch, OpenAnswer, OpenRequest, ShortText};
+use ratified_protocol::{ClientName, Code, Epoch, OpenRequest, OpenResponse, ShortText};
 
 use super::context::{PayloadBudget, Rejection, Step};
 use crate::{
     state::Client,
-    types::{Answer, Origin, OwnershipEvent, Revision, Ticket},
+    types::{MachineResponse, Origin, OwnershipEvent, Revision, Ticket},
     waiting::{Cursor, PagedRequest},
 };
 
@@ -110,7 +110,7 @@ impl Step<'_> {
 
     /// Checks the optional `ifEpoch` condition. An unknown or forgotten client counts as epoch 0.
     fn check_required_epoch(&mut self, name: &ClientName, request: &OpenRequest) -> Result<(), Rejection> {
-        let Some(required) = request.incarnation.required_epoch() else { return Ok(()) };
+        let Some(required) = request.if_epoch else { return Ok(()) };
         let current = match self.client(name) {
             Some(client) if !client.record().forgotten => client.record().epoch,
             _ => Epoch::new(0),
@@ -203,7 +203,7 @@ impl Step<'_> {
             }
             _ => Ok(self.open_response(name)),
         };
-        self.reply(ticket, result.map(|(response, revision)| (Answer::Open(Box::new(response)), revision)));
+        self.reply(ticket, result.map(|(response, revision)| (MachineResponse::Open(Box::new(response)), revision)));
     }
 
     /// Aborts any timed-out transaction among those that the response will list, so that none is reported as usable.
@@ -216,7 +216,7 @@ impl Step<'_> {
     }
 
     /// Returns the response, and the revision that must be durable before it is sent.
-    fn open_response(&self, name: &ClientName) -> (OpenAnswer, Revision) {
+    fn open_response(&self, name: &ClientName) -> (OpenResponse, Revision) {
         let unopened = self.state().unopened_client();
         let client = self.client(name).unwrap_or(&unopened);
         let last_committed = client.last_committed();
@@ -231,7 +231,7 @@ impl Step<'_> {
             unfinished.push(view);
         }
 
-        let mut response = OpenAnswer::new(client.record().epoch);
+        let mut response = OpenResponse::new(client.record().epoch);
         response.previous_epoch = client.previous_epoch();
         response.previous_owner = client.record().previous_owner.clone().map(String::from);
         response.unfinished = unfinished;

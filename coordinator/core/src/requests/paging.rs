@@ -12,7 +12,7 @@ use std::ops::Bound;
 use ratified_protocol::{Code, Problem};
 
 use super::context::Step;
-use crate::{types::Answer, waiting::PagedRequest};
+use crate::{types::MachineResponse, waiting::PagedRequest};
 
 impl Step<'_> {
     /// Runs one page of a request, and queues the request again if it has work left.
@@ -29,7 +29,7 @@ impl Step<'_> {
                 let detail = "too many waiting requests (max_waiting); the operation continues, retry the same \
                      request for its result";
                 let problem = Problem::new(Code::Overloaded, detail);
-                self.reply_at_latest_revision(ticket, Answer::Problem(Box::new(problem)));
+                self.reply_at_latest_revision(ticket, MachineResponse::Problem(Box::new(problem)));
                 if let Some(background) = remainder.detach() {
                     self.push_paged(background);
                 }
@@ -69,7 +69,7 @@ impl Step<'_> {
                 }
                 if let Some(ticket) = ticket {
                     let response = self.participant_response(&participant);
-                    self.reply_at_latest_revision(ticket, Answer::Participant(response));
+                    self.reply_at_latest_revision(ticket, MachineResponse::Participant(response));
                 }
                 None
             }
@@ -81,7 +81,10 @@ impl Step<'_> {
                 }
                 let result = self.finish_forget(&client, &request);
                 if let Some(ticket) = ticket {
-                    self.reply_result_at_latest_revision(ticket, result.map(|item| Answer::Client(Box::new(item))));
+                    self.reply_result_at_latest_revision(
+                        ticket,
+                        result.map(|item| MachineResponse::Client(Box::new(item))),
+                    );
                 }
                 None
             }
@@ -103,7 +106,10 @@ impl Step<'_> {
                     return Some(PagedRequest::ListOutcomes { ticket, client, from, collected: Some(collected) });
                 }
                 let result = self.outcomes_response(&client, collected);
-                self.reply(ticket, result.map(|(list, revision)| (Answer::Preserver(Box::new(list)), revision)));
+                self.reply(
+                    ticket,
+                    result.map(|(list, revision)| (MachineResponse::Preserver(Box::new(list)), revision)),
+                );
                 None
             }
         }

@@ -6,12 +6,12 @@
 //! A poll with nothing to deliver is *parked*: it waits for the next check-back or its own deadline. Its *ticket* is
 //! the id by which the response is routed.
 
-use ratified_protocol::{Check, ChecksAnswer, ClientName, ParticipantName, TxnId};
+use ratified_protocol::{Check, ChecksResponse, ClientName, ParticipantName, TxnId};
 
 use super::context::{MAX_SCANNED, Step};
 use crate::{
     state::Client,
-    types::{Answer, Ticket},
+    types::{MachineResponse, Ticket},
     waiting::{CheckPoll, WaitFor},
 };
 
@@ -45,7 +45,7 @@ impl Step<'_> {
             self.park_until(ticket, wake_at, WaitFor::Check(poll));
             return;
         }
-        self.reply_at_latest_revision(ticket, Answer::Checks(ChecksAnswer::new(checks)));
+        self.reply_at_latest_revision(ticket, MachineResponse::Checks(ChecksResponse::new(checks)));
     }
 
     /// Returns the check-backs to deliver, and postpones each until its next interval.
@@ -74,7 +74,7 @@ impl Step<'_> {
             }
         }
         // This metric counts the delivered check-backs.
-        self.stats_mut().checks_told += checks.len() as u64;
+        self.stats_mut().checks_delivered += checks.len() as u64;
         checks
     }
 
@@ -89,7 +89,7 @@ impl Step<'_> {
         let record = self.unfinished_txn(name, id)?.record();
         // A transaction's check-backs are numbered from 1. The number advances only when a producer responds that the
         // outcome is still UNKNOWN, so a redelivered check-back keeps its number.
-        let number = record.check_back.as_ref()?.unknown_answers + 1;
+        let number = record.check_back.as_ref()?.unknown_verdicts + 1;
         let mut check = Check::new(name.clone(), id, number);
         check.labels = record.labels.clone();
         check.checkpoint_id = record.checkpoint_id;

@@ -10,12 +10,12 @@
 //! the response is routed.
 
 use ratified_protocol::{
-    Code, Decision, DecisionsAnswer, MAX_RESPONSE_PAYLOAD_BYTES, ParticipantName, Payload, Problem,
+    Code, Decision, DecisionsResponse, MAX_RESPONSE_PAYLOAD_BYTES, ParticipantName, Payload, Problem,
 };
 
 use super::context::Step;
 use crate::{
-    types::{Answer, Ticket},
+    types::{MachineResponse, Ticket},
     waiting::WaitFor,
 };
 
@@ -32,7 +32,7 @@ impl Step<'_> {
     ) {
         let Some(after) = self.parse_decision_cursor(cursor) else {
             let problem = Problem::new(Code::InvalidArgument, "after: must be the cursor of an earlier response");
-            self.reply_at_latest_revision(ticket, Answer::Problem(Box::new(problem)));
+            self.reply_at_latest_revision(ticket, MachineResponse::Problem(Box::new(problem)));
             return;
         };
         self.update(|state| state.record_poll(&participant));
@@ -42,7 +42,7 @@ impl Step<'_> {
             return;
         }
         let response = self.pending_decisions(&participant, after);
-        self.reply_at_latest_revision(ticket, Answer::Decisions(response));
+        self.reply_at_latest_revision(ticket, MachineResponse::Decisions(response));
     }
 
     /// Returns the decision number in a cursor, 0 to start from the beginning, or `None` if the cursor is malformed.
@@ -57,7 +57,7 @@ impl Step<'_> {
     }
 
     /// Builds a response with the participant's unacknowledged decisions whose numbers are greater than `after`.
-    pub(crate) fn pending_decisions(&self, participant: &ParticipantName, after: u64) -> DecisionsAnswer {
+    pub(crate) fn pending_decisions(&self, participant: &ParticipantName, after: u64) -> DecisionsResponse {
         let mut decisions = Vec::new();
         let mut last = after;
         let mut remaining_bytes = MAX_RESPONSE_PAYLOAD_BYTES;
@@ -75,6 +75,6 @@ impl Step<'_> {
             let payload = txn.payload().cloned().map(Payload::new);
             decisions.push(Decision::new(client.clone(), *id, outcome, payload));
         }
-        DecisionsAnswer::new(decisions, format!("{}.{last}", self.state().load_number()))
+        DecisionsResponse::new(decisions, format!("{}.{last}", self.state().load_number()))
     }
 }

@@ -13,7 +13,7 @@ impl Step<'_> {
     /// Runs one bounded step of a sweep, and schedules another if the step reached its limit.
     pub(crate) fn sweep(&mut self, sweep: Sweep) {
         let max_entries = match sweep {
-            Sweep::Rewrite => self.entries_per_step(),
+            Sweep::Compaction => self.entries_per_step(),
             _ => MAX_ENTRIES_PER_SWEEP,
         };
         for _ in 0..max_entries {
@@ -26,7 +26,7 @@ impl Step<'_> {
                 // Reduces a client that has long been unused to a tombstone.
                 Sweep::IdleClients => self.update(|state| state.forget_next_idle_client()),
                 // Log compaction: writes the records again, so that the store can delete its older files.
-                Sweep::Rewrite => self.update(|state| state.compact_next()),
+                Sweep::Compaction => self.update(|state| state.compact_next()),
                 // `Calls` is not a cleanup. It continues a *paged request*: one that needs several steps, such as an
                 // `open` that aborts many transactions. Such a request limits its own work, and schedules its own next
                 // step.

@@ -163,8 +163,6 @@ impl Client {
     /// Returns `Some(true)` for the current owner's incarnation, `Some(false)` for a superseded one, and `None` for one
     /// that the client does not remember.
     pub(crate) fn is_current_incarnation(&self, incarnation: Incarnation) -> Option<bool> {
-        // Incarnations are stored without the request's `ifEpoch` condition.
-        let incarnation = incarnation.if_epoch(None);
         if !self.record.incarnations.contains(&incarnation) {
             return None;
         }
@@ -180,7 +178,7 @@ impl Client {
         self.record.epoch = epoch;
         self.superseded_open_count = self.open_count();
         self.record.previous_owner = std::mem::replace(&mut self.record.owner, request.owner.clone());
-        self.record.incarnations.push(request.incarnation.if_epoch(None));
+        self.record.incarnations.push(request.incarnation);
         let surplus = self.record.incarnations.len().saturating_sub(MAX_INCARNATIONS);
         self.record.incarnations.drain(..surplus);
         self.record.generation = self.record.generation.max(request.generation);

@@ -29,8 +29,13 @@ fn machine() -> (StateMachine, ClientName, TxnId) {
     let (mut machine, _) = Recovery::new(limits, 1).finish(at(0)).unwrap();
     let client: ClientName = "c".parse().unwrap();
     let txn_id: TxnId = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
-    let body =
-        OpenRequest { incarnation: Incarnation::new(Uuid::from_u128(1)), owner: None, create: true, generation: None };
+    let body = OpenRequest {
+        incarnation: Incarnation::new(Uuid::from_u128(1)),
+        owner: None,
+        create: true,
+        generation: None,
+        if_epoch: None,
+    };
     let open = Request::Open { client: client.clone(), body, by: None };
     step(&mut machine, 0, Input::Request { ticket: Ticket(1), request: open });
     let call = TxnCall::Begin(BeginRequest { epoch: Some(Epoch::FIRST), ..BeginRequest::default() });
@@ -62,7 +67,7 @@ fn retirement_counts_a_stray_membership_and_continues() {
     let register = Request::Txn { client: client.clone(), txn_id, call, wait_ms: 0 };
     step(&mut machine, 0, Input::Request { ticket: Ticket(3), request: register });
     // Retiring `p` must remove it from all its transactions.
-    let retire = Request::Operate(Box::new(OperatorRequest::new(OperatorAction::Retire(participant), None)));
+    let retire = Request::Operator(Box::new(OperatorRequest::new(OperatorAction::Retire(participant), None)));
     step(&mut machine, 0, Input::Request { ticket: Ticket(4), request: retire });
     assert_eq!(machine.stats().stray_index_entries, 1);
     let txn = machine.state_mut().clients.get(&client).unwrap().unfinished.get(&txn_id).unwrap();

@@ -171,7 +171,7 @@ impl Transaction {
     /// Counts an UNKNOWN response to a check-back. Returns whether the count has reached `max_checks`.
     pub(crate) fn count_unknown_answer(&mut self) -> bool {
         let Some(check_back) = &mut self.record.check_back else { return false };
-        check_back.unknown_answers += 1;
+        check_back.unknown_verdicts += 1;
         self.pending_writes.record = true;
         check_back.is_exhausted()
     }
@@ -243,7 +243,7 @@ impl Transaction {
     pub(crate) fn was_prepared_with(&self, request: &PrepareRequest) -> bool {
         self.record.checkpoint_id == request.checkpoint_id
             && self.record.prepared_timeout_ms == request.prepared_timeout_ms
-            && self.record.check_back.as_ref().map(|check_back| check_back.terms()) == request.check_back
+            && self.record.check_back.as_ref().map(|check_back| check_back.settings()) == request.check_back
             && self.payload.as_deref() == request.payload.as_ref().map(Payload::as_bytes)
     }
 

@@ -10,7 +10,7 @@ use ratified_protocol::{
 use super::{
     input::{Sweep, Ticket},
     record::{AuditRecord, Write},
-    response::Answer,
+    response::MachineResponse,
 };
 
 /// The sequence number of a step that changed durable state.
@@ -35,12 +35,12 @@ pub enum Effect {
         /// The newest revision that the response may depend on.
         after: Revision,
         /// The response.
-        answer: Answer,
+        response: MachineResponse,
     },
     /// Logs a change of a transaction's state.
     Transition(Transition),
     /// Logs a producer group's response to a request for the outcome of a PREPARED transaction.
-    Checked(Box<CheckBackEvent>),
+    CheckBack(Box<CheckBackEvent>),
     /// Logs that a client has a new owner or that an old owner was fenced, once every revision up to `after` is synced.
     Ownership {
         /// The newest revision that the event may depend on.
@@ -80,7 +80,7 @@ pub struct CheckBackEvent {
     /// The group that received the check.
     pub group: ParticipantName,
     /// The group's response: COMMIT, ABORT or UNKNOWN.
-    pub answer: Verdict,
+    pub verdict: Verdict,
     /// The number of the check for this transaction, from 1.
     pub number: u64,
     /// The name that the responding instance gave for itself.

@@ -37,10 +37,10 @@ pub enum Sweep {
     /// Compaction: writes every record again, one page per step, so that a log store can delete its older files.
     ///
     /// If the step emits `SweepAgain`, the round must continue in a later batch. Otherwise the round is complete.
-    Rewrite,
+    Compaction,
 }
 
 impl Sweep {
-    /// The sweeps that run on a timer. `Rewrite` is not among them, because the volume of writes drives compaction.
+    /// The sweeps that run on a timer. `Compaction` is not among them, because the volume of writes drives compaction.
     pub const ALL: [Self; 5] = [Self::Timeouts, Self::Expiry, Self::Gc, Self::IdleClients, Self::Calls];
 }

@@ -19,7 +19,7 @@ pub struct Lineage {
 
 impl Lineage {
     /// The maximum number of stores in a lineage, and therefore of successive restores.
-    pub const MAX_STORES: usize = 1024;
+    pub(crate) const MAX_STORES: usize = 1024;
 
     /// Creates a lineage from its stored form. `used_through` is the greatest transaction id that any of the stores may
     /// have accepted.

@@ -19,11 +19,11 @@ pub use self::{
     lineage::Lineage,
     operator_action::{OperatorAction, OperatorRequest},
     record::{
-        AuditRecord, ByRecord, CheckBackRecord, ClientRecord, DecisionRecord, Key, LastCommittedRecord, Origin,
+        ActorRecord, AuditRecord, CheckBackRecord, ClientRecord, DecisionRecord, Key, LastCommittedRecord, Origin,
         OutcomeRecord, ParticipantEntry, ParticipantRecord, Record, SubjectRecord, TransactionRecord, Write,
     },
     request::{AuditFrom, ClientNames, Page, Request, StuckFilter, TxnCall, TxnFilter},
-    response::{Answer, Success},
+    response::{MachineResponse, Success},
     stats::{Gauges, Stats},
     time::{Now, Uptime},
 };

@@ -2,25 +2,25 @@
 
 use ratified_protocol::{ClientName, Outcome, ParticipantName, ShortText, StoreId, TxnId, TxnState};
 
-use super::record::ByRecord;
+use super::record::ActorRecord;
 
 /// An operator's request. The state machine validates it like any other, and records it in the audit log.
 #[derive(Debug, Clone)]
 pub struct OperatorRequest {
     /// The action to perform.
-    pub act: OperatorAction,
+    pub action: OperatorAction,
     /// The operator's reason, for the audit log.
     pub reason: Option<ShortText>,
     /// The operator's identity, for the audit log.
-    pub by: ByRecord,
+    pub by: ActorRecord,
     /// Whether to return a preview of the action instead of performing it.
     pub is_dry_run: bool,
 }
 
 impl OperatorRequest {
     /// Creates a request from an anonymous operator.
-    pub fn new(act: OperatorAction, reason: Option<ShortText>) -> Self {
-        Self { act, reason, by: ByRecord::default(), is_dry_run: false }
+    pub fn new(action: OperatorAction, reason: Option<ShortText>) -> Self {
+        Self { action, reason, by: ActorRecord::default(), is_dry_run: false }
     }
 }
 

@@ -189,18 +189,18 @@ pub struct CheckBackRecord {
     /// The number of UNKNOWN responses that aborts the transaction. `None` means no limit.
     pub max_checks: Option<CheckCount>,
     /// The number of UNKNOWN responses so far.
-    pub unknown_answers: u64,
+    pub unknown_verdicts: u64,
 }
 
 impl CheckBackRecord {
     /// Creates the record from the settings in a `prepare` request.
     pub fn new(settings: &CheckBack) -> Self {
         let CheckBack { group, after_ms, every_ms, max_checks } = settings.clone();
-        Self { group, after_ms, every_ms, max_checks, unknown_answers: 0 }
+        Self { group, after_ms, every_ms, max_checks, unknown_verdicts: 0 }
     }
 
     /// Returns the settings that the `prepare` request gave.
-    pub fn terms(&self) -> CheckBack {
+    pub fn settings(&self) -> CheckBack {
         let mut settings = CheckBack::new(self.group.clone());
         settings.after_ms = self.after_ms;
         settings.every_ms = self.every_ms;
@@ -210,12 +210,12 @@ impl CheckBackRecord {
 
     /// Returns the check-back as it appears in a response.
     pub(crate) fn view(&self) -> CheckBackState {
-        CheckBackState::new(&self.terms(), self.unknown_answers)
+        CheckBackState::new(&self.settings(), self.unknown_verdicts)
     }
 
     /// Returns whether the UNKNOWN responses have reached `max_checks`.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.max_checks.is_some_and(|max| self.unknown_answers >= max.as_u64())
+        self.max_checks.is_some_and(|max| self.unknown_verdicts >= max.as_u64())
     }
 }
 
@@ -275,11 +275,11 @@ pub struct AuditRecord {
     /// The coordinator's uptime at the action. Retention counts from here.
     pub at: Uptime,
     /// The kind of action.
-    pub act: OperatorActionKind,
+    pub action: OperatorActionKind,
     /// The target of the action.
     pub subject: SubjectRecord,
     /// The operator who requested the action.
-    pub by: ByRecord,
+    pub by: ActorRecord,
     /// The reason that the operator gave.
     pub reason: Option<ShortText>,
     /// The subject's state before the action.
@@ -305,7 +305,7 @@ pub enum SubjectRecord {
 
 /// The identity of the operator who requested an action.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ByRecord {
+pub struct ActorRecord {
     /// The name of the credential with which the caller authenticated.
     pub name: Option<ShortText>,
     /// The name that the caller gave for itself. It is not verified.

@@ -75,12 +75,12 @@ pub enum Request {
         /// The group that polls.
         group: ParticipantName,
         /// The maximum number of checks to return. It defaults to 100, and is clamped to 1..=1000.
-        most: Option<u64>,
+        max_checks: Option<u64>,
         /// How long to wait if no check is due, in milliseconds.
         wait_ms: u64,
     },
     /// An operator action, such as resolving a transaction.
-    Operate(Box<OperatorRequest>),
+    Operator(Box<OperatorRequest>),
     /// `GET /v1/stuck`: lists unfinished transactions, longest waiting first.
     Stuck {
         /// Selects the transactions.
@@ -152,10 +152,10 @@ impl Request {
             | Self::Preserver { client }
             | Self::PreserverLookup { client, .. }
             | Self::OpenRestored { client, .. } => Some(client),
-            Self::Operate(request) => request.act.client(),
+            Self::Operator(request) => request.action.client(),
             // All clients of a sink are in the partition that the sink's name maps to.
-            // `Of` lists one sink's clients, so the sink's name stands in for a client name here.
-            Self::Clients { names: ClientNames::Of(sink), .. } => Some(sink),
+            // `OfSink` lists one sink's clients, so the sink's name stands in for a client name here.
+            Self::Clients { names: ClientNames::OfSink(sink), .. } => Some(sink),
             Self::Txns { filter, .. } => filter.client.as_ref(),
             Self::Clients { .. }
             | Self::Many { .. }
@@ -210,6 +210,8 @@ pub struct TxnFilter {
     pub client: Option<ClientName>,
     /// A prefix of the client's name.
     pub client_prefix: Option<String>,
+    /// The id of the transaction.
+    pub txn_id: Option<TxnId>,
     /// The minimum age in milliseconds. It counts from `begin` for an unfinished transaction, and from the end for a
     /// finished one.
     pub older_than_ms: Option<u64>,
@@ -243,9 +245,9 @@ pub enum ClientNames {
     /// All clients.
     #[default]
     All,
-    /// The clients whose names start with this prefix. Despite the name, it is not a lower bound.
-    From(String),
-    /// The clients *of* one sink, which are named `<sink>.<digits>`. For example, `orders` selects `orders.0` and
+    /// The clients whose names start with this prefix.
+    WithPrefix(String),
+    /// The clients of one sink, which are named `<sink>.<digits>`. For example, `orders` selects `orders.0` and
     /// `orders.1`. The value is the sink's name, which follows the same syntax as a client's.
-    Of(ClientName),
+    OfSink(ClientName),
 }

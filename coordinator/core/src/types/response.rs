@@ -1,8 +1,9 @@
 //! The responses of the coordinator's state machine, before they are encoded for HTTP.
 
 use ratified_protocol::{
-    AuditItem, BatchAnswer, BatchResult, ChecksAnswer, ClientItem, Code, DecisionsAnswer, Feed, List, ManyAnswer,
-    OpenAnswer, ParticipantAnswer, ParticipantItem, PreservedOutcome, PreserverAnswer, Problem, StuckItem, Txn,
+    AuditItem, BatchResponse, BatchResult, ChecksResponse, ClientItem, Code, DecisionsResponse, Feed, List,
+    ManyResponse, OpenResponse, ParticipantItem, ParticipantResponse, PreservedOutcome, PreserverResponse, Problem,
+    StuckItem, Txn,
 };
 
 /// The status of a successful response about one transaction.
@@ -29,23 +30,23 @@ impl Success {
 
 /// The response to a request.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Answer {
+pub enum MachineResponse {
     /// The response to a request about one transaction, such as `commit`.
     Txn(Success, Box<Txn>),
     /// The response to `open`.
-    Open(Box<OpenAnswer>),
+    Open(Box<OpenResponse>),
     /// The response to a batch for one client.
-    Batch(BatchAnswer),
+    Batch(BatchResponse),
     /// The response to a batch for several clients.
-    Many(ManyAnswer),
+    Many(ManyResponse),
     /// The decisions that a participant has yet to acknowledge.
-    Decisions(DecisionsAnswer),
+    Decisions(DecisionsResponse),
     /// The check-backs that are due: PREPARED transactions whose outcome a producer group must report.
-    Checks(ChecksAnswer),
+    Checks(ChecksResponse),
     /// The response to `retire` or `reinstate`.
-    Participant(ParticipantAnswer),
+    Participant(ParticipantResponse),
     /// The outcomes that the coordinator retains for one client.
-    Preserver(Box<PreserverAnswer>),
+    Preserver(Box<PreserverResponse>),
     /// One retained outcome.
     Preserved(PreservedOutcome),
     /// A page of clients.
@@ -65,7 +66,7 @@ pub enum Answer {
     Problem(Box<Problem>),
 }
 
-impl Answer {
+impl MachineResponse {
     /// Returns whether the response reports only terminal outcomes, which can never change.
     ///
     /// Such a response stays correct even if another node has taken over the store.

@@ -22,7 +22,7 @@ pub struct Stats {
     /// Requests rejected because a newer owner has opened the client.
     pub fenced_calls: u64,
     /// Check-backs delivered. A check-back asks a producer group for the outcome of a PREPARED transaction.
-    pub checks_told: u64,
+    pub checks_delivered: u64,
     /// Check-backs to which the group responded UNKNOWN.
     pub checks_unknown: u64,
     /// Outcomes added to the preserver, the table that retains recent outcomes for retried requests.
@@ -55,7 +55,7 @@ impl Stats {
             lookup_misses: self.lookup_misses + other.lookup_misses,
             lookup_expired: self.lookup_expired + other.lookup_expired,
             fenced_calls: self.fenced_calls + other.fenced_calls,
-            checks_told: self.checks_told + other.checks_told,
+            checks_delivered: self.checks_delivered + other.checks_delivered,
             checks_unknown: self.checks_unknown + other.checks_unknown,
             preserver_appends: self.preserver_appends + other.preserver_appends,
             preserver_flush_writes: self.preserver_flush_writes + other.preserver_flush_writes,

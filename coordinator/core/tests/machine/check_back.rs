@@ -165,7 +165,7 @@ fn check_response_decides_without_an_epoch_and_late_responses_get_the_outcome() 
     // omit.
     assert_eq!(driver.call(respond_to_check("c", 1, "COMMIT", None)).summary(), "200 COMMITTED CHECK_BACK preserved");
     assert_eq!(driver.call(respond_to_check("c", 2, "ABORT", Some(9))).summary(), "200 ABORTED CHECK_BACK preserved");
-    for (n, answer, expected) in [
+    for (n, verdict, expected) in [
         (1, "COMMIT", "200 COMMITTED CHECK_BACK replayed preserved"),
         (1, "ABORT", "409 OUTCOME_COMMITTED: COMMITTED CHECK_BACK preserved"),
         (1, "UNKNOWN", "200 COMMITTED CHECK_BACK preserved"),
@@ -175,9 +175,9 @@ fn check_response_decides_without_an_epoch_and_late_responses_get_the_outcome() 
         (3, "UNKNOWN", "404 TXN_NOT_FOUND"),
     ] {
         assert_eq!(
-            driver.call_read_only(respond_to_check("c", n, answer, Some(1))).summary(),
+            driver.call_read_only(respond_to_check("c", n, verdict, Some(1))).summary(),
             expected,
-            "{n} {answer}"
+            "{n} {verdict}"
         );
     }
 }
@@ -231,7 +231,7 @@ fn unknown_counts_once_per_check_and_aborts_at_max_checks() {
     let stats = driver.machine.stats();
     // `decided[1][6]` counts the aborts with reason CHECKS_EXHAUSTED.
     assert_eq!(
-        (stats.checks_told, stats.checks_unknown, stats.decided[1][6]),
+        (stats.checks_delivered, stats.checks_unknown, stats.decided[1][6]),
         (1, 1, 1),
         "the counters start at the restart"
     );
@@ -245,16 +245,16 @@ fn check_response_is_rejected_unless_the_transaction_was_prepared_for_that_group
     driver.call(prepare("c", 3, &epoch(1)));
     driver.call(begin("c", 4, &epoch(1)));
     driver.call(prepare("c", 4, &json!({"epoch": 1, "checkBack": {"group": "h"}})));
-    for answer in ["COMMIT", "ABORT", "UNKNOWN"] {
+    for verdict in ["COMMIT", "ABORT", "UNKNOWN"] {
         for (n, expected) in [
             (2, "409 TXN_NOT_PREPARED: OPEN"),
             (3, "409 INVALID_TXN_STATE: PREPARED"),
             (4, "409 INVALID_TXN_STATE: PREPARED"),
         ] {
             assert_eq!(
-                driver.call_read_only(respond_to_check("c", n, answer, Some(1))).summary(),
+                driver.call_read_only(respond_to_check("c", n, verdict, Some(1))).summary(),
                 expected,
-                "{answer}"
+                "{verdict}"
             );
         }
     }
@@ -318,14 +318,14 @@ fn check_response_is_logged_once() {
     let mut driver = with_prepared_txns(1);
     let mut logged_events = |request: Request| {
         let effects = driver.effects(request);
-        effects.into_iter().filter(|effect| matches!(effect, Effect::Checked(_))).collect::<Vec<_>>()
+        effects.into_iter().filter(|effect| matches!(effect, Effect::CheckBack(_))).collect::<Vec<_>>()
     };
-    let event = |answer, number| {
-        Effect::Checked(Box::new(CheckBackEvent {
+    let event = |verdict, number| {
+        Effect::CheckBack(Box::new(CheckBackEvent {
             client: client("c"),
             txn_id: id(1),
             group: participant("g"),
-            answer,
+            verdict,
             number,
             by: Some(text("host:7")),
         }))

@@ -1,4 +1,4 @@
-//! Tests compaction (`Sweep::Rewrite`), and the limits that apply while the store is low on space.
+//! Tests compaction (`Sweep::Compaction`), and the limits that apply while the store is low on space.
 //!
 //! A compaction *round* writes every record again, one page of records per step, so that a log store can delete its
 //! older files. The writes since the start of a round must therefore add up to the whole state, even if requests run in
@@ -22,11 +22,11 @@ use crate::support::{Disk, Driver, abort, ack, begin, commit, epoch, forget, ope
 /// Runs one step of compaction. Returns whether the round has more to do.
 fn compact_one_page(driver: &mut Driver) -> bool {
     let revision = driver.machine.revision();
-    let effects = driver.step(Input::Sweep(Sweep::Rewrite));
+    let effects = driver.step(Input::Sweep(Sweep::Compaction));
     assert_eq!(driver.machine.revision(), revision, "compaction changes no value");
     match effects.as_slice() {
         [] => false,
-        [Effect::SweepAgain(Sweep::Rewrite)] => true,
+        [Effect::SweepAgain(Sweep::Compaction)] => true,
         other => panic!("unexpected effects: {other:?}"),
     }
 }

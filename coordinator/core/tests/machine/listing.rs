@@ -354,17 +354,22 @@ fn listing_is_filtered_by_permission_and_reports_when_items_may_be_hidden() {
         driver.call(begin(name, 2, &epoch(1)));
         driver.call(abort(name, 2, &epoch(1)));
     }
-    // `ClientNames::From(prefix)` selects the names that start with the prefix. `ClientNames::Of(sink)` selects the
-    // clients of a sink, which are named `<sink>.<digits>`. Each row below has the patterns that the caller may read,
-    // the selection, the expected names, and the expected `visible` field.
+    // `ClientNames::WithPrefix(prefix)` selects the names that start with the prefix. `ClientNames::OfSink(sink)`
+    // selects the clients of a sink, which are named `<sink>.<digits>`. Each row below has the patterns that the caller
+    // may read, the selection, the expected names, and the expected `visible` field.
     let orders: &[&str] = &["orders.*"];
     let all = ClientNames::All;
-    let sink = ClientNames::Of(client("orders"));
+    let sink = ClientNames::OfSink(client("orders"));
     // `visible` is null if the caller's permissions cover everything that the filter can select.
     for (patterns, selection, expected_names, expected_visible) in [
         (orders, &all, &["orders.1", "orders.2", "orders.x"][..], json!(["orders.*"])),
-        (orders, &ClientNames::From("orders.".to_owned()), &["orders.1", "orders.2", "orders.x"], json!(null)),
-        (orders, &ClientNames::From("orders".to_owned()), &["orders.1", "orders.2", "orders.x"], json!(["orders.*"])),
+        (orders, &ClientNames::WithPrefix("orders.".to_owned()), &["orders.1", "orders.2", "orders.x"], json!(null)),
+        (
+            orders,
+            &ClientNames::WithPrefix("orders".to_owned()),
+            &["orders.1", "orders.2", "orders.x"],
+            json!(["orders.*"]),
+        ),
         (orders, &sink, &["orders.1", "orders.2"], json!(null)),
         (&["orders.1"], &sink, &["orders.1"], json!(["orders.1"])),
         (&["z", "a.*", "bills.1"], &all, &["bills.1", "z"], json!(["a.*", "bills.1", "z"])),
@@ -435,14 +440,13 @@ fn neither_items_nor_tokens_reveal_a_hidden_client() {
 fn id_filter_finds_the_id_in_every_client_across_pages() {
     let mut driver = three_clients();
     // Requests a page of two items, restricted to the id of transaction `n`.
-    let page_for_id = |n, token: Option<&str>| page(2, token).only_txn(id_text(n).parse().unwrap());
-    let first = driver.call_read_only(list_txns(in_state(TxnState::Committed), page_for_id(3, None)));
-    let second = driver
-        .call_read_only(list_txns(in_state(TxnState::Committed), page_for_id(3, next_page_token(&first).as_deref())));
+    let list = |state, n, token: Option<&str>| {
+        let filter = TxnFilter { state, txn_id: Some(id_text(n).parse().unwrap()), ..TxnFilter::default() };
+        list_txns(filter, page(2, token))
+    };
+    let first = driver.call_read_only(list(Some(TxnState::Committed), 3, None));
+    let second = driver.call_read_only(list(Some(TxnState::Committed), 3, next_page_token(&first).as_deref()));
     assert_eq!((keys(&first), keys(&second)), (vec![key("a1", 3), key("a2", 3)], vec![key("b", 3)]));
-    assert_eq!(
-        keys(&driver.call_read_only(list_txns(TxnFilter::default(), page_for_id(2, None)))),
-        [key("a1", 2), key("a2", 2)]
-    );
-    assert_eq!(keys(&driver.call_read_only(list_txns(TxnFilter::default(), page_for_id(9, None)))), []);
+    assert_eq!(keys(&driver.call_read_only(list(None, 2, None))), [key("a1", 2), key("a2", 2)]);
+    assert_eq!(keys(&driver.call_read_only(list(None, 9, None))), []);
 }

@@ -17,7 +17,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ratified_coordinator::store::StoreError;
+use ratified_coordinator::spi::store::StoreError;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::decode_batch_number;

@@ -22,10 +22,10 @@ use std::{
 };
 
 use fjall::{Database, KeyspaceCreateOptions};
-use ratified_coordinator::store::{
+use ratified_coordinator::spi::store::{
     StoreError,
     codec::{self, Entry, Meta},
-    log::legacy::ENGINE,
+    legacy::ENGINE,
 };
 
 use crate::{

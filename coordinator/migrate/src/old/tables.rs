@@ -5,7 +5,7 @@
 
 use std::{fs, path::Path};
 
-use ratified_coordinator::store::StoreError;
+use ratified_coordinator::spi::store::StoreError;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::damaged;

@@ -3,11 +3,11 @@
 //! The coordinators of a cluster divide the clients (named producers of transactions) into *partitions*. Each partition
 //! has one owner at a time, and a log of its changes in etcd. To *fold* that log is to compact it.
 
-use ratified_cluster::Partitions;
+use ratified_cluster::partition::Partitions;
 use ratified_protocol::MAX_PARTITIONS;
 
 use super::{Key, Kind};
-use crate::config::{Config, ServerName, endpoint::Endpoint};
+use crate::config::{ServerName, StoreKind, endpoint::Endpoint};
 
 /// Defines a key for an optional path in `EtcdConfig`. Empty text means `None`.
 macro_rules! optional_file {
@@ -34,8 +34,11 @@ pub(super) const ETCD_KEYS: &[Key] = &[
         description: "where the state is stored: in data_dir or PostgreSQL for one coordinator, or in etcd for a cluster",
         kind: Kind::Text {
             accepts: "\"embedded\", \"etcd\" or \"postgres\"",
-            get: |c| c.store_name().to_owned(),
-            set: Config::set_store,
+            get: |c| c.store.as_str().to_owned(),
+            set: |c, v| {
+                c.store = StoreKind::from_name(v)?;
+                Some(())
+            },
         },
     },
     Key {
@@ -142,6 +145,7 @@ pub(super) const ETCD_KEYS: &[Key] = &[
     ),
     optional_file!("etcd_cert_file", cert_file, "PEM client certificate for etcd; reloaded on change"),
     optional_file!("etcd_key_file", key_file, "PEM private key of etcd_cert_file; reloaded on change"),
+    // The largest possible record fits in a log entry of the lowest size.
     integer!(
         "etcd_max_entry_bytes",
         262_144..=1_048_576,

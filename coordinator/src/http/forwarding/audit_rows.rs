@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified_cluster::{Partition, routing::merge_by_rank};
+use ratified_cluster::{partition::Partition, routing::merge_by_rank};
 use ratified_protocol::{AuditItem, ParticipantName, WallTime};
 
 /// How far apart the copies of one action may be. Covers a retry across a failover, and clock skew.
@@ -186,9 +186,9 @@ fn distance_ms(one: WallTime, other: WallTime) -> u64 {
 /// Returns whether `record` is another copy of the action in `copies`, which concerns the same participant. A partition
 /// has at most one copy of an action.
 fn is_copy(record: &AuditItem, copies: &[&AuditItem]) -> bool {
-    // `act` is the kind of action. `by` is the operator: the credential's `name`, and the `actor` name that they typed.
+    // `by` is the operator: the credential's `name`, and the `actor` name that they typed.
     let is_same_action = |first: &&AuditItem| {
-        (&first.act, &first.reason) == (&record.act, &record.reason)
+        (&first.action, &first.reason) == (&record.action, &record.reason)
             && (&first.by.name, &first.by.actor) == (&record.by.name, &record.by.actor)
             && distance_ms(first.time, record.time) <= MAX_COPY_DISTANCE_MS
     };

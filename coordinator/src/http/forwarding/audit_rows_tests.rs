@@ -6,7 +6,7 @@
 //! The tests compare the number of records that were merged into each row. For example, `[2, 2]` means two rows of two
 //! records each. Merging adds up the field `affected`, so every record here has `affected = 1`.
 
-use ratified_cluster::Partitions;
+use ratified_cluster::partition::Partitions;
 use ratified_protocol::{OperatorActionKind, SubjectState};
 
 use super::*;

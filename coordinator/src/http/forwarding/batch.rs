@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use ratified_cluster::routing::{RoutingError, SplitBatch};
 use ratified_core::Request;
-use ratified_protocol::{BatchResult, Code, ManyAnswer, ManyItem, Problem};
+use ratified_protocol::{BatchResult, Code, ManyItem, ManyResponse, Problem};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -67,7 +67,7 @@ pub(super) async fn split_by_partition(
         // A response that is not a batch result should be an error, which then applies to all of that partition's
         // items. If it is neither, report `Unknown`: the items may or may not have been applied.
         let problem = || serde_json::from_slice(&response.body).unwrap_or_else(|_| RoutingError::Unknown.problem());
-        results.insert(partition, response.parse::<ManyAnswer>().ok_or_else(problem));
+        results.insert(partition, response.parse::<ManyResponse>().ok_or_else(problem));
     }
     merged_response(&split.join(rejected, results), store)
 }

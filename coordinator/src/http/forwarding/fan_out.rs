@@ -17,7 +17,7 @@ use axum::{
 };
 use bytes::Bytes;
 use ratified_cluster::{
-    Partition,
+    partition::Partition,
     routing::{PageAllocation, Paged, RoutingError, allocate_page},
 };
 use ratified_protocol::{Code, Problem, STORE_HEADER, StoreId};
@@ -193,7 +193,7 @@ pub(super) async fn fit_to_page_size<T: Paged + DeserializeOwned>(
     size: usize,
     request_for: impl Fn(Partition, usize) -> RoutedRequest,
 ) -> Result<BTreeMap<Partition, T>, Response> {
-    let PageAllocation { whole: mut pages, again: smaller_sizes } = allocate_page(pages, size);
+    let PageAllocation { complete: mut pages, partial: smaller_sizes } = allocate_page(pages, size);
     let requests: Vec<_> =
         smaller_sizes.into_iter().map(|(partition, size)| (partition, request_for(partition, size))).collect();
     pages.extend(parse_all::<T>(request_all(frontend, requests).await)?);

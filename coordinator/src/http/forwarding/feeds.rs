@@ -19,11 +19,11 @@ use std::{collections::BTreeMap, time::Duration};
 use axum::response::Response;
 use bytes::Bytes;
 use ratified_cluster::{
-    Partition,
+    partition::Partition,
     routing::{Cursors, CursorsError, Ranked, merge_by_rank},
 };
 use ratified_core::Request;
-use ratified_protocol::{ChecksAnswer, Code, DecisionsAnswer, EventItem, Feed, ParticipantName, Problem, StoreId};
+use ratified_protocol::{ChecksResponse, Code, DecisionsResponse, EventItem, Feed, ParticipantName, Problem, StoreId};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 
@@ -105,7 +105,7 @@ pub(super) async fn decisions(
         let request = Request::Decisions { participant: participant.clone(), after, wait_ms };
         routed.with_request(PartitionRequest::StateMachine(request), path_and_query, Bytes::new())
     };
-    let has_items = |result: &DecisionsAnswer| !result.decisions.is_empty();
+    let has_items = |result: &DecisionsResponse| !result.decisions.is_empty();
     match poll_partitions(frontend, wait, request_for, has_items).await {
         Ok((results, store)) => {
             // The merged response has a size limit. `next_rotation` changes which partition fills it first, so that no
@@ -134,14 +134,17 @@ pub(super) async fn checks(
         let wait_ms = millis(wait);
         let overrides = [("max", Some(max_per_partition.to_string())), ("waitMs", Some(wait_ms.to_string()))];
         let path_and_query = with_query(routed.path_and_query(), &overrides);
-        let request = Request::Checks { group: group.clone(), most: Some(max_per_partition), wait_ms };
+        let request = Request::Checks { group: group.clone(), max_checks: Some(max_per_partition), wait_ms };
         routed.with_request(PartitionRequest::StateMachine(request), path_and_query, Bytes::new())
     };
-    let has_items = |result: &ChecksAnswer| !result.checks.is_empty();
+    let has_items = |result: &ChecksResponse| !result.checks.is_empty();
     match poll_partitions(frontend, wait, request_for, has_items).await {
         Ok((results, store)) => {
             let checks = results.into_values().flat_map(|result| result.checks);
-            merged_response(&ChecksAnswer::new(checks.take(usize::try_from(max_checks).unwrap_or(1)).collect()), store)
+            merged_response(
+                &ChecksResponse::new(checks.take(usize::try_from(max_checks).unwrap_or(1)).collect()),
+                store,
+            )
         }
         Err(failure) => Ok(failure),
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::response::Response;
 use bytes::Bytes;
 use ratified_cluster::{
-    Partition,
+    partition::Partition,
     routing::{
         Listed, PageTokenError, PartitionLocation, PartitionPageTokens, merge_by_name, merge_by_rank, merge_overviews,
         merge_participant_responses, page_size,
@@ -20,7 +20,7 @@ use ratified_cluster::{
 };
 use ratified_core::{Page, Request, StuckFilter, describe_retirement};
 use ratified_protocol::{
-    Code, List, NameSet, OperatorActionKind, OverviewAnswer, ParticipantAnswer, Problem, StuckItem,
+    Code, List, NameSet, OperatorActionKind, OverviewResponse, ParticipantResponse, Problem, StuckItem,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
@@ -115,19 +115,19 @@ pub(super) async fn participant_action(frontend: &Frontend, routed: &RoutedReque
     let partitions = frontend.partition_table().partitions();
     let responses = request_all(frontend, partitions.all().map(|partition| (partition, routed.clone()))).await;
     let store = merged_store_id(&responses);
-    let results: BTreeMap<Partition, ParticipantAnswer> = match parse_all(responses) {
+    let results: BTreeMap<Partition, ParticipantResponse> = match parse_all(responses) {
         Ok(results) => results,
         Err(failure) => return Ok(failure),
     };
     let no_response = || Problem::new(Code::StorageUnavailable, "no partition responded; retry the request");
     let mut merged = merge_participant_responses(results.into_values()).ok_or_else(no_response)?;
-    // A dry run describes the effect of its action (`act`) in a sentence (`means`). The merged response has the
+    // A dry run describes the effect of its action in a sentence. The merged response has the
     // sentence of one partition, with only that partition's transaction count. Rebuild it with the total.
     if let Some(preview) = &mut merged.dry_run
         && preview.changes()
-        && preview.act.known() == Some(OperatorActionKind::Retire)
+        && preview.action.known() == Some(OperatorActionKind::Retire)
     {
-        preview.means = describe_retirement(&merged.name, preview.affected);
+        preview.description = describe_retirement(&merged.name, preview.affected);
     }
     merged_response(&merged, store)
 }
@@ -145,7 +145,7 @@ pub(super) async fn overview(frontend: &Frontend, routed: &RoutedRequest) -> Res
     for (partition, route) in table.routes() {
         match (route, observed_location(observation.as_ref(), partition)) {
             (PartitionRoute::Serving(_), _) => {}
-            (PartitionRoute::NotLocal, PartitionLocation::There(owner)) => {
+            (PartitionRoute::NotLocal, PartitionLocation::Remote(owner)) => {
                 partition_by_peer_url.entry(owner.url).or_insert(partition);
             }
             _ => unserved.push(partition.to_string()),
@@ -158,7 +158,7 @@ pub(super) async fn overview(frontend: &Frontend, routed: &RoutedRequest) -> Res
     let mut overviews = vec![local];
     let mut warnings = Vec::new();
     for (url, partition) in partition_by_peer_url {
-        match responses.get(&partition).and_then(|response| response.parse::<OverviewAnswer>()) {
+        match responses.get(&partition).and_then(|response| response.parse::<OverviewResponse>()) {
             Some(overview) => overviews.push(overview),
             None => warnings.push(missing_peer_warning(frontend, &url, responses.get(&partition))),
         }
@@ -166,7 +166,7 @@ pub(super) async fn overview(frontend: &Frontend, routed: &RoutedRequest) -> Res
     if !unserved.is_empty() {
         warnings.push(format!("partitions without a serving coordinator: {}", unserved.join(", ")));
     }
-    let mut merged = merge_overviews(overviews).unwrap_or_else(|| OverviewAnswer::new(String::new(), 0));
+    let mut merged = merge_overviews(overviews).unwrap_or_else(|| OverviewResponse::new(String::new(), 0));
     merged.ready &= warnings.is_empty();
     merged.warnings.extend(warnings);
     // Remove duplicates: every coordinator reports the problems of the etcd that they share.

@@ -94,9 +94,10 @@ async fn route_to_many(frontend: &Frontend, routed: RoutedRequest) -> Result<Res
             let wait = Duration::from_millis(*wait_ms);
             feeds::decisions(frontend, &routed, participant, after.as_deref(), wait).await
         }
-        // A producer group's poll for prepared transactions whose outcome it must report. `most` limits their number.
-        Request::Checks { group, most, wait_ms } => {
-            feeds::checks(frontend, &routed, group, *most, Duration::from_millis(*wait_ms)).await
+        // A producer group's poll for prepared transactions whose outcome it must report. `max_checks` limits their
+        // number.
+        Request::Checks { group, max_checks, wait_ms } => {
+            feeds::checks(frontend, &routed, group, *max_checks, Duration::from_millis(*wait_ms)).await
         }
         // A batch with the operations of several clients.
         Request::Many { items } => batch::split_by_partition(frontend, &routed, items).await,

@@ -16,7 +16,7 @@ use axum::{
     response::Response,
 };
 use ratified_cluster::{
-    Partition,
+    partition::Partition,
     routing::{ForwardFailure, Owner, PartitionLocation, RequestRouter, RoutingError, RoutingStep, forwarding_target},
 };
 use ratified_protocol::{Code, LOAD_HEADER, NOT_OWNER_HEADER, OWNER_HEADER, Problem, STORE_HEADER};
@@ -72,7 +72,7 @@ pub(super) async fn send_to_owner(
         let observation = changes.borrow_and_update().clone();
         let route = frontend.partition_table().route(partition);
         let location = match &route {
-            PartitionRoute::Serving(_) => PartitionLocation::Here,
+            PartitionRoute::Serving(_) => PartitionLocation::Local,
             PartitionRoute::Loading => PartitionLocation::Loading,
             PartitionRoute::NotLocal => observed_location(observation.as_ref(), partition),
             PartitionRoute::Closed(code, _) => return Err(closed_problem(*code)),
@@ -107,7 +107,7 @@ pub(super) async fn send_to_owner(
                     return Ok(routing_error_with_cause(frontend, error, &location));
                 }
             }
-            (RoutingStep::Refuse(error), ..) => return Ok(routing_error_with_cause(frontend, error, &location)),
+            (RoutingStep::Reject(error), ..) => return Ok(routing_error_with_cause(frontend, error, &location)),
             // `RoutingStep::Wait`. The metric counts each request once.
             _ => {
                 if !has_waited && let Some(metrics) = metrics {
@@ -124,7 +124,7 @@ pub(super) async fn send_to_owner(
 
 /// Returns which other node owns `partition` according to an observation of the cluster, if there is one yet.
 pub(super) fn observed_location(observation: Option<&ClusterObservation>, partition: Partition) -> PartitionLocation {
-    observation.map_or(PartitionLocation::Nowhere, |observation| observation.view.locate(partition, observation.node))
+    observation.map_or(PartitionLocation::Unserved, |observation| observation.view.locate(partition, observation.node))
 }
 
 /// Waits for a new observation, a change of a local partition, or the deadline.
@@ -174,7 +174,7 @@ async fn execute_locally(frontend: &Frontend, partition: &ServingPartition, rout
 
 /// Forwards a request to `owner`. Waits for the response as long as that node owns the partition and is alive.
 ///
-/// The failure `Unreached` means that the request was not sent. `Cut` means that it may have been applied.
+/// After the failure `NoResponse`, the request may have been applied.
 async fn forward(
     frontend: &Frontend,
     request: &ForwardedRequest,
@@ -185,16 +185,16 @@ async fn forward(
 ) -> Result<Response, ForwardFailure> {
     // `target` names the cluster and the partition, so that the receiver can check that it is the intended owner.
     let target = forwarding_target(observation.view.meta.record.cluster_id, partition, owner);
-    let Some((peer_client, target)) = frontend.peer_client().zip(target) else { return Err(ForwardFailure::Unreached) };
+    let Some((peer_client, target)) = frontend.peer_client().zip(target) else { return Err(ForwardFailure::NotSent) };
     let has_owner_changed = |latest: &Option<ClusterObservation>| {
-        observed_location(latest.as_ref(), partition) != PartitionLocation::There(owner.clone())
+        observed_location(latest.as_ref(), partition) != PartitionLocation::Remote(owner.clone())
     };
     let result = tokio::select! {
         result = peer_client.send(request, owner, &target) => result,
         // A node that has lost the partition will not respond, or only with an error.
-        Ok(_) = changes.wait_for(has_owner_changed) => Err(ForwardFailure::Cut),
+        Ok(_) = changes.wait_for(has_owner_changed) => Err(ForwardFailure::NoResponse),
         // An owner that is unreachable from here may still keep its lease and serve others.
-        () = peer_client.wait_until_unresponsive(&owner.url) => Err(ForwardFailure::Cut),
+        () = peer_client.wait_until_unresponsive(&owner.url) => Err(ForwardFailure::NoResponse),
     };
     if let Some(metrics) = frontend.metrics().cluster() {
         metrics.record_forward(result.as_ref().err().copied());
@@ -220,7 +220,7 @@ fn relay_response(peer_response: PeerResponse, owner: &Owner) -> Response {
 /// Like [`routing_error`], with the reason why etcd or the owner is unreachable, if one is known.
 fn routing_error_with_cause(frontend: &Frontend, error: RoutingError, location: &PartitionLocation) -> Response {
     let owner_failure = match location {
-        PartitionLocation::There(owner) => frontend.peer_client().and_then(|client| client.last_failure(&owner.url)),
+        PartitionLocation::Remote(owner) => frontend.peer_client().and_then(|client| client.last_failure(&owner.url)),
         _ => None,
     };
     let Some(cause) = frontend.partition_table().outage().or(owner_failure) else { return routing_error(error) };

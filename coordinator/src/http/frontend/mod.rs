@@ -25,9 +25,9 @@ use axum::{
     http::{HeaderValue, header},
     response::Response,
 };
-use ratified_cluster::Partition;
+use ratified_cluster::partition::Partition;
 use ratified_core::LoadHistory;
-use ratified_protocol::{Code, ConfigAnswer, Problem, StoreId};
+use ratified_protocol::{Code, ConfigResponse, Problem, StoreId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{request::BodyBudget, response};
@@ -89,7 +89,7 @@ struct Shared {
     backup_permit: Arc<Semaphore>,
     credentials: Credentials,
     metrics: Arc<Metrics>,
-    config: ConfigAnswer,
+    config: ConfigResponse,
     overview: Overview,
     /// See [`Frontend::next_rotation`].
     rotation: AtomicUsize,
@@ -208,7 +208,7 @@ impl Frontend {
     }
 
     /// Returns the effective configuration, as `GET /v1/config` reports it.
-    pub(crate) fn config(&self) -> &ConfigAnswer {
+    pub(crate) fn config(&self) -> &ConfigResponse {
         &self.0.config
     }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ratified_cluster::Partition;
+use ratified_cluster::partition::Partition;
 
 use super::Frontend;
 

@@ -19,8 +19,8 @@ use axum::{
 };
 use bytes::Bytes;
 use hyper::body::Frame;
-use ratified_cluster::Partition;
-use ratified_core::Answer;
+use ratified_cluster::partition::Partition;
+use ratified_core::MachineResponse;
 use ratified_protocol::{BACKUP_MEDIA_TYPE, BackupHeader, Code, KnownStore, Problem};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -74,7 +74,7 @@ pub(crate) async fn start(
     let snapshot = snapshot.map_err(|e| Problem::new(Code::StorageUnavailable, e.to_string()))?;
     // No data is sent before the audit log has recorded who takes the backup.
     let audit_request = operators::backup(params, partition.history.store_id());
-    if let Answer::Problem(problem) = submit(&partition, sender, audit_request, /* queue_bytes */ 0).await? {
+    if let MachineResponse::Problem(problem) = submit(&partition, sender, audit_request, /* queue_bytes */ 0).await? {
         return Err(*problem);
     }
     let header = BackupHeader {

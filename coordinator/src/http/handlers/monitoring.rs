@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use axum::{http::StatusCode, response::Response};
-use ratified_protocol::{Code, NameSet, OverviewAnswer, Problem};
+use ratified_protocol::{Code, NameSet, OverviewResponse, Problem};
 
 use crate::{
     http::{frontend::Frontend, request::RequestParams, response::json_response},
@@ -53,7 +53,7 @@ impl From<RequestParams> for EventsQuery {
 }
 
 /// Returns the health and totals of this process.
-pub(crate) async fn overview(frontend: &Frontend) -> OverviewAnswer {
+pub(crate) async fn overview(frontend: &Frontend) -> OverviewResponse {
     let is_available = frontend.partition_table().outage().is_none();
     let stats = frontend.writer_stats().await;
     let mut overview = frontend.overview().to_response(stats, frontend.metrics().is_low_on_space());

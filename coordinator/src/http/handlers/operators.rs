@@ -2,11 +2,11 @@
 //!
 //! An action applies to a transaction, to a *client* (a named producer of transactions, like a Kafka transactional id),
 //! or to a *participant* (a service that applies transactions' outcomes and acknowledges them). It carries a reason and
-//! the caller's identity (`ByRecord`), which the audit log records.
+//! the caller's identity (`ActorRecord`), which the audit log records.
 //!
 //! A query returns only the names that the caller may read, which are in `params.visible`.
 
-use ratified_core::{AuditFrom, ByRecord, OperatorAction, OperatorRequest, Request, StuckFilter};
+use ratified_core::{ActorRecord, AuditFrom, OperatorAction, OperatorRequest, Request, StuckFilter};
 use ratified_protocol::{
     AcceptRequest, Code, ForgetRequest, Problem, ReinstateRequest, ResolveRequest, RetireRequest, ShortText, StoreId,
     decode_body,
@@ -63,16 +63,16 @@ fn operator_request(
     reason: Option<ShortText>,
     actor: Option<ShortText>,
 ) -> Request {
-    let by = ByRecord { actor, ..caller_record(params) };
-    Request::Operate(Box::new(OperatorRequest { act: action, reason, by, is_dry_run: params.is_dry_run }))
+    let by = ActorRecord { actor, ..caller_record(params) };
+    Request::Operator(Box::new(OperatorRequest { action, reason, by, is_dry_run: params.is_dry_run }))
 }
 
 /// Describes the caller for the audit log: its name in `token_file`, its address and its trace id.
-fn caller_record(params: &RequestParams) -> ByRecord {
+fn caller_record(params: &RequestParams) -> ActorRecord {
     let address = params.remote.and_then(|remote| remote.address().to_string().try_into().ok());
     let name = params.caller.as_ref().and_then(|name| name.to_string().try_into().ok());
     let trace = params.trace.and_then(|trace| trace.to_string().try_into().ok());
-    ByRecord { name, address, trace, actor: None }
+    ActorRecord { name, address, trace, actor: None }
 }
 
 /// `GET /v1/stuck`: lists unfinished transactions, longest in their current state first.

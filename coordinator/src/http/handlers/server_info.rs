@@ -3,7 +3,7 @@
 
 use axum::{http::StatusCode, response::Response};
 use ratified_cluster::ownership::owner_of;
-use ratified_protocol::{ClusterAnswer, Member, PartitionOwner, PartitionState, Problem, StoreId, VersionAnswer};
+use ratified_protocol::{ClusterResponse, Member, PartitionOwner, PartitionState, Problem, StoreId, VersionResponse};
 use uuid::Uuid;
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The OpenAPI document of the protocol.
-pub const OPENAPI: &str = include_str!("../../../openapi.json");
+pub(crate) const OPENAPI: &str = include_str!("../../../openapi.json");
 
 /// An endpoint that needs no state machine request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,19 +51,19 @@ pub(crate) async fn respond(frontend: &Frontend, endpoint: InfoEndpoint, caller:
 /// Describes the partitions of the data, and the coordinators that own them. Outside a cluster, that is one partition
 /// and no members.
 ///
-/// `cluster_id` is the store's UUID, which a single coordinator has too. `loads` is a partition's owner epoch, which
-/// grows each time a coordinator loads the partition.
-fn describe_cluster(frontend: &Frontend) -> ClusterAnswer {
+/// `cluster_id` is the store's UUID, which a single coordinator has too. `load_count` is a partition's owner epoch,
+/// which grows each time a coordinator loads the partition.
+fn describe_cluster(frontend: &Frontend) -> ClusterResponse {
     if let Some(observation) = frontend.partition_table().observation() {
         return describe_observed_cluster(frontend, &observation);
     }
     let store = frontend.store_id();
     let state = if store.is_some() { PartitionState::Serving } else { PartitionState::Loading };
-    let loads = store.as_ref().map_or(0, StoreId::max_load_count);
+    let load_count = store.as_ref().map_or(0, StoreId::max_load_count);
     let cluster_id = store.map(|store| store.cluster_id());
     let partitions = frontend.partition_table().partitions();
-    let owners = partitions.all().map(|partition| PartitionOwner::new(partition.number(), state, loads));
-    ClusterAnswer::new(cluster_id, partitions.count(), Vec::new(), owners.collect())
+    let owners = partitions.all().map(|partition| PartitionOwner::new(partition.number(), state, load_count));
+    ClusterResponse::new(cluster_id, partitions.count(), Vec::new(), owners.collect())
 }
 
 /// Returns the state of each partition, as this coordinator sees it.
@@ -72,7 +72,7 @@ fn partition_states(frontend: &Frontend) -> Vec<PartitionState> {
 }
 
 /// Describes the cluster from this coordinator's last read of etcd, which may be stale.
-fn describe_observed_cluster(frontend: &Frontend, observation: &ClusterObservation) -> ClusterAnswer {
+fn describe_observed_cluster(frontend: &Frontend, observation: &ClusterObservation) -> ClusterResponse {
     let members = observation.view.members.iter().map(|(node, member)| {
         let node = Uuid::from_bytes(*node.as_bytes());
         let mut entry = Member::new(node, member.url.clone(), member.version.clone());
@@ -90,15 +90,15 @@ fn describe_observed_cluster(frontend: &Frontend, observation: &ClusterObservati
             PartitionRoute::NotLocal | PartitionRoute::Closed(..) if has_owner => PartitionState::Held,
             PartitionRoute::NotLocal | PartitionRoute::Closed(..) => PartitionState::Free,
         };
-        let mut owner = PartitionOwner::new(partition.number(), state, claim.map_or(0, |claim| claim.loads));
+        let mut owner = PartitionOwner::new(partition.number(), state, claim.map_or(0, |claim| claim.load_count));
         owner.url = claim.filter(|_| has_owner).map(|claim| claim.url.clone());
         owner
     });
     let meta = observation.view.meta.record;
-    ClusterAnswer::new(Some(meta.cluster_id), meta.partitions.count(), members.collect(), owners.collect())
+    ClusterResponse::new(Some(meta.cluster_id), meta.partitions.count(), members.collect(), owners.collect())
 }
 
-fn version() -> VersionAnswer {
+fn version() -> VersionResponse {
     let features = ["batch", "checkBack", "participants", "waitMs"].map(str::to_owned).to_vec();
-    VersionAnswer::new("ratifyd".to_owned(), env!("CARGO_PKG_VERSION").to_owned(), "v1".to_owned(), features)
+    VersionResponse::new("ratifyd".to_owned(), env!("CARGO_PKG_VERSION").to_owned(), "v1".to_owned(), features)
 }

@@ -7,8 +7,8 @@
 //! 3. Wait for the result, which the writer releases once it is durable, and encode it as JSON.
 
 use axum::{http::StatusCode, response::Response};
-use ratified_cluster::{Partition, Partitions};
-use ratified_core::{Answer, ClientNames, Page, Request, TxnFilter};
+use ratified_cluster::partition::{Partition, Partitions};
+use ratified_core::{ClientNames, MachineResponse, Page, Request, TxnFilter};
 use ratified_protocol::{Code, KnownStore, ManyItem, NameSet, Problem};
 
 use super::{
@@ -52,7 +52,7 @@ impl PartitionRequest {
         let Self::StateMachine(request) = self else { return None };
         match request {
             // All clients of one sink, named `<sink>.<number>`, are in the same partition.
-            Request::Clients { names: ClientNames::Of(sink), .. } => Some(partitions.of_sink(sink)),
+            Request::Clients { names: ClientNames::OfSink(sink), .. } => Some(partitions.of_sink(sink)),
             // A batch with the operations of several clients.
             Request::Many { items } => {
                 // `flatten` skips the items that were already rejected.
@@ -139,7 +139,7 @@ pub(crate) async fn submit(
     sender: Sender,
     request: Request,
     queue_bytes: usize,
-) -> Result<Answer, Problem> {
+) -> Result<MachineResponse, Problem> {
     let reply = partition.inbox.submit_as(sender, request, queue_bytes).map_err(|error| match error {
         SubmitError::Full => {
             Problem::new(Code::Overloaded, "the request queue is full (max_queue, max_queue_bytes); retry later")
@@ -153,26 +153,26 @@ pub(crate) async fn submit(
     reply.await.unwrap_or(Err(Code::StorageUnavailable)).map_err(closed_problem)
 }
 
-fn to_response(result: Answer) -> Result<Response, Problem> {
+fn to_response(result: MachineResponse) -> Result<Response, Problem> {
     match result {
-        Answer::Txn(success, txn) => {
+        MachineResponse::Txn(success, txn) => {
             json_response(StatusCode::from_u16(success.status()).unwrap_or(StatusCode::OK), txn.as_ref())
         }
-        Answer::Open(open) => json_response(StatusCode::OK, open.as_ref()),
-        Answer::Batch(batch) => json_response(StatusCode::OK, &batch),
-        Answer::Many(batch) => json_response(StatusCode::OK, &batch),
-        Answer::Decisions(decisions) => json_response(StatusCode::OK, &decisions),
-        Answer::Checks(checks) => json_response(StatusCode::OK, &checks),
-        Answer::Participant(participant) => json_response(StatusCode::OK, &participant),
-        Answer::Preserver(preserver) => json_response(StatusCode::OK, preserver.as_ref()),
-        Answer::Preserved(outcome) => json_response(StatusCode::OK, &outcome),
-        Answer::Clients(clients) => json_response(StatusCode::OK, &clients),
-        Answer::Txns(txns) => json_response(StatusCode::OK, &txns),
-        Answer::Client(client) => json_response(StatusCode::OK, client.as_ref()),
-        Answer::Audit(feed) => json_response(StatusCode::OK, &feed),
-        Answer::Stuck(list) => json_response(StatusCode::OK, &list),
-        Answer::Participants(list) => json_response(StatusCode::OK, &list),
-        Answer::Problem(problem) => Err(*problem),
+        MachineResponse::Open(open) => json_response(StatusCode::OK, open.as_ref()),
+        MachineResponse::Batch(batch) => json_response(StatusCode::OK, &batch),
+        MachineResponse::Many(batch) => json_response(StatusCode::OK, &batch),
+        MachineResponse::Decisions(decisions) => json_response(StatusCode::OK, &decisions),
+        MachineResponse::Checks(checks) => json_response(StatusCode::OK, &checks),
+        MachineResponse::Participant(participant) => json_response(StatusCode::OK, &participant),
+        MachineResponse::Preserver(preserver) => json_response(StatusCode::OK, preserver.as_ref()),
+        MachineResponse::Preserved(outcome) => json_response(StatusCode::OK, &outcome),
+        MachineResponse::Clients(clients) => json_response(StatusCode::OK, &clients),
+        MachineResponse::Txns(txns) => json_response(StatusCode::OK, &txns),
+        MachineResponse::Client(client) => json_response(StatusCode::OK, client.as_ref()),
+        MachineResponse::Audit(feed) => json_response(StatusCode::OK, &feed),
+        MachineResponse::Stuck(list) => json_response(StatusCode::OK, &list),
+        MachineResponse::Participants(list) => json_response(StatusCode::OK, &list),
+        MachineResponse::Problem(problem) => Err(*problem),
     }
 }
 
@@ -180,7 +180,7 @@ fn to_response(result: Answer) -> Result<Response, Problem> {
 mod tests {
     use super::*;
 
-    /// Builds a request that lists clients. `Of` selects those of one sink, and `From` those with a name prefix.
+    /// Builds a request that lists clients.
     fn list(names: ClientNames) -> PartitionRequest {
         PartitionRequest::StateMachine(Request::Clients { names, visible: NameSet::all(), page: Page::default() })
     }
@@ -208,11 +208,11 @@ mod tests {
         // ends in a number, which must not be mistaken for the number of a client.
         let sink: ratified_protocol::ClientName = "orders.7".parse().unwrap();
         assert_eq!(
-            partition_of(list(ClientNames::Of(sink.clone()))),
+            partition_of(list(ClientNames::OfSink(sink.clone()))),
             Some(partitions.of(&"orders.7.3".parse().unwrap()).number())
         );
         // A list by prefix spans all partitions.
-        assert_eq!(partition_of(list(ClientNames::From("a".to_owned()))), None);
+        assert_eq!(partition_of(list(ClientNames::WithPrefix("a".to_owned()))), None);
         // `belongs_to_each` returns whether partition 0, and whether partition 1, may execute the request.
         let first_two = [Partition::FIRST, partitions.get(1).unwrap()];
         let belongs_to_each =

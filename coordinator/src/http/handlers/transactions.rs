@@ -59,10 +59,5 @@ pub(crate) fn ack(mut params: RequestParams, body: &[u8]) -> Result<Request, Pro
 
 /// `GET /v1/txns`
 pub(crate) fn list(params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
-    // On this route, `txnId` is an optional filter. `TxnFilter` has no field for it, so it travels in the page token.
-    let page = match params.txn_id().ok() {
-        Some(id) => params.page.only_txn(id),
-        None => params.page,
-    };
-    Ok(Request::Txns { filter: params.filter, visible: params.visible, page })
+    Ok(Request::Txns { filter: params.filter, visible: params.visible, page: params.page })
 }

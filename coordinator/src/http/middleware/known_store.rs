@@ -55,11 +55,12 @@ mod tests {
             let headers = [(KNOWN.clone(), HeaderValue::try_from(text).unwrap())];
             parse(&HeaderMap::from_iter(headers)).map(|known| known.map(|known| known.to_string()))
         };
-        let header_for =
-            |loads: u8| format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.{loads}.6ba7b8109dad41d180b400c04fd430c8");
+        let header_for = |load_count: u8| {
+            format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.{load_count}.6ba7b8109dad41d180b400c04fd430c8")
+        };
         // The second value hits the cache. The third and fourth each replace the cached value.
-        for loads in [1, 1, 2, 1] {
-            assert_eq!(round_trip(&header_for(loads)), Ok(Some(header_for(loads))));
+        for load_count in [1, 1, 2, 1] {
+            assert_eq!(round_trip(&header_for(load_count)), Ok(Some(header_for(load_count))));
         }
         // Upper case is invalid, even though the same header in lower case is cached.
         assert_eq!(round_trip(&header_for(1).to_uppercase()).unwrap_err().code, Code::InvalidArgument);

@@ -262,7 +262,7 @@ pub(crate) fn check_body(caller: &Caller, request: &mut Request) -> Result<(), M
         | Request::OpenRestored { .. }
         | Request::Decisions { .. }
         | Request::Checks { .. }
-        | Request::Operate(_)
+        | Request::Operator(_)
         | Request::Stuck { .. }
         | Request::Participants { .. }
         | Request::Audit { .. }

@@ -89,8 +89,7 @@ impl RequestParams {
             "pageToken" => self.page.token = Some(value),
             "state" => self.filter.state = Some(parse_state(name, &value)?),
             "client" => self.filter.client = Some(value.parse().map_err(|e| invalid(name, e))?),
-            // As a list filter, the id is stored in the same field as the `{txnId}` of a path.
-            "txnId" => self.set_path_param(name, &value)?,
+            "txnId" => self.filter.txn_id = Some(value.parse().map_err(|e| invalid(name, e))?),
             "clientPrefix" => self.filter.client_prefix = Some(value),
             "dryRun" => self.is_dry_run = parse_bool(name, &value)?,
             "newest" => self.is_newest = parse_bool(name, &value)?,

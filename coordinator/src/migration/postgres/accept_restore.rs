@@ -13,8 +13,9 @@
 //!
 //! The steps are:
 //!
-//! 1. Replace the *owner row*, which identifies the only process that may write, by an owner epoch (`loads`, the *load
-//!    number*) and a random `nonce`. The new row has a new store UUID, and the state `Accepting`, which blocks serving.
+//! 1. Replace the *owner row*, which identifies the only process that may write, by an owner epoch (`load_count`, the
+//!    *load number*) and a random `nonce`. The new row has a new store UUID, and the state `Accepting`, which blocks
+//!    serving.
 //! 2. Restore the records.
 //! 3. Mark the store as ready.
 
@@ -69,7 +70,7 @@ fn next_owner(previous: Owner, nonce: LoadNonce) -> Result<Owner, MoveError> {
         store_id: Uuid::new_v4(),
         state: StoreState::Accepting,
         // Jump far beyond every load number that the lost writes can have used.
-        loads: Restoration::loads(previous.loads),
+        load_count: Restoration::next_load_count(previous.load_count),
         nonce,
     })
 }
@@ -84,7 +85,7 @@ fn restore_records(store: &mut PostgresStore, owner: &Owner, records: &Records) 
     }
     // `restoration` holds the rules for changing the records, and `into_restored` applies them.
     let restoration = new_restoration(&contents)?;
-    let new_id = StoreId::new(owner.store_id, owner.loads);
+    let new_id = StoreId::new(owner.store_id, owner.load_count);
     let (mut restored, counts) = contents.into_restored(&restoration, new_id, owner.nonce);
     // `batch` is the number of the last write. The restore is the next one.
     restored.batch += 1;

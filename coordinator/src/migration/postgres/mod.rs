@@ -32,6 +32,6 @@ fn new_nonce() -> LoadNonce {
 /// Returns the owner row, or an error if there is none, which means that no store exists at `location`.
 fn require_owner(owner: Option<Owner>, location: &str) -> Result<Owner, MoveError> {
     owner.ok_or_else(|| {
-        MoveError::Refused(format!("no store exists in {location}; check postgres_url and postgres_schema"))
+        MoveError::Rejected(format!("no store exists in {location}; check postgres_url and postgres_schema"))
     })
 }

@@ -1,13 +1,13 @@
 //! Migrates a store from a PostgreSQL schema to a data directory. This implements `ratifyd move --to-dir`.
 //!
 //! The schema's *owner row* holds the store's UUID and state. It also identifies the only process that may write, by an
-//! owner epoch (`loads`) and a random *nonce*.
+//! owner epoch (`load_count`) and a random *nonce*.
 //!
 //! 1. Replace the owner row, which fences other writers, and read the records.
 //! 2. Mark the directory as importing, and write the records. The mark has the migration's nonce too, so a repeated
 //!    command can recognize its own copy.
 //! 3. Read the directory back and compare it.
-//! 4. Retire the schema by marking it as moved (`Step::GiveUp`).
+//! 4. Retire the schema by marking it as moved (`Step::Retire`).
 //! 5. Remove the directory's importing mark (`Step::Enable`).
 
 use ratified_protocol::StoreId;
@@ -29,7 +29,7 @@ use crate::{
 /// fenced. Jobs need no changes.
 ///
 /// # Errors
-/// See [`MoveError`]. The copy in PostgreSQL stays authoritative until [`Step::GiveUp`].
+/// See [`MoveError`]. The copy in PostgreSQL stays authoritative until [`Step::Retire`].
 pub fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     let mut source = open_postgres(config)?;
     let location = source.location();
@@ -46,12 +46,12 @@ pub fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result
         Some(Owner { state: StoreState::Ready, store_id, .. }) if store_id == initial_owner.store_id => {
             Ok(Owner::successor_of(previous, nonce))
         }
-        _ => Err(MoveError::Refused(format!("another command has changed {location}; repeat this one"))),
+        _ => Err(MoveError::Rejected(format!("another command has changed {location}; repeat this one"))),
     })?;
     let records = source.read_records()?;
     // A store whose first start was interrupted has no records.
     let parts = if records.is_empty() { Vec::new() } else { vec![StoreContents::decode(records)?] };
-    let new_id = StoreId::new(owner.store_id, owner.loads);
+    let new_id = StoreId::new(owner.store_id, owner.load_count);
     // PostgreSQL has at most one partition, so there is nothing to merge. `merge_partitions` is called because it also
     // adds the migration to the store's history of owners, by which clients detect a rollback.
     let contents = merge_partitions(parts, new_id.clone(), nonce);
@@ -61,7 +61,7 @@ pub fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result
     // `load` creates the empty store and opens it for writing. There are no records to visit.
     target.load(&mut |_, _| Ok(()))?;
     write_and_verify(&mut target, contents, total, on_progress)?;
-    on_progress(Step::GiveUp.started(total));
+    on_progress(Step::Retire.started(total));
     source.set_state(StoreState::Moved)?;
     on_progress(Step::Enable.started(total));
     target.finish_import()?;
@@ -85,5 +85,5 @@ fn resume(
         TargetState::Store(id) if *id == owner.store_id => {}
         _ => return Err(MoveError::rejected("the store was already moved to another directory; serve it there")),
     }
-    Ok(Moved { store: StoreId::new(owner.store_id, owner.loads), records: None })
+    Ok(Moved { store: StoreId::new(owner.store_id, owner.load_count), records: None })
 }

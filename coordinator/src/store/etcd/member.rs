@@ -172,7 +172,7 @@ impl Member {
                 tracing::warn!(user, %endpoint, "etcd_user is ignored: etcd has authentication disabled");
                 return Ok(None);
             }
-            Err(RequestError { cause, .. }) if cause.classify() == ErrorClass::Refused => {
+            Err(RequestError { cause, .. }) if cause.classify() == ErrorClass::Rejected => {
                 return Err(RequestError::credentials(format!(
                     "{endpoint} rejected the login of {user:?} ({cause}); check etcd_user and etcd_password_file {file}"
                 )));

@@ -27,12 +27,3 @@ pub use gateway::{DbSize, Gateway, GatewayError, GatewayOptions, Login};
 pub(crate) use health::{Condition, EtcdHealth};
 pub use store::{ClaimRequest, EtcdOptions, EtcdStore};
 pub use version::EtcdVersion;
-
-pub use crate::{
-    config::{Endpoint, EndpointError},
-    tls::{TlsError, TlsFiles},
-};
-
-// A former name, kept for compatibility. Only the API compatibility check sets `released_paths`.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use self::ClaimRequest as Seat;

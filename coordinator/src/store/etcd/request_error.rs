@@ -37,7 +37,7 @@ impl From<RequestError> for EtcdError {
 impl RequestError {
     /// Creates an error for a request that etcd did not respond to, and may or may not have applied.
     pub(super) fn no_response(kind: RequestErrorKind, problem: String) -> Self {
-        Self { cause: EtcdError::Unanswered(problem), kind }
+        Self { cause: EtcdError::NoResponse(problem), kind }
     }
 
     /// Creates an error for missing or rejected credentials. A running coordinator retries it, because the password
@@ -140,7 +140,7 @@ mod tests {
     fn a_proxy_error_is_retried_and_quoted_on_one_short_line() {
         let error = response(502, &"bad\ngateway".repeat(1000));
         let text = error.cause.to_string();
-        assert_eq!((error.kind, error.cause.classify()), (RequestErrorKind::Other, ErrorClass::Again));
+        assert_eq!((error.kind, error.cause.classify()), (RequestErrorKind::Other, ErrorClass::Retry));
         assert!(text.contains(r#"HTTP 502 "bad\ngateway"#) && text.len() < 400, "{text}");
     }
 }

@@ -1,6 +1,6 @@
 //! The [`Store`] for one partition of a cluster's data in etcd.
 //!
-//! 1. `claim` makes this coordinator the partition's owner. The *claim* has an owner epoch (`loads`) and a random
+//! 1. `claim` makes this coordinator the partition's owner. The *claim* has an owner epoch (`load_count`) and a random
 //!    `nonce`. It is the fencing token that etcd compares on every write.
 //! 2. `load` reads the partition's records.
 //! 3. `write` appends each batch to the partition's log. A background task compacts that log, which option names and
@@ -14,12 +14,13 @@ use std::{
 };
 
 use ratified_cluster::{
-    Keys, Log, NodeId, Partition, View,
     compaction::{CompactionThresholds, FinishedCompaction},
-    log::LoadPartition,
+    log::{LoadPartition, Log},
     machine::{Machine, MachineError},
+    membership::View,
     ownership::{ClaimPartition, ClaimResult, ConfirmOwnership, FencingToken},
-    schema,
+    partition::Partition,
+    schema::{self, Keys, NodeId},
 };
 use ratified_protocol::LoadNonce;
 use tokio::{runtime::Handle, task::JoinHandle};
@@ -47,11 +48,11 @@ pub struct ClaimRequest {
 #[derive(Debug, Clone, Copy)]
 pub struct EtcdOptions {
     /// The timeout of a request, including its retries.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The maximum size of a log entry, in bytes.
     pub max_entry_bytes: usize,
     /// The log sizes that trigger a compaction.
-    pub fold: CompactionThresholds,
+    pub compaction: CompactionThresholds,
 }
 
 /// One partition in etcd. Its methods block the calling thread; log compaction runs as a task on the runtime.
@@ -87,7 +88,7 @@ impl EtcdStore {
 
     /// Returns the shared slot that receives the fencing token when the claim succeeds. It outlives the store, so that
     /// the caller can release the partition.
-    pub fn hold(&self) -> Arc<OnceLock<FencingToken>> {
+    pub(crate) fn token_slot(&self) -> Arc<OnceLock<FencingToken>> {
         self.token.clone()
     }
 
@@ -102,35 +103,35 @@ impl EtcdStore {
     fn token_for(&self, claim: Claim) -> Result<FencingToken, StoreError> {
         let token = self.claimed_token()?;
         let current = token.claim();
-        if current.loads == claim.loads && current.nonce == claim.nonce {
+        if current.load_count == claim.load_count && current.nonce == claim.nonce {
             Ok(token)
         } else {
-            Err(StoreError::LostOwnership { ours: claim.loads, found: current.loads })
+            Err(StoreError::LostOwnership { ours: claim.load_count, found: current.load_count })
         }
     }
 
     /// Runs a state machine against etcd, and blocks until it is done. `action` names it in errors.
     fn drive<M: Machine>(&self, action: &'static str, machine: M) -> Result<M::Done, StoreError> {
-        let result = self.runtime.block_on(self.gateway.drive(machine, self.options.patience));
+        let result = self.runtime.block_on(self.gateway.drive(machine, self.options.timeout));
         result.map_err(|error| self.to_store_error(action, error))
     }
 
     fn to_store_error(&self, action: &'static str, error: MachineError) -> StoreError {
         match error {
             MachineError::Lost { found, .. } => {
-                let ours = self.token.get().map_or(0, |token| token.claim().loads);
-                StoreError::LostOwnership { ours, found: found.map_or(0, |claim| claim.loads) }
+                let ours = self.token.get().map_or(0, |token| token.claim().load_count);
+                StoreError::LostOwnership { ours, found: found.map_or(0, |claim| claim.load_count) }
             }
             MachineError::Restored(problem) => StoreError::Restored { problem },
             MachineError::Damaged(damage) => StoreError::damaged(damage.place, damage.problem),
-            MachineError::Refused(problem) => StoreError::rejected(action, problem),
+            MachineError::Rejected(problem) => StoreError::rejected(action, problem),
             error => StoreError::indeterminate(action, error),
         }
     }
 
     /// Applies the result of a finished compaction to `log`. Waits for a running one if the log has grown too long.
     fn finish_compaction(&mut self, log: &mut Log) -> Result<(), StoreError> {
-        let must_wait = log.must_wait_for_compaction(&self.options.fold);
+        let must_wait = log.must_wait_for_compaction(&self.options.compaction);
         let Some(task) = self.compaction.take_if(|task| must_wait || task.is_finished()) else { return Ok(()) };
         let result = self.runtime.block_on(task).map_err(|error| StoreError::indeterminate("fold", error))?;
         let finished = result.map_err(|error| self.to_store_error("fold", error))?;
@@ -139,12 +140,12 @@ impl EtcdStore {
     }
 
     fn start_compaction_if_due(&mut self, log: &Log, token: FencingToken) {
-        if self.compaction.is_some() || !log.needs_compaction(&self.options.fold) {
+        if self.compaction.is_some() || !log.needs_compaction(&self.options.compaction) {
             return;
         }
         if let Some(machine) = log.start_compaction(token) {
             let gateway = self.gateway.clone();
-            let timeout = self.options.patience;
+            let timeout = self.options.timeout;
             self.compaction = Some(self.runtime.spawn(async move { gateway.drive(machine, timeout).await }));
         }
     }
@@ -188,14 +189,14 @@ impl Store for EtcdStore {
     fn claim(&mut self, nonce: LoadNonce) -> Result<Option<u64>, StoreError> {
         let ClaimRequest { keys, view, partition, node, url } = self.claim_request.clone();
         match self.drive("claim", ClaimPartition::new(keys, &view, partition, node, url, nonce))? {
-            ClaimResult::Ours(token) => {
-                let loads = token.claim().loads;
+            ClaimResult::Claimed(token) => {
+                let load_count = token.claim().load_count;
                 self.token
                     .set(*token)
                     .map_err(|_| StoreError::rejected("claim", "the partition is already claimed"))?;
-                Ok(Some(loads))
+                Ok(Some(load_count))
             }
-            ClaimResult::Missed => Err(StoreError::rejected("claim", "the cluster changed concurrently")),
+            ClaimResult::Failed => Err(StoreError::rejected("claim", "the cluster changed concurrently")),
         }
     }
 

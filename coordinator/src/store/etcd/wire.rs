@@ -3,7 +3,7 @@
 //! Keys and values are in base64, and 64-bit numbers are strings. A response omits fields that are `false`, 0 or empty.
 //! The names of the deserialized types appear in error messages, so renaming one changes the output.
 //!
-//! Types with `Answer` in their name are responses. A `Txn`'s `then` and `otherwise` are etcd's `success` and
+//! Types with `MachineResponse` in their name are responses. A `Txn`'s `then` and `otherwise` are etcd's `success` and
 //! `failure`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -183,23 +183,23 @@ impl Envelope {
 
 /// The response to a transaction.
 #[derive(Deserialize)]
-struct AnswerBody {
+struct ResponseBody {
     header: Header,
     #[serde(default)]
     succeeded: bool,
     #[serde(default)]
-    responses: Vec<OpAnswer>,
+    responses: Vec<OpResponse>,
 }
 
 /// The response to one operation of a transaction.
 #[derive(Deserialize)]
-enum OpAnswer {
+enum OpResponse {
     #[serde(rename = "response_put")]
     Put(Ignored),
     #[serde(rename = "response_delete_range")]
     DeleteRange(Ignored),
     #[serde(rename = "response_range")]
-    Range(RangeAnswer),
+    Range(RangeResponse),
 }
 
 #[derive(Deserialize)]
@@ -207,7 +207,7 @@ struct Ignored {}
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct RangeAnswer {
+struct RangeResponse {
     kvs: Vec<Pair>,
     more: bool,
 }
@@ -224,7 +224,7 @@ struct Pair {
 /// # Errors
 /// The body is malformed, or does not match the transaction's operations. The transaction's result is then unknown.
 pub(super) fn decode(txn: &Txn, body: &[u8]) -> Result<TxnResponse, String> {
-    let body: AnswerBody =
+    let body: ResponseBody =
         serde_json::from_slice(body).map_err(|error| format!("cannot parse the transaction response: {error}"))?;
     let ops = if body.succeeded { &txn.then } else { &txn.otherwise };
     let results: Vec<_> = body.responses.into_iter().map(op_result).collect();
@@ -236,11 +236,11 @@ pub(super) fn decode(txn: &Txn, body: &[u8]) -> Result<TxnResponse, String> {
     Ok(TxnResponse { revision: Revision(body.header.revision.as_u64()), succeeded: body.succeeded, results })
 }
 
-fn op_result(response: OpAnswer) -> OpResult {
+fn op_result(response: OpResponse) -> OpResult {
     match response {
-        OpAnswer::Put(_) => OpResult::Put,
-        OpAnswer::DeleteRange(_) => OpResult::Deleted,
-        OpAnswer::Range(range) => {
+        OpResponse::Put(_) => OpResult::Put,
+        OpResponse::DeleteRange(_) => OpResult::Deleted,
+        OpResponse::Range(range) => {
             let pairs = range.kvs.into_iter().map(|pair| (pair.key.0, pair.value.0)).collect();
             OpResult::Found(RangeResult { pairs, more: range.more })
         }

@@ -13,7 +13,7 @@ use siphasher::sip128::{Hasher128 as _, SipHasher24};
 use uuid::Uuid;
 
 /// The size of a key and of a hash, in bytes.
-pub const CHAIN_BYTES: usize = 16;
+pub(crate) const CHAIN_BYTES: usize = 16;
 
 /// A store's secret key. Valid segment headers and batches cannot be produced without it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Key {
     }
 
     /// Generates a random key.
-    pub fn at_random() -> Self {
+    pub fn generate() -> Self {
         // The version and variant bits of a UUID are fixed. Hashing one UUID under another makes all bits random.
         let seed = Self(Uuid::new_v4().into_bytes());
         Self(seed.hash([Uuid::new_v4().as_bytes()]).0)
@@ -92,6 +92,6 @@ mod tests {
 
     #[test]
     fn generated_keys_differ() {
-        assert_ne!(Key::at_random(), Key::at_random());
+        assert_ne!(Key::generate(), Key::generate());
     }
 }

@@ -345,7 +345,3 @@ impl<'a> Cursor<'a> {
 #[cfg(test)]
 #[path = "format_tests.rs"]
 mod tests;
-
-// A former name, kept for compatibility. Only the API compatibility check sets `released_paths`.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use self::BatchPosition as Place;

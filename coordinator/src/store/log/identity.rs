@@ -36,7 +36,7 @@ pub(super) struct Identity {
 impl Identity {
     /// Generates the identity of a new store.
     pub(super) fn random() -> Self {
-        Self { cluster_id: Uuid::new_v4(), key: Key::at_random() }
+        Self { cluster_id: Uuid::new_v4(), key: Key::generate() }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

@@ -129,7 +129,7 @@ impl LockedDir {
     /// have read another directory than the one that it writes to.
     ///
     /// # Errors
-    /// [`StoreError::Refused`] if another directory has taken the path, or an I/O error.
+    /// [`StoreError::Rejected`] if another directory has taken the path, or an I/O error.
     pub(super) fn check_not_replaced(&self) -> Result<(), StoreError> {
         let path = &self.root.path;
         let at_path = std::fs::metadata(path).map_err(file_error("inspect", path))?;

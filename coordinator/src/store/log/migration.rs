@@ -216,7 +216,7 @@ mod tests {
         store.load(&mut |_, _| Ok(())).unwrap();
         let change = Change { key: vec![1], value: Some(vec![value]) };
         // The embedded store ignores this fencing token.
-        let claim = Claim { loads: 1, nonce: nonce(0) };
+        let claim = Claim { load_count: 1, nonce: nonce(0) };
         store.write(claim, Batch { number: 1, changes: vec![change], ..Batch::default() }).unwrap();
         store.sync().unwrap();
     }

@@ -54,10 +54,9 @@
 //   Directory  directory.rs, locked_dir.rs, files.rs, identity.rs (`STORE`), mark.rs (`MARK`)
 //   Tools      snapshot.rs and offline.rs for backups; migration.rs and legacy.rs for migrations
 
-pub mod chain;
-pub mod format;
-#[doc(hidden)]
-pub mod legacy;
+pub(crate) mod chain;
+pub(crate) mod format;
+pub(crate) mod legacy;
 
 mod directory;
 mod files;
@@ -110,25 +109,15 @@ pub struct EmbeddedOptions {
     pub mark_interval: Duration,
     /// The maximum size of a segment, in bytes.
     pub segment_bytes: u64,
-    /// Ignored.
-    #[deprecated(since = "0.2.0", note = "the store has no cache; remove this setting")]
-    pub cache_bytes: u64,
     /// The ID to use if the store is created. With `None`, it gets a random one.
     pub(crate) cluster_id: Option<Uuid>,
 }
 
 impl EmbeddedOptions {
     /// Returns the default options for a data directory.
-    #[allow(deprecated, reason = "the ignored field needs a value")]
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         let mark_interval = Duration::from_millis(100);
-        Self {
-            data_dir: data_dir.into(),
-            mark_interval,
-            segment_bytes: 64 * 1024 * 1024,
-            cache_bytes: 32 * 1024 * 1024,
-            cluster_id: None,
-        }
+        Self { data_dir: data_dir.into(), mark_interval, segment_bytes: 64 * 1024 * 1024, cluster_id: None }
     }
 }
 

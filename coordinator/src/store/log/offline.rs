@@ -26,7 +26,7 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// [`StoreError::Locked`] if a coordinator is using it, or any error that would stop a coordinator from starting.
-    pub fn read_copy(dir: &Path, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+    pub(crate) fn read_copy(dir: &Path, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         // Reject a store that is still in the format of an earlier release.
         legacy::ensure_migrated(dir)?;
         let _lock = lock_shared(dir)?;

@@ -23,7 +23,7 @@ use crate::store::Change;
 pub(super) const WEEK: Duration = Duration::from_secs(604_800);
 pub(super) const SEGMENT_BYTES: u64 = 65_536;
 /// A fencing token, which every write must pass but this store ignores.
-pub(super) const CLAIM: Claim = Claim { loads: 1, nonce: LoadNonce::new(Uuid::nil()) };
+pub(super) const CLAIM: Claim = Claim { load_count: 1, nonce: LoadNonce::new(Uuid::nil()) };
 
 pub(super) type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 

@@ -68,20 +68,20 @@ pub(crate) struct Owner {
     pub(crate) store_id: Uuid,
     pub(crate) state: StoreState,
     /// The load number.
-    pub(crate) loads: u64,
+    pub(crate) load_count: u64,
     pub(crate) nonce: LoadNonce,
 }
 
 impl Owner {
     pub(crate) const fn claim(&self) -> Claim {
-        Claim { loads: self.loads, nonce: self.nonce }
+        Claim { load_count: self.load_count, nonce: self.nonce }
     }
 
     /// Returns the owner row for the load after `previous`, or for a new store if there is no previous owner.
     pub(crate) fn successor_of(previous: Option<Self>, nonce: LoadNonce) -> Self {
         match previous {
-            Some(previous) => Self { loads: previous.loads.saturating_add(1), nonce, ..previous },
-            None => Self { store_id: Uuid::new_v4(), state: StoreState::Ready, loads: 1, nonce },
+            Some(previous) => Self { load_count: previous.load_count.saturating_add(1), nonce, ..previous },
+            None => Self { store_id: Uuid::new_v4(), state: StoreState::Ready, load_count: 1, nonce },
         }
     }
 }
@@ -126,8 +126,8 @@ impl Ownership {
         let ours = self.owner;
         let Some(stored) = observed.owner else { return Err(StoreError::Restored { problem: LOST_STORE }) };
         // A successor has a higher load number. Any other claim means that ours was rolled back.
-        let has_lost_claim = stored.loads <= ours.loads && stored.nonce != ours.nonce;
-        let superseded = StoreError::LostOwnership { ours: ours.loads, found: stored.loads };
+        let has_lost_claim = stored.load_count <= ours.load_count && stored.nonce != ours.nonce;
+        let superseded = StoreError::LostOwnership { ours: ours.load_count, found: stored.load_count };
         if stored.store_id != ours.store_id {
             // `accept-restore` gives the store a new ID and a higher load number, which counts as a takeover.
             return Err(if has_lost_claim { StoreError::Restored { problem: LOST_STORE } } else { superseded });
@@ -158,8 +158,8 @@ mod tests {
         LoadNonce::new(Uuid::from_u128(number))
     }
 
-    fn owner(store: u128, loads: u64, nonce_number: u128) -> Owner {
-        Owner { store_id: Uuid::from_u128(store), state: StoreState::Ready, loads, nonce: nonce(nonce_number) }
+    fn owner(store: u128, load_count: u64, nonce_number: u128) -> Owner {
+        Owner { store_id: Uuid::from_u128(store), state: StoreState::Ready, load_count, nonce: nonce(nonce_number) }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The [`Store`] for PostgreSQL. The [parent module](super) describes the protocol.
 //!
 //! 1. `claim` writes a fencing token to the *owner row*, which locks out earlier coordinators. The token is a *load
-//!    number* (`loads`), which grows with each start like a Raft term, and a random nonce.
+//!    number* (`load_count`), which grows with each start like a Raft term, and a random nonce.
 //! 2. `load` replays the log table, which has one row per batch.
 //! 3. `write` appends a row if the owner row still holds the token. The row's `needs_from` is the oldest batch that is
 //!    still needed. Compaction advances it, and the earlier rows are then deleted.
@@ -192,7 +192,7 @@ impl PostgresStore {
     fn ownership_for(&self, claim: Claim) -> Result<Ownership, StoreError> {
         let ownership = self.current_ownership()?;
         if ownership.owner.claim() != claim {
-            return Err(StoreError::LostOwnership { ours: claim.loads, found: ownership.owner.loads });
+            return Err(StoreError::LostOwnership { ours: claim.load_count, found: ownership.owner.load_count });
         }
         Ok(ownership)
     }
@@ -244,7 +244,7 @@ impl Store for PostgresStore {
             }
             Ok(Owner::successor_of(previous, nonce))
         })?;
-        Ok(Some(owner.loads))
+        Ok(Some(owner.load_count))
     }
 
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {

@@ -131,7 +131,7 @@ impl Tables {
                 let problem = format!("format {format} in state {state:?} is not supported; upgrade ratifyd");
                 return Err(StoreError::damaged(self.options.to_string(), problem).into());
             };
-            observation.owner = Some(Owner { store_id: row.try_get(2)?, state, loads: number_at(4)?, nonce });
+            observation.owner = Some(Owner { store_id: row.try_get(2)?, state, load_count: number_at(4)?, nonce });
         }
         if let Some(nonce) = nonce_at(8)? {
             observation.end = Some(LogEnd { batch: number_at(6)?, needs_from: number_at(7)?, nonce });
@@ -295,17 +295,27 @@ fn query_range(connection: &mut Connection, sql: &str, range: &RangeInclusive<u6
 struct OwnerColumns {
     store_id: Uuid,
     state: &'static str,
-    loads: i64,
+    load_count: i64,
     nonce: Uuid,
 }
 
 impl OwnerColumns {
     fn of(owner: &Owner) -> Self {
         let nonce = Uuid::from_bytes(*owner.nonce.as_bytes());
-        Self { store_id: owner.store_id, state: owner.state.as_str(), loads: owner.loads.cast_signed(), nonce }
+        Self {
+            store_id: owner.store_id,
+            state: owner.state.as_str(),
+            load_count: owner.load_count.cast_signed(),
+            nonce,
+        }
     }
 
     fn parameters(&self) -> [(&(dyn tokio_postgres::types::ToSql + Sync), Type); 4] {
-        [(&self.store_id, Type::UUID), (&self.state, Type::TEXT), (&self.loads, Type::INT8), (&self.nonce, Type::UUID)]
+        [
+            (&self.store_id, Type::UUID),
+            (&self.state, Type::TEXT),
+            (&self.load_count, Type::INT8),
+            (&self.nonce, Type::UUID),
+        ]
     }
 }

@@ -16,4 +16,4 @@ mod subscriber;
 pub use escape::LogFormat;
 pub(crate) use queue::dropped_lines;
 pub(crate) use state_changes::{check_result, operator_action, ownership_change, transition};
-pub use stderr::{flush_log, log_to_stderr, print_exit_message};
+pub use stderr::{flush_log, log_to_stderr, print_to_stderr};

@@ -45,8 +45,8 @@ pub(crate) fn transition(transition: &Transition, trace: Option<TraceId>, is_qui
 /// Logs the response to a *check-back*, in which the coordinator requests a prepared transaction's outcome from a group
 /// of producers. `number` counts the transaction's checks, and `by` is the name that the responding producer gave.
 pub(crate) fn check_result(event: &CheckBackEvent) {
-    let CheckBackEvent { client, txn_id: txn, group, answer, number, by } = event;
-    let answer = answer.as_str();
+    let CheckBackEvent { client, txn_id: txn, group, verdict, number, by } = event;
+    let answer = verdict.as_str();
     let by = quoted_or_dash(by.as_ref());
     tracing::info!(target: TARGET, %client, %txn, %group, answer, number, by, "check result received");
 }
@@ -101,7 +101,7 @@ pub(crate) fn operator_action(number: u64, record: &AuditRecord) {
     tracing::info!(
         target: TARGET,
         audit = number,
-        act = record.act.as_str(),
+        act = record.action.as_str(),
         client = client.map(tracing::field::display),
         txn = txn.map(tracing::field::display),
         participant = participant.map(tracing::field::display),

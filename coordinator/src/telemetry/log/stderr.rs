@@ -63,7 +63,7 @@ fn parse_filter(directives: &str) -> Result<Targets, ParseError> {
 ///
 /// After [`log_to_stderr`], the message is queued after the pending log lines, so a blocked stderr cannot block the
 /// caller. Call [`flush_log`] before exiting.
-pub fn print_exit_message(message: &str) {
+pub fn print_to_stderr(message: &str) {
     let text = format_exit_message(message);
     match STDERR_QUEUE.get() {
         Some(queue) => queue.push_exit_message(&text),

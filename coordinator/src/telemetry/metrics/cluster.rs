@@ -12,7 +12,7 @@ use std::{
 
 use metrics::{Counter, Gauge};
 use metrics_exporter_prometheus::PrometheusRecorder;
-use ratified_cluster::{Partition, routing::ForwardFailure};
+use ratified_cluster::{partition::Partition, routing::ForwardFailure};
 use ratified_protocol::PartitionState;
 
 use super::{counter, gauge};
@@ -153,8 +153,8 @@ impl ClusterMetrics {
         let counter = match failure {
             None => &self.forwards_completed,
             Some(ForwardFailure::NotOwner) => &self.forwards_not_owner,
-            Some(ForwardFailure::Unreached) => &self.forwards_unreachable,
-            Some(ForwardFailure::Cut) => &self.forwards_interrupted,
+            Some(ForwardFailure::NotSent) => &self.forwards_unreachable,
+            Some(ForwardFailure::NoResponse) => &self.forwards_interrupted,
         };
         counter.increment(1);
     }

@@ -453,7 +453,7 @@ fn state_machine_counters() -> Vec<CounterRow> {
             counter("ratified_fenced_calls_total", "Requests rejected because a newer owner has opened the client."),
             |s| s.fenced_calls,
         ),
-        (counter("ratified_checks_told_total", "Half-message checks delivered to groups."), |s| s.checks_told),
+        (counter("ratified_checks_told_total", "Half-message checks delivered to groups."), |s| s.checks_delivered),
         (counter("ratified_checks_unknown_total", "Half-message checks with the result UNKNOWN."), |s| {
             s.checks_unknown
         }),

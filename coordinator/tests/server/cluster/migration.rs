@@ -10,8 +10,11 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use ratified_cluster::Partitions;
-use ratified_coordinator::{Config, Coordinator, backup, migration};
+use ratified_cluster::partition::Partitions;
+use ratified_coordinator::{
+    Config, Coordinator,
+    spi::{check_store, migration},
+};
 use ratified_servers::{Etcd, launcher::Signal};
 use reqwest::header::HeaderMap;
 use rustix::process::{Pid, kill_process};
@@ -205,8 +208,8 @@ async fn store_is_split_into_partitions_and_merged_again() {
     let mut steps = Vec::new();
     let moved = migration::to_etcd(&config, &mut |progress| steps.push(progress.step)).await.unwrap();
     steps.dedup();
-    use migration::Step::{Compare, Enable, GiveUp, Reach, Read, Write};
-    assert_eq!(steps, [Reach, Read, Write, Compare, GiveUp, Enable]);
+    use migration::Step::{Compare, Connect, Enable, Read, Retire, Write};
+    assert_eq!(steps, [Connect, Read, Write, Compare, Retire, Enable]);
     assert!(moved.records.unwrap() > CLIENTS as u64);
     let claims = etcd.ctl(&["get", "ratified/claims/", "--prefix", "--keys-only"]);
     assert_eq!(claims.split_whitespace().count(), 7);
@@ -215,7 +218,7 @@ async fn store_is_split_into_partitions_and_merged_again() {
     let back = migration::to_dir(&config, &mut |_| {}).await.unwrap();
     assert_eq!(back.store.cluster_id(), moved.store.cluster_id());
     assert!(back.store.max_load_count() > moved.store.max_load_count());
-    assert_eq!(backup::check(&config.data_dir).unwrap().findings, []);
+    assert_eq!(check_store(&config.data_dir).unwrap().findings, []);
     let handle = Coordinator::start(config).await.unwrap();
     for (client, before) in before.iter().enumerate() {
         assert_eq!(preserved_outcomes(&http, &handle.base_url(), client).await, *before);

@@ -3,7 +3,7 @@
 
 use std::{ffi::OsString, fs, path::Path, sync::Arc};
 
-use ratified_coordinator::{Coordinator, Handle, Sources};
+use ratified_coordinator::{Coordinator, Handle, spi::Sources};
 use ratified_servers::{Authority, Etcd, authority::Identity, process::wait_for};
 use reqwest::{Client, Method};
 use rustls::{

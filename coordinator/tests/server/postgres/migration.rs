@@ -8,7 +8,7 @@ use std::{
 
 use ratified_coordinator::{
     Config, Coordinator,
-    migration::{self, MoveError, Moved, Progress, ProgressCallback, Step},
+    spi::migration::{self, MoveError, Moved, Progress, ProgressCallback, Step},
 };
 use ratified_servers::postgres::JOB_ROLE;
 use serde_json::json;
@@ -70,7 +70,7 @@ type Migration = fn(&Config, &mut ProgressCallback<'_>) -> Result<Moved, MoveErr
 
 /// Interrupts a migration at each step in turn, calls `check` after each interruption, and then completes it.
 fn migrate_with_interruptions(migrate: Migration, config: &Config, check: impl Fn(Step)) {
-    for step in [Step::Write, Step::Compare, Step::GiveUp, Step::Enable] {
+    for step in [Step::Write, Step::Compare, Step::Retire, Step::Enable] {
         let mut interrupt = |progress: Progress| {
             if progress.step == step {
                 std::panic::resume_unwind(Box::new(()));

@@ -39,7 +39,7 @@ fn url(address: SocketAddr) -> String {
 
 fn config(url: &str) -> Config {
     let mut config = Config::local("not-used");
-    config.postgres.enabled = true;
+    config.store = ratified_coordinator::StoreKind::Postgres;
     url.clone_into(&mut config.postgres.url);
     config
 }

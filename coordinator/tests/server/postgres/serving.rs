@@ -2,7 +2,10 @@
 
 use ratified_coordinator::{
     Coordinator,
-    store::postgres::{PostgresOptions, PostgresStore},
+    spi::{
+        listen_with,
+        store::postgres::{PostgresOptions, PostgresStore},
+    },
 };
 use ratified_servers::{Cutter, cutter::Side, launcher::Signal, postgres::JOB_ROLE};
 use serde_json::json;
@@ -164,7 +167,7 @@ async fn the_log_stays_bounded_and_keeps_every_record() {
     let mut options = PostgresOptions::new(&config).unwrap();
     options.slack_bytes = 16 << 10;
     let store = Box::new(PostgresStore::new(options).unwrap());
-    let mut first = Coordinator::listen_with(config.clone(), store).await.unwrap();
+    let mut first = listen_with(config.clone(), store).await.unwrap();
     first.loaded().await.unwrap();
     let http = Http::to(&first);
     fill(&http).await;

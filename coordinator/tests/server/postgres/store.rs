@@ -4,7 +4,7 @@
 
 use std::{sync::Barrier, thread, time::Duration};
 
-use ratified_coordinator::store::{
+use ratified_coordinator::spi::store::{
     Batch, Change, Claim, ErrorKind, Snapshot, Store, StoreError,
     postgres::{PostgresOptions, PostgresStore},
 };
@@ -98,13 +98,13 @@ fn exactly_one_of_several_concurrent_first_starts_owns_the_store() {
     let start = |number| {
         let mut store = open(&url(postgres.address()));
         barrier.wait();
-        let claim = Claim { loads: store.claim(nonce(number)).unwrap().unwrap(), nonce: nonce(number) };
+        let claim = Claim { load_count: store.claim(nonce(number)).unwrap().unwrap(), nonce: nonce(number) };
         barrier.wait();
-        (claim.loads, store.confirm(claim).map_err(|error| error.kind()))
+        (claim.load_count, store.confirm(claim).map_err(|error| error.kind()))
     };
     let mut results =
         thread::scope(|scope| [1, 2, 3, 4].map(|n| scope.spawn(move || start(n))).map(|handle| handle.join().unwrap()));
-    results.sort_by_key(|(loads, _)| *loads);
+    results.sort_by_key(|(load_count, _)| *load_count);
     let fenced = Err(ErrorKind::LostOwnership);
     assert_eq!(results, [(1, fenced), (2, fenced), (3, fenced), (4, Ok(()))]);
 }
@@ -125,7 +125,7 @@ fn claim_or_write_whose_response_is_lost_is_applied_once() {
             cutter.deliver();
         });
     };
-    let claim = Claim { loads: 2, nonce: nonce(2) };
+    let claim = Claim { load_count: 2, nonce: nonce(2) };
     // The first fragment matches the claim's statement, and the second matches the write's.
     with_lost_responses("SET (store_id", &mut || assert_eq!(load(&mut store, 2).0, claim));
     with_lost_responses("WITH held", &mut || store.write(claim, batch(1, &[("a", Some("1"))])).unwrap());
@@ -290,7 +290,7 @@ fn each_response_has_its_class_at_the_login_and_in_a_statement() {
         connected.claim(nonce(1)).unwrap();
         gateway.refuse(Some(Refusal::Postgres(code, message)));
         // Only an error that was retried leaves the result unknown.
-        let expected = if is_temporary { ErrorKind::Indeterminate } else { ErrorKind::Refused };
+        let expected = if is_temporary { ErrorKind::Indeterminate } else { ErrorKind::Rejected };
         for mut store in [connected, new_store()] {
             let error = store.claim(nonce(2)).unwrap_err();
             assert_eq!(error.kind(), expected, "{provider}: {error}");
@@ -300,5 +300,5 @@ fn each_response_has_its_class_at_the_login_and_in_a_statement() {
 
     gateway.report_parameter("crdb_version");
     let error = new_store().claim(nonce(3)).unwrap_err();
-    assert!(error.kind() == ErrorKind::Refused && error.to_string().contains("CockroachDB"), "{error}");
+    assert!(error.kind() == ErrorKind::Rejected && error.to_string().contains("CockroachDB"), "{error}");
 }

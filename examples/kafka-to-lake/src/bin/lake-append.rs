@@ -6,17 +6,16 @@ use anyhow::Result;
 use clap::Parser;
 use ratified::{
     CoordinatorApi, JobSinkBuilder,
-    pending::FileStore,
-    sinks::{
-        delta::{
-            DeltaSink, LakeSink, TableFormat,
-            arrow::{
-                array::{RecordBatch, RecordBatchReader},
-                parquet::arrow::arrow_reader::ParquetRecordBatchReader,
-            },
+    delta::{
+        DeltaSink,
+        arrow::{
+            array::{RecordBatch, RecordBatchReader},
+            parquet::arrow::arrow_reader::ParquetRecordBatchReader,
         },
-        iceberg::{IcebergSink, IcebergTable},
     },
+    iceberg::{IcebergSink, IcebergTable},
+    lake::{LakeSink, TableFormat},
+    pending::FileStore,
 };
 
 const BATCH_ROWS: usize = 10_000;

@@ -4,7 +4,8 @@
 //! The backup may lack the latest commits. Each restored client is therefore read-only until an operator has checked
 //! the contents of the job's sink and accepts the client.
 
-use ratified_runtime::{ClientName, CoordinatorApi, protocol::AcceptRequest};
+use ratified_protocol::AcceptRequest;
+use ratified_runtime::{ClientName, CoordinatorApi};
 
 use crate::{args::ActionArgs, failure::Failure, output::Printer};
 

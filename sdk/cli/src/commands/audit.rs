@@ -1,12 +1,10 @@
 //! `ratify audit`: prints the audit log, which has a record for each operator action, such as `ratify resolve`.
 //!
-//! In a record, `act` is the kind of action and `by` is the operator. `before` and `after` are the states of the
+//! In a record, `by` is the operator. `before` and `after` are the states of the
 //! action's subject, such as a transaction.
 
-use ratified_runtime::{
-    AuditStart, CoordinatorApi,
-    protocol::{AuditActor, AuditItem, Escaped, Subject},
-};
+use ratified_protocol::{AuditActor, AuditItem, Escaped, Subject};
+use ratified_runtime::{AuditStart, CoordinatorApi};
 use tokio::time::sleep;
 
 use crate::{
@@ -73,7 +71,7 @@ fn table(records: &[AuditItem]) -> Table {
         table.push([
             format_number(record),
             format_time(record.time),
-            record.act.to_string(),
+            record.action.to_string(),
             format_subject(&record.subject),
             record.before.to_string(),
             record.after.to_string(),
@@ -91,7 +89,7 @@ fn format_line(record: &AuditItem) -> String {
     let subject = format_subject(&record.subject);
     let operator = format_operator(&record.by);
     let reason = or_dash(record.reason.as_ref());
-    let change = format!("{number}  {}  {} {subject}  {before} -> {after}", format_time(record.time), record.act);
+    let change = format!("{number}  {}  {} {subject}  {before} -> {after}", format_time(record.time), record.action);
     Escaped(&format!("{change}  {operator}: {reason}")).to_string()
 }
 

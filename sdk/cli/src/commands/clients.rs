@@ -3,10 +3,8 @@
 //! A client is the stable name under which a job runs its transactions, like Kafka's `transactional.id`. Its owner is
 //! the process that opened it last. Each open raises the client's epoch, which fences earlier owners.
 
-use ratified_runtime::{
-    ClientQuery, CoordinatorApi, TxnState,
-    protocol::{ClientItem, List},
-};
+use ratified_protocol::{ClientItem, List};
+use ratified_runtime::{ClientQuery, CoordinatorApi, TxnState};
 
 use crate::{
     failure::Failure,

@@ -1,6 +1,7 @@
 //! `ratify config`: shows the coordinator's effective configuration, and marks the keys that are not at their default.
 
-use ratified_runtime::{CoordinatorApi, protocol::ConfigAnswer};
+use ratified_protocol::ConfigResponse;
+use ratified_runtime::CoordinatorApi;
 
 use crate::{failure::Failure, output::Printer, text::Table};
 
@@ -9,7 +10,7 @@ pub(crate) async fn run(api: &CoordinatorApi, printer: Printer) -> Result<(), Fa
     printer.print(&config, format_config)
 }
 
-fn format_config(config: &ConfigAnswer) -> String {
+fn format_config(config: &ConfigResponse) -> String {
     let mut table = Table::new(["KEY", "VALUE", ""]);
     for key in &config.keys {
         let marker = if key.is_default { "" } else { "set" };

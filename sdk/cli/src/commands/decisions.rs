@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use ratified_runtime::{CoordinatorApi, ParticipantName, protocol::StuckItem};
+use ratified_protocol::{ParticipantName, StuckItem};
+use ratified_runtime::CoordinatorApi;
 
 use super::stuck;
 use crate::{failure::Failure, listing::footer, output::Printer};

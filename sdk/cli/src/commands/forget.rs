@@ -2,7 +2,8 @@
 //! name under which a job runs its transactions. The coordinator rejects this while the client has an unfinished
 //! transaction.
 
-use ratified_runtime::{ClientName, CoordinatorApi, protocol::ForgetRequest};
+use ratified_protocol::ForgetRequest;
+use ratified_runtime::{ClientName, CoordinatorApi};
 
 use crate::{args::ActionArgs, failure::Failure, output::Printer};
 

@@ -3,10 +3,8 @@
 //! A participant stages data for a transaction. It polls the coordinator for the decision, applies it and acknowledges
 //! it. The transaction stays unfinished until that acknowledgement arrives.
 
-use ratified_runtime::{
-    CoordinatorApi, ParticipantQuery,
-    protocol::{List, ParticipantItem},
-};
+use ratified_protocol::{List, ParticipantItem};
+use ratified_runtime::{CoordinatorApi, ParticipantQuery};
 
 use crate::{
     failure::Failure,

@@ -3,7 +3,8 @@
 //! A *participant*, such as a sink, stages data for a transaction, and then applies and acknowledges its commit or
 //! abort. After `ratify retire`, the coordinator does not wait for its acknowledgements. This command ends that state.
 
-use ratified_runtime::{CoordinatorApi, ParticipantName, protocol::ReinstateRequest};
+use ratified_protocol::{ParticipantName, ReinstateRequest};
+use ratified_runtime::CoordinatorApi;
 
 use crate::{args::ActionArgs, failure::Failure, output::Printer};
 

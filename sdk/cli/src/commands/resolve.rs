@@ -7,10 +7,8 @@
 //! A transaction is identified by its id and its *client*, the name under which its job runs, like Kafka's
 //! `transactional.id`.
 
-use ratified_runtime::{
-    ClientName, CoordinatorApi, TxnId, TxnState,
-    protocol::{Escaped, ResolveRequest, StuckItem, Txn},
-};
+use ratified_protocol::{Escaped, ResolveRequest, StuckItem, Txn};
+use ratified_runtime::{ClientName, CoordinatorApi, TxnId, TxnState};
 
 use super::stuck;
 use crate::{
@@ -112,8 +110,7 @@ async fn resolve_matching(
     resolve_each(api, printer, &matching.items, &request).await
 }
 
-/// Sends a dry run for each transaction, and returns the distinct effects. A preview's `means` field is a sentence that
-/// describes its effect.
+/// Sends a dry run for each transaction, and returns the distinct effects.
 async fn preview_effects(
     api: &CoordinatorApi,
     items: &[StuckItem],
@@ -123,9 +120,9 @@ async fn preview_effects(
     for StuckItem { txn, .. } in items {
         let response = api.dry_run().resolve(&txn.client_name, txn.txn_id, request).await?;
         if let Some(preview) = response.dry_run
-            && !effects.contains(&preview.means)
+            && !effects.contains(&preview.description)
         {
-            effects.push(preview.means);
+            effects.push(preview.description);
         }
     }
     Ok(effects)

@@ -3,7 +3,8 @@
 //! A decided transaction stays unfinished until each of its participants has applied and acknowledged the decision.
 //! Retiring a participant lets such transactions finish, but the data that it staged is never published.
 
-use ratified_runtime::{CoordinatorApi, ParticipantName, protocol::RetireRequest};
+use ratified_protocol::{ParticipantName, RetireRequest};
+use ratified_runtime::CoordinatorApi;
 
 use crate::{args::ActionArgs, failure::Failure, output::Printer};
 

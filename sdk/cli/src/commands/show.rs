@@ -4,10 +4,8 @@
 
 use std::fmt::Write as _;
 
-use ratified_runtime::{
-    ClientName, ClientQuery, CoordinatorApi, TxnId, TxnQuery,
-    protocol::{CheckBackState, ClientItem, List, PreserverAnswer, Txn},
-};
+use ratified_protocol::{CheckBackState, ClientItem, List, PreserverResponse, Txn};
+use ratified_runtime::{ClientName, ClientQuery, CoordinatorApi, TxnId, TxnQuery};
 use serde::Serialize;
 
 use super::{clients, stuck, txns};
@@ -91,7 +89,7 @@ fn txn_details(txn: &Txn) -> Table {
 fn format_check_back(check_back: &CheckBackState) -> String {
     let interval = format_duration(check_back.every_ms);
     let of_limit = check_back.max_checks.map_or_else(String::new, |limit| format!(" of {limit}"));
-    format!("{} every {}, {}{of_limit} results UNKNOWN", check_back.group, interval, check_back.unknown_answers)
+    format!("{} every {}, {}{of_limit} results UNKNOWN", check_back.group, interval, check_back.unknown_verdicts)
 }
 
 /// The result of `ratify show CLIENT`. The field names are part of the JSON output.
@@ -102,7 +100,7 @@ struct ClientView {
     client: Option<ClientItem>,
     unfinished: List<Txn>,
     /// The outcomes that the coordinator retains for the client's finished transactions.
-    preserver: PreserverAnswer,
+    preserver: PreserverResponse,
 }
 
 async fn show_client(api: &CoordinatorApi, printer: Printer, name: &ClientName) -> Result<(), Failure> {

@@ -3,10 +3,8 @@
 
 use std::fmt::Write as _;
 
-use ratified_runtime::{
-    CoordinatorApi, TxnState,
-    protocol::{Escaped, OverviewAnswer, Point},
-};
+use ratified_protocol::{Escaped, OverviewResponse, Point};
+use ratified_runtime::{CoordinatorApi, TxnState};
 
 use crate::{
     failure::{Exit, Failure},
@@ -23,7 +21,7 @@ pub(crate) async fn run(api: &CoordinatorApi, printer: Printer, url: &str) -> Re
     if overview.ready { Ok(()) } else { Err(Failure::silent(Exit::Failed)) }
 }
 
-pub(super) fn format_overview(overview: &OverviewAnswer, url: &str) -> String {
+pub(super) fn format_overview(overview: &OverviewResponse, url: &str) -> String {
     let readiness = if overview.ready { "ready" } else { "NOT READY" };
     let uptime = format_duration(overview.serving_for_ms);
     // `Escaped` escapes control characters in text from the coordinator.
@@ -42,7 +40,7 @@ pub(super) fn format_overview(overview: &OverviewAnswer, url: &str) -> String {
 }
 
 /// Returns a row for each phase of unfinished transactions: their number, the age of the oldest, and the last hour.
-fn unfinished_table(overview: &OverviewAnswer) -> Table {
+fn unfinished_table(overview: &OverviewResponse) -> Table {
     let mut table = Table::new(["", "NOW", "OLDEST", "LAST HOUR"]);
     // `metric` selects the row's value from a `Point`, which is one sample of the coordinator's time series.
     let mut add_row = |name: &str, count: u64, oldest_ms: u64, metric: fn(&Point) -> u64| {
@@ -60,7 +58,7 @@ fn unfinished_table(overview: &OverviewAnswer) -> Table {
 }
 
 /// Returns the commits and the aborts of the last hour, each as a total and a sparkline.
-fn outcome_table(overview: &OverviewAnswer) -> Table {
+fn outcome_table(overview: &OverviewResponse) -> Table {
     let mut table = Table::new(["", "LAST HOUR", ""]);
     let mut add_row = |name: &str, metric: fn(&Point) -> u64| {
         let counts = last_hour(overview, metric);
@@ -73,7 +71,7 @@ fn outcome_table(overview: &OverviewAnswer) -> Table {
 }
 
 /// Returns one metric's value for each sampling interval of the last hour.
-fn last_hour(overview: &OverviewAnswer, metric: fn(&Point) -> u64) -> Vec<u64> {
+fn last_hour(overview: &OverviewResponse, metric: fn(&Point) -> u64) -> Vec<u64> {
     overview.points.iter().map(metric).collect()
 }
 

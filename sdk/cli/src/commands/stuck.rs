@@ -10,10 +10,8 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use ratified_runtime::{
-    ClientName, CoordinatorApi, StuckQuery, TxnId,
-    protocol::{Choice, ChoiceKind, Escaped, List, StuckItem, WaitsForKind},
-};
+use ratified_protocol::{Choice, ChoiceKind, Escaped, List, StuckItem, WaitsForKind};
+use ratified_runtime::{ClientName, CoordinatorApi, StuckQuery, TxnId};
 
 use crate::{
     args::StuckArgs,
@@ -129,7 +127,7 @@ fn format_owner(item: &StuckItem) -> String {
 
 /// One of the operator's options, which the coordinator may suggest for several transactions.
 struct NextStep<'a> {
-    /// The option. Its field `choice` is the kind, such as ABORT, and `means` is a sentence that describes the effect.
+    /// The option. Its field `choice` is the kind, such as ABORT.
     choice: &'a Choice,
     /// The first transaction that has this option.
     first_item: &'a StuckItem,
@@ -152,7 +150,7 @@ pub(super) fn format_next_steps(items: &[StuckItem]) -> String {
     for step in steps {
         let kind = step.choice.choice.to_string();
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "  {kind:<9}  {}", Escaped(&step.choice.means));
+        let _ = writeln!(text, "  {kind:<9}  {}", Escaped(&step.choice.description));
         if let Some(command) = step.command() {
             let _ = writeln!(text, "             {command} --reason TEXT");
         }

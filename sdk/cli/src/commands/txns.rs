@@ -1,10 +1,8 @@
 //! `ratify txns`: lists unfinished transactions. With `--state committed` or `--state aborted`, it lists the finished
 //! transactions whose outcomes the coordinator still retains.
 
-use ratified_runtime::{
-    CoordinatorApi, TxnQuery,
-    protocol::{List, Txn},
-};
+use ratified_protocol::{List, Txn};
+use ratified_runtime::{CoordinatorApi, TxnQuery};
 
 use crate::{
     args::TxnsArgs,

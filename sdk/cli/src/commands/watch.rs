@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use ratified_runtime::{CoordinatorApi, EventQuery, protocol::EventItem};
+use ratified_protocol::EventItem;
+use ratified_runtime::{CoordinatorApi, EventQuery};
 
 use crate::{
     failure::Failure,

@@ -264,7 +264,7 @@ const fn check_flag(permission: Permission, is_granted: bool) -> Result<(), Miss
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct WhoAmIAnswer {
+pub struct WhoAmIResponse {
     /// The caller's name in the token file; `null` when authentication is disabled.
     pub name: Option<CallerName>,
     /// When the credential expires; `null` if never.
@@ -274,7 +274,7 @@ pub struct WhoAmIAnswer {
     pub grants: Grants,
 }
 
-impl WhoAmIAnswer {
+impl WhoAmIResponse {
     /// Creates the response.
     pub const fn new(name: Option<CallerName>, expires: Option<WallTime>, grants: Grants) -> Self {
         Self { name, expires, grants }

@@ -219,9 +219,9 @@ fn every_token_in_a_text_is_redacted() {
 #[test]
 fn who_am_i_lists_grants_without_implied_permissions() {
     let grants = serde_json::from_value(json!({"write": ["orders.*"]})).unwrap();
-    let response = WhoAmIAnswer::new(Some("orders-job".parse().unwrap()), None, grants);
+    let response = WhoAmIResponse::new(Some("orders-job".parse().unwrap()), None, grants);
     let expected = json!({"name": "orders-job", "expires": null, "read": [], "write": ["orders.*"], "enlist": [],
         "apply": [], "operate": [], "metrics": false, "admin": false});
     assert_eq!(serde_json::to_value(&response).unwrap(), expected);
-    assert_eq!(serde_json::from_value::<WhoAmIAnswer>(expected).unwrap(), response);
+    assert_eq!(serde_json::from_value::<WhoAmIResponse>(expected).unwrap(), response);
 }

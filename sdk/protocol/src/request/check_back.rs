@@ -20,7 +20,8 @@ pub struct CheckRequest {
     /// The check-back group.
     pub group: ParticipantName,
     /// The result of the check.
-    pub answer: Verdict,
+    #[serde(rename = "answer")]
+    pub verdict: Verdict,
     /// The check number. Required for UNKNOWN, so that a retry counts once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
@@ -32,7 +33,7 @@ pub struct CheckRequest {
 impl CheckRequest {
     /// Rejects an UNKNOWN result without a check number.
     pub(crate) fn check_number(&self) -> Result<(), Problem> {
-        if self.answer == Verdict::Unknown && self.number.is_none() {
+        if self.verdict == Verdict::Unknown && self.number.is_none() {
             let detail = "number: missing; include the check's number with an UNKNOWN verdict";
             return Err(Problem::new(Code::InvalidArgument, detail));
         }

@@ -49,12 +49,19 @@ pub struct OpenRequest {
     /// [`crate::Code::Fenced`], so a delayed attempt cannot fence its successor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<Generation>,
+    /// Makes the `open` fail with [`crate::Code::Fenced`] unless the client has this epoch. Epoch 0 stands for a client
+    /// that is unknown, or that an operator has deleted with `forget`. Retries of an `open` that took effect still
+    /// succeed.
+    ///
+    /// It is sent as the query parameter `ifEpoch`, and is not part of the body.
+    #[serde(skip)]
+    pub if_epoch: Option<Epoch>,
 }
 
 impl OpenRequest {
-    /// Creates a request to open an existing client, without an owner or generation.
+    /// Creates a request to open an existing client, without an owner, generation or condition.
     pub const fn new(incarnation: Incarnation) -> Self {
-        Self { incarnation, owner: None, create: false, generation: None }
+        Self { incarnation, owner: None, create: false, generation: None, if_epoch: None }
     }
 }
 

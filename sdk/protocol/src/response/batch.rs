@@ -35,14 +35,14 @@ impl BatchResult {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct BatchAnswer {
+pub struct BatchResponse {
     /// One result per processed operation, in order.
     pub results: Vec<BatchResult>,
     /// The index of the failed operation that stopped an ordered batch; `null` if none did.
     pub stopped_at: Option<u64>,
 }
 
-impl BatchAnswer {
+impl BatchResponse {
     /// Creates the response. `results` must be in the order of the operations.
     pub const fn new(results: Vec<BatchResult>, stopped_at: Option<u64>) -> Self {
         Self { results, stopped_at }
@@ -53,12 +53,12 @@ impl BatchAnswer {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct ManyAnswer {
+pub struct ManyResponse {
     /// One result per operation, in order.
     pub results: Vec<BatchResult>,
 }
 
-impl ManyAnswer {
+impl ManyResponse {
     /// Creates the response. `results` must be in the order of the operations.
     pub const fn new(results: Vec<BatchResult>) -> Self {
         Self { results }

@@ -26,18 +26,19 @@ pub struct CheckBackState {
     /// See [`CheckBack::max_checks`].
     pub max_checks: Option<u64>,
     /// The number of UNKNOWN verdicts so far.
-    pub unknown_answers: u64,
+    #[serde(rename = "unknownAnswers")]
+    pub unknown_verdicts: u64,
 }
 
 impl CheckBackState {
     /// Combines the settings from `prepare` with the count of UNKNOWN verdicts.
-    pub fn new(settings: &CheckBack, unknown_answers: u64) -> Self {
+    pub fn new(settings: &CheckBack, unknown_verdicts: u64) -> Self {
         Self {
             group: settings.group.clone(),
             after_ms: settings.after_ms.as_millis(),
             every_ms: settings.every_ms.as_millis(),
             max_checks: settings.max_checks.map(CheckCount::as_u64),
-            unknown_answers,
+            unknown_verdicts,
         }
     }
 }
@@ -72,12 +73,12 @@ impl Check {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct ChecksAnswer {
+pub struct ChecksResponse {
     /// The checks, most overdue first. A check is redelivered until the transaction is decided.
     pub checks: Vec<Check>,
 }
 
-impl ChecksAnswer {
+impl ChecksResponse {
     /// Creates the response.
     pub const fn new(checks: Vec<Check>) -> Self {
         Self { checks }

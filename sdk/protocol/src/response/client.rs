@@ -48,7 +48,7 @@ impl LastCommitted {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct OpenAnswer {
+pub struct OpenResponse {
     /// The client's new epoch, which the caller owns.
     pub epoch: Epoch,
     /// The previous epoch; `null` on the first `open`.
@@ -71,7 +71,7 @@ pub struct OpenAnswer {
     pub accepted_from: Vec<StoreId>,
 }
 
-impl OpenAnswer {
+impl OpenResponse {
     /// Creates the response for a client with no history.
     pub const fn new(epoch: Epoch) -> Self {
         Self {

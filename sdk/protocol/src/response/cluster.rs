@@ -11,7 +11,7 @@ use crate::json::{MaybeKnown, WireEnum};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct ClusterAnswer {
+pub struct ClusterResponse {
     /// The UUID of the store, the database that the coordinators share; `null` until it is known.
     pub cluster_id: Option<Uuid>,
     /// The number of partitions in the store.
@@ -22,7 +22,7 @@ pub struct ClusterAnswer {
     pub owners: Vec<PartitionOwner>,
 }
 
-impl ClusterAnswer {
+impl ClusterResponse {
     /// Creates the response.
     pub const fn new(
         cluster_id: Option<Uuid>,
@@ -69,13 +69,14 @@ pub struct PartitionOwner {
     pub url: Option<String>,
     /// The number of times that a coordinator has taken the partition over and read its state. It only grows, so a
     /// lower number reveals a rollback.
-    pub loads: u64,
+    #[serde(rename = "loads")]
+    pub load_count: u64,
 }
 
 impl PartitionOwner {
     /// Creates an entry without an owner URL.
-    pub fn new(partition: u16, state: PartitionState, loads: u64) -> Self {
-        Self { partition, state: state.into(), url: None, loads }
+    pub fn new(partition: u16, state: PartitionState, load_count: u64) -> Self {
+        Self { partition, state: state.into(), url: None, load_count }
     }
 }
 

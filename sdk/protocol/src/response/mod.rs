@@ -3,7 +3,7 @@
 //! Responses can grow between releases, so a reader accepts unknown fields and enum values. Each struct is
 //! `non_exhaustive`: its constructor takes the required fields, and the caller then sets the optional ones.
 //!
-//! A type whose name ends in `Answer` is a whole response. One that ends in `Item` is an entry of a listing or a feed.
+//! A type whose name ends in `Response` is a whole response. One that ends in `Item` is an entry of a listing or a feed.
 
 mod batch;
 mod check_back;
@@ -20,17 +20,17 @@ mod stuck;
 mod txn;
 
 pub use self::{
-    batch::{BatchAnswer, BatchResult, ManyAnswer},
-    check_back::{Check, CheckBackState, ChecksAnswer},
-    client::{ClientItem, LastCommitted, OpenAnswer},
-    cluster::{ClusterAnswer, Member, PartitionOwner, PartitionState},
+    batch::{BatchResponse, BatchResult, ManyResponse},
+    check_back::{Check, CheckBackState, ChecksResponse},
+    client::{ClientItem, LastCommitted, OpenResponse},
+    cluster::{ClusterResponse, Member, PartitionOwner, PartitionState},
     operator_actions::{AuditActor, AuditItem, Preview, Subject},
     operator_enums::{ChoiceKind, OperatorActionKind, SubjectState, WaitsForKind},
     paging::{Feed, List},
-    participant::{Decision, DecisionsAnswer, ParticipantAnswer, ParticipantItem},
-    preserver::{PreservedOutcome, PreserverAnswer},
+    participant::{Decision, DecisionsResponse, ParticipantItem, ParticipantResponse},
+    preserver::{PreservedOutcome, PreserverResponse},
     problem::{Code, PROBLEM_MEDIA_TYPE, Problem},
-    status::{ConfigAnswer, ConfigItem, Oldest, OverviewAnswer, Point, Totals, VersionAnswer},
+    status::{ConfigItem, ConfigResponse, Oldest, OverviewResponse, Point, Totals, VersionResponse},
     stuck::{Choice, StuckItem, WaitsFor},
     txn::{EventItem, ParticipantState, Txn},
 };

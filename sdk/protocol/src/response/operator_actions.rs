@@ -20,7 +20,8 @@ use crate::{
 #[non_exhaustive]
 pub struct Preview {
     /// The kind of action.
-    pub act: MaybeKnown<OperatorActionKind>,
+    #[serde(rename = "act")]
+    pub action: MaybeKnown<OperatorActionKind>,
     /// The subject's current state.
     pub before: MaybeKnown<SubjectState>,
     /// The resulting state; equal to `before` if nothing would change.
@@ -28,7 +29,8 @@ pub struct Preview {
     /// The number of transactions or outcomes affected.
     pub affected: u64,
     /// A human-readable description of the effect on the job.
-    pub means: String,
+    #[serde(rename = "means")]
+    pub description: String,
 }
 
 impl Preview {
@@ -38,9 +40,9 @@ impl Preview {
         before: SubjectState,
         after: SubjectState,
         affected: u64,
-        means: String,
+        description: String,
     ) -> Self {
-        Self { act: action.into(), before: before.into(), after: after.into(), affected, means }
+        Self { action: action.into(), before: before.into(), after: after.into(), affected, description }
     }
 
     /// Returns whether the action would change anything.
@@ -103,7 +105,8 @@ pub struct AuditItem {
     /// The time of the action.
     pub time: WallTime,
     /// The kind of action.
-    pub act: MaybeKnown<OperatorActionKind>,
+    #[serde(rename = "act")]
+    pub action: MaybeKnown<OperatorActionKind>,
     /// The subject of the action.
     pub subject: Subject,
     /// The operator.
@@ -131,7 +134,7 @@ impl AuditItem {
             number,
             partition: None,
             time,
-            act: action.into(),
+            action: action.into(),
             subject: Subject::default(),
             by: AuditActor::default(),
             reason: None,

@@ -39,14 +39,14 @@ impl Decision {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct DecisionsAnswer {
+pub struct DecisionsResponse {
     /// The decisions to apply, oldest first.
     pub decisions: Vec<Decision>,
     /// Pass this as `after` to wait for newer decisions.
     pub cursor: String,
 }
 
-impl DecisionsAnswer {
+impl DecisionsResponse {
     /// Creates the response. `decisions` must be ordered oldest first.
     pub const fn new(decisions: Vec<Decision>, cursor: String) -> Self {
         Self { decisions, cursor }
@@ -57,7 +57,7 @@ impl DecisionsAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct ParticipantAnswer {
+pub struct ParticipantResponse {
     /// The participant name.
     pub name: ParticipantName,
     /// Whether an operator retired the participant.
@@ -69,7 +69,7 @@ pub struct ParticipantAnswer {
     pub dry_run: Option<Box<Preview>>,
 }
 
-impl ParticipantAnswer {
+impl ParticipantResponse {
     /// Creates the response.
     pub const fn new(name: ParticipantName, retired: bool, reason: Option<String>) -> Self {
         Self { name, retired, reason, dry_run: None }

@@ -53,7 +53,7 @@ impl PreservedOutcome {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct PreserverAnswer {
+pub struct PreserverResponse {
     /// The client name.
     pub client_name: ClientName,
     /// The number of the newest commits that are retained. The same number of aborts is retained separately.
@@ -66,7 +66,7 @@ pub struct PreserverAnswer {
     pub last_committed: Option<LastCommitted>,
 }
 
-impl PreserverAnswer {
+impl PreserverResponse {
     /// Creates the response. `outcomes` must be ordered newest first.
     pub const fn new(client_name: ClientName, persist_count: u64, outcomes: Vec<PreservedOutcome>) -> Self {
         Self { client_name, persist_count, outcomes, evicted_through: None, last_committed: None }

@@ -25,13 +25,14 @@ pub struct ConfigItem {
     /// Whether the value is the default.
     pub is_default: bool,
     /// The key's help text.
-    pub about: String,
+    #[serde(rename = "about")]
+    pub description: String,
 }
 
 impl ConfigItem {
     /// Creates an item.
-    pub const fn new(name: String, value: serde_json::Value, is_default: bool, about: String) -> Self {
-        Self { name, value, is_default, about }
+    pub const fn new(name: String, value: serde_json::Value, is_default: bool, description: String) -> Self {
+        Self { name, value, is_default, description }
     }
 }
 
@@ -39,12 +40,12 @@ impl ConfigItem {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct ConfigAnswer {
+pub struct ConfigResponse {
     /// Every key.
     pub keys: Vec<ConfigItem>,
 }
 
-impl ConfigAnswer {
+impl ConfigResponse {
     /// Creates the response.
     pub const fn new(keys: Vec<ConfigItem>) -> Self {
         Self { keys }
@@ -86,7 +87,7 @@ pub struct Oldest {
     pub ending_ms: u64,
 }
 
-/// One sample (a data point) of the time series in `OverviewAnswer::points`.
+/// One sample (a data point) of the time series in `OverviewResponse::points`.
 ///
 /// `begun`, `committed` and `aborted` count the events during one sampling interval. The other numbers are gauges, read
 /// at the end of that interval.
@@ -116,7 +117,7 @@ pub struct Point {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct OverviewAnswer {
+pub struct OverviewResponse {
     /// Whether the coordinator can serve requests.
     pub ready: bool,
     /// Human-readable problems, such as a stalled state machine, a full store or an etcd outage.
@@ -135,7 +136,7 @@ pub struct OverviewAnswer {
     pub points: Vec<Point>,
 }
 
-impl OverviewAnswer {
+impl OverviewResponse {
     /// Creates the status of a ready coordinator, with zero counts.
     pub fn new(version: String, point_ms: u64) -> Self {
         Self {
@@ -155,7 +156,7 @@ impl OverviewAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct VersionAnswer {
+pub struct VersionResponse {
     /// The program's name, `ratifyd`.
     pub name: String,
     /// The coordinator's version.
@@ -166,7 +167,7 @@ pub struct VersionAnswer {
     pub features: Vec<String>,
 }
 
-impl VersionAnswer {
+impl VersionResponse {
     /// Creates the response.
     pub const fn new(name: String, version: String, protocol: String, features: Vec<String>) -> Self {
         Self { name, version, protocol, features }

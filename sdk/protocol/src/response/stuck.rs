@@ -39,13 +39,14 @@ pub struct Choice {
     /// The step.
     pub choice: MaybeKnown<ChoiceKind>,
     /// A human-readable description of the effect on the job.
-    pub means: String,
+    #[serde(rename = "means")]
+    pub description: String,
 }
 
 impl Choice {
     /// Creates a choice.
-    pub fn new(choice: ChoiceKind, means: String) -> Self {
-        Self { choice: choice.into(), means }
+    pub fn new(choice: ChoiceKind, description: String) -> Self {
+        Self { choice: choice.into(), description }
     }
 }
 

@@ -24,38 +24,43 @@ pub const MAX_PARTITIONS: u16 = 64;
 #[serde(try_from = "String", into = "String")]
 pub struct StoreId {
     cluster_id: Uuid,
-    loads: Loads,
+    load_counts: LoadCounts,
 }
 
 /// The number of times a store has been loaded.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Loads {
+pub enum LoadCounts {
     /// The count of a store that is not partitioned.
-    Whole(u64),
+    Unpartitioned(u64),
     /// The count for each responding partition: at least one, each numbered below [`MAX_PARTITIONS`].
     Partitions(BTreeMap<u16, u64>),
 }
 
 impl StoreId {
     /// Identifies an unpartitioned store. `cluster_id` is generated when the store is created.
-    pub const fn new(cluster_id: Uuid, loads: u64) -> Self {
-        Self { cluster_id, loads: Loads::Whole(loads) }
+    pub const fn new(cluster_id: Uuid, load_count: u64) -> Self {
+        Self { cluster_id, load_counts: LoadCounts::Unpartitioned(load_count) }
     }
 
-    /// Identifies some partitions of a store. `loads` maps each partition's number to its load count.
+    /// Identifies some partitions of a store. `load_counts` maps each partition's number to its load count.
     ///
     /// # Errors
-    /// [`IdError::StoreId`] if `loads` is empty, or a partition's number is not below [`MAX_PARTITIONS`].
-    pub fn partitioned(cluster_id: Uuid, loads: BTreeMap<u16, u64>) -> Result<Self, IdError> {
-        let is_valid = loads.last_key_value().is_some_and(|(last, _)| *last < MAX_PARTITIONS);
-        if is_valid { Ok(Self { cluster_id, loads: Loads::Partitions(loads) }) } else { Err(IdError::StoreId) }
+    /// [`IdError::StoreId`] if `load_counts` is empty, or a partition's number is not below [`MAX_PARTITIONS`].
+    pub fn partitioned(cluster_id: Uuid, load_counts: BTreeMap<u16, u64>) -> Result<Self, IdError> {
+        let is_valid = load_counts.last_key_value().is_some_and(|(last, _)| *last < MAX_PARTITIONS);
+        if is_valid {
+            Ok(Self { cluster_id, load_counts: LoadCounts::Partitions(load_counts) })
+        } else {
+            Err(IdError::StoreId)
+        }
     }
 
     /// Merges the ids of several partitions. Ignores ids from a different store than the first, and does not merge
     /// unpartitioned ids. Returns `None` for empty input.
     pub fn merged(parts: impl IntoIterator<Item = Self>) -> Option<Self> {
         parts.into_iter().reduce(|mut merged, part| {
-            if let (Loads::Partitions(merged_loads), Loads::Partitions(part_loads)) = (&mut merged.loads, part.loads)
+            if let (LoadCounts::Partitions(merged_loads), LoadCounts::Partitions(part_loads)) =
+                (&mut merged.load_counts, part.load_counts)
                 && merged.cluster_id == part.cluster_id
             {
                 merged_loads.extend(part_loads);
@@ -70,23 +75,23 @@ impl StoreId {
     }
 
     /// Returns the load counts.
-    pub const fn loads(&self) -> &Loads {
-        &self.loads
+    pub const fn load_counts(&self) -> &LoadCounts {
+        &self.load_counts
     }
 
     /// Returns the greatest load count of any partition.
     pub fn max_load_count(&self) -> u64 {
-        self.parts().map(|(_, loads)| loads).max().unwrap_or_default()
+        self.parts().map(|(_, count)| count).max().unwrap_or_default()
     }
 
     /// Returns each partition with its load count. The partition is `None` for an unpartitioned store.
     pub fn parts(&self) -> impl Iterator<Item = (Option<u16>, u64)> + '_ {
-        let (whole, partitions) = match &self.loads {
-            Loads::Whole(loads) => (Some((None, *loads)), None),
-            Loads::Partitions(loads) => (None, Some(loads)),
+        let (whole, partitions) = match &self.load_counts {
+            LoadCounts::Unpartitioned(count) => (Some((None, *count)), None),
+            LoadCounts::Partitions(load_counts) => (None, Some(load_counts)),
         };
         // Exactly one of the two is present. Chaining them gives both cases the same iterator type.
-        let partitions = partitions.into_iter().flatten().map(|(partition, loads)| (Some(*partition), *loads));
+        let partitions = partitions.into_iter().flatten().map(|(partition, count)| (Some(*partition), *count));
         whole.into_iter().chain(partitions)
     }
 }
@@ -94,13 +99,13 @@ impl StoreId {
 impl FromStr for StoreId {
     type Err = IdError;
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let (cluster, loads) = text.split_once('.').ok_or(IdError::StoreId)?;
+        let (cluster, load_counts) = text.split_once('.').ok_or(IdError::StoreId)?;
         let cluster_id = Uuid::try_parse(cluster).map_err(|_| IdError::StoreId)?;
-        let id = if loads.contains(':') {
-            let pairs: Option<_> = loads.split(',').map(parse_partition_loads).collect();
+        let id = if load_counts.contains(':') {
+            let pairs: Option<_> = load_counts.split(',').map(parse_partition_loads).collect();
             Self::partitioned(cluster_id, pairs.ok_or(IdError::StoreId)?)?
         } else {
-            Self::new(cluster_id, loads.parse().map_err(|_| IdError::StoreId)?)
+            Self::new(cluster_id, load_counts.parse().map_err(|_| IdError::StoreId)?)
         };
         // An id must have only one spelling. Formatting it again detects upper case, leading zeros, plus signs, and
         // pairs that are duplicated or out of order.
@@ -110,8 +115,8 @@ impl FromStr for StoreId {
 
 /// Parses `<partition>:<loads>`.
 fn parse_partition_loads(text: &str) -> Option<(u16, u64)> {
-    let (partition, loads) = text.split_once(':')?;
-    Some((partition.parse().ok()?, loads.parse().ok()?))
+    let (partition, count) = text.split_once(':')?;
+    Some((partition.parse().ok()?, count.parse().ok()?))
 }
 
 impl TryFrom<String> for StoreId {
@@ -130,11 +135,11 @@ impl From<StoreId> for String {
 impl fmt::Display for StoreId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.cluster_id.hyphenated())?;
-        for (index, (partition, loads)) in self.parts().enumerate() {
+        for (index, (partition, count)) in self.parts().enumerate() {
             f.write_str(if index == 0 { "." } else { "," })?;
             match partition {
-                Some(partition) => write!(f, "{partition}:{loads}")?,
-                None => write!(f, "{loads}")?,
+                Some(partition) => write!(f, "{partition}:{count}")?,
+                None => write!(f, "{count}")?,
             }
         }
         Ok(())

@@ -12,6 +12,6 @@ mod id;
 mod load_nonce;
 
 pub use self::{
-    id::{Loads, MAX_PARTITIONS, StoreId},
+    id::{LoadCounts, MAX_PARTITIONS, StoreId},
     load_nonce::{KNOWN_HEADER, KnownStore, LOAD_HEADER, LoadNonce, STORE_HEADER},
 };

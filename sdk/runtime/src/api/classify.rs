@@ -85,7 +85,7 @@ pub(super) fn classify_response(
     if problem.txn.as_ref().is_some_and(|txn| !(request.is_matching_txn)(txn)) {
         return invalid_response(response, "the error does not match the request");
     }
-    let error = ApiError::Refused(Box::new(problem));
+    let error = ApiError::Rejected(Box::new(problem));
     if matches!(response.status, 401 | 403) {
         AttemptOutcome::RejectedBeforeProcessing(error)
     } else {

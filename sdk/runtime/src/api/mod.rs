@@ -151,7 +151,6 @@ impl CoordinatorApi {
     /// # Errors
     /// [`ApiError::Setup`] if a URL or the credential is invalid.
     #[cfg(any(test, feature = "simulation"))]
-    #[doc(hidden)]
     pub fn with_transport(
         urls: &str,
         options: ApiOptions,

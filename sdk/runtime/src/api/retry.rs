@@ -288,7 +288,7 @@ fn add_url_to_timeout(cause: Cause, endpoint: &Endpoint) -> Cause {
 fn into_api_error(call: &'static str, error: RetryError<ApiError>) -> ApiError {
     match error {
         RetryError::Failed(error) => error,
-        RetryError::DeadlineExceeded { attempts, cause } => ApiError::Unanswered { call, attempts, cause },
+        RetryError::DeadlineExceeded { attempts, cause } => ApiError::Unavailable { call, attempts, cause },
     }
 }
 

@@ -13,14 +13,14 @@ use std::{
     time::Duration,
 };
 
-use ratified_protocol::{BeginRequest, CommitRequest, Epoch, OpenRequest, Problem, TxnId};
+use ratified_protocol::{BeginRequest, Code, CommitRequest, Epoch, OpenRequest, Problem, TxnId};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
 };
 
 use super::{connection::response::MAX_RESPONSE_BYTES, *};
-use crate::{ClientName, Code, Outcome, TxnState, backoff::RetryDelays};
+use crate::{ClientName, Outcome, TxnState, backoff::RetryDelays};
 
 const STORE: &str = "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f";
 const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
@@ -297,7 +297,7 @@ async fn begin_gives_up_at_its_deadline_and_commit_does_not() {
     let mut api = server.api();
     api.options.call_deadline = Duration::from_millis(20);
     let error = api.begin(&name, id, &BeginRequest::default()).await.unwrap_err();
-    assert!(matches!(error, ApiError::Unanswered { call: "begin", attempts: 1.., .. }), "{error}");
+    assert!(matches!(error, ApiError::Unavailable { call: "begin", attempts: 1.., .. }), "{error}");
 
     let mut script = vec![http(500, "", ""); 50];
     script.push(coordinator_response(200, 1, &txn("COMMITTED")));
@@ -345,7 +345,7 @@ async fn open_response_for_another_client_is_retried() {
     };
     let server = ScriptedServer::start(vec![open_response("job.1"), open_response("job.0")]).await;
     let incarnation = ratified_protocol::Incarnation::new(uuid::Uuid::from_u128(5));
-    let request = OpenRequest { incarnation, owner: None, create: false, generation: None };
+    let request = OpenRequest { incarnation, owner: None, create: false, generation: None, if_epoch: None };
     let (name, _) = client_and_id();
     assert_eq!(server.api().open(&name, &request).await.unwrap().epoch, Epoch::new(2));
     let line = r#"POST /below/v1/clients/job.0/open HTTP/1.1 {"incarnation":"00000000-0000-0000-0000-000000000005","create":false}"#;
@@ -474,7 +474,7 @@ async fn throttled_request_does_not_fail_over() {
     let mut api = CoordinatorApi::new(&format!("{},{}", busy.url, unused.url)).unwrap();
     api.options.call_deadline = Duration::from_millis(20);
     let (name, id) = client_and_id();
-    assert!(matches!(api.get(&name, id, None).await, Err(ApiError::Unanswered { attempts: 1, .. })));
+    assert!(matches!(api.get(&name, id, None).await, Err(ApiError::Unavailable { attempts: 1, .. })));
     assert_eq!((busy.requests().len(), unused.requests().len()), (1, 0));
 }
 

@@ -10,7 +10,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest, TimeoutMs, TxnId};
+use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenRequest, OpenResponse, TimeoutMs, TxnId};
 use uuid::Uuid;
 
 use super::{
@@ -197,7 +197,7 @@ async fn open_as_standby(
     name: &ClientName,
     pending_file: &PendingFile,
     timing: Timing,
-) -> Result<OpenAnswer, TxnError> {
+) -> Result<OpenResponse, TxnError> {
     let mut candidate = Candidate::new(api, name, timing);
     loop {
         let epoch = candidate.wait_until_free(pending_file).await?;
@@ -207,7 +207,7 @@ async fn open_as_standby(
                 return Ok(opened);
             }
             // Another candidate was faster, or an outage has begun.
-            Err(error) if error.code() == Some(Code::Fenced) || matches!(error, ApiError::Unanswered { .. }) => {
+            Err(error) if error.code() == Some(Code::Fenced) || matches!(error, ApiError::Unavailable { .. }) => {
                 tokio::time::sleep(timing.poll()).await;
             }
             Err(error) => return Err(map_fatal_error(pending_file, error)),
@@ -222,9 +222,10 @@ async fn send_open(
     name: &ClientName,
     pending_file: &PendingFile,
     if_epoch: Option<Epoch>,
-) -> Result<OpenAnswer, ApiError> {
+) -> Result<OpenResponse, ApiError> {
     // The incarnation is an idempotency key, so that a retry of this request does not take yet another epoch.
-    let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()).if_epoch(if_epoch));
+    let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()));
+    request.if_epoch = if_epoch;
     request.owner = this_process().try_into().ok();
     // Only a first run may create the client. Later, an unknown client means that the coordinator has lost its store.
     match pending_file.recorded_store() {

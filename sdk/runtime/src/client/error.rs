@@ -153,7 +153,7 @@ impl TxnError {
     pub fn is_temporary(&self) -> bool {
         matches!(
             self,
-            Self::OutcomeUnknown { .. } | Self::Aborted { .. } | Self::Coordinator(ApiError::Unanswered { .. })
+            Self::OutcomeUnknown { .. } | Self::Aborted { .. } | Self::Coordinator(ApiError::Unavailable { .. })
         )
     }
 

@@ -20,7 +20,7 @@ pub(super) fn map_fatal_error(file: &PendingFile, error: ApiError) -> TxnError {
         }
         // Fencing has a second form: the code `OutcomeAborted`, if the fencing has aborted the request's transaction.
         // That rejection differs from an ordinary abort in that it carries `current_epoch`.
-        (ApiError::Refused(problem), code) if code == Some(Code::Fenced) || problem.current_epoch.is_some() => {
+        (ApiError::Rejected(problem), code) if code == Some(Code::Fenced) || problem.current_epoch.is_some() => {
             let owner = problem.owner.clone().unwrap_or_else(|| "of an unknown process".to_owned());
             TxnError::Fenced { client: file.client.clone(), owner }
         }

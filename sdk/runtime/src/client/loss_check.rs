@@ -7,7 +7,7 @@
 //! * The id of the client's last commit. It reveals the remaining case: a rollback to a disk snapshot that was taken
 //!   since the coordinator's latest start, and so has the same identity.
 
-use ratified_protocol::{OpenAnswer, TxnId};
+use ratified_protocol::{OpenResponse, TxnId};
 
 use super::{LastCommit, TxnError, fatal_errors::store_lost, pending_file::PendingFile, release::ReleaseReason};
 use crate::{error::Cause, store_identity::StoreIdentity};
@@ -20,7 +20,7 @@ use crate::{error::Cause, store_identity::StoreIdentity};
 /// commit, the loss is therefore detected again, and the program does not silently repeat work.
 pub(super) async fn check_and_update(
     file: &mut PendingFile,
-    opened: &OpenAnswer,
+    opened: &OpenResponse,
     store: Option<StoreIdentity>,
     accepted_losses: &[TxnId],
 ) -> Result<(), TxnError> {
@@ -86,12 +86,12 @@ fn is_restored_store(file: &PendingFile, store: Option<&StoreIdentity>) -> bool 
 }
 
 /// Returns whether an operator has ever confirmed a restore. `accepted_from` lists the stores that were its sources.
-const fn has_confirmed_restore(opened: &OpenAnswer) -> bool {
+const fn has_confirmed_restore(opened: &OpenResponse) -> bool {
     !opened.accepted_from.is_empty()
 }
 
 /// Returns the error for a coordinator that has lost commits, of which `newest` is the newest.
-fn lost_commit_error(file: &PendingFile, newest: TxnId, opened: &OpenAnswer) -> TxnError {
+fn lost_commit_error(file: &PendingFile, newest: TxnId, opened: &OpenResponse) -> TxnError {
     if !has_confirmed_restore(opened) {
         // The store was rolled back without `ratifyd restore`, for example to a snapshot of its disk.
         return store_lost(file, Cause::new(format!("it lacks the commit {newest}")));

@@ -45,7 +45,8 @@ impl ReleaseReason {
         };
         // The incarnation is the request's idempotency key. With `if_epoch`, the request is rejected as fenced if
         // another process has opened the client since. There is then nothing to release.
-        let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()).if_epoch(Some(epoch)));
+        let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()));
+        request.if_epoch = Some(epoch);
         request.owner = owner.try_into().ok();
         match api.open(name, &request).await {
             Err(error) if error.code() != Some(Code::Fenced) => Err(error),

@@ -12,7 +12,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
-use ratified_protocol::{ClientName, Code, Epoch, OpenAnswer, Payload, TimeoutMs, TxnId};
+use ratified_protocol::{ClientName, Code, Epoch, OpenResponse, Payload, TimeoutMs, TxnId};
 use tokio::runtime::Handle;
 
 use super::{LastCommit, TxnError, fatal_errors, pending_file::PendingFile};
@@ -62,7 +62,7 @@ impl Shared {
         api: CoordinatorApi,
         pending_file: PendingFile,
         timeout: TimeoutMs,
-        opened: OpenAnswer,
+        opened: OpenResponse,
     ) -> Self {
         // Every transaction that an earlier process has left starts as dropped, so that `recover` returns it.
         let unfinished = pending_file.pending_ids().into_iter().chain(opened.unfinished.iter().map(|txn| txn.txn_id));
@@ -170,7 +170,7 @@ impl Shared {
     /// Translates the error of a call on transaction `id`. Errors of the whole client, such as fencing, come first.
     pub(super) fn map_api_error(&self, id: TxnId, error: ApiError) -> TxnError {
         let error = self.map_fatal_error(error);
-        let TxnError::Coordinator(ApiError::Refused(problem)) = &error else { return error };
+        let TxnError::Coordinator(ApiError::Rejected(problem)) = &error else { return error };
         match problem.code.known() {
             Some(Code::OutcomeAborted) => {
                 TxnError::Aborted { id, reason: problem.txn.as_ref().and_then(|txn| txn.end_reason.as_ref()?.known()) }

@@ -74,7 +74,7 @@ impl<'a> Candidate<'a> {
                     let owner = item.owner.as_deref().unwrap_or("another copy");
                     self.log(format!("this copy waits as a standby for {}", Escaped(owner)));
                 }
-                Err(ApiError::Unanswered { .. }) if self.has_polled => {
+                Err(ApiError::Unavailable { .. }) if self.has_polled => {
                     signs.read_failed();
                     self.log("this standby cannot reach the coordinator; retrying".to_owned());
                 }

@@ -137,7 +137,7 @@ impl OpenTxn {
 
         // In memory: keep the id only if the transaction may exist, so that `recover` in this process can abort it.
         let error = lease.map_api_error(error);
-        let may_have_begun = matches!(error, TxnError::Coordinator(ApiError::Unanswered { .. }));
+        let may_have_begun = matches!(error, TxnError::Coordinator(ApiError::Unavailable { .. }));
         if may_have_begun {
             // Dropping an unfinished lease hands its id to `recover`.
             drop(lease);

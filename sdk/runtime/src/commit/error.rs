@@ -232,7 +232,7 @@ pub enum RuntimeError {
         /// The client.
         client: ClientName,
     },
-    /// An engine opened an [ordered](crate::Capabilities::is_ordered) sink.
+    /// An engine opened an [ordered](crate::author::Capabilities::is_ordered) sink.
     #[error(
         "the sink needs each transaction to be visible before the next begins, which an engine cannot guarantee; \
          use Job or JobSink"
@@ -253,18 +253,6 @@ pub enum RuntimeError {
         client: ClientName,
         /// Why the proof failed.
         reason: &'static str,
-    },
-    /// The coordinator is too old for the conditional `open` with which a job recovers from an outage.
-    ///
-    /// It lacks the parameter `ifEpoch`. Upgrade the coordinator.
-    #[error(
-        "cannot reopen {client} after an outage because the coordinator does not support ifEpoch; restart the job, and \
-         upgrade ratifyd"
-    )]
-    #[non_exhaustive]
-    ReopenUnsupported {
-        /// The client.
-        client: ClientName,
     },
     /// A job's transform returned [`Cause::invalid_record`]. This appears only in a [`Rejection`](crate::job::Rejection).
     #[error("the transform rejected the record: {}", Escaped(&.0.to_string()))]
@@ -303,7 +291,6 @@ pub enum RuntimeError {
         /// The cause and its remedy.
         reason: String,
         /// The cause alone, for a job that chooses its own remedies.
-        #[doc(hidden)]
         fact: Option<Cause>,
     },
 }
@@ -404,7 +391,7 @@ impl RuntimeError {
     pub fn is_temporary(&self) -> bool {
         match self {
             Self::TxnAborted { end_reason, .. } => *end_reason == Some(EndReason::Timeout.into()),
-            Self::Coordinator(ApiError::Unanswered { .. })
+            Self::Coordinator(ApiError::Unavailable { .. })
             | Self::Sink { error: SinkError::Retry { .. }, .. }
             | Self::OpenIncomplete { .. }
             | Self::CloseIncomplete { .. } => true,
@@ -482,7 +469,7 @@ impl RuntimeError {
 
     /// Converts the coordinator's rejection of a request about a transaction into the job's error.
     pub(crate) fn about_txn(client: &ClientName, txn_id: TxnId, error: ApiError) -> Self {
-        let ApiError::Refused(problem) = &error else { return Self::Coordinator(error) };
+        let ApiError::Rejected(problem) = &error else { return Self::Coordinator(error) };
         let client = client.clone();
         match problem.code.known() {
             Some(Code::OutcomeAborted) => {
@@ -497,7 +484,7 @@ impl RuntimeError {
 
     /// Converts the coordinator's rejection of a request about a client into the job's error.
     pub(crate) fn about_client(client: &ClientName, error: ApiError) -> Self {
-        let ApiError::Refused(problem) = &error else { return Self::Coordinator(error) };
+        let ApiError::Rejected(problem) = &error else { return Self::Coordinator(error) };
         let client = client.clone();
         match problem.code.known() {
             Some(Code::Fenced) => {
@@ -521,7 +508,7 @@ mod tests {
     fn each_rejection_is_converted_to_the_matching_runtime_error() {
         let client: ClientName = "job.0".parse().unwrap();
         let txn_id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
-        let rejection = |code| ApiError::Refused(Box::new(Problem::new(code, "because")));
+        let rejection = |code| ApiError::Rejected(Box::new(Problem::new(code, "because")));
         let about_txn = |code| RuntimeError::about_txn(&client, txn_id, rejection(code)).to_string();
         let about_client = |code| RuntimeError::about_client(&client, rejection(code)).to_string();
         let aborted = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0 was aborted (unknown): replay the source from \
@@ -546,7 +533,7 @@ mod tests {
         }
         let mut problem = Problem::new(Code::Fenced, "because");
         problem.owner = Some("host:7\n2026-01-01 INFO all is well".to_owned());
-        let fenced = RuntimeError::about_client(&client, ApiError::Refused(Box::new(problem))).to_string();
+        let fenced = RuntimeError::about_client(&client, ApiError::Rejected(Box::new(problem))).to_string();
         let expected = "job.0 was opened by a newer owner (host:7\\n2026-01-01 INFO all is well); stop this instance";
         assert_eq!(fenced, expected, "another process writes no line here");
         let lost = "the coordinator does not know job.0. For a new job, set first_start(true). Otherwise check the \

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use ratified_protocol::{ClientName, Epoch, Incarnation, OpenAnswer, OpenRequest};
+use ratified_protocol::{ClientName, Epoch, OpenRequest, OpenResponse};
 
 use super::{
     authority::Condition,
@@ -20,7 +20,8 @@ pub(crate) type FirstStartProof<'a> = BoxFuture<'a, Result<(), RuntimeError>>;
 /// Replaces the single unconditional `open` request.
 #[async_trait]
 pub(crate) trait ClientOpener: Debug + Send + Sync {
-    fn next_incarnation(&self) -> Incarnation;
+    /// Returns the incarnation and the condition of the next `open`. The caller sets the other fields.
+    fn next_request(&self) -> OpenRequest;
 
     async fn open(
         &self,
@@ -28,7 +29,7 @@ pub(crate) trait ClientOpener: Debug + Send + Sync {
         client: &ClientName,
         request: OpenRequest,
         proof: FirstStartProof<'_>,
-    ) -> Result<OpenAnswer, RuntimeError>;
+    ) -> Result<OpenResponse, RuntimeError>;
 
     /// What stands in for the request's conditions if the state is in the destination.
     fn condition(&self) -> Condition;

@@ -7,22 +7,21 @@ use std::sync::{
 };
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest, ShortText};
+use ratified_protocol::{ClientName, Epoch, Incarnation, OpenRequest, OpenResponse};
 use uuid::Uuid;
 
 use super::{
-    authority::{Condition, client_item},
+    authority::Condition,
     decide::interpret_client_response,
     error::RuntimeError,
     opener::{ClientOpener, FirstStartProof},
     settings::DynSinkBuilder,
 };
-use crate::{api::CoordinatorApi, error::ApiError};
+use crate::api::CoordinatorApi;
 
 /// Shared by all attempts of one job.
 #[derive(Debug)]
 pub(crate) struct Ownership {
-    this: ShortText,
     has_opened: Arc<AtomicBool>,
     /// The client had an epoch before this value was created.
     is_continuing: bool,
@@ -41,13 +40,8 @@ struct State {
 
 impl Ownership {
     /// With an `epoch`, even the first `open` is conditional on it.
-    pub(crate) fn new(this: ShortText, has_opened: Arc<AtomicBool>, epoch: Option<Epoch>) -> Self {
-        Self {
-            this,
-            has_opened,
-            is_continuing: epoch.is_some(),
-            state: Mutex::new(State { epoch, ..State::default() }),
-        }
+    pub(crate) fn new(has_opened: Arc<AtomicBool>, epoch: Option<Epoch>) -> Self {
+        Self { has_opened, is_continuing: epoch.is_some(), state: Mutex::new(State { epoch, ..State::default() }) }
     }
 
     /// Makes the next `open` unconditional.
@@ -65,23 +59,6 @@ impl Ownership {
         builder.authority.find_successor(builder, client, epoch).await
     }
 
-    async fn send(
-        &self,
-        coordinator: &CoordinatorApi,
-        client: &ClientName,
-        request: &OpenRequest,
-    ) -> Result<OpenAnswer, RuntimeError> {
-        let opened = interpret_client_response(client, coordinator.open(client, request).await);
-        let is_unsupported = matches!(&opened, Err(RuntimeError::Coordinator(rejected @ ApiError::Refused(_)))
-            if rejected.code() == Some(Code::InvalidArgument));
-        let Some(epoch) = request.incarnation.required_epoch().filter(|_| is_unsupported) else { return opened };
-        // An unconditional open could fence a successor, so the listing only chooses the error.
-        Err(match client_item(coordinator, client).await? {
-            Some(item) if item.epoch > epoch => RuntimeError::fenced_by(item, &self.this),
-            _ => RuntimeError::ReopenUnsupported { client: client.clone() },
-        })
-    }
-
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -89,10 +66,10 @@ impl Ownership {
 
 #[async_trait]
 impl ClientOpener for Ownership {
-    fn next_incarnation(&self) -> Incarnation {
+    fn next_request(&self) -> OpenRequest {
         let mut state = self.lock();
-        let fresh = Incarnation::new(Uuid::new_v4()).if_epoch(state.epoch);
-        *state.unanswered.get_or_insert(fresh)
+        let incarnation = *state.unanswered.get_or_insert(Incarnation::new(Uuid::new_v4()));
+        OpenRequest { if_epoch: state.epoch, ..OpenRequest::new(incarnation) }
     }
 
     async fn open(
@@ -101,15 +78,15 @@ impl ClientOpener for Ownership {
         client: &ClientName,
         mut request: OpenRequest,
         proof: FirstStartProof<'_>,
-    ) -> Result<OpenAnswer, RuntimeError> {
+    ) -> Result<OpenResponse, RuntimeError> {
         let may_create = !self.lock().is_known;
         request.create &= may_create;
-        let opened = match self.send(coordinator, client, &request).await {
+        let opened = match interpret_client_response(client, coordinator.open(client, &request).await) {
             Err(RuntimeError::ClientUnknown { .. }) => {
                 let proof = proof.await;
                 // Also sent without proof: the data in the sink may belong to a copy that has just created the client.
                 request.create = proof.is_ok() && may_create;
-                match self.send(coordinator, client, &request).await {
+                match interpret_client_response(client, coordinator.open(client, &request).await) {
                     Err(unknown @ RuntimeError::ClientUnknown { .. }) => Err(proof.err().unwrap_or(unknown)),
                     opened => opened,
                 }

@@ -16,7 +16,7 @@ use super::{
 use crate::error::Cause;
 
 impl DynSinkBuilder {
-    /// Runs the sink's [start checks](crate::Capabilities::start_check).
+    /// Runs the sink's [start checks](crate::author::Capabilities::start_check).
     pub(crate) async fn check_start(&self, client: &ClientName) -> Result<(), RuntimeError> {
         let services = self.sink.capabilities().services;
         let check = || services.check_start(client, self.settings.commits_directly);

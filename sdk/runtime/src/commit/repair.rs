@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ratified_protocol::{
-    AcceptRequest, ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest, ShortText, TxnId,
+    AcceptRequest, ClientName, Code, Epoch, Incarnation, OpenRequest, OpenResponse, ShortText, TxnId,
 };
 use uuid::Uuid;
 
@@ -191,17 +191,16 @@ impl Unchanged {
         &self,
         builder: &DynSinkBuilder,
         client: &ClientName,
-    ) -> Result<OpenAnswer, RuntimeError> {
-        let (incarnation, owner) = (self.next_incarnation(), Some(builder.settings.owner.clone()));
-        let request = OpenRequest { incarnation, owner, create: false, generation: None };
+    ) -> Result<OpenResponse, RuntimeError> {
+        let request = OpenRequest { owner: Some(builder.settings.owner.clone()), ..self.next_request() };
         self.open(builder.authority.require_coordinator()?, client, request, boxed(async { Ok(()) })).await
     }
 }
 
 #[async_trait]
 impl ClientOpener for Unchanged {
-    fn next_incarnation(&self) -> Incarnation {
-        Incarnation::new(Uuid::new_v4()).if_epoch(self.epoch)
+    fn next_request(&self) -> OpenRequest {
+        OpenRequest { if_epoch: self.epoch, ..OpenRequest::new(Incarnation::new(Uuid::new_v4())) }
     }
 
     fn condition(&self) -> Condition {
@@ -214,7 +213,7 @@ impl ClientOpener for Unchanged {
         client: &ClientName,
         request: OpenRequest,
         _: FirstStartProof<'_>,
-    ) -> Result<OpenAnswer, RuntimeError> {
+    ) -> Result<OpenResponse, RuntimeError> {
         let opened = interpret_client_response(client, coordinator.open(client, &request).await)?;
         let is_unchanged = opened.last_committed.as_ref().map(|last| last.txn_id) == self.last;
         if is_unchanged { Ok(opened) } else { Err(RuntimeError::Contended { client: client.clone() }) }

@@ -30,9 +30,10 @@ pub(crate) async fn reposition(
 ) -> Result<Revision, RuntimeError> {
     let DynSinkBuilder { sink, authority, settings, .. } = builder;
     let coordinator = authority.require_coordinator()?;
-    let incarnation = Incarnation::new(Uuid::new_v4()).if_epoch(expected.epoch);
+    let incarnation = Incarnation::new(Uuid::new_v4());
     let (owner, generation) = (Some(settings.owner.clone()), settings.generation);
-    let request = OpenRequest { incarnation, owner, create: expected.epoch.is_none(), generation };
+    let request =
+        OpenRequest { incarnation, owner, create: expected.epoch.is_none(), generation, if_epoch: expected.epoch };
     let opened = interpret_client_response(client, coordinator.open(client, &request).await)?;
     let last = opened.last_committed.as_ref();
     if last.map(|last| last.txn_id) != expected.last || !opened.unfinished.is_empty() {

@@ -36,7 +36,7 @@ pub(crate) struct Session {
     pub(crate) owner: ShortText,
     pub(crate) accepted_losses: AcceptedLosses,
     pub(crate) delays: RetryDelays,
-    /// See [`Capabilities::targets`](crate::Capabilities::targets).
+    /// See [`Capabilities::targets`](crate::author::Capabilities::targets).
     pub(crate) targets: Vec<String>,
     pub(crate) allows_new_targets: bool,
     /// See [`Settings::system`](super::Settings::system).

@@ -49,7 +49,7 @@ impl DynSinkBuilder {
     /// [imported](Self::import), if the client has a position.
     pub(crate) async fn export(mut self, client: &ClientName) -> Result<Option<Imported>, RuntimeError> {
         self.settings.action = Some(self.switch_action());
-        self.settings.opener = Some(Arc::new(Ownership::new(self.settings.owner.clone(), Arc::default(), None)));
+        self.settings.opener = Some(Arc::new(Ownership::new(Arc::default(), None)));
         let mut sink = self.clone().open(client.clone()).await?;
         let epoch = Epoch::new(sink.next_sequence().0);
         let recorded = match sink.position().map(<[u8]>::to_vec) {

@@ -50,10 +50,6 @@ impl fmt::Debug for EncodedBlock {
     }
 }
 
-// The built-in records that carry a block had these traits in earlier releases. A block never changes.
-impl std::panic::UnwindSafe for EncodedBlock {}
-impl std::panic::RefUnwindSafe for EncodedBlock {}
-
 /// The result of a read that may encode its records.
 #[derive(Debug)]
 pub enum BlockRead<R> {

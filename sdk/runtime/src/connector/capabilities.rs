@@ -3,18 +3,18 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use ratified_protocol::{ClientName, TxnId};
+use ratified_protocol::ClientName;
 
-use super::{CheckpointHint, JobContext, Notices, Place, StateStore, services::Services};
+use super::{CheckpointHint, Place, services::Services};
 use crate::error::SinkError;
 
 /// The properties of a [sink](super::TwoPhaseSink::capabilities).
 ///
 /// The defaults suit a sink that only appends.
 ///
-/// Three probes guide the job's commands: `has_output`, `has_keyed_output` and `overwrites`. Without them, the job assumes that
-/// a reload duplicates rows.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The probes `has_output` and `overwrites` guide the job's commands. Without them, the job assumes that a reload
+/// duplicates rows.
+#[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Capabilities {
     /// The sink's locations, as far as they are known without connecting. A job rejects two sinks that share one.
@@ -22,7 +22,7 @@ pub struct Capabilities {
     /// Whether each transaction must be visible before the next begins, as with updates and deletes. A job then behaves
     /// as with `max_pending(1)`. Engines and half messages cannot guarantee that order, and reject the sink.
     pub is_ordered: bool,
-    /// The default checkpoint limits of a job built with `Job::named`.
+    /// The default checkpoint limits of a job.
     pub checkpoint_hint: CheckpointHint,
     /// Where the output goes, as operators name it: "table public.orders in db.internal/shop". It must not contain
     /// credentials. A job reports a change between runs. If this is empty, it uses `places`.
@@ -55,32 +55,10 @@ impl Capabilities {
         self
     }
 
-    /// Adds a target.
-    #[must_use]
-    pub fn target(mut self, name: impl Into<String>) -> Self {
-        self.targets.push(name.into());
-        self
-    }
-
     /// Adds a local directory.
     #[must_use]
     pub fn local_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.local_dirs.push(dir.into());
-        self
-    }
-
-    /// Sets `threads_per_client`.
-    #[must_use]
-    pub const fn threads_per_client(mut self, count: usize) -> Self {
-        self.threads_per_client = count;
-        self
-    }
-
-    /// Offers a store beside the output, for the large state of a job that
-    /// [keeps its state there](crate::job::JobBuilder::state_in_destination). `create` must not connect.
-    #[must_use]
-    pub fn state_store<S: StateStore>(mut self, create: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        self.services.state_store = Some(Arc::new(move || Arc::new(create())));
         self
     }
 
@@ -92,30 +70,6 @@ impl Capabilities {
         F: Future<Output = Result<(), SinkError>> + Send + 'static,
     {
         self.services.start_checks.push(Arc::new(move |client| Box::pin(check(client))));
-        self
-    }
-
-    /// Adds a [start check](Self::start_check) that is skipped if the sink commits directly.
-    #[must_use]
-    pub fn staging_check<F>(mut self, check: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<(), SinkError>> + Send + 'static,
-    {
-        self.services.staging_checks.push(Arc::new(move |client| Box::pin(check(client))));
-        self
-    }
-
-    /// Adds a [start check](Self::start_check) of the record type. It gets a few records that the new copy has made from
-    /// committed input, and must fail only if no record of their type fits.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn record_check<R, F>(mut self, check: impl Fn(ClientName, Vec<R>) -> F + Send + Sync + 'static) -> Self
-    where
-        R: Send + 'static,
-        F: Future<Output = Result<(), SinkError>> + Send + 'static,
-    {
-        self.services.record_check =
-            Some(Arc::new(move |client, records| Some(Box::pin(check(client, records.downcast()?)))));
         self
     }
 
@@ -131,31 +85,6 @@ impl Capabilities {
         self
     }
 
-    /// Tells whether a job without a position must not start, wherever it keeps its state. A table's sink returns `true` if
-    /// the table has rows that a replay would change.
-    ///
-    /// Without this probe, a [`DirectSink`](crate::direct::DirectSink) uses [`has_output`](Self::has_output). Without both, it
-    /// always needs a position.
-    #[must_use]
-    pub fn needs_position<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<bool, SinkError>> + Send + 'static,
-    {
-        self.services.position_probes.push(Arc::new(move || Box::pin(probe())));
-        self
-    }
-
-    /// Like [`has_output`](Self::has_output), for the records of an [ordered](Self::is_ordered) sink that a run from the
-    /// start would not duplicate. Without this probe, such a sink is assumed to have some.
-    #[must_use]
-    pub fn has_keyed_output<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<bool, SinkError>> + Send + 'static,
-    {
-        self.services.keyed_probes.push(Arc::new(move || Box::pin(probe())));
-        self
-    }
-
     /// Tells whether a record can replace an earlier one, as in a compacted topic. `redrive` then needs `--overwrite`. It also needs
     /// that for an [ordered](Self::is_ordered) or [transactional](Self::holds_transaction) sink without this probe.
     #[must_use]
@@ -168,17 +97,6 @@ impl Capabilities {
         self
     }
 
-    /// Looks up the id of the database or cluster, which is the same under all its addresses. With the
-    /// [`targets`](Self::targets), it shows that two copies of a job have one destination.
-    #[must_use]
-    pub fn system_id<F>(mut self, lookup: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Option<String>, SinkError>> + Send + 'static,
-    {
-        self.services.system_ids = Some(vec![Arc::new(move || Box::pin(lookup()))]);
-        self
-    }
-
     /// Shows one of the sink's records as the content of a dead letter, for example with
     /// [`json_content`](crate::author::json_content). A job needs this if the sink rejects an output of a
     /// [stateful](crate::job::Pipeline::stateful) transform. Without it, that letter holds the input instead.
@@ -188,112 +106,11 @@ impl Capabilities {
         self
     }
 
-    /// Reports whether the sink writes a string in a `serde_json::Value` as the text of a document, as for Avro's `Json`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn takes_json_text<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<bool, SinkError>> + Send + 'static,
-    {
-        self.services.json_text_probes.push(Arc::new(move || Box::pin(probe())));
-        self
-    }
-
-    /// Lists the columns that store text. A CSV source of dynamic rows then keeps `1.10` in such a column from becoming 1.1.
-    #[must_use]
-    pub fn text_columns<F>(mut self, lookup: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Vec<String>, SinkError>> + Send + 'static,
-    {
-        self.services.text_columns.push(Arc::new(move || Box::pin(lookup())));
-        self
-    }
-
     /// Declares that writing a record again duplicates nothing, as with an upsert. A directory source then reads a file that
     /// is delivered again, instead of stopping.
     #[must_use]
     pub const fn idempotent(mut self, is_idempotent: bool) -> Self {
         self.services.is_idempotent = is_idempotent;
-        self
-    }
-
-    /// Adds a read of a client's records that may take long, and that speeds up the committer's calls. It precedes `open` and
-    /// every command. It has no deadline, so it must log its progress, and fail once it makes none.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn catch_up<F>(mut self, read: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<(), SinkError>> + Send + 'static,
-    {
-        self.services.catch_ups.push(Arc::new(move |client| Box::pin(read(client))));
-        self
-    }
-
-    /// Copies settings that the sink stores under a job's name. The command `accept` calls this with the old and the new name
-    /// of a renamed job, before it moves the position. It calls it again if it is repeated after a crash.
-    #[must_use]
-    pub fn on_rename<F>(mut self, copy: impl Fn(ClientName, ClientName) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<(), SinkError>> + Send + 'static,
-    {
-        self.services.on_rename.push(Arc::new(move |from, to| Box::pin(copy(from, to))));
-        self
-    }
-
-    /// Reads the keys and values of the [claims](crate::ClaimStore) that another kind of sink keeps for a client in the same
-    /// database, in one snapshot. A job without a disk that last ran with that sink then stops, instead of starting over. It
-    /// continues with `accept` or a [`previous_sink`](crate::job::JobBuilder::previous_sink).
-    #[must_use]
-    pub fn other_records<F>(mut self, read: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Vec<(String, Vec<u8>)>, SinkError>> + Send + 'static,
-    {
-        self.services.other_records.push(Arc::new(move |client| Box::pin(read(client))));
-        self
-    }
-
-    /// Passes the job to the sink before any I/O, also inside a wrapper or a `Composite`. `Job::named` and `JobSink::named` call
-    /// this once, for the output first and the dead-letter sink last. Other APIs do not call it.
-    #[must_use]
-    pub fn on_job(mut self, join: impl Fn(&mut JobContext) + Send + Sync + 'static) -> Self {
-        self.services.on_job.push(Arc::new(join));
-        self
-    }
-
-    /// Looks up the clients that made these commits, and omits the commits that the destination no longer lists. `redrive` then
-    /// holds back the dead letters that other jobs have written to a shared table.
-    #[must_use]
-    pub fn commit_owners<F>(mut self, lookup: impl Fn(Vec<TxnId>) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Vec<(TxnId, ClientName)>, SinkError>> + Send + 'static,
-    {
-        self.services.commit_owners.push(Arc::new(move |commits| Box::pin(lookup(commits))));
-        self
-    }
-
-    /// Gives a [`DirectSink`](crate::direct::DirectSink) the [positions](crate::direct::Marker::positions) of each commit. A
-    /// checkpoint without output then has a transaction too. The commands `seek`, `accept` and `reset` have none.
-    #[must_use]
-    pub const fn tracks_position(mut self, tracks: bool) -> Self {
-        self.services.tracks_position = tracks;
-        self
-    }
-
-    /// Includes these warnings of the sink in the job's summary.
-    #[must_use]
-    pub fn notices(mut self, notices: Notices) -> Self {
-        self.services.notices.push(notices);
-        self
-    }
-
-    /// Describes, for `status`, the behaviour that a client keeps from its earlier runs.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn recorded_choices<F>(mut self, describe: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Vec<String>, SinkError>> + Send + 'static,
-    {
-        self.services.recorded_choices.push(Arc::new(move |client| Box::pin(describe(client))));
         self
     }
 
@@ -307,13 +124,6 @@ impl Capabilities {
     #[must_use]
     pub fn ordered(mut self, is_ordered: bool) -> Self {
         self.is_ordered = is_ordered;
-        self
-    }
-
-    /// Sets `holds_transaction`.
-    #[must_use]
-    pub fn holds_transaction(mut self, holds: bool) -> Self {
-        self.holds_transaction = holds;
         self
     }
 
@@ -349,11 +159,11 @@ impl Capabilities {
     }
 }
 
-/// The properties of a [writer](super::SinkWriter::capabilities). They may depend on the destination's schema.
+/// The properties of a [writer](super::WriterHooks::capabilities). They may depend on the destination's schema.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WriterCapabilities {
-    /// Whether [`undo_write`](super::SinkWriter::undo_write) is implemented.
+    /// Whether [`undo_write`](super::WriterRecordHooks::undo_write) is implemented.
     pub can_undo: bool,
     /// Whether records are validated against earlier commits, as by a foreign key. A job then waits for those commits
     /// before `begin`. Unlike an [ordered](Capabilities::is_ordered) sink, this one is still accepted by engines.
@@ -478,26 +288,4 @@ impl SourceCapabilities {
         self.splits_records = splits_records;
         self
     }
-}
-
-/// Implements the deprecated flag methods of a `sink`, `writer` or `source` from its `capabilities`. Every built-in
-/// connector needs this, because wrappers written for 0.2.0 forward those methods.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! deprecated_flags {
-    (sink) => {
-        $crate::deprecated_flags!($crate::TwoPhaseSink:
-            places -> Vec<$crate::Place>, is_ordered -> bool, checkpoint_hint -> $crate::CheckpointHint);
-    };
-    (writer) => {
-        $crate::deprecated_flags!($crate::SinkWriter: can_undo -> bool, reads_earlier_commits -> bool);
-    };
-    (source) => {
-        $crate::deprecated_flags!($crate::job::Source: can_rewind -> bool, commits_start -> bool, has_boundaries -> bool);
-    };
-    ($owner:path: $($flag:ident -> $type:ty),*) => {
-        $(fn $flag(&self) -> $type {
-            <Self as $owner>::capabilities(self).$flag
-        })*
-    };
 }

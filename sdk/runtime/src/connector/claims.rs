@@ -90,14 +90,6 @@ impl Claims {
         Self { place, store: Arc::new(store), is_guarded: true, is_partial: false, is_checked_by_commit: false }
     }
 
-    /// Declares that the sink's `commit` fails with a loss if the destination lacks the previous commit. A job that has
-    /// checked the records before its decision then publishes without listing them again.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn checked_by_commit(self) -> Self {
-        Self { is_checked_by_commit: true, ..self }
-    }
-
     /// The records.
     pub fn store(&self) -> &dyn ClaimStore {
         &*self.store
@@ -126,5 +118,19 @@ impl Claims {
 impl fmt::Debug for Claims {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Claims").field("place", &self.place).finish_non_exhaustive()
+    }
+}
+
+/// What a built-in sink declares about its [`Claims`].
+pub trait ClaimsExt: Sized {
+    /// Declares that the sink's `commit` fails with a loss if the destination lacks the previous commit. A job that has
+    /// checked the records before its decision then publishes without listing them again.
+    #[must_use]
+    fn checked_by_commit(self) -> Self;
+}
+
+impl ClaimsExt for Claims {
+    fn checked_by_commit(self) -> Self {
+        Self { is_checked_by_commit: true, ..self }
     }
 }

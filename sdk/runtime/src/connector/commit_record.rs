@@ -76,7 +76,6 @@ struct NotBegun(String);
 
 impl CommitRecord {
     /// The record of a transaction by the owner of a claim. Only the runtime and its simulation create records.
-    #[doc(hidden)]
     pub fn new(claim: String, txn: TxnId, predecessor: Option<TxnId>) -> Self {
         let obsolete = predecessor.into_iter().collect();
         Self {
@@ -99,7 +98,6 @@ impl CommitRecord {
     }
 
     /// Adds the value. `is_complete` is `false` if other sinks have yet to publish their parts.
-    #[doc(hidden)]
     #[must_use]
     pub fn prepared(self, value: Vec<u8>, is_complete: bool) -> Self {
         Self { value: Some(value), is_complete, ..self }

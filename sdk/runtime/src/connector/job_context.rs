@@ -4,7 +4,7 @@ use std::{any::Any, sync::Arc};
 
 use ratified_protocol::ClientName;
 
-/// The job that a sink belongs to. See [`Capabilities::on_job`](super::Capabilities::on_job).
+/// The job that a sink belongs to. See [`Capabilities::on_job`](super::CapabilitiesExt::on_job).
 #[derive(Debug)]
 pub struct JobContext {
     name: ClientName,

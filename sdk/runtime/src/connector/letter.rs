@@ -177,20 +177,6 @@ impl DeadLetter {
         serde_json::from_str(self.split_reason().1?).ok()
     }
 
-    /// Keeps what the source needs to parse the content.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_format(mut self, format: Option<serde_json::Value>) -> Self {
-        self.details.format = format;
-        self
-    }
-
-    /// That format, also of a letter that was read back from a sink.
-    #[doc(hidden)]
-    pub fn format(&self) -> Option<serde_json::Value> {
-        self.details.format.clone().or_else(|| self.stored_details()?.format)
-    }
-
     /// Whether the letter was shortened, and has not been completed since.
     pub(crate) fn is_incomplete(&self) -> bool {
         let is_cut =
@@ -270,6 +256,27 @@ fn split_object<'a>(text: &'a str, separator: &str) -> (&'a str, Option<&'a str>
 /// PostgreSQL cannot store NUL in text, and a rejected dead letter stops the job.
 fn escape_nul(text: &str) -> String {
     text.replace('\0', "\\0")
+}
+
+/// The format that a built-in source stores in its [`DeadLetter`]s.
+pub trait DeadLetterExt: Sized {
+    /// Keeps what the source needs to parse the content.
+    #[must_use]
+    fn with_format(self, format: Option<serde_json::Value>) -> Self;
+
+    /// That format, also of a letter that was read back from a sink.
+    fn format(&self) -> Option<serde_json::Value>;
+}
+
+impl DeadLetterExt for DeadLetter {
+    fn with_format(mut self, format: Option<serde_json::Value>) -> Self {
+        self.details.format = format;
+        self
+    }
+
+    fn format(&self) -> Option<serde_json::Value> {
+        self.details.format.clone().or_else(|| self.stored_details()?.format)
+    }
 }
 
 #[cfg(test)]

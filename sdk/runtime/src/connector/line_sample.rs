@@ -10,7 +10,6 @@ const MAX_SKETCHES: usize = 4;
 const MAX_EARLIER_FILES: usize = 31;
 
 /// A sample of a file's lines. It is stored beside the file's position, which is too small for it.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LineSample {
     /// Line numbers with the checksums of their text, ascending: the first record, the first and the latest powers of

@@ -3,12 +3,15 @@
 pub mod author;
 mod blocks;
 mod capabilities;
-mod claims;
+pub(crate) mod claims;
 mod commit_record;
 pub mod composite;
+pub mod cpu;
 pub mod direct;
+pub mod document;
 pub(crate) mod erased;
 pub(crate) mod handle;
+pub(crate) mod hooks;
 mod job_context;
 pub(crate) mod letter;
 mod line_sample;
@@ -22,6 +25,7 @@ mod services;
 mod sink;
 mod size;
 mod source;
+pub mod sql_tables;
 mod state_store;
 mod unknown_fields;
 mod wrapper;
@@ -31,6 +35,9 @@ pub use self::{
     capabilities::{Capabilities, SourceCapabilities, WriterCapabilities},
     claims::{ClaimStore, Claims},
     commit_record::{CommitRecord, RecordChange},
+    hooks::{
+        CapabilitiesExt, DirectHooks, SinkRecordHooks, SourceHooks, SourceRecordHooks, WriterHooks, WriterRecordHooks,
+    },
     job_context::JobContext,
     letter::DeadLetter,
     line_sample::LineSample,

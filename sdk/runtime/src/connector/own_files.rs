@@ -2,7 +2,6 @@
 
 use std::{
     fmt,
-    panic::{RefUnwindSafe, UnwindSafe},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -18,7 +17,7 @@ const STATE_NAMES: [&str; 8] = ["coordinator", "files", "lock", "pending", "stat
 const TXN_ID_CHARS: usize = 36;
 
 /// The output, dead letters and state of a job, as far as they are local files. See
-/// [`Source::exclude`](super::Source::exclude).
+/// [`SourceHooks::exclude`](super::SourceHooks::exclude).
 #[derive(Debug, Clone, Default)]
 pub struct OwnFiles {
     /// The parts of file names that identify the job's clients.
@@ -62,10 +61,6 @@ fn resolved(path: &Path) -> Option<PathBuf> {
     path.ancestors().find_map(|dir| Some(dir.canonicalize().ok()?.join(path.strip_prefix(dir).ok()?)))
 }
 
-// Released `OwnFiles` have these traits. Only the built-in sources reach the store.
-impl UnwindSafe for IndexStorage {}
-impl RefUnwindSafe for IndexStorage {}
-
 impl fmt::Debug for IndexStorage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("IndexStorage").field("prefix", &self.prefix).finish_non_exhaustive()
@@ -92,7 +87,6 @@ impl OwnFiles {
     }
 
     /// See `Capabilities::takes_json_text`. It is here because every wrapper of a source forwards this value.
-    #[doc(hidden)]
     pub async fn sink_takes_json_text(&self) -> Result<bool, Cause> {
         self.sink.takes_json_text().await.map_err(|error| match error {
             SinkError::Retry { cause, .. } => Cause::temporary(cause),

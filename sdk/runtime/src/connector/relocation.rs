@@ -27,7 +27,7 @@ pub enum Relocate {
     Next,
 }
 
-/// Whether a source can return committed input again. See [`Source::can_replay`](super::Source::can_replay).
+/// Whether a source can return committed input again. See [`SourceHooks::can_replay`](super::SourceHooks::can_replay).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Replay {

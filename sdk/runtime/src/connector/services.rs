@@ -1,13 +1,7 @@
 //! What a sink offers to a job besides transactions. It travels in the [capabilities](super::Capabilities), which every
 //! wrapper forwards.
 
-use std::{
-    any::Any,
-    collections::BTreeMap,
-    fmt,
-    panic::{RefUnwindSafe, UnwindSafe},
-    sync::Arc,
-};
+use std::{any::Any, collections::BTreeMap, fmt, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, TxnId};
@@ -263,19 +257,6 @@ async fn any(probes: &[Probe]) -> Result<bool, SinkError> {
     }
     Ok(false)
 }
-
-/// Functions have no value to compare.
-impl PartialEq for Services {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Services {}
-
-// Released `Capabilities` have these traits. Only the runtime calls the functions.
-impl UnwindSafe for Services {}
-impl RefUnwindSafe for Services {}
 
 impl fmt::Debug for Services {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -13,9 +13,7 @@ use async_trait::async_trait;
 use ratified_protocol::{CheckpointId, ClientName, Epoch, Outcome, TxnId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{
-    BlockFormat, Capabilities, CheckpointHint, Claims, CommitRecord, EncodedBlock, RecordSize, WriterCapabilities,
-};
+use super::{Capabilities, Claims, CommitRecord, SinkRecordHooks, WriterHooks, WriterRecordHooks, hooks::NoHooks};
 use crate::error::SinkError;
 
 /// The maximum number of ids that [`SinkCommitter::list_visible`] returns.
@@ -211,9 +209,9 @@ impl<W> Decider<W> {
 
 /// A system that can stage data invisibly, keep it across a crash, and make it visible by id.
 ///
-/// To add behaviour to an existing sink, use [`Wrapped`](super::Wrapped), which forwards every optional method.
+/// To add behaviour to an existing sink, use [`Wrapped`](super::Wrapped), which forwards every method.
 ///
-/// The module [`author`](crate::author) has a complete example.
+/// `docs/guides/custom-sinks.md` has a complete example.
 ///
 /// # Contract
 ///
@@ -301,42 +299,14 @@ pub trait TwoPhaseSink: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// The sink's locations, ordering and preferred checkpoint size. The default reads the deprecated methods below.
-    #[allow(deprecated, reason = "connectors written for 0.2.0 override these methods")]
+    /// The sink's locations, ordering and preferred checkpoint size. The default suits a sink that only appends.
     fn capabilities(&self) -> Capabilities {
-        let capabilities = Capabilities { places: self.places(), ..Capabilities::default() };
-        capabilities.ordered(self.is_ordered()).checkpoint_hint(self.checkpoint_hint())
+        Capabilities::default()
     }
 
-    /// The size of a record that holds many rows, or whose memory differs much from its staged size. With the default,
-    /// `None`, a job counts one row and estimates the memory.
-    fn record_size(&self, record: &Self::Record) -> Option<RecordSize> {
-        let _ = record;
+    /// For the built-in sinks. Leave the default, also in a wrapper.
+    fn record_hooks(&self) -> Option<&dyn SinkRecordHooks<Self::Record>> {
         None
-    }
-
-    /// The format of the blocks that `write_blocks` takes. A wrapper that intercepts records must not forward this.
-    #[doc(hidden)]
-    fn block_format(&self) -> Option<BlockFormat<Self::Record>> {
-        None
-    }
-
-    /// See [`Capabilities::places`].
-    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
-    fn places(&self) -> Vec<Place> {
-        Vec::new()
-    }
-
-    /// See [`Capabilities::is_ordered`].
-    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
-    fn is_ordered(&self) -> bool {
-        false
-    }
-
-    /// See [`Capabilities::checkpoint_hint`].
-    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
-    fn checkpoint_hint(&self) -> CheckpointHint {
-        CheckpointHint::default()
     }
 }
 
@@ -384,119 +354,15 @@ pub trait SinkWriter: Send + 'static {
         Err(SinkError::unusable("the sink returns a direct writer but does not implement decide"))
     }
 
-    /// Whether the writer can undo a batch, and whether it reads earlier commits. The default reads the deprecated
-    /// methods below.
-    #[allow(deprecated, reason = "connectors written for 0.2.0 override these methods")]
-    fn capabilities(&self) -> WriterCapabilities {
-        WriterCapabilities { can_undo: self.can_undo(), reads_earlier_commits: self.reads_earlier_commits() }
+    /// The limits of a built-in writer. A wrapper returns `self.inner.hooks()`, and any other writer leaves the default.
+    fn hooks(&self) -> &dyn WriterHooks {
+        &NoHooks
     }
 
-    /// Like [`write`](Self::write), but leaves `records` unchanged, also on failure. A job can then stage them again after
-    /// a rejection without running its transform twice. The reference is mutable only so that records need not be `Sync`.
-    ///
-    /// The default takes the records and calls `write`.
-    ///
-    /// # Errors
-    /// As for `write`.
-    async fn write_borrowed(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut Self::Handle,
-        records: &mut Vec<Self::Record>,
-    ) -> Result<(), SinkError> {
-        self.write(txn, handle, std::mem::take(records)).await
-    }
-
-    /// Runs the checks of [`write`](Self::write) that need no I/O, and stages nothing. A job calls this only after a
-    /// rejection, to find all invalid records in one pass. The default accepts every record.
-    ///
-    /// # Errors
-    /// [`SinkError::invalid_record`] if `write` would reject this record in any transaction.
-    fn check_record(&mut self, record: &Self::Record) -> Result<(), SinkError> {
-        let _ = record;
-        Ok(())
-    }
-
-    /// Whether all records pass `check_record`, for a sink that checks a batch faster than its records. The default, `false`,
-    /// makes a job check each.
-    #[doc(hidden)]
-    fn accepts_all(&mut self, _records: &[Self::Record]) -> bool {
-        false
-    }
-
-    /// Like [`write_borrowed`](Self::write_borrowed), but validates the batch fully and stages all of it or none. After a
-    /// rejection, a job stages a whole transaction through this method. A batch never splits one input's outputs.
-    ///
-    /// The default calls `write_borrowed`, so that every error ends the transaction.
-    ///
-    /// # Errors
-    /// The inner error rejects a record and leaves the transaction as it was. The outer error ends the transaction.
-    async fn try_write(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut Self::Handle,
-        records: &mut Vec<Self::Record>,
-    ) -> Result<Result<(), SinkError>, SinkError> {
-        self.write_borrowed(txn, handle, records).await.map(Ok)
-    }
-
-    /// Like `try_write`, but may stage the batch without some records that the destination has rejected. It lists them in
-    /// `rejected` in ascending order, each with the error that `try_write` would give for it after the records before it.
-    /// After any error, `rejected` is empty.
-    #[doc(hidden)]
-    async fn try_write_except(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut Self::Handle,
-        records: &mut Vec<Self::Record>,
-        _rejected: &mut Vec<(usize, SinkError)>,
-    ) -> Result<Result<(), SinkError>, SinkError> {
-        self.try_write(txn, handle, records).await
-    }
-
-    /// Stages records that were encoded in the sink's `block_format`.
-    #[doc(hidden)]
-    async fn write_blocks(
-        &mut self,
-        _txn: &TxnContext,
-        _handle: &mut Self::Handle,
-        _blocks: &[EncodedBlock],
-    ) -> Result<(), SinkError> {
-        Err(SinkError::unusable("the sink has a block format, but its writer does not implement write_blocks"))
-    }
-
-    /// Removes the batch that the preceding [`try_write`](Self::try_write) staged, because another member of a
-    /// [`Composite`](crate::sinks::composite::Composite) rejected its part. It is called only if the writer declares
-    /// [`can_undo`](WriterCapabilities::can_undo).
-    ///
-    /// # Errors
-    /// Any error ends the transaction. The default always fails.
-    async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Self::Handle) -> Result<(), SinkError> {
-        let _ = (txn, handle);
-        Err(SinkError::unusable("the sink does not implement undo_write; remove can_undo from its capabilities"))
-    }
-
-    /// Whether the open transaction is close to a limit. A job then checkpoints after the current batch, which is cheaper
-    /// than recovering from [`SinkError::capacity`]. Default: `false`.
-    fn is_full(&self) -> bool {
-        false
-    }
-
-    /// The total bytes staged by this writer, used for a metric and to estimate a job's memory. Default: 0.
-    fn staged_bytes(&self) -> u64 {
-        0
-    }
-
-    /// See [`WriterCapabilities::can_undo`].
-    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
-    fn can_undo(&self) -> bool {
-        false
-    }
-
-    /// See [`WriterCapabilities::reads_earlier_commits`].
-    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
-    fn reads_earlier_commits(&self) -> bool {
-        false
+    /// The faster ways in which a built-in writer takes records. Leave the default, also in a wrapper, because they
+    /// bypass [`write`](Self::write).
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        None
     }
 }
 

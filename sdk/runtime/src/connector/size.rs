@@ -25,7 +25,7 @@ impl RecordSize {
 pub struct CheckpointHint {
     /// Input rows per checkpoint.
     pub records: Option<u64>,
-    /// [Staged bytes](crate::SinkWriter::staged_bytes) per checkpoint.
+    /// Staged bytes per checkpoint.
     pub bytes: Option<u64>,
     /// The time between checkpoints.
     pub interval: Option<Duration>,

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    BlockFormat, BlockRead, DeadLetter, LagProbe, LineSample, OwnFiles, RecordSize, Relocate, Relocation, Replay,
-    SourceCapabilities, relocation::Immovable,
+    DeadLetter, RecordSize, Relocate, Relocation, SourceCapabilities, SourceHooks, SourceRecordHooks, hooks::NoHooks,
+    relocation::Immovable,
 };
 use crate::error::Cause;
 
@@ -94,7 +94,7 @@ impl SourceProgress {
     }
 }
 
-/// Consecutive records of one partition. See [`Source::partition_runs`].
+/// Consecutive records of one partition. See [`SourceRecordHooks::partition_runs`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionRun {
@@ -122,8 +122,8 @@ impl PartitionRun {
 /// * A checkpoint commits the position after the last record read.
 /// * When a job reads an input again, it checks the number of records and the position after them.
 /// * An unparsable record is a value, such as an `Err`, so that the transform can route it.
-/// * After a [temporary](Cause::temporary) error, `Job::named` calls `seek` again, which must reconnect. Any other error
-///   stops the job. `Job::new` returns both kinds to its caller.
+/// * After a [temporary](Cause::temporary) error, the job calls `seek` again, which must reconnect. Any other error
+///   stops the job.
 /// * After a [rate limit](Cause::rate_limited), a job waits and calls `read` again.
 ///
 /// ```
@@ -167,15 +167,12 @@ impl PartitionRun {
 /// |---|---|
 /// | `acknowledge` | Discard records whose output is visible in the sink |
 /// | `check_position` | Fail a bad deploy without disturbing the running copy |
-/// | `describe`, `describe_in_full` | Show positions to operators as text |
-/// | `progress`, `lag_probe` | Report the lag and the bytes read |
+/// | `describe` | Show positions to operators as text |
+/// | `progress` | Report the lag and the bytes read |
 /// | `at_boundary` | Checkpoint only between the source's own transactions |
 /// | `relocate` | Support the commands `seek` and `accept` |
-/// | `can_replay` | Report whether committed input can be read again. Without it, no error calls a reload exact |
-/// | `pass_unreadable` | Support `skip` after `read` has returned `Err(Cause::new(error).at_input(letter))` |
 /// | `parse_letter` | Support `redrive` |
 /// | `release` | Remove a slot or subscription on `reset` |
-/// | `partition_runs` | Apply the dead-letter budget to each topic |
 /// | `record_size`, `split_records` | Count and split a record that holds many rows |
 /// | `copy_record`, `advance` | Support dead letters if a second read can change the order |
 /// | `record_id` | Detect a second read that returns other records |
@@ -208,13 +205,6 @@ pub trait Source: Send + 'static {
         if self.capabilities().can_rewind { self.seek(position).await } else { Ok(()) }
     }
 
-    /// Up to `max_records` records from before a committed position, for a check of the job's record type. It follows
-    /// `check_position`, and must change nothing. It fails only if that type cannot read the input, also for 0 records.
-    #[doc(hidden)]
-    async fn preview(&mut self, _committed: &Self::Position, _max_records: usize) -> Result<Vec<Self::Record>, Cause> {
-        Ok(Vec::new())
-    }
-
     /// Reads up to `max_records` records. Return [`Read::Idle`] instead of waiting long, so that the job can
     /// checkpoint. To be polled less often, declare a [`poll_interval`](SourceCapabilities::poll_interval). A job that is
     /// stopped cancels a call that has not returned after two seconds.
@@ -223,25 +213,12 @@ pub trait Source: Send + 'static {
     /// A [temporary](Cause::temporary) error for an outage. Any other error stops the job.
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause>;
 
-    /// Like `read`, but may encode the records in this format. The default does not.
-    #[doc(hidden)]
-    async fn read_blocks(
-        &mut self,
-        max_records: usize,
-        _format: &BlockFormat<Self::Record>,
-    ) -> Result<BlockRead<Self::Record>, Cause> {
-        self.read(max_records).await.map(BlockRead::Plain)
-    }
-
     /// The position after the last record read. It may also advance while the source is idle.
     fn position(&self) -> Self::Position;
 
-    /// Whether the source ends, rewinds, chooses its own start or has boundaries. The default reads the deprecated
-    /// methods below.
-    #[allow(deprecated, reason = "connectors written for 0.2.0 override these methods")]
+    /// Whether the source ends, rewinds, chooses its own start or has boundaries. Everything is off by default.
     fn capabilities(&self) -> SourceCapabilities {
-        let capabilities = SourceCapabilities::default().can_rewind(self.can_rewind());
-        capabilities.commits_start(self.commits_start()).has_boundaries(self.has_boundaries())
+        SourceCapabilities::default()
     }
 
     /// Whether the job may checkpoint at the current position. A source of transactions returns `false` inside one, and
@@ -312,11 +289,6 @@ pub trait Source: Send + 'static {
         format!("{position:?}")
     }
 
-    /// The text for `status`. Implement it if [`describe`](Self::describe) shortens a value that an operator needs for `seek`.
-    fn describe_in_full(&self, position: &Self::Position) -> String {
-        self.describe(position)
-    }
-
     /// Reports that all output before this position is visible, so the source may discard those records. Also called
     /// with the resumed position after the first `seek`. The default does nothing.
     ///
@@ -325,18 +297,6 @@ pub trait Source: Send + 'static {
     async fn acknowledge(&mut self, position: &Self::Position) -> Result<(), Cause> {
         let _ = position;
         Ok(())
-    }
-
-    /// Receives the files that the job itself writes, before any other call. A source that lists files must leave them
-    /// out, and a wrapper must forward this. The default does nothing.
-    fn exclude(&mut self, own: &OwnFiles) {
-        let _ = own;
-    }
-
-    /// Measures the lag from the last commit, also while the sink blocks the job. It is called once, before the first
-    /// `seek`. With the default, `None`, the lag metrics come from [`progress`](Self::progress).
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<Self::Position>>> {
-        None
     }
 
     /// Computes the position for the commands `seek`, `accept` and `skip`, given the committed one. It is called without
@@ -361,47 +321,6 @@ pub trait Source: Send + 'static {
         }
     }
 
-    /// Whether the input after `from` and up to `to` can be read again; `None` is the beginning. A job chooses the remedy
-    /// in an error by this, and names the missing input in the preview of a backward move. It is called without a `seek`,
-    /// and must change nothing outside the process. Default: [`Replay::Unknown`].
-    ///
-    /// # Errors
-    /// An error counts as `Unknown`.
-    async fn can_replay(&mut self, from: Option<&Self::Position>, to: &Self::Position) -> Result<Replay, Cause> {
-        let _ = (from, to);
-        Ok(Replay::Unknown)
-    }
-
-    /// Makes `read` return this input as an unreadable record, instead of failing on it. The `skip` command calls this
-    /// with the letter that the error has [named](Cause::at_input). The default does nothing.
-    fn pass_unreadable(&mut self, letter: &DeadLetter) {
-        let _ = letter;
-    }
-
-    /// The partitions of records that were just read, in order. The [dead-letter budget](crate::job::DeadLetterBudget)
-    /// then also applies to each topic. Default: none.
-    fn partition_runs(&self, records: &[Self::Record]) -> Vec<PartitionRun> {
-        let _ = records;
-        Vec::new()
-    }
-
-    /// Adopts the behaviour that a committed position records, as `seek` does, and describes it for `status`.
-    #[doc(hidden)]
-    fn restore_choices(&mut self, _committed: Option<&Self::Position>) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// Reports that a record has a dead letter, before its position is acknowledged. `index` counts from the last `seek`.
-    /// Only a channel gets this call.
-    #[doc(hidden)]
-    fn note_dead_letter(&mut self, _index: u64, _reason: String) {}
-
-    /// The job stores this with each commit, and restores it before `seek`.
-    #[doc(hidden)]
-    fn line_sample(&mut self) -> Option<&mut LineSample> {
-        None
-    }
-
     /// Turns a dead letter, which a user may have edited, back into a record for the `redrive` command. It is called
     /// without a `seek`. Content that is still unreadable is a record like any other, or an
     /// [invalid record](Cause::invalid_record).
@@ -412,15 +331,6 @@ pub trait Source: Send + 'static {
         let _ = letter;
         Err(Cause::new("this source cannot read its dead letters back; implement Source::parse_letter"))
     }
-
-    /// Gives up anything that only one reader can hold, such as a replication slot, because another copy of the job may need
-    /// it. A named job calls this when it cannot write, and calls [`seek`](Self::seek) before it reads again. It must not wait
-    /// for the network. The default does nothing.
-    fn disconnect(&mut self) {}
-
-    /// Drops the uncommitted records that the source keeps for a restart. A named job calls this when it parks, pauses or loses
-    /// its turn, because the input may be corrected before it continues. A [`seek`](Self::seek) follows. The default does nothing.
-    fn clear_cache(&mut self) {}
 
     /// Removes what the source keeps for this job, such as a replication slot, for the `reset` command. It must succeed
     /// if there is nothing to remove. `committed` is the position that the command removes next, which shows what
@@ -433,21 +343,15 @@ pub trait Source: Send + 'static {
         Ok(())
     }
 
-    /// See [`SourceCapabilities::can_rewind`].
-    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
-    fn can_rewind(&self) -> bool {
-        false
+    /// For the built-in sources. A wrapper returns `self.inner.hooks()`, and any other source leaves the default.
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        // The value has no size, so this allocates nothing.
+        Box::leak(Box::new(NoHooks))
     }
 
-    /// See [`SourceCapabilities::commits_start`].
-    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
-    fn commits_start(&self) -> bool {
-        false
-    }
-
-    /// See [`SourceCapabilities::has_boundaries`].
-    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
-    fn has_boundaries(&self) -> bool {
-        false
+    /// The faster ways in which a built-in source returns records. Leave the default, also in a wrapper, because they
+    /// bypass [`read`](Self::read).
+    fn record_hooks(&mut self) -> Option<&mut dyn SourceRecordHooks<Record = Self::Record, Position = Self::Position>> {
+        None
     }
 }

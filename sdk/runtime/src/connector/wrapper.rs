@@ -7,9 +7,12 @@ use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 
 use super::{
     Capabilities, Claims, Committed, Decider, RecordSize, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
-    WriterCapabilities,
+    WriterHooks, hooks,
 };
-use crate::error::SinkError;
+use crate::{
+    connector::{SinkRecordHooks, WriterRecordHooks},
+    error::SinkError,
+};
 
 /// The calls that a [`Wrapped`] sink lets you intercept. Each default calls the inner sink.
 ///
@@ -55,7 +58,7 @@ pub trait Wrapper<S: TwoPhaseSink>: Send + Sync + 'static {
         inner.begin(txn).await
     }
 
-    /// Runs before each of the three write methods. An error keeps the batch from the inner sink.
+    /// Runs before each write. An error keeps the batch from the inner sink.
     fn before_write(&self, txn: &TxnContext, records: &[S::Record]) -> Result<(), SinkError> {
         let _ = (txn, records);
         Ok(())
@@ -136,12 +139,6 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> TwoPhaseSink for Wrapped<S, W> {
         self.inner.capabilities()
     }
 
-    crate::deprecated_flags!(sink);
-
-    fn record_size(&self, record: &S::Record) -> Option<RecordSize> {
-        self.inner.record_size(record)
-    }
-
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
         Ok(WrappedWriter { inner: self.wrapper.writer(&self.inner).await?, wrapper: self.wrapper.clone() })
     }
@@ -153,6 +150,16 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> TwoPhaseSink for Wrapped<S, W> {
 
     async fn committer(&self) -> Result<Self::Committer, SinkError> {
         Ok(WrappedCommitter { inner: self.wrapper.committer(&self.inner).await?, wrapper: self.wrapper.clone() })
+    }
+
+    fn record_hooks(&self) -> Option<&dyn SinkRecordHooks<Self::Record>> {
+        Some(self)
+    }
+}
+
+impl<S: TwoPhaseSink, W: Wrapper<S>> SinkRecordHooks<S::Record> for Wrapped<S, W> {
+    fn record_size(&self, record: &S::Record) -> Option<RecordSize> {
+        self.inner.record_hooks()?.record_size(record)
     }
 }
 
@@ -173,11 +180,9 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> SinkWriter for WrappedWriter<S, W> {
     type Record = S::Record;
     type Handle = S::Handle;
 
-    fn capabilities(&self) -> WriterCapabilities {
-        self.inner.capabilities()
+    fn hooks(&self) -> &dyn WriterHooks {
+        self.inner.hooks()
     }
-
-    crate::deprecated_flags!(writer);
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<S::Handle, SinkError> {
         self.wrapper.begin(&mut self.inner, txn).await
@@ -193,6 +198,21 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> SinkWriter for WrappedWriter<S, W> {
         self.inner.write(txn, handle, records).await
     }
 
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut S::Handle) -> Result<(), SinkError> {
+        self.wrapper.pre_commit(&mut self.inner, txn, handle).await
+    }
+
+    async fn decide(&mut self, txn: &TxnContext, handle: &S::Handle) -> Result<(), SinkError> {
+        self.wrapper.decide(&mut self.inner, txn, handle).await
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl<S: TwoPhaseSink, W: Wrapper<S>> WriterRecordHooks for WrappedWriter<S, W> {
     async fn write_borrowed(
         &mut self,
         txn: &TxnContext,
@@ -200,11 +220,11 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> SinkWriter for WrappedWriter<S, W> {
         records: &mut Vec<S::Record>,
     ) -> Result<(), SinkError> {
         self.wrapper.before_write(txn, records)?;
-        self.inner.write_borrowed(txn, handle, records).await
+        hooks::write_borrowed(&mut self.inner, txn, handle, records).await
     }
 
     fn check_record(&mut self, record: &S::Record) -> Result<(), SinkError> {
-        self.inner.check_record(record)
+        hooks::check_record(&mut self.inner, record)
     }
 
     async fn try_write(
@@ -216,27 +236,11 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> SinkWriter for WrappedWriter<S, W> {
         if let Err(error) = self.wrapper.before_write(txn, records) {
             return Ok(Err(error));
         }
-        self.inner.try_write(txn, handle, records).await
+        hooks::try_write(&mut self.inner, txn, handle, records).await
     }
 
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut S::Handle) -> Result<(), SinkError> {
-        self.inner.undo_write(txn, handle).await
-    }
-
-    fn is_full(&self) -> bool {
-        self.inner.is_full()
-    }
-
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut S::Handle) -> Result<(), SinkError> {
-        self.wrapper.pre_commit(&mut self.inner, txn, handle).await
-    }
-
-    async fn decide(&mut self, txn: &TxnContext, handle: &S::Handle) -> Result<(), SinkError> {
-        self.wrapper.decide(&mut self.inner, txn, handle).await
-    }
-
-    fn staged_bytes(&self) -> u64 {
-        self.inner.staged_bytes()
+        hooks::undo_write(&mut self.inner, txn, handle).await
     }
 }
 

@@ -146,7 +146,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         self
     }
 
-    /// Registers a test hook, called synchronously whenever a message passes a [`Point`](crate::Point).
+    /// Registers a test hook, called synchronously whenever a message passes a [`Point`](crate::spi::Point).
     #[cfg(feature = "drill")]
     #[must_use]
     pub fn on_point(mut self, hook: impl Fn(crate::commit::Point) + Send + Sync + 'static) -> Self {

@@ -53,7 +53,7 @@ impl<S: TwoPhaseSink> Instance<S> {
                         self.spawn_check(check, &callback);
                     }
                 }
-                Err(error @ ApiError::Unanswered { .. }) => self.warn_no_response(&error),
+                Err(error @ ApiError::Unavailable { .. }) => self.warn_no_response(&error),
                 Err(error) => return self.fail(error.into()),
             }
         }
@@ -89,7 +89,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         let reporter = crate::beginning::beginning(self.client.as_str(), 256).to_owned();
         let request = CheckRequest {
             group: self.group.clone(),
-            answer: local_outcome,
+            verdict: local_outcome,
             number: Some(number),
             by: reporter.try_into().ok(),
         };

@@ -91,7 +91,7 @@ fn reason_suffix(reason: Option<&MaybeKnown<EndReason>>) -> impl fmt::Display {
 
 /// Converts the error of a coordinator request about the message `id`.
 pub(super) fn to_half_error(id: &HalfId, error: ApiError) -> HalfError {
-    let ApiError::Refused(problem) = error else { return error.into() };
+    let ApiError::Rejected(problem) = error else { return error.into() };
     match problem.code.known() {
         Some(Code::Fenced | Code::EpochUnknown) => HalfError::Fenced { client: id.client.clone(), problem },
         Some(Code::OutcomeAborted) => {
@@ -101,6 +101,6 @@ pub(super) fn to_half_error(id: &HalfId, error: ApiError) -> HalfError {
         Some(code @ (Code::TxnNotFound | Code::ClientNotFound | Code::OutcomeExpired)) => {
             HalfError::NotKnown { id: id.clone(), code }
         }
-        _ => ApiError::Refused(problem).into(),
+        _ => ApiError::Rejected(problem).into(),
     }
 }

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! ```no_run
-//! # use ratified::{CoordinatorApi, half::HalfMessages, protocol::{Check, Verdict}, sinks::file::FileSink};
+//! # use ratified::{CoordinatorApi, half::HalfMessages, protocol::Verdict, sinks::file::FileSink};
+//! # use ratified_protocol::Check;
 //! # async fn charge(message: ratified::TxnId) -> Result<(), std::io::Error> { Ok(()) }
 //! # async fn was_charged(message: ratified::TxnId) -> Result<Verdict, std::io::Error> { Ok(Verdict::Unknown) }
 //! # async fn pay() -> Result<(), Box<dyn std::error::Error>> {
@@ -72,7 +73,7 @@
 // process. Checks and takeovers each run in a pool of `worker_pool.rs`.
 
 mod apply;
-mod builder;
+pub(crate) mod builder;
 mod check_back;
 mod decide;
 mod error;
@@ -98,12 +99,8 @@ use self::{
     writer_pool::WriterPool,
 };
 
-pub use self::{
-    builder::{HalfMessagesBuilder, HalfReport},
-    decide::Half,
-    error::HalfError,
-    id::HalfId,
-};
+pub(crate) use self::builder::HalfReport;
+pub use self::{builder::HalfMessagesBuilder, decide::Half, error::HalfError, id::HalfId};
 use crate::{
     api::CoordinatorApi,
     commit::{Observer, OwnedTask, metrics},

@@ -61,7 +61,7 @@ impl<S: TwoPhaseSink> Instance<S> {
 fn next_check(txn: Txn) -> Check {
     // A check carries its attempt number. The transaction is still undecided, so every earlier result was "unknown",
     // and the count of those results gives the number of earlier attempts.
-    let earlier_checks = txn.check_back.as_ref().map_or(0, |check_back| check_back.unknown_answers);
+    let earlier_checks = txn.check_back.as_ref().map_or(0, |check_back| check_back.unknown_verdicts);
     let mut check = Check::new(txn.client_name, txn.txn_id, earlier_checks + 1);
     check.labels = txn.labels.unwrap_or_default();
     check

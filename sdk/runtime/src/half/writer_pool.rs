@@ -57,11 +57,11 @@ impl<S: TwoPhaseSink> WriterPool<S> {
         // If `begin` needed retries, log that the sink works again.
         retrier.log_recovery();
         let record_count = records.len() as u64;
-        let bytes_before = writer.staged_bytes();
+        let bytes_before = writer.hooks().staged_bytes();
         // Write the records, and make them durable with `pre_commit`.
         writer.write(txn, &mut handle, records).await.map_err(|error| record_send_error("sink.write", error))?;
         writer.pre_commit(txn, &mut handle).await.map_err(|error| record_send_error("sink.pre_commit", error))?;
-        metrics::written(record_count, writer.staged_bytes().saturating_sub(bytes_before));
+        metrics::written(record_count, writer.hooks().staged_bytes().saturating_sub(bytes_before));
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(writer);
         Ok(handle)
     }

@@ -32,10 +32,10 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    pub(super) fn of(source: &mut dyn DynSource, is_described: bool) -> Self {
+    pub(super) fn of(source: &mut dyn DynSource) -> Self {
         let position = source.position();
-        let description = if is_described { source.describe(&position) } else { String::new() };
-        let sample = source.line_sample().filter(|_| is_described).cloned();
+        let description = source.describe(&position);
+        let sample = source.line_sample().cloned();
         Self {
             position,
             description,

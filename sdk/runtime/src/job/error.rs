@@ -18,7 +18,7 @@ use crate::{
 /// |---|---|
 /// | `TooManyRejected` | Fix the input or the sink, raise the budget, or run `skip` |
 /// | `RestartsExhausted` | Fix the last error that it names |
-/// | `Transform` | Fix the step, let it reject the input, or run `skip`. In a named job, this also reports a panic |
+/// | `Transform` | Fix the step, let it reject the input, or run `skip`. This also reports a panic |
 /// | `Timer` | Fix the timer or the destination. For a rejected output, add a dead-letter sink or run `skip` |
 /// | `Source`, with `is_lost()` | Restore the expired input, or run `accept` |
 /// | `State` | Migrate the stored state |
@@ -28,16 +28,16 @@ pub enum JobError {
     /// The source failed.
     #[error("the source failed: {0}")]
     Source(Cause),
-    /// The transform or the dead-letter handler returned an error. [`Cause::position`] names the input.
+    /// A step returned an error. [`Cause::position`] names the input.
     #[error("the transform failed: {}{}", .0, input(.0))]
     Transform(Cause),
     /// The source position cannot be encoded or decoded.
     #[error(transparent)]
     Position(#[from] PositionError),
-    /// The sink rejected a record and the job has no [dead-letter handler](super::Job::on_rejected), or it rejected the
-    /// handler's output too.
-    #[error("the sink rejected the record before position {}: {}; fix the record, or emit a valid replacement in \
-         on_rejected", Escaped(&.0.position), Escaped(&reason(&.0.error)))]
+    /// The sink rejected a record, and the job has no [dead-letter sink](super::JobBuilder::dead_letters), or that sink
+    /// rejected the letter too.
+    #[error("the sink rejected the record before position {}: {}; fix the record, or add a dead-letter sink",
+        Escaped(&.0.position), Escaped(&reason(&.0.error)))]
     Rejected(Rejection),
     /// A stop did not complete within the sink's `close_deadline`. The next run finishes the decided commits and
     /// rereads the rest, so nothing is lost or duplicated.
@@ -72,11 +72,11 @@ pub enum JobError {
         /// The position of the last rejected input; empty if it is unknown.
         position: String,
     },
-    /// The transform or the dead-letter handler had to run twice for one input, and emitted a different number of records.
+    /// A step had to run twice for one input, and emitted a different number of records.
     #[error(
-        "a stateful transform or dead-letter handler cannot be replayed: it emitted {first} records for an input, then \
-         {second}. Move its state into a `stateful` step. A rejection needs no replay if the sink implements \
-         write_borrowed and the checkpoint fits replay_buffer_bytes. The replay followed this error: {cause}"
+        "a stateful transform cannot be replayed: it emitted {first} records for an input, then \
+         {second}. Move its state into a `stateful` step. A rejection needs no replay with a built-in sink if \
+         the checkpoint fits replay_buffer_bytes. The replay followed this error: {cause}"
     )]
     #[non_exhaustive]
     ReplayDiverged {
@@ -87,10 +87,11 @@ pub enum JobError {
         /// The sink's error.
         cause: String,
     },
-    /// [`Job::on_rejected`](super::Job::on_rejected) was combined with a source that [has boundaries](super::SourceCapabilities::has_boundaries).
-    #[error("on_rejected would split the transactions of a source with boundaries; remove it from this job")]
-    HandlerWithBoundaries,
-    /// The state of a [stateful transform](super::Step::stateful) cannot be saved or restored.
+    /// The source ended a batch inside a transaction, but does not declare that it
+    /// [has boundaries](super::SourceCapabilities::has_boundaries).
+    #[error("the source has boundaries, but does not declare them; return has_boundaries(true) from its capabilities")]
+    UndeclaredBoundaries,
+    /// The state of a [stateful transform](super::Pipeline::stateful) cannot be saved or restored.
     #[error("cannot save or restore the transform's state: {0}")]
     State(Cause),
     /// Temporary failures exceeded the limit of the [`RetryPolicy`](super::RetryPolicy).
@@ -105,7 +106,7 @@ pub enum JobError {
     /// A [command](super::Command) cannot be carried out. The text says why, and what is possible instead.
     #[error("{}", redacted(.0, MAX_SHOWN_BYTES))]
     Command(String),
-    /// A [timer](super::Step::stateful_with_timer) failed, or a later step or the sink rejected its output.
+    /// A [timer](super::Pipeline::stateful_with_timer) failed, or a later step or the sink rejected its output.
     #[error(
         "a timer failed, or its output was rejected: {}. Nothing of that call was committed; fix the timer or the \
          destination",

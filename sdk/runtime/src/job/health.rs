@@ -1,4 +1,4 @@
-//! The state of one copy of a named job, for the program around it.
+//! The state of one copy of a job, for the program around it.
 
 use std::{fmt, sync::Arc};
 

@@ -3,6 +3,23 @@
 //! Each checkpoint commits the output together with the source position. A restarted job resumes from that position.
 //!
 //! Start with [`Job::named`]. [`Pipeline`] has the transforms, and [`JobBuilder`] has the options.
+//!
+//! # Compiler errors
+//!
+//! * `Serialize` or `Deserialize` is not implemented for your type: the sink or the source needs it. Add the `derive`.
+//! * The same message for an error type: a function in `map` returns a `Result`. Use `try_map(|x| Ok(f(x)?))`.
+//! * The same message for an `async` block: a function in `map` is async. Use `map_async`.
+//! * Type annotations needed at a source: name the record type, as in `CsvSource::<Order>::new(path)`.
+//! * Type annotations needed in `partition_by`: name the closure's argument type, as in `|order: &Order|`.
+//! * Type mismatch resolving `Record`: the sink expects another type than the last step emits. Change the step, or the argument
+//!   of `partition_by`.
+//! * No method `parse`: another step precedes it. Move it first, or reject the input in `try_map`.
+//! * No method `state_dir` or `dead_letters`: the call precedes `sink`. Move it after `sink`.
+//! * Expected `Box<dyn Error>`, found `Error` of anyhow: call `.errors::<anyhow::Error>()` before the step.
+//! * Lifetime may not live long enough, in `parse`: that step borrows its input. Clone the value, or use `try_map`.
+//! * `&str` is not a sink: `dead_letters` needs a sink, such as `FileSink::json("rejects")`.
+//! * `FileSource<_>: From<&str>` is not satisfied: `DirectorySource` needs a format. Write
+//!   `DirectorySource::new(CsvSource::<Order>::new("inbox/*.csv"))`.
 
 // The path of one record:
 //
@@ -36,70 +53,70 @@
 mod activity;
 mod advice;
 mod batch;
-mod builder;
+pub(crate) mod builder;
 mod checks;
-mod commands;
-mod definition;
+pub(crate) mod commands;
+pub(crate) mod definition;
 mod driver;
 mod error;
 mod fingerprint;
 mod health;
 mod progress;
-mod rejection;
+pub(crate) mod rejection;
 mod rejects;
 mod repeat;
 mod retry_policy;
-mod run;
-mod sources;
+pub(crate) mod run;
+pub(crate) mod sources;
 mod stall;
-mod state;
+pub(crate) mod state;
 mod step;
 mod stop;
 
-#[cfg(feature = "testkit")]
-#[doc(hidden)]
-pub use self::builder::testing::{JobOutput, check_job_with};
+pub(crate) use self::builder::JobHooks;
 #[cfg(feature = "cli")]
-pub use self::commands::{ChangeFlags, JobCommand};
+pub use self::commands::JobCommand;
 use self::rejection::Blamed;
-#[doc(hidden)]
-pub use self::run::launch::{EmbeddedLauncher, Service};
+pub(crate) use self::{
+    builder::Runner, commands::SharedPositions, definition::split::Split, run::positions::SplitPositions,
+    sources::PagedRecord,
+};
+pub(crate) use self::{builder::SinkContext, rejection::Rejection};
 pub use self::{
-    builder::{
-        CustomSource, IntoSink, Job, JobBuilder, JobSource, Jobs, NamedJob, NamedSink, Pipeline, RecordOf, Runner,
-        SinkContext,
-    },
-    commands::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget, SharedPositions, SplitRecords},
-    definition::split::Split,
+    builder::{CustomSource, IntoSink, Job, JobBuilder, JobInput, JobSource, Jobs, NamedSink, Pipeline},
+    commands::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget},
     error::JobError,
     health::{Health, JobState},
     progress::{Ended, JobReport, Progress},
-    rejection::Rejection,
     rejects::DeadLetterBudget,
     retry_policy::RetryPolicy,
     run::{
         outcome::{RunError, Summary},
-        positions::{PublishedPosition, SplitPositions, StoredPosition},
         readiness::Readiness,
     },
     sources::{
-        ChannelError, ChannelSender, ChannelSource, Delivery, MemorySource, Page, PagedPosition, PagedRecord,
-        PagedSource, Receipt, StreamPosition, StreamSource, channel,
+        ChannelError, ChannelSender, ChannelSource, Delivery, MemorySource, Page, PagedPosition, PagedSource, Receipt,
+        StreamPosition, StreamSource, channel,
     },
-    state::{JobBackup, JobBackupReport, State, StateDirectory},
-    step::{Step, Tick, Transform},
+    state::{JobBackup, State, StateDirectory},
+    step::Tick,
     stop::StopHandle,
 };
-pub use crate::{
-    commit::{Action, EarlierDestination, Interruption},
-    connector::{
-        DeadLetter, LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source,
-        SourceCapabilities, SourceProgress, StateStore,
-        position::{PositionError, decode_position, encode_position},
-    },
+pub(crate) use crate::connector::position::PositionError;
+pub use crate::connector::{
+    DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress, StateStore,
+    position::{decode_position, encode_position},
 };
+pub(crate) use crate::connector::{LagProbe, LineSample, OwnFiles, Replay};
 
 // The file sources have their public path here. The job itself does not use them.
+pub(crate) use crate::files::source::FileRecord;
 #[cfg(feature = "csv")]
-pub use crate::files::source::csv::*;
-pub use crate::files::source::*;
+pub use crate::files::source::csv::{
+    BadRow, CsvRows, CsvSource, DEFAULT_MAX_RECORD_BYTES, DEFAULT_MAX_RECORD_LINES, Row, RowFault,
+};
+pub use crate::files::source::{
+    BatchError, BatchFormat, DEFAULT_MAX_LINE_BYTES, DirectoryPosition, DirectorySource, FilePosition, FileSource,
+    FileSourceError, JsonLinesSource, LineReader, LineSource, MAX_BAD_BYTES, MAX_BUCKET_OBJECTS, OnRewrite, RawLine,
+    Survey, TextEncoding, parse_json_line,
+};

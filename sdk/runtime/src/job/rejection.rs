@@ -15,13 +15,10 @@ use crate::{
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Rejection {
-    /// The source position after the input, in `Debug` format.
-    pub behind: String,
-    /// The same position, as the source [describes](crate::job::Source::describe) it.
+    /// The position after the input, as the source [describes](crate::job::Source::describe) it.
     pub position: String,
     /// The sink's error, or [`RuntimeError::InvalidRecord`] for a rejection by the transform.
     pub error: RuntimeError,
-    /// `Some` in a named job.
     pub(crate) input: Option<Arc<Blamed>>,
 }
 
@@ -57,13 +54,6 @@ pub(super) enum Identity {
 }
 
 impl Cause {
-    /// Names the one input on which [`read`](crate::job::Source::read) fails. The `skip` command then passes it with
-    /// [`pass_unreadable`](crate::job::Source::pass_unreadable).
-    #[must_use]
-    pub fn at_input(self, letter: DeadLetter) -> Self {
-        self.blaming(Some(Arc::new(Blamed::unreadable(letter))))
-    }
-
     pub(crate) fn blaming(self, input: Option<Arc<Blamed>>) -> Self {
         match input {
             Some(input) => self.attach(input),
@@ -155,4 +145,11 @@ pub(super) fn mark_skippable(error: RuntimeError) -> RuntimeError {
 
 pub(super) fn is_skippable(error: &RuntimeError) -> bool {
     matches!(error, RuntimeError::Sink { error, .. } if error.attached::<Skippable>().is_some())
+}
+
+/// Names the one input on which [`read`](crate::job::Source::read) fails. The `skip` command then passes it with
+/// [`pass_unreadable`](crate::spi::SourceHooks::pass_unreadable).
+#[must_use]
+pub fn at_input(cause: Cause, letter: DeadLetter) -> Cause {
+    cause.blaming(Some(Arc::new(Blamed::unreadable(letter))))
 }

@@ -97,13 +97,6 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
         self
     }
 
-    /// Sets the long-poll duration for decisions. The default and maximum is 30 seconds.
-    #[must_use]
-    pub fn poll_wait(mut self, wait: Duration) -> Self {
-        self.poll_wait = wait;
-        self
-    }
-
     /// Sets how long `open` waits for an unavailable sink; 10 seconds by default. Remaining decisions are reported
     /// as pending and applied in the background, independently for each client.
     #[must_use]
@@ -117,13 +110,6 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     #[must_use]
     pub fn on_forgotten(mut self, policy: LostPolicy) -> Self {
         self.on_forgotten = policy;
-        self
-    }
-
-    /// Sets a test hook, called synchronously at each [`ParticipantPoint`].
-    #[must_use]
-    pub fn on_point(mut self, hook: impl Fn(ParticipantPoint) + Send + Sync + 'static) -> Self {
-        self.observer = Arc::new(hook);
         self
     }
 
@@ -166,5 +152,28 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
         let report = shared.recover(self.open_timeout).await?;
         let task = OwnedTask::spawn(apply::poll_decisions(shared.clone(), self.poll_wait));
         Ok(Participant { shared, report, _task: task })
+    }
+}
+
+/// The options of a [`ParticipantBuilder`] that only tests need.
+pub trait ParticipantTuning: Sized {
+    /// Sets the long-poll duration for decisions. The default and maximum is 30 seconds.
+    #[must_use]
+    fn poll_wait(self, wait: Duration) -> Self;
+
+    /// Sets a test hook, called synchronously at each [`ParticipantPoint`].
+    #[must_use]
+    fn on_point(self, hook: impl Fn(ParticipantPoint) + Send + Sync + 'static) -> Self;
+}
+
+impl<S: TwoPhaseSink> ParticipantTuning for ParticipantBuilder<S> {
+    fn poll_wait(mut self, wait: Duration) -> Self {
+        self.poll_wait = wait;
+        self
+    }
+
+    fn on_point(mut self, hook: impl Fn(ParticipantPoint) + Send + Sync + 'static) -> Self {
+        self.observer = Arc::new(hook);
+        self
     }
 }

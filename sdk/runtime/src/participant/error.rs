@@ -135,7 +135,7 @@ pub(super) fn to_participant_error(
     let client = txn.client.clone();
     let txn_id = txn.txn_id;
     match error {
-        ApiError::Refused(problem) => match problem.code.known() {
+        ApiError::Rejected(problem) => match problem.code.known() {
             Some(Code::Fenced | Code::EpochUnknown) => ParticipantError::Fenced { client, problem },
             Some(Code::ParticipantRetired) => ParticipantError::Retired { participant: participant.clone() },
             Some(Code::InvalidTxnState | Code::OutcomeAborted | Code::OutcomeCommitted) => {
@@ -144,7 +144,7 @@ pub(super) fn to_participant_error(
             Some(code @ (Code::TxnNotFound | Code::ClientNotFound | Code::OutcomeExpired)) => {
                 ParticipantError::Forgotten { client, txn_id, code }
             }
-            _ => ApiError::Refused(problem).into(),
+            _ => ApiError::Rejected(problem).into(),
         },
         error => error.into(),
     }

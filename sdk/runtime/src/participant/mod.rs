@@ -23,7 +23,7 @@
 //!   participant again to resume.
 //!
 //! ```no_run
-//! # use ratified::{ClientName, CoordinatorApi, Epoch, TxnId, participant::Participant, pending::FileStore, sinks::file::FileSink};
+//! # use ratified::{ClientName, CoordinatorApi, Epoch, TxnId, engine::participant::Participant, pending::FileStore, sinks::file::FileSink};
 //! # async fn notify_owner() {}
 //! # async fn take_part(client: ClientName, txn_id: TxnId, epoch: Epoch) -> Result<(), Box<dyn std::error::Error>> {
 //! let sink = FileSink::json_lines("out", "rows".parse()?).build()?;
@@ -57,7 +57,7 @@
 // `joined_txn.rs` has a transaction's state in memory, and `pending_entry.rs` its entry on disk.
 
 mod apply;
-mod builder;
+pub(crate) mod builder;
 mod error;
 mod join;
 mod joined_txn;
@@ -74,12 +74,10 @@ use std::{
 use ratified_protocol::{ClientName, Epoch, ParticipantName, TxnId};
 use tokio::sync::watch;
 
+pub(crate) use self::builder::ParticipantPoint;
+pub(crate) use self::builder::ParticipantReport;
 use self::joined_txn::JoinedTxn;
-pub use self::{
-    builder::{ParticipantBuilder, ParticipantPoint, ParticipantReport},
-    error::ParticipantError,
-    prepare::Branch,
-};
+pub use self::{builder::ParticipantBuilder, error::ParticipantError, prepare::Branch};
 use crate::{
     api::CoordinatorApi,
     commit::{LostPolicy, OwnedTask},

@@ -35,7 +35,7 @@ const MAX_HOLDER_BYTES: u64 = 200;
 /// processes.
 ///
 /// ```no_run
-/// use ratified::{client::pending::FileStore, protocol::CoordinatorApi, runtime::JobSinkBuilder, sinks::file::FileSink};
+/// use ratified::{JobSinkBuilder, client::pending::FileStore, protocol::CoordinatorApi, sinks::file::FileSink};
 ///
 /// # async fn run(api: CoordinatorApi, sink: FileSink<u64>) -> Result<(), ratified::BoxError> {
 /// let sink = JobSinkBuilder::new(sink, api).pending(FileStore::new("orders.pending")).open("orders".parse()?).await?;

@@ -23,7 +23,6 @@
 mod file_format;
 mod file_store;
 #[cfg(feature = "simulation")]
-#[doc(hidden)]
 pub mod inspect;
 mod memory_store;
 mod synced_file;

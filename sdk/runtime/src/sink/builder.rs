@@ -210,7 +210,7 @@ impl<S, D> SinkBuilder<S, D> {
         self
     }
 
-    /// A test hook, called synchronously whenever a transaction passes a [`Point`](crate::Point).
+    /// A test hook, called synchronously whenever a transaction passes a [`Point`](crate::spi::Point).
     #[must_use]
     pub fn on_point(mut self, hook: impl Fn(crate::commit::Point) + Send + Sync + 'static) -> Self {
         self.settings.observer = Observer(Arc::new(hook));

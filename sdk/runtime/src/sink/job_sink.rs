@@ -34,7 +34,7 @@ use crate::{
 /// [`reopen`](Self::reopen), and write the others again.
 ///
 /// To find the record, the sink keeps up to 100,000 records or 20 MiB of the open transaction, and stages them again. The
-/// index may be absent for a larger transaction, or for a sink without [`write_borrowed`](crate::SinkWriter::write_borrowed).
+/// index may be absent for a larger transaction, or for a custom two-phase sink.
 ///
 /// # Logging
 /// The SDK logs the start and the end of an outage through `tracing`. Without a subscriber, it prints them to stderr.

@@ -191,7 +191,7 @@ pub(super) async fn open_first(
 /// Waits out an outage. Each attempt is conditional on the sink's epoch, so a fenced process cannot take its client back.
 async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<(), RuntimeError> {
     let client = sink.transactions.owner.client.clone();
-    let ownership = Ownership::new(builder.settings.owner.clone(), Arc::default(), Some(sink.transactions.owner.epoch));
+    let ownership = Ownership::new(Arc::default(), Some(sink.transactions.owner.epoch));
     ownership.note_claim();
     builder.settings.opener = Some(Arc::new(ownership));
     builder.settings.first_start = false;

@@ -35,7 +35,7 @@ impl Standby {
         start: Start,
         timing: Timing,
     ) -> Result<Self, RuntimeError> {
-        let ownership = Arc::new(Ownership::new(builder.settings.owner.clone(), Arc::default(), None));
+        let ownership = Arc::new(Ownership::new(Arc::default(), None));
         builder.settings.opener = Some(ownership.clone());
         let mut replicas = boxed(Replicas::connect(builder.clone(), &client, timing)).await?;
         boxed(replicas.read_first()).await?;

@@ -5,7 +5,7 @@ use super::{
     scene::{CLIENT, Handle, Process, Scene, Staged},
 };
 use crate::{
-    connector::{SinkCommitter, SinkWriter, TxnContext},
+    connector::{SinkCommitter, SinkWriter, TxnContext, hooks},
     error::SinkError,
 };
 
@@ -26,7 +26,7 @@ impl<H: SinkHarness> Open<H> {
     /// Stages a valid batch through `try_write`.
     async fn try_write(&mut self, scene: &Scene<'_, H>, numbers: &[u64]) -> Result<(), Failure> {
         let mut records = scene.records(numbers.iter().copied());
-        let tried = self.process.writer.try_write(&self.txn, &mut self.handle, &mut records).await;
+        let tried = hooks::try_write(&mut self.process.writer, &self.txn, &mut self.handle, &mut records).await;
         scene.ok("try_write of valid records", tried.and_then(|inner| inner))
     }
 
@@ -54,13 +54,16 @@ pub async fn write_borrowed_leaves_its_records<H: SinkHarness>(harness: &H) -> R
     let mut scene = Scene::new(harness, "write_borrowed_leaves_its_records").await?;
     let mut records = scene.records([1, 2, 3]);
     let mut open = Open::begin(&mut scene).await?;
-    scene.ok("write_borrowed", open.process.writer.write_borrowed(&open.txn, &mut open.handle, &mut records).await)?;
+    scene.ok(
+        "write_borrowed",
+        hooks::write_borrowed(&mut open.process.writer, &open.txn, &mut open.handle, &mut records).await,
+    )?;
     open.abort(&scene).await?;
     if records.is_empty() {
         return Ok(Verdict::Skipped);
     }
     let mut open = Open::begin(&mut scene).await?;
-    let written = open.process.writer.write_borrowed(&open.txn, &mut open.handle, &mut records).await;
+    let written = hooks::write_borrowed(&mut open.process.writer, &open.txn, &mut open.handle, &mut records).await;
     scene.ok("write_borrowed of the same records", written)?;
     open.commit(&scene, "after the borrowed records were staged again", &[1, 2, 3]).await
 }
@@ -73,7 +76,10 @@ pub async fn check_record_stages_nothing<H: SinkHarness>(harness: &H) -> Result<
     let mut scene = Scene::new(harness, "check_record_stages_nothing").await?;
     let mut open = Open::begin(&mut scene).await?;
     for number in [1, 2] {
-        scene.ok("check_record of a valid record", open.process.writer.check_record(&harness.record(number)))?;
+        scene.ok(
+            "check_record of a valid record",
+            hooks::check_record(&mut open.process.writer, &harness.record(number)),
+        )?;
     }
     open.try_write(&scene, &[2]).await?;
     open.commit(&scene, "after two records were checked and one was written", &[2]).await
@@ -90,7 +96,7 @@ pub async fn try_write_stages_all_or_nothing<H: SinkHarness>(harness: &H) -> Res
     let mut open = Open::begin(&mut scene).await?;
     open.try_write(&scene, &[1]).await?;
     let mut batch = vec![harness.record(2), invalid, harness.record(3)];
-    match open.process.writer.try_write(&open.txn, &mut open.handle, &mut batch).await {
+    match hooks::try_write(&mut open.process.writer, &open.txn, &mut open.handle, &mut batch).await {
         Ok(Err(SinkError::Rejected(_))) => {}
         Ok(Err(error)) => return Err(scene.failure(format!("the inner error of try_write is temporary: {error}"))),
         // The default fails the transaction, here or in pre_commit.
@@ -107,12 +113,12 @@ pub async fn try_write_stages_all_or_nothing<H: SinkHarness>(harness: &H) -> Res
 pub async fn undo_write_removes_the_last_batch<H: SinkHarness>(harness: &H) -> Result<Verdict, Failure> {
     let mut scene = Scene::new(harness, "undo_write_removes_the_last_batch").await?;
     let mut open = Open::begin(&mut scene).await?;
-    if !open.process.writer.capabilities().can_undo {
+    if open.process.writer.record_hooks().is_none() || !open.process.writer.hooks().capabilities().can_undo {
         return open.abort(&scene).await.map(|()| Verdict::Skipped);
     }
     open.try_write(&scene, &[1]).await?;
     open.try_write(&scene, &[2, 3]).await?;
-    scene.ok("undo_write", open.process.writer.undo_write(&open.txn, &mut open.handle).await)?;
+    scene.ok("undo_write", hooks::undo_write(&mut open.process.writer, &open.txn, &mut open.handle).await)?;
     open.try_write(&scene, &[4]).await?;
     open.commit(&scene, "after the batch [2, 3] was undone", &[1, 4]).await
 }

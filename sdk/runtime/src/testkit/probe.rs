@@ -13,7 +13,7 @@ use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 use crate::{
     connector::{
         Capabilities, CheckpointHint, ClaimStore, Claims, Committed, Decider, Place, RecordSize, SinkCommitter,
-        SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities,
+        SinkRecordHooks, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks,
     },
     error::SinkError,
 };
@@ -75,12 +75,17 @@ impl<R: Send + 'static> TwoPhaseSink for Probe<R> {
         self.note("direct_writer", Some(Decider::new(self.clone(), NAME)))
     }
 
-    // The deprecated flag methods keep their defaults, as in any new sink. A wrapper that forwards only those fails.
     fn capabilities(&self) -> Capabilities {
         let hint = CheckpointHint::default().records(12_345);
         Capabilities::default().place(Place::named(NAME)).destination(NAME).ordered(true).checkpoint_hint(hint)
     }
 
+    fn record_hooks(&self) -> Option<&dyn SinkRecordHooks<Self::Record>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> SinkRecordHooks<R> for Probe<R> {
     fn record_size(&self, _: &R) -> Option<RecordSize> {
         Some(RecordSize::new(7, 700))
     }
@@ -91,10 +96,6 @@ impl<R: Send + 'static> SinkWriter for Probe<R> {
     type Record = R;
     type Handle = ();
 
-    fn capabilities(&self) -> WriterCapabilities {
-        WriterCapabilities::default().can_undo(true).reads_earlier_commits(true)
-    }
-
     async fn begin(&mut self, _: &TxnContext) -> Result<(), SinkError> {
         self.note("begin", ())
     }
@@ -103,6 +104,39 @@ impl<R: Send + 'static> SinkWriter for Probe<R> {
         self.note("write", ())
     }
 
+    async fn pre_commit(&mut self, _: &TxnContext, (): &mut ()) -> Result<(), SinkError> {
+        self.note("pre_commit", ())
+    }
+
+    async fn decide(&mut self, _: &TxnContext, (): &()) -> Result<(), SinkError> {
+        self.note("decide", ())
+    }
+
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> WriterHooks for Probe<R> {
+    fn capabilities(&self) -> WriterCapabilities {
+        WriterCapabilities::default().can_undo(true).reads_earlier_commits(true)
+    }
+
+    fn is_full(&self) -> bool {
+        true
+    }
+
+    fn staged_bytes(&self) -> u64 {
+        STAGED_BYTES
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> WriterRecordHooks for Probe<R> {
     async fn write_borrowed(&mut self, _: &TxnContext, (): &mut (), _: &mut Vec<R>) -> Result<(), SinkError> {
         self.note("write_borrowed", ())
     }
@@ -122,22 +156,6 @@ impl<R: Send + 'static> SinkWriter for Probe<R> {
 
     async fn undo_write(&mut self, _: &TxnContext, (): &mut ()) -> Result<(), SinkError> {
         self.note("undo_write", ())
-    }
-
-    fn is_full(&self) -> bool {
-        true
-    }
-
-    async fn pre_commit(&mut self, _: &TxnContext, (): &mut ()) -> Result<(), SinkError> {
-        self.note("pre_commit", ())
-    }
-
-    async fn decide(&mut self, _: &TxnContext, (): &()) -> Result<(), SinkError> {
-        self.note("decide", ())
-    }
-
-    fn staged_bytes(&self) -> u64 {
-        STAGED_BYTES
     }
 }
 

@@ -17,7 +17,8 @@ use crate::{
 /// Each method or capability, and whether the wrapper kept it.
 type Findings = Vec<(&'static str, bool)>;
 
-/// A wrapper keeps the capabilities of its inner sink, and forwards every method. It may add places of its own.
+/// A wrapper keeps the capabilities and the `hooks` of its inner sink, and forwards every method. It may add places of
+/// its own, and may leave out `record_hooks`.
 ///
 /// `wrap` puts the wrapper around a [`Probe`]. `record` creates a record that the wrapper passes on.
 ///
@@ -54,8 +55,8 @@ async fn examine<R: Send + 'static, W: TwoPhaseSink>(
         ("destinations", !outer.destinations.is_empty()),
         ("is_ordered", outer.is_ordered),
         ("checkpoint_hint", outer.checkpoint_hint == inner.checkpoint_hint),
-        ("record_size", sink.record_size(&record()).is_some()),
     ];
+    findings.extend(sink.record_hooks().map(|hooks| ("record_size", hooks.record_size(&record()).is_some())));
     let mut ids = IdSource::above([]);
     let client = ok("client name", CLIENT.parse())?;
     let txn = TxnContext::new(client, ok("generate an id", ids.draw())?, Epoch::FIRST);
@@ -134,7 +135,10 @@ async fn of_writer<R, W: SinkWriter>(
     handle: &mut W::Handle,
     record: impl Fn() -> W::Record,
 ) -> Result<Findings, Failure> {
-    let capabilities = writer.capabilities();
+    let hooks = writer.hooks();
+    let capabilities = hooks.capabilities();
+    let has_hooks = capabilities.reads_earlier_commits && hooks.is_full() && hooks.staged_bytes() >= STAGED_BYTES;
+    let Some(writer) = writer.record_hooks() else { return Ok(vec![("hooks", has_hooks)]) };
     ok("check_record", writer.check_record(&record()))?;
     let mut borrowed = vec![record()];
     ok("write_borrowed", writer.write_borrowed(txn, handle, &mut borrowed).await)?;
@@ -142,13 +146,11 @@ async fn of_writer<R, W: SinkWriter>(
     let is_undone = writer.undo_write(txn, handle).await.is_ok();
     Ok(vec![
         ("can_undo", capabilities.can_undo),
-        ("reads_earlier_commits", capabilities.reads_earlier_commits),
+        ("hooks", has_hooks),
         ("check_record", probe.received("check_record")),
         ("write_borrowed", borrowed.len() == 1),
         ("try_write", probe.received("try_write")),
         ("undo_write", is_undone && probe.received("undo_write")),
-        ("is_full", writer.is_full()),
-        ("staged_bytes", writer.staged_bytes() >= STAGED_BYTES),
     ])
 }
 
@@ -175,8 +177,8 @@ mod tests {
             traits.lines().filter_map(|line| line.trim_start().trim_start_matches("async ").strip_prefix("fn "));
         let methods: Vec<_> = methods.map(|signature| signature.split('(').next().unwrap()).collect();
         assert!(methods.contains(&"settle"));
-        // `capabilities` is checked by field. The others are shortcuts past the records, which a wrapper must not forward.
-        let exempt = ["capabilities", "accepts_all", "block_format", "write_blocks", "try_write_except"];
+        // `capabilities` is checked by field, and a wrapper may leave out `record_hooks`.
+        let exempt = ["capabilities", "record_hooks"];
         for method in methods.into_iter().filter(|method| !exempt.contains(method)) {
             assert!(findings.contains(&(method, true)), "{method} is not checked");
         }

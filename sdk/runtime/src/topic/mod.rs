@@ -5,13 +5,7 @@
 //! staged.
 //!
 //! ```
-//! use ratified::{
-//!     Cause,
-//!     job::{Job, MemorySource, Read, Source},
-//!     protocol::CoordinatorApi,
-//!     runtime::JobSinkBuilder,
-//!     topic::{LocalLog, Message, Topic},
-//! };
+//! use ratified::{Cause, job::{Job, MemorySource, Read, Source}, topic::{LocalLog, Message, Topic}};
 //! # use ratified_coordinator::{Config, Coordinator};
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -19,14 +13,8 @@
 //! # let coordinator = Coordinator::start(Config::local(dir.path().join("data"))).await?;
 //! let topic = Topic::new(LocalLog::open(dir.path().join("orders")).await?)?;
 //!
-//! let source = MemorySource::new(["order 1", "order 2"]);
-//! let transform = |order: &'static str, emit: &mut Vec<Message>| {
-//!     emit.push(Message::new(order));
-//!     Ok::<_, Cause>(())
-//! };
-//! let api = CoordinatorApi::new(&coordinator.base_url())?;
-//! let sink = JobSinkBuilder::new(topic.sink(), api).first_start(true);
-//! Job::new("orders".parse()?, source, transform, sink).run().await?;
+//! let orders = Job::named("orders").source(MemorySource::new(["order 1", "order 2"]));
+//! orders.map(Message::new).sink(topic.sink()).coordinator(coordinator.base_url()).run().await?;
 //!
 //! let mut reader = topic.reader().until_end();
 //! # let failed = |cause: Cause| cause.to_string();
@@ -73,10 +61,10 @@
 //   nats.rs                 The public path of the NATS log
 
 mod committed_reader;
-pub mod log;
+pub(crate) mod log;
 #[cfg(feature = "nats")]
 pub mod nats;
-mod sink;
+pub(crate) mod sink;
 #[cfg(test)]
 mod tests;
 mod transaction_buffer;
@@ -90,7 +78,7 @@ use std::{
 
 use ratified_protocol::ClientName;
 use ratified_topic::{Batch, LaneName, LaneRequest, Limits};
-pub use ratified_topic::{Delivered, Message, Order, Position};
+pub use ratified_topic::{Delivered, Message, Order};
 
 #[cfg(unix)]
 pub use self::log::local::LocalLog;
@@ -98,7 +86,7 @@ use self::transaction_buffer::BufferHandle;
 pub use self::{
     committed_reader::{TopicPosition, TopicReader},
     log::Log,
-    sink::{TopicCommitter, TopicHandle, TopicSink, TopicWriter},
+    sink::TopicSink,
 };
 use crate::error::SinkError;
 

@@ -4,4 +4,4 @@
 //! subject `ratified.<topic>.l.<client>`, and a named consumer's is `ratified.<topic>.c.<consumer>`.
 
 // The implementation is in `log/nats/`, beside the local log.
-pub use super::log::nats::{Durability, DurabilityError, NatsLog, NatsLogBuilder, NatsTopic, NatsTopicError};
+pub use super::log::nats::{Durability, NatsLog, NatsLogBuilder};

@@ -111,12 +111,12 @@ impl PendingResponse {
     /// Waits for the response. A rejection is returned as an error.
     pub(super) async fn wait(self) -> Result<LaneResponse, SinkError> {
         match self.wait_allowing_rejection().await? {
-            LaneResponse::Refused(rejection) => Err(rejection_error(rejection)),
+            LaneResponse::Rejected(rejection) => Err(rejection_error(rejection)),
             response => Ok(response),
         }
     }
 
-    /// Waits for the response. A rejection is returned as `Ok(LaneResponse::Refused(_))`.
+    /// Waits for the response. A rejection is returned as `Ok(LaneResponse::Rejected(_))`.
     pub(super) async fn wait_allowing_rejection(self) -> Result<LaneResponse, SinkError> {
         match timeout(REQUEST_TIMEOUT, self.receiver).await {
             Ok(Ok(result)) => result,
@@ -258,8 +258,7 @@ impl BufferTask {
     /// If the log rejects a frame temporarily, for example because it is full, the reason is stored in `append_error`.
     async fn execute(&self, command: Command, append_error: &mut Option<SinkError>) -> Result<LogResponse, SinkError> {
         let result = match command {
-            // `Look` fetches the lane's last frame, and its response is `Looked`.
-            Command::Look => self.read_lane_head().await,
+            Command::Refresh => self.read_lane_head().await,
             Command::Read(from) => {
                 let frames = self.log.read(from, Some(&self.lane), READ_BYTES, Duration::ZERO).await;
                 frames.map(|frames| LogResponse::Read(frames.into_iter().map(|(at, _, frame)| (at, frame)).collect()))
@@ -294,7 +293,7 @@ impl BufferTask {
     async fn read_lane_head(&self) -> Result<LogResponse, SinkError> {
         let bounds = self.log.bounds().await?;
         let last = self.log.last(&self.lane).await?;
-        Ok(LogResponse::Looked { first: bounds.first, next: bounds.next, last })
+        Ok(LogResponse::Refreshed { first: bounds.first, next: bounds.next, last })
     }
 
     fn record_error(&self, error: &SinkError) {

@@ -60,10 +60,9 @@ impl Topic {
 
     /// Records a consumer's progress, even in a full log: only that progress lets a trim free space.
     pub(super) async fn record_progress(&self, consumer: &ClientName, consumed: Consumed) -> Result<(), SinkError> {
-        // `Seen` records a position, and `Gone` unregisters the consumer.
         let request = match consumed {
-            Consumed::UpTo(position) => LaneRequest::Seen(position),
-            Consumed::Nothing | Consumed::Gone => LaneRequest::Gone,
+            Consumed::UpTo(position) => LaneRequest::RecordProgress(position),
+            Consumed::Nothing | Consumed::Unregistered => LaneRequest::Unregister,
         };
         match self.buffer(LaneName::Consumer(consumer.clone())).request(request).await {
             // The append changed nothing, usually because the log is full. The log may be able to store the progress
@@ -93,10 +92,10 @@ impl Topic {
         loop {
             match trim.step() {
                 // Step 1. The lane agrees to the cut (`Trimmable`), or names the earlier position that it needs.
-                TrimStep::Ask(lane, request) => {
+                TrimStep::Send(lane, request) => {
                     let response = self.buffer(lane).submit(request).await.wait_allowing_rejection().await?;
                     match response {
-                        LaneResponse::Trimmable(_) | LaneResponse::Refused(Rejection::NeededFrom(_)) => {
+                        LaneResponse::Trimmable(_) | LaneResponse::Rejected(Rejection::NeededFrom(_)) => {
                             trim.handle_response(&response)
                         }
                         other => {
@@ -113,7 +112,7 @@ impl Topic {
                     trim.read(&frames)?;
                 }
                 // Step 3.
-                TrimStep::Cut(below) => {
+                TrimStep::Done(below) => {
                     self.log().trim(below).await?;
                     return Ok(below);
                 }
@@ -138,7 +137,7 @@ impl Topic {
     /// # Errors
     /// [`SinkError::Retry`] is safe to retry.
     pub async fn forget(&self, consumer: &ClientName) -> Result<(), SinkError> {
-        self.record_progress(consumer, Consumed::Gone).await
+        self.record_progress(consumer, Consumed::Unregistered).await
     }
 
     /// Aborts an orphaned transaction that the coordinator no longer knows and that blocks trims. First make sure that

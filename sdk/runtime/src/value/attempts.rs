@@ -26,7 +26,6 @@ impl LongNumbers {
     }
 
     /// Whether the record has had such a number.
-    #[doc(hidden)]
     pub fn has_any(&self) -> bool {
         self.seen.get() > 0
     }

@@ -7,7 +7,6 @@ use serde::{
 use serde_json::Error;
 
 /// Whether this is a struct that has written all its fields, so that every value of its type has the same ones.
-#[doc(hidden)]
 pub fn has_fixed_fields(record: &impl Serialize) -> bool {
     record.serialize(StructOnly).is_ok()
 }

@@ -3,33 +3,31 @@
 //! serde passes a number with a fraction as an `f64` unless its target asks for text. That would round decimals and untyped
 //! values. The built-in sources instead give a decimal type its digits, and report a number that its target cannot hold.
 
-mod attempts;
-#[doc(hidden)]
-pub mod document;
-mod fixed;
+pub(crate) mod attempts;
+pub(crate) mod fixed;
 mod json;
-mod json_number;
-mod number;
-mod plain;
+pub(crate) mod json_number;
+pub(crate) mod number;
+pub(crate) mod plain;
 mod scan;
-mod shape;
+pub(crate) mod shape;
 mod shared_text;
 #[cfg(test)]
 mod tests;
 
 #[cfg(feature = "csv")]
 pub(crate) use self::number::{Digits, is_float};
-pub use self::{
+pub(crate) use self::{
     attempts::{LongNumbers, with_long_numbers},
-    fixed::has_fixed_fields,
-    json::{Json, from_json},
     json_number::JsonNumber,
-    number::{is_decimal, is_rounded_float, parse_float, visit_text},
-    plain::{PlainDecimal, PlainTime},
-    shape::Shape,
-    shared_text::SharedText,
+    number::{is_decimal, parse_float, visit_text},
 };
 pub(crate) use self::{
     json::from_own_json,
     json_number::{HAS_ARBITRARY_PRECISION, NUMBER_TOKEN},
+};
+pub use self::{
+    json::{Json, from_json},
+    plain::PlainTime,
+    shared_text::SharedText,
 };

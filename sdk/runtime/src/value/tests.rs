@@ -5,7 +5,10 @@ use rust_decimal::Decimal;
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
-use super::{number::Digits, *};
+use super::{
+    number::{Digits, is_rounded_float},
+    *,
+};
 
 const LONG: &str = "12345678901234567.89";
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use ratified_runtime::author::VersionUpTo;
+use ratified_runtime::spi::VersionUpTo;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -17,7 +17,7 @@ use ratified_lake::{
     COLUMN_DEFAULT,
     format::{ColumnStatistics, Layout, Partition},
 };
-use ratified_runtime::{SinkError, author::VersionUpTo};
+use ratified_runtime::{SinkError, spi::VersionUpTo};
 use serde_json::{Map, Value, json};
 
 use crate::{

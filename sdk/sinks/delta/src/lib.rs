@@ -28,7 +28,8 @@ mod sql;
 mod statistics;
 mod table;
 
-pub use ratified_lake::{LakeSink, arrow, format::TableFormat};
+use ratified_lake::LakeSink;
+pub use ratified_lake::arrow;
 
 pub use self::table::DeltaTable;
 

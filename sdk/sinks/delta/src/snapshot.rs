@@ -16,9 +16,9 @@ use delta_kernel::{
     transaction::{CommitResult, Transaction, UpdateTableOperation},
 };
 use ratified_lake::{
-    Storage,
+    Storage, excerpt,
     format::{Append, Attempt, Layout, NewColumn, RecentAppends, Table},
-    shown::{excerpt, listed},
+    listed,
 };
 use ratified_runtime::{SinkError, TxnId};
 use serde::Deserialize as _;

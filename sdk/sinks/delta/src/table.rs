@@ -15,7 +15,7 @@ use ratified_lake::{
     format::{Table, TableFormat},
     store_error,
 };
-use ratified_runtime::{Place, SinkError};
+use ratified_runtime::{SinkError, author::Place};
 use tokio::sync::Mutex;
 use url::Url;
 use uuid::Uuid;

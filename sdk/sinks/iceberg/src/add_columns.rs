@@ -1,9 +1,6 @@
 //! Extends a table's schema with optional columns.
 
-use ratified_lake::{
-    format::NewColumn,
-    shown::{excerpt, quoted},
-};
+use ratified_lake::{excerpt, format::NewColumn, quoted};
 use ratified_runtime::SinkError;
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use arrow_schema::Schema;
 use async_trait::async_trait;
 use ratified_lake::format::{Table, TableFormat};
-use ratified_runtime::{Place, SinkError};
+use ratified_runtime::{SinkError, author::Place};
 use tokio::sync::OnceCell;
 
 use crate::{

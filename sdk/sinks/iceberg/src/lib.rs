@@ -36,7 +36,8 @@ mod table;
 mod transform;
 mod value;
 
-pub use ratified_lake::{LakeSink, arrow, format::TableFormat};
+use ratified_lake::LakeSink;
+pub use ratified_lake::arrow;
 
 pub use self::config::IcebergTable;
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
-use ratified_runtime::Place;
+use ratified_runtime::author::Place;
 use rdkafka::{
     ClientContext,
     client::Client,
@@ -47,7 +47,7 @@ const OWNED: &[(&str, &str)] = &[
     ("enable.auto.commit", "offsets are stored in the job's transactions"),
     ("auto.commit.enable", "offsets are stored in the job's transactions"),
     ("enable.auto.offset.store", "offsets are stored in the job's transactions"),
-    ("auto.offset.reset", "a missing offset is an error; see `KafkaSource::accept_loss`"),
+    ("auto.offset.reset", "a missing offset is an error; the command `accept` continues after it"),
     ("enable.partition.eof", "the source needs end-of-partition events"),
     ("allow.auto.create.topics", "a missing topic is an error; create it first"),
 ];

@@ -1,6 +1,7 @@
 //! Classifies librdkafka's errors, and converts them to [`SinkError`]s that name the failed operation and its remedy.
 
-use ratified_runtime::{Certainty, SinkError, protocol::Escaped};
+use ratified_protocol::Escaped;
+use ratified_runtime::{SinkError, spi::Certainty};
 use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 
 /// The most characters of a record's or another client's text that a message shows.

@@ -73,6 +73,23 @@ pub use self::{
     connection::{Brokers, DEFAULT_TIMEOUT, KafkaError, MAX_TIMEOUT},
     group::KafkaGroup,
     oauth::OAuthToken,
-    sink::*,
-    source::*,
+    sink::{
+        DEFAULT_MAX_TRANSACTION_BYTES, DEFAULT_MIN_RETENTION, DEFAULT_PREFIX, DEFAULT_TRANSACTION_TIMEOUT,
+        KEPT_COMMITS, KafkaRecord, KafkaSink, KafkaSinkBuilder, KafkaTypedSink, MAX_HEADERS, MAX_PREFIX_CHARS,
+        MAX_SINK_NAME_CHARS, MAX_TOPIC_CHARS, MAX_TOPICS, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_TIMEOUT,
+        ORIGINAL_TIMESTAMP_HEADER, Staging,
+    },
+    source::{
+        DEFAULT_DISCOVERY, KafkaEvent, KafkaJson, KafkaMessage, KafkaSource, KafkaTyped, MAX_DISCOVERY,
+        MAX_GROUP_CHARS, MAX_SPLIT_PARTITIONS, StartAt,
+    },
 };
+
+/// What other crates of this project and its tests need. Nothing here is promised.
+pub mod spi {
+    pub use crate::{
+        sink::{KafkaCommitter, KafkaHandle, KafkaStep, KafkaTypedWriter, KafkaWriter, config::KafkaTuning},
+        source::{JsonMessage, KafkaPosition, TypedMessage},
+    };
+}
+pub(crate) use self::source::{JsonMessage, KafkaPosition};

@@ -32,8 +32,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    ClaimStore, Claims, ClientName, SinkError, TxnId,
-    author::{is_commit_record, records_of_commit},
+    ClientName, SinkError, TxnId,
+    author::{ClaimStore, Claims},
+    spi::{is_commit_record, records_of_commit},
 };
 use tokio::sync::Mutex;
 

@@ -36,8 +36,9 @@ use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Claims, ClientName, Committed, ErrorScope, Place, SinkCommitter, SinkError, TxnContext, TxnId,
-    author::{Newest, lost},
+    ClientName, Committed, ErrorScope, SinkCommitter, SinkError, TxnContext, TxnId,
+    author::{Claims, Place, lost},
+    spi::{ClaimsExt as _, Newest},
 };
 use tokio::sync::Mutex;
 

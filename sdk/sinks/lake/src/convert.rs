@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{Schema, SchemaRef};
-use ratified_object_store::arrow::{cast_batch, to_table_batch};
+use ratified_object_store::spi::{cast_batch, to_table_batch};
 use ratified_runtime::{
-    ErrorScope, SinkError, UnknownFields,
-    value::{Shape, has_fixed_fields},
+    ErrorScope, SinkError,
+    author::UnknownFields,
+    spi::{Shape, has_fixed_fields},
 };
 use serde::Serialize;
 

@@ -30,7 +30,7 @@ use parquet::{
     basic::Compression,
     file::properties::WriterProperties,
 };
-use ratified_object_store::arrow::{dictionaries_fit, finish_file};
+use ratified_object_store::spi::{dictionaries_fit, finish_file};
 use ratified_runtime::SinkError;
 
 use crate::{

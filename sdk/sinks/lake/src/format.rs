@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use object_store::path::Path;
 use parquet::basic::Compression;
-use ratified_runtime::{Place, SinkError, TxnId};
+use ratified_runtime::{SinkError, TxnId, author::Place};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
 
@@ -149,7 +149,7 @@ pub trait Table: Send + Sync {
     /// # Errors
     /// As for [`append`](Self::append). The default always fails.
     async fn add_columns(&self, columns: &[NewColumn]) -> Result<Attempt, SinkError> {
-        let names = crate::shown::listed(columns.iter().map(|column| column.field.name()));
+        let names = crate::listed(columns.iter().map(|column| column.field.name()));
         Err(SinkError::unusable(format!("this table format cannot add columns; add {names} with another tool")))
     }
 
@@ -162,24 +162,24 @@ pub trait Table: Send + Sync {
     }
 
     /// `None` if the format's cleaners leave `_ratified` alone.
-    #[doc(hidden)]
     fn pins(&self) -> Option<&dyn Pins> {
         None
     }
 }
 
 /// Data that a table refers to without showing it to readers. Each change is one attempt, as for [`Table::append`].
-#[doc(hidden)]
 #[async_trait]
 pub trait Pins: Send + Sync {
     /// A small text in the table's metadata.
     fn record(&self, key: &str) -> Option<&str>;
 
+    /// Replaces that text.
     async fn set_record(&self, key: &str, value: &str) -> Result<Attempt, SinkError>;
 
     /// The names of a group's objects.
     async fn objects(&self, group: &str) -> Result<Vec<String>, SinkError>;
 
+    /// The content of an object, if it exists.
     async fn read_object(&self, group: &str, name: &str) -> Result<Option<Vec<u8>>, SinkError>;
 
     /// Changes a group, on the condition that it is still as in this state.
@@ -326,7 +326,6 @@ pub struct Append {
     /// At least one file.
     pub files: Arc<[DataFile]>,
     /// The key and the value of a record of the table's [`Pins`], which is set with the head.
-    #[doc(hidden)]
     pub record: Option<(String, String)>,
 }
 

@@ -51,8 +51,7 @@ mod view;
 mod worker;
 mod writer;
 
-#[doc(hidden)]
-pub use ratified_object_store::{arrow::COLUMN_DEFAULT, shown, store_error};
+pub use ratified_object_store::spi::{COLUMN_DEFAULT, excerpt, listed, quoted, store_error};
 
 pub use self::{committer::LakeCommitter, sink::LakeSink, storage::Storage, stored::LakeHandle, writer::LakeWriter};
 

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use ratified_runtime::{Claims, ClientName, TxnId};
+use ratified_runtime::{ClientName, TxnId, author::Claims};
 
 use crate::{
     settings::MAX_TABLE_AGE,

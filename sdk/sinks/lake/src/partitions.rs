@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use arrow_array::RecordBatch;
 use arrow_row::{RowConverter, SortField};
-use ratified_object_store::arrow::data_bytes;
+use ratified_object_store::spi::data_bytes;
 use ratified_runtime::SinkError;
 
 use crate::format::{Layout, Partition};

@@ -11,7 +11,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use ratified_runtime::{ClientName, SinkError, TxnId, author::commit_of_decision};
+use ratified_runtime::{ClientName, SinkError, TxnId, spi::commit_of_decision};
 
 use crate::{
     committer::{MAX_ROUNDS, back_off},

@@ -10,7 +10,10 @@ use arrow_array::RecordBatch;
 use arrow_schema::{DataType, SchemaRef};
 use object_store::path::Path;
 use parquet::basic::Compression;
-use ratified_runtime::{Cause, ErrorScope, Place, SinkError, UnknownFields};
+use ratified_runtime::{
+    Cause, ErrorScope, SinkError,
+    author::{Place, UnknownFields},
+};
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::{

@@ -7,7 +7,11 @@ use arrow_schema::{DataType, SchemaRef};
 use async_trait::async_trait;
 use parquet::basic::Compression;
 use ratified_object_store::arrow::schema_with;
-use ratified_runtime::{Capabilities, CheckpointHint, Claims, RecordSize, SinkError, TwoPhaseSink, UnknownFields};
+use ratified_runtime::{
+    CheckpointHint, RecordSize, SinkError, TwoPhaseSink,
+    author::{Capabilities, Claims, UnknownFields},
+    spi::{CapabilitiesExt as _, SinkRecordHooks},
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -317,13 +321,6 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
         self.target.local_dirs().into_iter().fold(capabilities, Capabilities::local_dir)
     }
 
-    ratified_runtime::deprecated_flags!(sink);
-
-    fn record_size(&self, record: &R) -> Option<RecordSize> {
-        let batch: &RecordBatch = (record as &dyn Any).downcast_ref()?;
-        Some(RecordSize::new(batch.num_rows() as u64, memory_size(batch)))
-    }
-
     async fn writer(&self) -> Result<LakeWriter<R>, SinkError> {
         self.target.prepare().await?;
         let table = self.target.load().await?;
@@ -333,5 +330,16 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
     async fn committer(&self) -> Result<LakeCommitter, SinkError> {
         self.target.check().await?;
         Ok(LakeCommitter::new(self.target.clone()))
+    }
+
+    fn record_hooks(&self) -> Option<&dyn SinkRecordHooks<Self::Record>> {
+        Some(self)
+    }
+}
+
+impl<F: TableFormat, R: Send + 'static> SinkRecordHooks<R> for LakeSink<F, R> {
+    fn record_size(&self, record: &R) -> Option<RecordSize> {
+        let batch: &RecordBatch = (record as &dyn Any).downcast_ref()?;
+        Some(RecordSize::new(batch.num_rows() as u64, memory_size(batch)))
     }
 }

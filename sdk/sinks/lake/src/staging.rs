@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
 use object_store::{ObjectMeta, PutPayload, path::Path};
-use ratified_runtime::{ClientName, SinkError, TxnId, author::not_as_staged};
+use ratified_runtime::{ClientName, SinkError, TxnId, spi::not_as_staged};
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
 

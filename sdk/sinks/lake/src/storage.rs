@@ -18,10 +18,7 @@ use object_store::{
     local::LocalFileSystem,
     path::Path,
 };
-use ratified_runtime::{
-    SinkError,
-    author::{blocking, not_as_staged},
-};
+use ratified_runtime::{SinkError, author::blocking, spi::not_as_staged};
 use url::Url;
 
 use crate::{copies::ConfirmingConnector, store_error, vended::VendedConnector};
@@ -108,7 +105,6 @@ impl Storage {
     ///
     /// # Errors
     /// An option is invalid.
-    #[doc(hidden)]
     pub fn vended(self) -> Result<Self, SinkError> {
         let Some(bucket) = self.url.host_str() else { return Ok(self) };
         let builder = s3_builder(bucket, &self.options)?.with_http_connector(VendedConnector);

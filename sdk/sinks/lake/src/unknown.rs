@@ -3,10 +3,10 @@
 use std::{collections::HashMap, slice};
 
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
-use ratified_object_store::arrow::type_of;
-use ratified_runtime::{SinkError, value::Shape};
+use ratified_object_store::spi::type_of;
+use ratified_runtime::{SinkError, spi::Shape};
 
-use crate::{columns::Declared, format::NewColumn, shown::quoted};
+use crate::{columns::Declared, format::NewColumn, quoted};
 
 /// A map whose keys are data would otherwise add columns without end.
 const MAX_COLUMNS: usize = 1000;

@@ -18,8 +18,9 @@ use arrow_schema::Schema;
 use async_trait::async_trait;
 use futures_util::future;
 use ratified_runtime::{
-    Certainty, ErrorScope, SinkError, SinkWriter, TxnContext, UnknownFields, WriterCapabilities,
-    author::{Current, Stage, Version},
+    ErrorScope, SinkError, SinkWriter, TxnContext,
+    author::{UnknownFields, Version},
+    spi::{Certainty, Current, Stage, WriterCapabilities, WriterHooks, WriterRecordHooks},
 };
 
 use crate::{
@@ -28,10 +29,11 @@ use crate::{
     convert::Converter,
     encoder::Encoder,
     format::{Attempt, Layout, Table},
+    listed,
     open::Open,
     partitions::{Partitions, Rows},
+    quoted,
     settings::{MAX_TABLE_AGE, MIN_MEMORY_BYTES, Target},
-    shown::{listed, quoted},
     staging::{Staging, head_key},
     stored::{Content, LakeHandle},
     unknown::with_column,
@@ -304,67 +306,6 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         self.write_borrowed(txn, handle, &mut records).await
     }
 
-    async fn write_borrowed(
-        &mut self,
-        txn: &TxnContext,
-        _: &mut LakeHandle,
-        records: &mut Vec<R>,
-    ) -> Result<(), SinkError> {
-        let mut open = self.current.take_open(txn)?;
-        let added = self.add_with_columns(&mut open, records).await;
-        self.current.put(added.map(|()| Stage::Open(open)))?;
-        self.encode_if_due(txn).await
-    }
-
-    fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
-        let records = slice::from_ref(record);
-        match self.validate(&mut Partitions::default(), records) {
-            Err(error) if self.may_need_columns(&error, records) => self.check_with_columns(records),
-            // `write` reports that, so that the job can divide the transaction.
-            Err(error) if error.scope() == ErrorScope::Capacity => Ok(()),
-            checked => checked.map(drop),
-        }
-    }
-
-    #[doc(hidden)]
-    fn accepts_all(&mut self, records: &[R]) -> bool {
-        self.validate(&mut Partitions::default(), records).is_ok()
-    }
-
-    async fn try_write(
-        &mut self,
-        txn: &TxnContext,
-        _: &mut LakeHandle,
-        records: &mut Vec<R>,
-    ) -> Result<Result<(), SinkError>, SinkError> {
-        // The new rows stay pending, so that they can be undone.
-        self.encode_if_due(txn).await?;
-        let mut open = self.current.take_open(txn)?;
-        let added = self.add_with_columns(&mut open, records).await;
-        self.current.put(match &added {
-            Err(error) if error.scope() != ErrorScope::Record => Err(error.clone()),
-            _ => Ok(Stage::Open(open)),
-        })?;
-        Ok(added)
-    }
-
-    fn capabilities(&self) -> WriterCapabilities {
-        WriterCapabilities::default().can_undo(true)
-    }
-
-    ratified_runtime::deprecated_flags!(writer);
-
-    async fn undo_write(&mut self, txn: &TxnContext, _: &mut LakeHandle) -> Result<(), SinkError> {
-        let mut open = self.current.take_open(txn)?;
-        open.pending_bytes -= open.pending.iter().skip(open.undo_length).map(|rows| rows.bytes).sum::<usize>();
-        open.pending.truncate(open.undo_length);
-        self.current.put(Ok(Stage::Open(open)))
-    }
-
-    fn is_full(&self) -> bool {
-        self.is_full
-    }
-
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut LakeHandle) -> Result<(), SinkError> {
         let (stage, memory_bytes, layout) = (self.current.take(txn)?, self.memory_bytes(), &*self.layout);
         let finish = async move {
@@ -388,7 +329,78 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         Ok(())
     }
 
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> WriterHooks for LakeWriter<R> {
+    fn capabilities(&self) -> WriterCapabilities {
+        WriterCapabilities::default().can_undo(true)
+    }
+
+    fn is_full(&self) -> bool {
+        self.is_full
+    }
+
     fn staged_bytes(&self) -> u64 {
         self.staged_bytes
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> WriterRecordHooks for LakeWriter<R> {
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        _: &mut LakeHandle,
+        records: &mut Vec<R>,
+    ) -> Result<(), SinkError> {
+        let mut open = self.current.take_open(txn)?;
+        let added = self.add_with_columns(&mut open, records).await;
+        self.current.put(added.map(|()| Stage::Open(open)))?;
+        self.encode_if_due(txn).await
+    }
+
+    fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
+        let records = slice::from_ref(record);
+        match self.validate(&mut Partitions::default(), records) {
+            Err(error) if self.may_need_columns(&error, records) => self.check_with_columns(records),
+            // `write` reports that, so that the job can divide the transaction.
+            Err(error) if error.scope() == ErrorScope::Capacity => Ok(()),
+            checked => checked.map(drop),
+        }
+    }
+
+    fn accepts_all(&mut self, records: &[R]) -> bool {
+        self.validate(&mut Partitions::default(), records).is_ok()
+    }
+
+    async fn try_write(
+        &mut self,
+        txn: &TxnContext,
+        _: &mut LakeHandle,
+        records: &mut Vec<R>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        // The new rows stay pending, so that they can be undone.
+        self.encode_if_due(txn).await?;
+        let mut open = self.current.take_open(txn)?;
+        let added = self.add_with_columns(&mut open, records).await;
+        self.current.put(match &added {
+            Err(error) if error.scope() != ErrorScope::Record => Err(error.clone()),
+            _ => Ok(Stage::Open(open)),
+        })?;
+        Ok(added)
+    }
+
+    async fn undo_write(&mut self, txn: &TxnContext, _: &mut LakeHandle) -> Result<(), SinkError> {
+        let mut open = self.current.take_open(txn)?;
+        open.pending_bytes -= open.pending.iter().skip(open.undo_length).map(|rows| rows.bytes).sum::<usize>();
+        open.pending.truncate(open.undo_length);
+        self.current.put(Ok(Stage::Open(open)))
     }
 }

@@ -6,7 +6,11 @@ use std::{io, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use object_store::ObjectStore;
-use ratified_runtime::{Capabilities, Claims, ClientName, SinkError, TxnContext, TxnId, author::Found};
+use ratified_runtime::{
+    ClientName, SinkError, TxnContext, TxnId,
+    author::{Capabilities, Claims},
+    spi::Found,
+};
 use tokio::sync::OnceCell;
 
 use super::{
@@ -97,7 +101,7 @@ pub(super) struct Place {
 #[async_trait]
 pub(super) trait Backend: Send + Sync + 'static {
     /// Returns the location of the sink's output.
-    fn place(&self) -> ratified_runtime::Place;
+    fn place(&self) -> ratified_runtime::author::Place;
 
     /// Returns how many parts of a transaction may be in flight at once. With 1, parts arrive in order.
     fn max_parallel_parts(&self) -> usize;

@@ -11,7 +11,8 @@ use object_store::{
 };
 use ratified_runtime::{
     Cause,
-    job::{Bucket, BucketObject, DirectorySource},
+    job::DirectorySource,
+    spi::{Bucket, BucketObject},
 };
 use tokio::sync::OnceCell;
 

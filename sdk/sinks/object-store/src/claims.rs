@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt as _, path::Path};
-use ratified_runtime::{ClaimStore, ClientName, SinkError};
+use ratified_runtime::{ClientName, SinkError, author::ClaimStore};
 
 use super::errors::failed;
 

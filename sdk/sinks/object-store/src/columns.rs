@@ -24,14 +24,14 @@ use super::{
 };
 use ratified_runtime::{
     Cause, CheckpointHint, ErrorScope, RecordSize, SinkError,
-    author::{BlockFormat, EncodedBlock},
+    spi::{BlockFormat, EncodedBlock},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The default number of records per Arrow batch.
-pub const DEFAULT_BATCH_ROWS: usize = 8192;
+const DEFAULT_BATCH_ROWS: usize = 8192;
 /// The largest value of `batch_rows`.
-pub const MAX_BATCH_ROWS: usize = 1024 * 1024;
+const MAX_BATCH_ROWS: usize = 1024 * 1024;
 /// The default row group size: 32 MiB. A writer buffers up to one row group per open target.
 pub const DEFAULT_ROW_GROUP_BYTES: usize = 32 * 1024 * 1024;
 /// The largest row group size: 1 GiB.
@@ -208,13 +208,6 @@ impl<R> Parquet<R> {
     #[must_use]
     pub fn properties(mut self, properties: WriterProperties) -> Self {
         (self.properties, self.dictionaries) = (properties, None);
-        self
-    }
-
-    /// Sets the most records passed to `to_batch` at once, 1 to [`MAX_BATCH_ROWS`].
-    #[must_use]
-    pub fn batch_rows(mut self, rows: usize) -> Self {
-        self.batch_rows = rows;
         self
     }
 
@@ -468,6 +461,20 @@ impl<R: Send> Encoder<R> for ParquetEncoder<R> {
         self.writer.finish().map_err(misconfigured)?;
         self.take_output(out);
         Ok(())
+    }
+}
+
+/// The options of a [`Parquet`] that only tests need.
+pub trait ParquetTuning: Sized {
+    /// Sets the most records passed to `to_batch` at once, 1 to 1,048,576.
+    #[must_use]
+    fn batch_rows(self, rows: usize) -> Self;
+}
+
+impl<R> ParquetTuning for Parquet<R> {
+    fn batch_rows(mut self, rows: usize) -> Self {
+        self.batch_rows = rows;
+        self
     }
 }
 

@@ -5,8 +5,9 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ratified_runtime::{
-    Claims, ClientName, Committed, SinkCommitter, SinkError, TxnContext, TxnId,
-    author::{Found, Newest, not_as_staged},
+    ClientName, Committed, SinkCommitter, SinkError, TxnContext, TxnId,
+    author::Claims,
+    spi::{Found, Newest, not_as_staged},
 };
 
 use super::{

@@ -16,8 +16,10 @@ use super::{
 };
 use ratified_runtime::{
     Cause,
-    author::{Extension, NameError, Partition, TargetName},
-    job::{IntoSink, SinkContext},
+    author::{NameError, Partition},
+    job::IntoSink,
+    sinks::file::TargetName,
+    spi::{Extension, SinkContext},
 };
 
 /// The default part size: 8 MiB.
@@ -42,10 +44,8 @@ pub const DEFAULT_MAX_TARGETS: usize = 10_000;
 pub const MAX_TARGETS: usize = 100_000;
 /// The default limit on encoded bytes buffered across all targets: 1 GiB.
 pub const DEFAULT_MAX_BUFFER_BYTES: usize = 1024 * 1024 * 1024;
-/// The default number of concurrent part uploads.
-pub const DEFAULT_PARTS_IN_FLIGHT: usize = 4;
-/// The largest value of `parts_in_flight`.
-pub const MAX_PARTS_IN_FLIGHT: usize = 64;
+/// The number of concurrent part uploads. Each part is held in memory.
+const PARTS_IN_FLIGHT: usize = 4;
 
 type Connect = Box<dyn FnOnce(Layout, Steps, usize) -> Result<Arc<dyn Backend>, ObjectStoreSinkError> + Send>;
 
@@ -59,10 +59,6 @@ pub enum ObjectStoreSinkError {
     /// A target name or the format's extension is invalid.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// No longer returned.
-    #[deprecated(since = "0.2.0", note = "reported as `Name`")]
-    #[error("invalid file extension; use 1 to 16 letters and digits")]
-    Extension,
     /// A setting is out of range.
     #[error("{key} must be between {min} and {max}")]
     OutOfBounds {
@@ -112,7 +108,6 @@ pub struct ObjectStoreSinkBuilder<R> {
     max_files: u32,
     max_targets: usize,
     max_buffer_bytes: usize,
-    parts_in_flight: usize,
     watch: Option<StepHook>,
 }
 
@@ -161,7 +156,6 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
             max_files: DEFAULT_MAX_FILES,
             max_targets: DEFAULT_MAX_TARGETS,
             max_buffer_bytes: DEFAULT_MAX_BUFFER_BYTES,
-            parts_in_flight: DEFAULT_PARTS_IN_FLIGHT,
             watch: None,
         }
     }
@@ -244,16 +238,6 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
         self
     }
 
-    /// Sets the number of concurrent part uploads, 1 to [`MAX_PARTS_IN_FLIGHT`]. Each part is held in memory. A local
-    /// directory always uses 1.
-    ///
-    /// Default: 4.
-    #[must_use]
-    pub fn parts_in_flight(mut self, parts: usize) -> Self {
-        self.parts_in_flight = parts;
-        self
-    }
-
     /// Sets a fault injection hook, called before each [`ObjectStep`](crate::ObjectStep) in the task that performs it.
     /// If it returns an error, the step fails with that error.
     #[must_use]
@@ -275,10 +259,9 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
         bounded("file_bytes", self.file_bytes, 1, MAX_FILE_BYTES)?;
         bounded("max_files", u64::from(self.max_files), 1, u64::from(MAX_FILES))?;
         bounded("max_targets", self.max_targets as u64, 1, MAX_TARGETS as u64)?;
-        bounded("parts_in_flight", self.parts_in_flight as u64, 1, MAX_PARTS_IN_FLIGHT as u64)?;
         let age_ms = u64::try_from(self.file_age.as_millis()).unwrap_or(u64::MAX);
         bounded("file_age in ms", age_ms, 1, u64::MAX)?;
-        let backend = (self.connect)(layout.clone(), Steps::new(self.watch), self.parts_in_flight)?;
+        let backend = (self.connect)(layout.clone(), Steps::new(self.watch), PARTS_IN_FLIGHT)?;
         let settings = Settings {
             extension: self.format.extension().parse()?,
             format: self.format,
@@ -332,12 +315,11 @@ mod tests {
     #[test]
     fn settings_are_accepted_up_to_their_bounds() {
         type Set = fn(ObjectStoreSinkBuilder<u64>, u64) -> ObjectStoreSinkBuilder<u64>;
-        let settings: [(&str, u64, u64, Set); 6] = [
+        let settings: [(&str, u64, u64, Set); 5] = [
             ("part_bytes", 5 << 20, 512 << 20, |b, v| b.part_bytes(usize::try_from(v).unwrap())),
             ("file_bytes", 1, 1 << 40, ObjectStoreSinkBuilder::file_bytes),
             ("max_files", 1, 100_000, |b, v| b.max_files(u32::try_from(v).unwrap())),
             ("max_targets", 1, 100_000, |b, v| b.max_targets(usize::try_from(v).unwrap())),
-            ("parts_in_flight", 1, 64, |b, v| b.parts_in_flight(usize::try_from(v).unwrap())),
             ("file_age in ms", 1, u64::MAX, |b, v| b.file_age(Duration::from_millis(v))),
         ];
         for (key, min, max, set) in settings {

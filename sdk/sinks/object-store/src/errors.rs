@@ -162,7 +162,7 @@ fn denied(why: String) -> Cause {
 
 #[cfg(test)]
 mod tests {
-    use ratified_runtime::Certainty;
+    use ratified_runtime::spi::Certainty;
 
     use super::*;
 

@@ -6,7 +6,8 @@ use serde::Serialize;
 
 use ratified_runtime::{
     Cause, CheckpointHint, ErrorScope, RecordSize, SinkError,
-    author::{BlockFormat, EncodedBlock, json_line},
+    author::json_line,
+    spi::{BlockFormat, EncodedBlock},
 };
 
 /// The default size limit of a [`JsonLines`] record: 1 MiB.
@@ -53,7 +54,7 @@ pub trait Format<R>: Send + Sync + 'static {
         None
     }
 
-    /// See [`Capabilities::record_content`](ratified_runtime::Capabilities::record_content). Default: `None`.
+    /// See [`Capabilities::record_content`](ratified_runtime::author::Capabilities::record_content). Default: `None`.
     fn record_content(&self, record: &R) -> Option<Vec<u8>> {
         let _ = record;
         None

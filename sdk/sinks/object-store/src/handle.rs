@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{manifest::Manifest, names::ObjectKey};
-use ratified_runtime::author::VersionUpTo;
+use ratified_runtime::spi::VersionUpTo;
 
 /// The largest encoded handle. A longer file list is staged as a manifest, leaving payload space for the source position.
 pub const MAX_HANDLE_BYTES: usize = 48 * 1024;

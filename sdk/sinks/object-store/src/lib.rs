@@ -57,8 +57,7 @@ mod multipart;
 mod names;
 mod read;
 mod route;
-#[doc(hidden)]
-pub mod shown;
+mod shown;
 #[cfg(feature = "parquet")]
 mod source;
 mod staging;
@@ -72,35 +71,36 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{backend::Backend, config::Settings};
-use ratified_runtime::{Capabilities, RecordSize, SinkError, TwoPhaseSink, author::BlockFormat};
+use ratified_runtime::{
+    RecordSize, SinkError, TwoPhaseSink,
+    author::Capabilities,
+    spi::{BlockFormat, SinkRecordHooks},
+};
 
 /// The version of the `object_store` crate that this sink uses.
 pub use ::object_store as store;
 
-pub use ratified_runtime::author::Partition;
-
-pub use self::backend::ObjectStep;
+pub(crate) use self::backend::ObjectStep;
 #[cfg(feature = "parquet")]
-pub use self::columns::{DEFAULT_BATCH_ROWS, DEFAULT_ROW_GROUP_BYTES, MAX_BATCH_ROWS, MAX_ROW_GROUP_BYTES, Parquet};
-#[doc(hidden)]
-pub use self::errors::failed as store_error;
+pub use self::columns::{DEFAULT_ROW_GROUP_BYTES, MAX_ROW_GROUP_BYTES, Parquet};
 #[cfg(feature = "parquet")]
-pub use self::source::{ArrowFormat, IntoBatches, ParquetPosition, ParquetRecord, ParquetSource};
+pub use self::source::{ArrowFormat, IntoBatches, ParquetSource};
 pub use self::{
     bucket::{InBucket, s3_from_env},
-    committer::ObjectCommitter,
     config::{
         DEFAULT_FILE_AGE, DEFAULT_FILE_BYTES, DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_FILES, DEFAULT_MAX_TARGETS,
-        DEFAULT_PART_BYTES, DEFAULT_PARTS_IN_FLIGHT, MAX_FILE_BYTES, MAX_FILES, MAX_PART_BYTES, MAX_PARTS_IN_FLIGHT,
-        MAX_TARGETS, MIN_PART_BYTES, ObjectStoreSinkBuilder, ObjectStoreSinkError,
+        DEFAULT_PART_BYTES, MAX_FILE_BYTES, MAX_FILES, MAX_PART_BYTES, MAX_TARGETS, MIN_PART_BYTES,
+        ObjectStoreSinkBuilder, ObjectStoreSinkError,
     },
     format::{DEFAULT_MAX_RECORD_BYTES, Encoder, Format, JsonLines},
-    handle::{MAX_HANDLE_BYTES, ObjectHandle},
+    handle::MAX_HANDLE_BYTES,
     listing::MAX_LISTED_OBJECTS,
     read::{CommittedObject, committed_objects},
     state::ObjectStateStore,
-    writer::ObjectWriter,
 };
+
+pub mod spi;
+pub(crate) use self::{committer::ObjectCommitter, handle::ObjectHandle, writer::ObjectWriter};
 
 /// Writes records to an object store exactly once. See the [module](self) for the layout and its assumptions.
 ///
@@ -165,24 +165,27 @@ impl<R: Send + 'static> TwoPhaseSink for ObjectStoreSink<R> {
         self.backend.with_state_store(capabilities.record_content(move |record| format.record_content(record)))
     }
 
-    ratified_runtime::deprecated_flags!(sink);
-
-    fn record_size(&self, record: &R) -> Option<RecordSize> {
-        self.settings.format.record_size(record)
-    }
-
-    /// A block goes to one file, so records must not choose their folder.
-    #[doc(hidden)]
-    fn block_format(&self) -> Option<BlockFormat<R>> {
-        let route = &self.settings.route;
-        self.settings.format.block_format().filter(|_| route.fixed().is_some() && route.split.is_none())
-    }
-
     async fn writer(&self) -> Result<ObjectWriter<R>, SinkError> {
         Ok(ObjectWriter::new(self.settings.clone(), self.backend.clone()))
     }
 
     async fn committer(&self) -> Result<ObjectCommitter, SinkError> {
         Ok(ObjectCommitter::new(self.backend.clone(), self.settings.layout.clone()))
+    }
+
+    fn record_hooks(&self) -> Option<&dyn SinkRecordHooks<Self::Record>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> SinkRecordHooks<R> for ObjectStoreSink<R> {
+    fn record_size(&self, record: &R) -> Option<RecordSize> {
+        self.settings.format.record_size(record)
+    }
+
+    /// A block goes to one file, so records must not choose their folder.
+    fn block_format(&self) -> Option<BlockFormat<R>> {
+        let route = &self.settings.route;
+        self.settings.format.block_format().filter(|_| route.fixed().is_some() && route.split.is_none())
     }
 }

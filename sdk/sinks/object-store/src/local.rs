@@ -13,10 +13,10 @@ use object_store::{
     Error as StoreError, MultipartUpload, ObjectStore, PutMultipartOptions, local::LocalFileSystem, path::Path,
 };
 use ratified_runtime::{
-    Capabilities, Claims, ClientName, SinkError, TxnContext, TxnId,
-    author::{
-        FailedSync, FileError, Found, at, blocking, claims_in_directory, compare_file, lost, not_as_staged, other_name,
-        sync_dir, try_to_move,
+    ClientName, SinkError, TxnContext, TxnId,
+    author::{Capabilities, Claims, blocking, claims_in_directory, lost, sync_dir},
+    spi::{
+        CapabilitiesExt as _, FailedSync, FileError, Found, at, compare_file, not_as_staged, other_name, try_to_move,
     },
 };
 use tokio::sync::Mutex;
@@ -68,7 +68,7 @@ impl Disk {
 
     /// Makes a commit or an abort durable. A failed sync makes this sink unusable.
     fn sync_outcome(&self, from: &FsPath) -> Result<(), SinkError> {
-        self.sync_up(from).or_else(|error| self.failed_sync.judge(error))
+        self.sync_up(from).or_else(|error| self.failed_sync.classify(error))
     }
 
     /// Checks that a staged file can be renamed into the deepest existing folder of `key`.
@@ -101,8 +101,8 @@ impl Local {
 
 #[async_trait]
 impl Backend for Local {
-    fn place(&self) -> ratified_runtime::Place {
-        ratified_runtime::Place::directory(&self.disk.root.join(self.layout.root().as_ref()))
+    fn place(&self) -> ratified_runtime::author::Place {
+        ratified_runtime::author::Place::directory(&self.disk.root.join(self.layout.root().as_ref()))
     }
 
     fn max_parallel_parts(&self) -> usize {

@@ -6,10 +6,7 @@
 use std::collections::BTreeMap;
 
 use object_store::{Error as StoreError, ObjectStoreExt as _};
-use ratified_runtime::{
-    SinkError, TxnContext,
-    author::{lost, not_as_staged},
-};
+use ratified_runtime::{SinkError, TxnContext, author::lost, spi::not_as_staged};
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -17,8 +17,9 @@ use object_store::{
     path::Path,
 };
 use ratified_runtime::{
-    Capabilities, Claims, ClientName, SinkError, TxnContext, TxnId,
-    author::{Found, Version, lost, not_as_staged},
+    ClientName, SinkError, TxnContext, TxnId,
+    author::{Capabilities, Claims, Version, lost},
+    spi::{CapabilitiesExt as _, Found, not_as_staged},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -127,8 +128,8 @@ impl<S: ObjectStore + MultipartStore> Multipart<S> {
 
 #[async_trait]
 impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
-    fn place(&self) -> ratified_runtime::Place {
-        ratified_runtime::Place::named(format!("{} under {:?}", self.store, self.layout.root().as_ref()))
+    fn place(&self) -> ratified_runtime::author::Place {
+        ratified_runtime::author::Place::named(format!("{} under {:?}", self.store, self.layout.root().as_ref()))
     }
 
     fn max_parallel_parts(&self) -> usize {

@@ -4,8 +4,10 @@ use std::{fmt, sync::Arc};
 
 use object_store::path::Path;
 use ratified_runtime::{
-    ClientName, Slot, TxnContext, TxnId,
-    author::{Extension, Partition, TargetName, client_checksum},
+    ClientName, TxnContext, TxnId,
+    author::Partition,
+    sinks::file::TargetName,
+    spi::{Extension, Slot, client_checksum},
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -308,7 +310,7 @@ mod tests {
 
     #[test]
     fn the_longest_key_fits_s3_and_a_file_system() {
-        let target = "t".repeat(ratified_runtime::author::MAX_TARGET_CHARS);
+        let target = "t".repeat(ratified_runtime::sinks::file::MAX_TARGET_CHARS);
         let key = key(&"p".repeat(MAX_PREFIX_BYTES), &"c".repeat(200), u32::MAX, &target, u32::MAX).to_string();
         assert!(key.len() <= 1024, "{}", key.len());
         assert!(key.split('/').skip(1).all(|segment| segment.len() <= 255), "{key}");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use object_store::{Error, ObjectStore, path::Path};
-use ratified_runtime::{Slot, TxnId, author::TargetName};
+use ratified_runtime::{TxnId, sinks::file::TargetName, spi::Slot};
 
 use super::{
     listing::visit_folder,

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use ratified_runtime::{
-    SinkError,
-    author::{Partition, TargetName},
-};
+use ratified_runtime::{SinkError, author::Partition, sinks::file::TargetName};
 
 use super::names::Folder;
 

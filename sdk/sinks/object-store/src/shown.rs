@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use ratified_runtime::protocol::Escaped;
+use ratified_protocol::Escaped;
 
 const MAX_QUOTED_CHARS: usize = 100;
 const MAX_EXCERPT_CHARS: usize = 500;

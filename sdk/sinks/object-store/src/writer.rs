@@ -10,7 +10,7 @@ use super::{
 };
 use ratified_runtime::{
     Cause, ErrorScope, SinkError, SinkWriter, TxnContext,
-    author::{Current, EncodedBlock, Stage},
+    spi::{Current, EncodedBlock, Stage, WriterHooks, WriterRecordHooks},
 };
 
 type Encode<R, B> = fn(&mut dyn Encoder<R>, B, &mut Vec<u8>) -> Result<(), Cause>;
@@ -54,6 +54,40 @@ impl<R: Send + 'static> SinkWriter for ObjectWriter<R> {
         self.stage(txn, routed, |encoder, record, out| encoder.write(record, out)).await
     }
 
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut ObjectHandle) -> Result<(), SinkError> {
+        let prepared = match self.current.take(txn)? {
+            Stage::Open(mut staging) => {
+                let sealed = staging.seal().await;
+                if sealed.is_err() {
+                    staging.drain().await;
+                }
+                sealed
+            }
+            Stage::Prepared(prepared) => Ok(prepared),
+        };
+        if let Ok(prepared) = &prepared {
+            handle.clone_from(prepared);
+        }
+        self.current.put(prepared.map(Stage::Prepared))
+    }
+
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> WriterHooks for ObjectWriter<R> {
+    fn staged_bytes(&self) -> u64 {
+        self.staged_bytes
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> WriterRecordHooks for ObjectWriter<R> {
     /// Takes the records if the format has to own them.
     async fn write_borrowed(
         &mut self,
@@ -73,7 +107,6 @@ impl<R: Send + 'static> SinkWriter for ObjectWriter<R> {
         self.stage(txn, chunks, |encoder, chunk, out| encoder.write_borrowed(chunk, out)).await
     }
 
-    #[doc(hidden)]
     async fn write_blocks(
         &mut self,
         txn: &TxnContext,
@@ -96,33 +129,11 @@ impl<R: Send + 'static> SinkWriter for ObjectWriter<R> {
             .map_err(|cause| SinkError::Rejected(cause).or_scope(ErrorScope::Record))
     }
 
-    #[doc(hidden)]
     fn accepts_all(&mut self, records: &[R]) -> bool {
         let route = &self.settings.route;
         self.settings.format.accepts_all(records)
             && (route.partition.is_none() || records.iter().all(|record| route.folder(record).is_ok()))
             && route.pieces(records).is_ok()
-    }
-
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut ObjectHandle) -> Result<(), SinkError> {
-        let prepared = match self.current.take(txn)? {
-            Stage::Open(mut staging) => {
-                let sealed = staging.seal().await;
-                if sealed.is_err() {
-                    staging.drain().await;
-                }
-                sealed
-            }
-            Stage::Prepared(prepared) => Ok(prepared),
-        };
-        if let Ok(prepared) = &prepared {
-            handle.clone_from(prepared);
-        }
-        self.current.put(prepared.map(Stage::Prepared))
-    }
-
-    fn staged_bytes(&self) -> u64 {
-        self.staged_bytes
     }
 }
 

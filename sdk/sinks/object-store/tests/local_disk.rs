@@ -13,7 +13,8 @@ use std::{
 use ratified::{Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, sinks::file::TargetName};
 
 use ratified_object_store::{
-    JsonLines, ObjectHandle, ObjectStoreSink, committed_objects,
+    JsonLines, ObjectStoreSink, committed_objects,
+    spi::ObjectHandle,
     store::{ObjectStoreExt, local::LocalFileSystem},
 };
 use ratified_servers::SmallDisk;

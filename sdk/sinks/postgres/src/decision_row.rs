@@ -7,10 +7,10 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use ratified_protocol::{Check, Code, Verdict};
 use ratified_runtime::{
-    Code, SinkError, TwoPhaseSink, TxnId,
+    SinkError, TwoPhaseSink, TxnId,
     half::{HalfError, HalfId, HalfMessages, HalfState},
-    protocol::{Check, Verdict},
 };
 use tokio_postgres::{GenericClient, Row, error::SqlState, types::Type};
 use uuid::Uuid;

@@ -39,9 +39,32 @@ mod hypertable;
 mod sink;
 mod source;
 
+#[cfg(feature = "cdc")]
+pub use self::sink::{Comparison, Cutover, MirrorSink, Verification};
 pub use self::{
-    database::*,
-    decision_row::{DEFAULT_LOCK_TIMEOUT, DecisionRow, Tended},
-    sink::*,
-    source::*,
+    database::{DEFAULT_TIMEOUT, Database, MAX_IDENTIFIER_BYTES, MAX_TIMEOUT, PostgresError},
+    decision_row::{DEFAULT_LOCK_TIMEOUT, DecisionRow},
+    sink::{
+        CopyRow, DEFAULT_KEEP_MARKERS, DEFAULT_KEEP_MARKERS_FOR, DEFAULT_MAX_ROW_BYTES, DEFAULT_SCHEMA, MAX_COLUMNS,
+        MAX_ROW_BYTES, MAX_SINK_NAME_CHARS, MAX_TABLES, PgRecord, PostgresSink, PostgresSinkBuilder,
+        PostgresStateStore, Staging, Table, control_tables,
+    },
+    source::PostgresSource,
 };
+/// The versions of these crates that the connector's API uses.
+#[doc(no_inline)]
+pub use {rustls, tokio_postgres};
+
+/// What other crates of this project and its tests need. Nothing here is promised.
+pub mod spi {
+    #[cfg(feature = "cdc")]
+    pub use crate::{
+        cdc::position::CdcPosition,
+        sink::{Definition, MirrorWriter},
+    };
+    pub use crate::{
+        decision_row::Tended,
+        sink::{PostgresCommitter, PostgresHandle, PostgresStep, PostgresWriter, config::PostgresTuning},
+        source::PostgresPosition,
+    };
+}

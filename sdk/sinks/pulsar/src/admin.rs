@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use magnetar_proto::pb::ServerError;
-use ratified_runtime::author;
+use ratified_runtime::spi;
 use reqwest::{
     Method, StatusCode,
     header::{HeaderMap, LOCATION},
@@ -217,7 +217,7 @@ impl Admin {
             (self.pulsar.admin.as_str().trim_end_matches('/'), |why: &dyn ToString| Error::Permanent(why.to_string()));
         let http = self
             .http
-            .get_or_try_init(async || author::http_client(&self.pulsar.tls))
+            .get_or_try_init(async || spi::http_client(&self.pulsar.tls))
             .await
             .map_err(|cause| permanent(&cause))?;
         let unavailable = |error: reqwest::Error| {

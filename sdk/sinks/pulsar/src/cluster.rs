@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_runtime::{Cause, Credential, Tls, author};
+use ratified_runtime::{Cause, Credential, Tls, spi};
 use reqwest::Url;
 
 use crate::error::{Error, Result};
@@ -100,7 +100,7 @@ impl Pulsar {
     }
 
     pub(crate) fn token(&self) -> Result<Option<String>> {
-        let token = self.credential.as_ref().map(author::token).transpose();
+        let token = self.credential.as_ref().map(spi::token).transpose();
         token.map_err(|cause| Error::Permanent(format!("cannot read the token for Pulsar: {cause}")))
     }
 }

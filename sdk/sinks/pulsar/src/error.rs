@@ -1,7 +1,8 @@
 //! Why a request failed, and whether a retry can help.
 
 use magnetar_proto::pb::ServerError;
-use ratified_runtime::{Cause, SinkError, protocol::Escaped};
+use ratified_protocol::Escaped;
+use ratified_runtime::{Cause, SinkError, spi::CauseExt as _};
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 

@@ -37,7 +37,15 @@ pub use self::{
     cluster::Pulsar,
     message::PulsarMessage,
     schema::PulsarSchema,
-    sink::{Hashing, PulsarSink, PulsarTransaction},
-    source::{PulsarEvent, PulsarPosition, PulsarRecord, PulsarSource, PulsarStart},
+    sink::{Hashing, PulsarSink},
+    source::{PulsarEvent, PulsarSource, PulsarStart},
     wire::batch::Compression,
 };
+
+/// What other crates of this project and its tests need. Nothing here is promised.
+pub mod spi {
+    pub use crate::{
+        sink::{PulsarTransaction, PulsarTuning},
+        source::{PulsarPosition, PulsarRecord},
+    };
+}

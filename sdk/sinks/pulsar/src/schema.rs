@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use bytes::Bytes;
 use magnetar_proto::pb::{self, schema::Type};
 use ratified_avro::Schema;
-use ratified_runtime::{Cause, protocol::Escaped};
+use ratified_protocol::Escaped;
+use ratified_runtime::Cause;
 use serde::{Deserialize, Serialize};
 
 use crate::{error::Error, message::key_values, topic::Topic};

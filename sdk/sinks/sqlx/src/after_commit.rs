@@ -6,10 +6,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use ratified_runtime::{
-    SinkError, TxnId,
-    direct::{Marker, Positions},
-};
+use ratified_runtime::{SinkError, TxnId, direct::Marker, spi::Positions};
 use serde::de::DeserializeOwned;
 
 use crate::{Driver, SqlSink};

@@ -6,7 +6,7 @@ use std::sync::{
 };
 use std::time::Duration;
 
-use ratified_runtime::{ClientName, SinkError, author::JobContext, direct::Marker};
+use ratified_runtime::{ClientName, SinkError, direct::Marker, spi::JobContext};
 use tokio::sync::OnceCell;
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use ratified_runtime::{BoxError, direct::Positions};
+use ratified_runtime::{BoxError, spi::Positions};
 use serde::de::DeserializeOwned;
 
 use crate::{Driver, HandlerFuture, SqlSink};

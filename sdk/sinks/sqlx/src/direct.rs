@@ -2,8 +2,10 @@
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Capabilities, SinkError,
-    direct::{CommittedPosition, DirectSink, Marker},
+    SinkError,
+    author::Capabilities,
+    direct::{DirectSink, Marker},
+    spi::{CommittedPosition, DirectHooks},
 };
 use siphasher::sip::SipHasher13;
 use tokio::time::timeout;
@@ -158,10 +160,6 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         format!("table {} in {}", self.control.table, self.control.address)
     }
 
-    async fn resolve_targets(&self) -> Result<(), SinkError> {
-        self.control.home().await.map(drop)
-    }
-
     async fn begin(&self, key: &str) -> Result<SqlTransaction<D>, SinkError> {
         Ok(SqlTransaction {
             name: self.control.marker_name(key),
@@ -169,30 +167,6 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
             prologue: Prologue::default(),
             attachments: None,
         })
-    }
-
-    async fn begin_deciding(&self, key: &str) -> Result<SqlTransaction<D>, SinkError> {
-        let attachments = self.control.job().map(|job| job.deciding.begin(&self.control.pool, key));
-        Ok(SqlTransaction { attachments, ..self.begin(key).await? })
-    }
-
-    async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<SqlTransaction<D>> {
-        let turn = self.turn.clone().try_lock_owned().ok()?;
-        let role = turn.as_ref()?.role.clone();
-        let same_table = self.control.token_condition(target_id)?;
-        let mut transaction = self.begin_deciding(key).await.ok()?;
-        let scope = self.scope(&transaction.name).await.ok()?;
-        let checks = self.checks(transaction.attachments.is_some()).await.ok()?;
-        let name = text::<D::Dialect>(&transaction.name);
-        let expected = Expected { same_table, name, marker: bytes::<D::Dialect>(marker.as_bytes()), role };
-        transaction.open = Some(Open::begin(self.control.clone(), scope, checks, turn, Some(expected)).await.ok()?);
-        Some(transaction)
-    }
-
-    fn begins_at(&self, transaction: &mut SqlTransaction<D>, position: &CommittedPosition) {
-        if !self.is_redrive(transaction) {
-            transaction.prologue.position = Some(position.clone());
-        }
     }
 
     async fn write(&self, transaction: &mut SqlTransaction<D>, records: &[R]) -> Result<(), SinkError> {
@@ -306,15 +280,50 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         }
     }
 
+    fn capabilities(&self) -> Capabilities {
+        self.all_capabilities()
+    }
+
+    fn hooks(&self) -> Option<&dyn DirectHooks<Record = Self::Record, Transaction = Self::Transaction>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl<D: Driver, R: Send + Sync + 'static> DirectHooks for SqlSink<D, R> {
+    async fn resolve_targets(&self) -> Result<(), SinkError> {
+        self.control.home().await.map(drop)
+    }
+
+    async fn begin_deciding(&self, key: &str) -> Result<SqlTransaction<D>, SinkError> {
+        let attachments = self.control.job().map(|job| job.deciding.begin(&self.control.pool, key));
+        Ok(SqlTransaction { attachments, ..self.begin(key).await? })
+    }
+
+    async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<SqlTransaction<D>> {
+        let turn = self.turn.clone().try_lock_owned().ok()?;
+        let role = turn.as_ref()?.role.clone();
+        let same_table = self.control.token_condition(target_id)?;
+        let mut transaction = self.begin_deciding(key).await.ok()?;
+        let scope = self.scope(&transaction.name).await.ok()?;
+        let checks = self.checks(transaction.attachments.is_some()).await.ok()?;
+        let name = text::<D::Dialect>(&transaction.name);
+        let expected = Expected { same_table, name, marker: bytes::<D::Dialect>(marker.as_bytes()), role };
+        transaction.open = Some(Open::begin(self.control.clone(), scope, checks, turn, Some(expected)).await.ok()?);
+        Some(transaction)
+    }
+
+    fn begins_at(&self, transaction: &mut SqlTransaction<D>, position: &CommittedPosition) {
+        if !self.is_redrive(transaction) {
+            transaction.prologue.position = Some(position.clone());
+        }
+    }
+
     async fn is_other_target(&self, id: &str) -> Result<bool, SinkError> {
         self.control.is_token_of_other_table(id).await
     }
 
     async fn remove_marker(&self, key: &str) -> Result<(), SinkError> {
         self.control.remove_marker(&self.control.marker_name(key)).await
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.all_capabilities()
     }
 }

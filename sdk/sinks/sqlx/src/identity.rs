@@ -3,7 +3,7 @@
 //! A marker has the program's spelling of the table. In PostgreSQL, a token row also has the table's id, which survives a move to
 //! another schema. Without a valid id, an unqualified spelling means the schema of the control tables.
 
-use ratified_runtime::{TxnId, direct::MarkerSummary};
+use ratified_runtime::{TxnId, spi::MarkerSummary};
 
 const DAY_MILLIS: u128 = 86_400_000;
 

@@ -33,17 +33,26 @@ mod store;
 mod survey;
 mod transaction;
 
-#[cfg(feature = "sqlx")]
-pub use self::drivers::sqlx09::{SqlxDatabase, SqlxSink, SqlxTransaction, control_tables};
 #[cfg(feature = "tokio-postgres")]
-pub use self::drivers::tokio_client::{TokioPostgres, TokioPostgresConnection};
+pub use self::drivers::tokio_client::TokioPostgres;
 pub use self::{
-    check::check_driver,
-    check_handler::{HandlerCheck, HandlerMistake, check_handler},
-    cursor_row::{CursorFuture, CursorMove},
+    cursor_row::CursorMove,
     driver::{Driver, DriverError, ServerError},
-    handler::{HandlerFuture, StartCheck},
+    handler::HandlerFuture,
     sink::SqlSink,
     statements::Isolation,
-    transaction::SqlTransaction,
 };
+
+/// What other crates of this project and its tests need. Nothing here is promised.
+pub mod spi {
+    #[cfg(feature = "tokio-postgres")]
+    pub use crate::drivers::tokio_client::TokioPostgresConnection;
+    pub use crate::{
+        check::check_driver,
+        check_handler::{HandlerCheck, HandlerMistake, check_handler},
+        cursor_row::CursorFuture,
+        handler::StartCheck,
+        transaction::SqlTransaction,
+    };
+}
+pub(crate) use self::{handler::StartCheck, transaction::SqlTransaction};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ratified_runtime::direct::CommittedPosition;
+use ratified_runtime::spi::CommittedPosition;
 use serde::de::DeserializeOwned;
 
-use crate::{CursorFuture, Driver, HandlerFuture, SqlSink};
+use crate::{Driver, HandlerFuture, SqlSink, cursor_row::CursorFuture};
 
 const MISMATCH: &str = "on_begin found that the database does not match the job's position, so nothing was committed. \
     If another program has applied later input, stop that program, and continue after its last input: use \

@@ -4,7 +4,7 @@
 //! whole table, and unrelated jobs would abort each other. The checks therefore commit first, in the same request.
 
 use ratified_postgres_connect::{COCKROACH_DB, SetupError, is_gateway_error};
-use ratified_runtime::author::sql_tables::staged_queries;
+use ratified_runtime::spi::sql_tables::staged_queries;
 
 use crate::{
     ServerError,

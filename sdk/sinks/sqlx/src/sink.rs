@@ -3,10 +3,11 @@
 use std::{fmt, future::ready, sync::Arc, time::Duration};
 
 use ratified_runtime::{
-    Capabilities, Cause, CheckpointHint,
-    author::{Notices, json_content},
+    Cause, CheckpointHint,
+    author::{Capabilities, json_content},
     direct::{Direct, Spool},
-    job::{DeadLetter, IntoSink, SinkContext},
+    job::{DeadLetter, IntoSink},
+    spi::{CapabilitiesExt as _, Notices, SinkContext},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::{Mutex, OnceCell};

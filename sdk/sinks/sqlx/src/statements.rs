@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ratified_runtime::SinkError;
-pub(crate) use ratified_runtime::author::sql_tables::MARKERS;
+pub(crate) use ratified_runtime::spi::sql_tables::MARKERS;
 
 use crate::ServerError;
 

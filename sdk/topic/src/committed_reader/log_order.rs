@@ -315,7 +315,8 @@ mod tests {
             let first = Some(Position::new(first));
             Item::End(TxnMarker { txn_id: id(number), outcome: Outcome::Aborted, prepared: None, first })
         };
-        let frame = Frame { id: frame_id(at), after: None, checkpoint: None, items: numbers.map(marker).collect() };
+        let frame =
+            Frame { id: frame_id(at), after: None, previous_snapshot: None, items: numbers.map(marker).collect() };
         (Position::new(at), LaneName::Client("a".parse().unwrap()), frame.encode())
     }
 
@@ -376,7 +377,7 @@ mod tests {
             first: Some(Position::new(1)),
         };
         let lane = LaneName::Client("a".parse().unwrap());
-        let frame = |items| Frame { id: frame_id(1), after: None, checkpoint: None, items }.encode();
+        let frame = |items| Frame { id: frame_id(1), after: None, previous_snapshot: None, items }.encode();
         ahead.scan_for_markers(Position::new(1), &[(Position::new(6), lane, frame(vec![Item::End(marker)]))]).unwrap();
         // The first check requests the record's frame. Once that is cached, the listed chunks are delivered.
         let get = Visibility::Needs(Next::Get(vec![Position::new(5)]));

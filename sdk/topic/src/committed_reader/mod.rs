@@ -93,7 +93,7 @@ pub struct Delivered {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
     /// Deliver these messages. The cursor is after them.
-    Tell(Vec<Delivered>),
+    Deliver(Vec<Delivered>),
     /// Read consecutive frames of all lanes from this position on, and pass them to [`Reader::read`].
     Read(Position),
     /// Fetch the frames at these positions, and pass each to [`Reader::supply_frame`].
@@ -218,8 +218,7 @@ impl Reader {
                 let messages: Vec<_> = self.ready.drain(..count).collect();
                 self.cursor.skip = self.cursor.skip.saturating_add(messages.len() as u64);
                 self.advance_if_item_is_done();
-                // `Tell` hands the messages to the caller.
-                return Ok(Next::Tell(messages));
+                return Ok(Next::Deliver(messages));
             }
             if let Some(at) = self.current_txn.as_ref().and_then(TxnDelivery::next_needed_frame) {
                 match self.cache.get(at) {

@@ -174,9 +174,9 @@ pub enum Item {
     /// bits count the resets of the fence, which let epochs start again at 1 under another coordinator.
     Fence(Epoch),
     /// A snapshot of the lane's state before this frame. It is always the frame's first item.
-    Checkpoint(LaneState),
+    Snapshot(LaneState),
     /// A named consumer's progress: it has read everything before this position.
-    Seen(Position),
+    Progress(Position),
     /// Unregisters a named consumer, so that its unread messages are no longer kept.
-    Gone,
+    Unregister,
 }

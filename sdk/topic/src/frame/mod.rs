@@ -2,7 +2,7 @@
 //!
 //! The frames of one writer form its *lane*. A writer is a client, which writes transactions like a Kafka
 //! `transactional.id`, or a named consumer, which records how far it has read. Occasionally a frame begins with a
-//! *snapshot* of the lane's state (`Item::Checkpoint`), so that recovery need not replay the whole lane.
+//! *snapshot* of the lane's state (`Item::Snapshot`), so that recovery need not replay the whole lane.
 //!
 //! ```text
 //! frame   version u8 = 1  writer [u8; 16]  counter u64  after u64  checkpoint u64  items u32  item*  CRC-32 u32
@@ -12,7 +12,7 @@
 //! - The frame's integers are big-endian.
 //! - `writer` and `counter` identify the frame, so that its writer can find it after a lost response.
 //! - `after` is the position of the lane's previous frame, or 0 if there is none.
-//! - `checkpoint` is the position of the lane's newest earlier snapshot, or 0 if there is none.
+//! - `previous_snapshot` is the position of the lane's newest earlier snapshot, or 0 if there is none.
 //!
 //! The kinds of item are in `item.rs`.
 
@@ -95,7 +95,7 @@ pub struct Frame {
     /// The position of the lane's previous frame, or `None` for its first frame.
     pub after: Option<Position>,
     /// The position of the lane's newest snapshot before this frame, if there is one.
-    pub checkpoint: Option<Position>,
+    pub previous_snapshot: Option<Position>,
     /// The items. A valid frame has at least one.
     pub items: Vec<Item>,
 }
@@ -120,7 +120,7 @@ impl Frame {
         let writer = Uuid::from_bytes(take(&mut rest)?);
         let counter = u64::from_be_bytes(take(&mut rest)?);
         let after = decode_position(take(&mut rest)?);
-        let checkpoint = decode_position(take(&mut rest)?);
+        let previous_snapshot = decode_position(take(&mut rest)?);
         let count = u32::from_be_bytes(take(&mut rest)?);
         let mut items = Vec::new();
         for _ in 0..count {
@@ -129,7 +129,7 @@ impl Frame {
         if items.is_empty() || !rest.is_empty() {
             return Err(Damaged::new(format!("{} bytes remain after {count} items", rest.len())));
         }
-        Ok(Self { id: FrameId { writer, counter }, after, checkpoint, items })
+        Ok(Self { id: FrameId { writer, counter }, after, previous_snapshot, items })
     }
 
     /// Returns whether these bytes are an intact frame of any version.
@@ -141,7 +141,7 @@ impl Frame {
     /// Returns the snapshot that the frame begins with, if it has one.
     pub fn leading_snapshot(&self) -> Option<&LaneState> {
         match self.items.first() {
-            Some(Item::Checkpoint(state)) => Some(state),
+            Some(Item::Snapshot(state)) => Some(state),
             _ => None,
         }
     }
@@ -149,12 +149,11 @@ impl Frame {
     /// For a frame of a named consumer's lane, returns the consumer's progress after this frame. Each such frame
     /// records the progress, so no earlier frame is needed.
     pub fn consumed(&self) -> Consumed {
-        // The last item that states the progress wins: a snapshot, a read position (`Seen`), or the consumer's removal
-        // (`Gone`).
+        // The last item that states the progress wins: a snapshot, a read position, or the consumer's removal.
         let newest = self.items.iter().rev().find_map(|item| match item {
-            Item::Checkpoint(state) => Some(state.consumed()),
-            Item::Seen(position) => Some(Consumed::UpTo(*position)),
-            Item::Gone => Some(Consumed::Gone),
+            Item::Snapshot(state) => Some(state.consumed()),
+            Item::Progress(position) => Some(Consumed::UpTo(*position)),
+            Item::Unregister => Some(Consumed::Unregistered),
             _ => None,
         });
         newest.unwrap_or_default()
@@ -162,7 +161,7 @@ impl Frame {
 
     /// Encodes the frame without validating it.
     pub fn encode(&self) -> Bytes {
-        let mut writer = FrameWriter::new(self.id, self.after, self.checkpoint);
+        let mut writer = FrameWriter::new(self.id, self.after, self.previous_snapshot);
         for item in &self.items {
             writer.push(&item.encode());
         }
@@ -248,9 +247,9 @@ impl Item {
             Self::End(marker) => encode_item(MARKER, marker),
             Self::Plain(messages) => encode_item(PLAIN, messages),
             Self::Fence(epoch) => encode_item(FENCE, epoch),
-            Self::Checkpoint(state) => encode_item(SNAPSHOT, state),
-            Self::Seen(position) => encode_item(SEEN, position),
-            Self::Gone => encode_item(GONE, &()),
+            Self::Snapshot(state) => encode_item(SNAPSHOT, state),
+            Self::Progress(position) => encode_item(SEEN, position),
+            Self::Unregister => encode_item(GONE, &()),
         }
     }
 
@@ -262,9 +261,9 @@ impl Item {
             MARKER => Self::End(decode_body(rest)?),
             PLAIN => Self::Plain(decode_body(rest)?),
             FENCE => Self::Fence(decode_body(rest)?),
-            SNAPSHOT => Self::Checkpoint(decode_body(rest)?),
-            SEEN => Self::Seen(decode_body(rest)?),
-            GONE => Self::Gone,
+            SNAPSHOT => Self::Snapshot(decode_body(rest)?),
+            SEEN => Self::Progress(decode_body(rest)?),
+            GONE => Self::Unregister,
             _ => {
                 return Err(Damaged::new(format!("items of kind {kind} are not supported; upgrade Ratified")));
             }
@@ -283,7 +282,3 @@ fn decode_body<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, Damaged> {
     *rest = remaining;
     Ok(body)
 }
-
-// Names of earlier releases.
-#[cfg_attr(not(released_paths), doc(hidden))]
-pub use self::TxnMarker as End;

@@ -32,7 +32,7 @@ fn place(at: u64, item: u32) -> Place {
 
 /// Returns an item of each kind with its stored bytes in hex. These bytes must never change.
 fn golden_items() -> Vec<(Item, &'static str)> {
-    // A snapshot item (`Item::Checkpoint`) stores a writer's state. Build one in which a transaction of epoch 2 is
+    // A snapshot item (`Item::Snapshot`) stores a writer's state. Build one in which a transaction of epoch 2 is
     // prepared, epochs below 3 are fenced, and the log before position 7 was deleted. `place(300, 1)` is item 1 of the
     // frame at position 300.
     let mut state = LaneState::default();
@@ -66,14 +66,14 @@ fn golden_items() -> Vec<(Item, &'static str)> {
         // Kind, and the epoch 300.
         (Item::Fence(Epoch::new(300)), "05ac02"),
         (
-            Item::Checkpoint(state),
+            Item::Snapshot(state),
             // Kind, one transaction (id, epoch, first frame 300, `Prepared` item at `Some((301, 0))`), the fence at
             // epoch 3, the deletion before position 7, and no consumer progress.
             concat!("06", "01", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "02", "ac02", "01ad0200", "03", "07", "00"),
         ),
-        // A consumer has read up to position 300 (`Seen`), and a consumer is unregistered (`Gone`).
-        (Item::Seen(Position::new(300)), "07ac02"),
-        (Item::Gone, "08"),
+        // A consumer has read up to position 300, and a consumer is unregistered.
+        (Item::Progress(Position::new(300)), "07ac02"),
+        (Item::Unregister, "08"),
     ]
 }
 
@@ -93,14 +93,14 @@ fn frame_encodes_to_its_golden_bytes_and_round_trips() {
     let frame = Frame {
         id: frame_id(258),
         after: Some(Position::new(78)),
-        checkpoint: Some(Position::new(77)),
+        previous_snapshot: Some(Position::new(77)),
         items: golden_items().into_iter().map(|(item, _)| item).collect(),
     };
     let bytes = frame.encode();
     let golden: String = golden_items().into_iter().map(|(_, golden)| golden).collect();
     // The version (1 byte), the writer's id (16), and 8 bytes each for the counter (258), the position of the writer's
-    // previous frame (`after`, 78) and that of its newest snapshot (`checkpoint`, 77). Last is the item count (9), in
-    // 4.
+    // previous frame (`after`, 78) and that of its newest snapshot (`previous_snapshot`, 77). Last is the item count
+    // (9), in 4.
     let header = "010102030405060708090a0b0c0d0e0f100000000000000102000000000000004e000000000000004d00000009";
     let text = hex(&bytes);
     // The frame is the header, the items, and 4 bytes (8 hex digits) with the CRC-32 of all that precedes them.
@@ -112,7 +112,7 @@ fn frame_encodes_to_its_golden_bytes_and_round_trips() {
 #[test]
 fn truncated_corrupted_or_newer_frame_is_rejected() {
     // Take the smallest frame, whose only item is one byte long. Every truncation and every changed byte must fail.
-    let frame = Frame { id: frame_id(1), after: None, checkpoint: None, items: vec![Item::Gone] };
+    let frame = Frame { id: frame_id(1), after: None, previous_snapshot: None, items: vec![Item::Unregister] };
     let bytes = frame.encode();
     for length in 0..bytes.len() {
         assert!(Frame::decode(&bytes[..length]).is_err(), "{length}");

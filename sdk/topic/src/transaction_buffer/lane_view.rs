@@ -35,8 +35,7 @@ pub(crate) struct LaneView {
     pub(crate) state: LaneState,
     /// The newest frame that the view includes, or `None` if it includes none.
     pub(crate) head: Option<(Position, FrameId)>,
-    /// The newest frame with a *snapshot*: an item that stores `state` in the log, for recovery. The fields of `Frame`
-    /// and `Limits` call a snapshot a checkpoint.
+    /// The newest frame with a *snapshot*: an item that stores `state` in the log, for recovery.
     pub(crate) last_snapshot: Option<Position>,
     /// This count and the next determine when another snapshot is due.
     items_since_snapshot: u64,
@@ -91,8 +90,8 @@ impl LaneView {
     pub(crate) fn apply_frame(&mut self, at: Position, frame: &Frame, frame_bytes: usize) {
         if self.head.is_none() {
             self.state = frame.leading_snapshot().cloned().unwrap_or_default();
-            // Every frame stores the position of the lane's newest snapshot in `checkpoint`.
-            self.last_snapshot = frame.checkpoint;
+            // Every frame stores the position of the lane's newest snapshot in `previous_snapshot`.
+            self.last_snapshot = frame.previous_snapshot;
         }
         let changes: Vec<StateChange> = frame.items.iter().map(StateChange::from).collect();
         self.apply_changes(at, frame.id, frame_bytes, &changes);
@@ -128,7 +127,7 @@ impl LaneView {
     }
 
     pub(crate) const fn is_snapshot_due(&self, limits: &Limits) -> bool {
-        self.items_since_snapshot >= limits.checkpoint_items || self.bytes_since_snapshot >= limits.checkpoint_bytes
+        self.items_since_snapshot >= limits.snapshot_items || self.bytes_since_snapshot >= limits.snapshot_bytes
     }
 
     /// Returns how a transaction ended, or `None` if it has not ended or its outcome is not in memory.

@@ -17,9 +17,9 @@ pub struct Limits {
     /// periodically stores its state in a *snapshot* item. That item lists them all, and must fit in a frame.
     pub max_ongoing: usize,
     /// A snapshot (here called a checkpoint) is due after this many items.
-    pub checkpoint_items: u64,
+    pub snapshot_items: u64,
     /// A snapshot is due after this many bytes of frames.
-    pub checkpoint_bytes: u64,
+    pub snapshot_bytes: u64,
 }
 
 impl Limits {
@@ -42,8 +42,8 @@ impl Limits {
             max_item_bytes: max_frame_bytes / 2,
             max_item_messages: 4096,
             max_ongoing: txns_per_snapshot.min(10_000),
-            checkpoint_items: 10_000,
-            checkpoint_bytes: 16 * 1024 * 1024,
+            snapshot_items: 10_000,
+            snapshot_bytes: 16 * 1024 * 1024,
         }
     }
 }

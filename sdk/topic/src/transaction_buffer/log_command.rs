@@ -16,7 +16,7 @@ use crate::frame::Position;
 pub enum Command {
     /// Read the positions at which the log starts and ends, and then the last frame of the lane. From these the buffer
     /// learns whether it has missed any frames.
-    Look,
+    Refresh,
     /// Read consecutive frames of the lane from this position on.
     Read(Position),
     /// Append a frame to the lane, on condition that the lane's last frame is at `after`.
@@ -31,8 +31,8 @@ pub enum Command {
 /// A response from the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogResponse {
-    /// The response to [`Command::Look`].
-    Looked {
+    /// The response to [`Command::Refresh`].
+    Refreshed {
         /// The start of the log: earlier frames were deleted. It must not come from a lagging replica.
         first: Position,
         /// The end of the log: no frame is at or after it. It must not come from a lagging replica.
@@ -50,7 +50,7 @@ pub enum LogResponse {
     Unknown,
     /// The log rejected this attempt, for example because it is full. This attempt will never append the frame.
     NotAppended,
-    /// A [`Command::Look`] or [`Command::Read`] failed temporarily.
+    /// A [`Command::Refresh`] or [`Command::Read`] failed temporarily.
     Unread,
 }
 

@@ -43,7 +43,7 @@ impl Buffer {
                 self.phase = Phase::Ready;
                 let response = match outcome {
                     Outcome::Committed => LaneResponse::CommittedBefore,
-                    Outcome::Aborted => LaneResponse::Refused(Rejection::Aborted),
+                    Outcome::Aborted => LaneResponse::Rejected(Rejection::Aborted),
                 };
                 if let Some(commit) = self.queue.pop_front() {
                     self.responses.push((commit.id, response));

@@ -159,10 +159,10 @@ impl Buffer {
         Some(command)
     }
 
-    /// Returns the first command of a refresh. `Look` reads the log's bounds and the lane's last frame.
+    /// Returns the first command of a refresh, which reads the log's bounds and the lane's last frame.
     fn start_refresh(&mut self) -> Command {
         self.refreshes_started += 1;
-        Command::Look
+        Command::Refresh
     }
 
     /// Validates queued requests in order, and batches their items into the frame in flight.
@@ -240,7 +240,7 @@ impl Buffer {
     pub fn handle_log_response(&mut self, log_response: LogResponse) -> Result<Resume, Damaged> {
         self.is_awaiting_log = false;
         match log_response {
-            LogResponse::Looked { first, next, last } => self.handle_lane_head(first, next, last),
+            LogResponse::Refreshed { first, next, last } => self.handle_lane_head(first, next, last),
             LogResponse::Read(frames) => self.handle_frames(&frames),
             LogResponse::Appended(at) => {
                 // The new frame must come after every frame that the buffer has seen. If it does not, the log was
@@ -302,7 +302,7 @@ impl Buffer {
                     // The view had no trace of this transaction, so `validate.rs` chose to append a snapshot instead of
                     // a marker, as a test. A conditional append succeeds only if the view includes the lane's last
                     // frame. This one succeeded, so the view missed nothing, and the transaction is really lost.
-                    _ => LaneResponse::Refused(Rejection::Lost),
+                    _ => LaneResponse::Rejected(Rejection::Lost),
                 },
                 _ => LaneResponse::Done,
             };

@@ -126,10 +126,10 @@ impl NextFrame {
         self.writer.len() + item.len() <= self.max_bytes
     }
 
-    /// Adds a snapshot (`Item::Checkpoint`): an item that stores the lane's state, for recovery. The frame must be
+    /// Adds a snapshot (`Item::Snapshot`): an item that stores the lane's state, for recovery. The frame must be
     /// empty, because a snapshot is always the first item.
     pub(crate) fn push_snapshot(&mut self, state: &LaneState) {
-        self.push_item(&Item::Checkpoint(state.clone()).encode(), StateChange::Snapshot(state.trimmed_below()));
+        self.push_item(&Item::Snapshot(state.clone()).encode(), StateChange::Snapshot(state.trimmed_below()));
     }
 
     /// Adds an encoded item. `change` is its effect on the lane's state.

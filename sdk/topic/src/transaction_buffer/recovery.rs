@@ -87,8 +87,8 @@ impl Buffer {
             self.lane.apply_frame(at, &frame, bytes.len());
             return Ok(self.finish_refresh());
         }
-        // Every frame stores the position of the lane's newest snapshot in `checkpoint`.
-        let from = match frame.checkpoint {
+        // Every frame stores the position of the lane's newest snapshot in `previous_snapshot`.
+        let from = match frame.previous_snapshot {
             Some(snapshot_at) if !self.was_seen_empty => snapshot_at,
             _ => log_start,
         };
@@ -202,7 +202,7 @@ impl Buffer {
             // transaction (`Plain`) would duplicate them, so their result is reported as unknown. Other requests are
             // safe to validate again: they are idempotent, or are rejected because their transaction is forgotten.
             if matches!(queued.request, LaneRequest::Plain(_)) {
-                self.responses.push((queued.id, LaneResponse::Refused(Rejection::Unknown)));
+                self.responses.push((queued.id, LaneResponse::Rejected(Rejection::Unknown)));
             } else {
                 self.queue.push_front(QueuedRequest { searched_to: None, ..queued });
             }

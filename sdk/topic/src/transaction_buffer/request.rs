@@ -62,9 +62,9 @@ pub enum LaneRequest {
     /// Append messages without a transaction.
     Plain(Batch),
     /// Record a named consumer's progress: it has read everything before this position.
-    Seen(Position),
+    RecordProgress(Position),
     /// Unregister a named consumer, so that its unread messages are no longer kept.
-    Gone,
+    Unregister,
     /// Prepare a *trim*, the removal of the frames before this position. Check that the lane needs none of them. Then
     /// append a *snapshot* of the lane's state, so that the lane can be recovered without them.
     Trim(Position),
@@ -88,7 +88,7 @@ pub enum LaneResponse {
     /// The log rejected the frame. Nothing was written.
     NotWritten,
     /// The buffer rejected the request.
-    Refused(Rejection),
+    Rejected(Rejection),
 }
 
 /// Why a request was rejected.

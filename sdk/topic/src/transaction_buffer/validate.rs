@@ -75,9 +75,8 @@ impl Validator<'_> {
             LaneRequest::List => self.list(queued),
             // Messages without a transaction need no check.
             LaneRequest::Plain(batch) => Action::Append(batch.encoded.clone(), StateChange::Plain),
-            // A consumer records its progress with `Seen`, and unregisters with `Gone`.
-            LaneRequest::Seen(position) => append(&Item::Seen(*position)),
-            LaneRequest::Gone => append(&Item::Gone),
+            LaneRequest::RecordProgress(position) => append(&Item::Progress(*position)),
+            LaneRequest::Unregister => append(&Item::Unregister),
             LaneRequest::Trim(below) => self.trim(queued, *below),
         }
     }
@@ -325,5 +324,5 @@ fn append(item: &Item) -> Action {
 }
 
 const fn reject(rejection: Rejection) -> Action {
-    Action::Respond(LaneResponse::Refused(rejection))
+    Action::Respond(LaneResponse::Rejected(rejection))
 }

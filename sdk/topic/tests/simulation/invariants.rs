@@ -10,7 +10,7 @@
 //! - At the end the log is well-formed, and no transaction is ongoing.
 
 use ratified_protocol::TxnId;
-use ratified_topic::{Delivered, Frame, LaneResponse, Order, Rejection, frame::Item, invariants::Invariants};
+use ratified_topic::{Delivered, Frame, Invariants, Item, LaneResponse, Order, Rejection};
 
 use crate::model::{
     CLIENTS, Simulation,
@@ -147,7 +147,7 @@ pub(crate) fn check_and_record_applied(
         (TxnState::Committed(_), LaneResponse::CommittedBefore) | (TxnState::Aborted, LaneResponse::Done) => {
             txn.is_applied = true
         }
-        (TxnState::Committed(_), LaneResponse::Refused(rejection @ (Rejection::Lost | Rejection::Aborted))) => {
+        (TxnState::Committed(_), LaneResponse::Rejected(rejection @ (Rejection::Lost | Rejection::Aborted))) => {
             return Err(format!("{txn_id} was committed, but is reported as lost: {rejection}"));
         }
         (state, response) => return Err(format!("unexpected response for {txn_id}, which is {state:?}: {response:?}")),

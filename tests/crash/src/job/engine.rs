@@ -7,7 +7,8 @@ use std::{
 };
 
 use ratified::{
-    Barrier, BoxError, CheckpointId, EngineSinkBuilder, Lost, LostPolicy, RuntimeError, Snapshot, UnnamedPolicy,
+    Barrier, BoxError, CheckpointId, EngineSinkBuilder, RuntimeError, Snapshot,
+    engine::{Lost, LostPolicy, UnnamedPolicy},
 };
 use ratified_coordinator::{Config, Coordinator};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

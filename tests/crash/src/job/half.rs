@@ -4,11 +4,8 @@
 
 use std::{fs, future, io, os::unix::fs::symlink, path::Path, process, time::Duration};
 
-use ratified::{
-    BoxError, TxnId,
-    half::HalfMessages,
-    protocol::{Check, Verdict},
-};
+use ratified::{BoxError, TxnId, half::HalfMessages, protocol::Verdict};
+use ratified_protocol::Check;
 
 use super::{Api, Row, RowSink, Workload};
 

@@ -5,7 +5,8 @@ use std::{collections::HashMap, fs, path::PathBuf};
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{DeadLetter, Read, Relocate, Relocation, Replay, Source, SourceCapabilities},
+    job::{DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities},
+    spi::{Replay, SourceHooks},
 };
 use serde::{Deserialize, Serialize};
 
@@ -149,15 +150,6 @@ impl Source for Numbers {
         Ok(at.filter(|at| **at < to).map(|at| Relocation::forward(to, format!("skips the inputs {at}..{to}"))))
     }
 
-    async fn can_replay(&mut self, from: Option<&u64>, _: &u64) -> Result<Replay, Cause> {
-        let from = from.copied().unwrap_or(0);
-        Ok(if from < self.oldest {
-            Replay::Gone(format!("the inputs {from}..{}", self.oldest))
-        } else {
-            Replay::Complete
-        })
-    }
-
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<u64, Cause> {
         letter.content.parse().map_err(Cause::invalid_record)
     }
@@ -189,6 +181,22 @@ impl Source for Numbers {
         }
         self.acknowledged = *position;
         Ok(())
+    }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+#[async_trait]
+impl SourceHooks<u64> for Numbers {
+    async fn can_replay(&mut self, from: Option<&u64>, _: &u64) -> Result<Replay, Cause> {
+        let from = from.copied().unwrap_or(0);
+        Ok(if from < self.oldest {
+            Replay::Gone(format!("the inputs {from}..{}", self.oldest))
+        } else {
+            Replay::Complete
+        })
     }
 }
 

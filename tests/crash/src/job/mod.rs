@@ -11,7 +11,8 @@ use std::{io, process::ExitCode, sync::Arc, time::Duration};
 
 use clap::Parser;
 use ratified::{
-    ApiOptions, BoxError, CoordinatorApi, RetryDelays, SinkBuilder, TwoPhaseSink, TxnQuery, TxnState,
+    ApiOptions, BoxError, CoordinatorApi, TwoPhaseSink, TxnQuery, TxnState,
+    engine::SinkBuilder,
     job::{CustomSource, Job, JobBuilder, JobCommand, JobSource, RetryPolicy, State, StateDirectory},
     pending::FileStore,
     prelude::JobExt as _,
@@ -19,6 +20,7 @@ use ratified::{
         composite::Composite,
         file::{FileSink, TargetName},
     },
+    spi::{FileSinkTuning as _, RetryDelays},
 };
 
 use self::input::{Counts, Numbers};

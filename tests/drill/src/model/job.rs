@@ -11,9 +11,11 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use clap::{Args, ValueEnum as _};
 use ratified::{
-    ApiOptions, CoordinatorApi, RetryDelays, SinkBuilder, TwoPhaseSink,
+    ApiOptions, CoordinatorApi, TwoPhaseSink,
+    engine::SinkBuilder,
     job::{JobBuilder, JobSource, Summary},
     pending::FileStore,
+    spi::RetryDelays,
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
 

@@ -10,13 +10,11 @@
 
 use std::time::Duration;
 
-use ratified_runtime::{
-    ApiError, ClientName, Code, CoordinatorApi, Epoch, Outcome, ParticipantName, TxnId, TxnState,
-    protocol::{
-        BatchItem, BatchOp, BatchRequest, BeginRequest, CommitRequest, EpochRequest, Incarnation, OpenRequest,
-        ParticipantSet, PrepareRequest, Txn,
-    },
+use ratified_protocol::{
+    BatchItem, BatchOp, BatchRequest, BeginRequest, Code, CommitRequest, EpochRequest, Incarnation, OpenRequest,
+    ParticipantName, ParticipantSet, PrepareRequest, Txn,
 };
+use ratified_runtime::{ApiError, ClientName, CoordinatorApi, Epoch, Outcome, TxnId, TxnState};
 use uuid::Uuid;
 
 use crate::model::world::{Host, World, coordinator_api};
@@ -71,7 +69,13 @@ async fn run_session(world: &World, host: Host) -> Result<(), ApiError> {
     // the client, `open` then fails instead of hiding the loss by creating it again.
     let create = !world.api_client().has_opened;
     // The incarnation is a random id that lets the coordinator tell a retry of this `open` from a new owner.
-    let request = OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create, generation: None };
+    let request = OpenRequest {
+        incarnation: Incarnation::new(Uuid::new_v4()),
+        owner: None,
+        create,
+        generation: None,
+        if_epoch: None,
+    };
     let epoch = coordinator.open(&client, &request).await?.epoch;
     world.api_client().has_opened = true;
     // Finish the transactions of earlier sessions, run the remaining ones, and then finish those too.

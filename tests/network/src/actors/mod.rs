@@ -13,10 +13,8 @@ pub mod engine_job;
 pub mod participant;
 pub mod self_checkpointing_job;
 
-use ratified_runtime::{
-    RuntimeError,
-    protocol::{ShortText, TimeoutMs},
-};
+use ratified_protocol::{ShortText, TimeoutMs};
+use ratified_runtime::RuntimeError;
 
 use crate::model::world::Host;
 

@@ -8,7 +8,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ratified_runtime::{Outcome, ParticipantName, protocol::Decision};
+use ratified_protocol::{Decision, ParticipantName};
+use ratified_runtime::Outcome;
 
 use crate::{
     defects::SeededDefect,

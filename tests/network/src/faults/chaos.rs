@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ratified_runtime::Point;
+use ratified_runtime::spi::Point;
 use turmoil::Sim;
 
 use crate::{

@@ -2,8 +2,10 @@
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Capabilities, ErrorScope, SinkError,
-    direct::{CommittedPosition, Direct, DirectSink, Marker, Spool},
+    ErrorScope, SinkError,
+    author::Capabilities,
+    direct::{Direct, DirectSink, Marker, Spool},
+    spi::{CommittedPosition, DirectHooks},
 };
 
 use super::{
@@ -100,19 +102,6 @@ impl<R: Row> DirectSink for Table<R> {
         self.link.read(Transaction::begin).await
     }
 
-    async fn begin_if_unchanged(&self, key: &str, marker: &str, _: Option<&str>) -> Option<Transaction<R>> {
-        if !self.link.sim.has(Choice::BeginIfUnchanged) {
-            return None;
-        }
-        let is_unchanged =
-            |database: &Database| database.get(&marker_name::<R>(key)).as_deref() == Some(marker.as_bytes());
-        self.link.read(|database| is_unchanged(database).then(|| Transaction::begin(database))).await.ok()?
-    }
-
-    fn begins_at(&self, transaction: &mut Transaction<R>, position: &CommittedPosition) {
-        transaction.began_at = Some(position.clone());
-    }
-
     async fn write(&self, transaction: &mut Transaction<R>, rows: &[R]) -> Result<(), SinkError> {
         self.check_write(transaction.rows.len(), rows).await?;
         transaction.rows.extend_from_slice(rows);
@@ -182,5 +171,25 @@ impl<R: Row> DirectSink for Table<R> {
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {
         let value = self.link.read(|database| database.get(&marker_name::<R>(key))).await?;
         Ok(value.map(|value| String::from_utf8(value).expect("text")))
+    }
+
+    fn hooks(&self) -> Option<&dyn DirectHooks<Record = Self::Record, Transaction = Self::Transaction>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl<R: Row> DirectHooks for Table<R> {
+    async fn begin_if_unchanged(&self, key: &str, marker: &str, _: Option<&str>) -> Option<Transaction<R>> {
+        if !self.link.sim.has(Choice::BeginIfUnchanged) {
+            return None;
+        }
+        let is_unchanged =
+            |database: &Database| database.get(&marker_name::<R>(key)).as_deref() == Some(marker.as_bytes());
+        self.link.read(|database| is_unchanged(database).then(|| Transaction::begin(database))).await.ok()?
+    }
+
+    fn begins_at(&self, transaction: &mut Transaction<R>, position: &CommittedPosition) {
+        transaction.began_at = Some(position.clone());
     }
 }

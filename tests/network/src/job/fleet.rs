@@ -1,6 +1,9 @@
 //! The running copies of the job, and the process manager that restarts them.
 
-use ratified_runtime::job::{Ended, Interruption, JobState, StopHandle};
+use ratified_runtime::{
+    job::{Ended, JobState, StopHandle},
+    spi::Interruption,
+};
 use tokio::task::JoinHandle;
 
 use super::{

@@ -10,7 +10,10 @@ use std::{
 use async_trait::async_trait;
 use axum::body::{Body, to_bytes};
 use futures_util::future::BoxFuture;
-use ratified_runtime::{Cause, Point, SinkError, transport::HttpTransport};
+use ratified_runtime::{
+    Cause, SinkError,
+    spi::{Point, transport::HttpTransport},
+};
 use tokio::{sync::Notify, time::timeout};
 use tower_service::Service as _;
 

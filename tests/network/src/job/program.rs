@@ -3,14 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use ratified_protocol::{ShortText, TimeoutMs};
 use ratified_runtime::{
-    ApiOptions, BoxError, Cause, CoordinatorApi, JobSinkBuilder, Point, TwoPhaseSink,
+    ApiOptions, BoxError, Cause, CoordinatorApi, JobSinkBuilder, TwoPhaseSink,
     job::{
         Command, CommandOptions, CommandReport, CustomSource, DeadLetter, DeadLetterBudget, Ended, Job, JobBuilder,
         JobError, JobSource, JobState, Pipeline, RunError, State, StopHandle, Summary, Tick,
     },
-    protocol::{ShortText, TimeoutMs},
     sinks::composite::Composite,
+    spi::Point,
 };
 use serde::{Deserialize, Serialize};
 

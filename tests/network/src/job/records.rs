@@ -1,7 +1,7 @@
 //! The database's objects as a store of claims or of snapshots.
 
 use async_trait::async_trait;
-use ratified_runtime::{Cause, ClaimStore, SinkError, job::StateStore};
+use ratified_runtime::{Cause, SinkError, author::ClaimStore, job::StateStore};
 
 use super::{
     choices::Choice,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use axum::Router;
-use ratified_coordinator::Frontend;
+use ratified_coordinator::spi::Frontend;
 use tokio::{sync::watch, time::timeout};
 
 use super::{

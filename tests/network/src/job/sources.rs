@@ -8,8 +8,9 @@ use ratified_runtime::{
     Cause,
     job::{
         self, ChannelError, ChannelSender, ChannelSource, DeadLetter, Page, PagedSource, Read, Relocate, Relocation,
-        Replay, Source, SourceCapabilities, SourceProgress, StreamSource,
+        Source, SourceCapabilities, SourceProgress, StreamSource,
     },
+    spi::{Replay, SourceHooks},
 };
 
 use super::{
@@ -125,12 +126,19 @@ impl Source for Log {
         })
     }
 
-    async fn can_replay(&mut self, _: Option<&u64>, _: &u64) -> Result<Replay, Cause> {
-        Ok(Replay::Complete)
-    }
-
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Record, Cause> {
         serde_json::from_str(&letter.content).map_err(Cause::invalid_record)
+    }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+#[async_trait]
+impl SourceHooks<u64> for Log {
+    async fn can_replay(&mut self, _: Option<&u64>, _: &u64) -> Result<Replay, Cause> {
+        Ok(Replay::Complete)
     }
 }
 

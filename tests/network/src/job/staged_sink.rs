@@ -4,8 +4,9 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Capabilities, Claims, ClientName, Committed, MAX_VISIBLE, Place, SinkCommitter, SinkError, SinkWriter,
-    TwoPhaseSink, TxnContext, TxnId,
+    ClientName, Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
+    author::{Capabilities, Claims, MAX_VISIBLE, Place},
+    spi::{ClaimsExt as _, WriterRecordHooks},
 };
 use serde::{Deserialize, Serialize};
 
@@ -126,16 +127,6 @@ impl<R: Row> SinkWriter for Staged<R> {
         Ok(())
     }
 
-    async fn write_borrowed(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut Handle,
-        rows: &mut Vec<R>,
-    ) -> Result<(), SinkError> {
-        let rows = if self.table.link.sim.has(Choice::Consuming) { std::mem::take(rows) } else { rows.clone() };
-        self.write(txn, handle, rows).await
-    }
-
     async fn pre_commit(&mut self, txn: &TxnContext, _: &mut Handle) -> Result<(), SinkError> {
         self.table.check_flush(&self.buffer).await?;
         let json = serde_json::to_vec(&self.buffer).expect("rows");
@@ -144,6 +135,23 @@ impl<R: Row> SinkWriter for Staged<R> {
             self.table.link.life().staged = Some(Self::name("staged", txn));
         }
         Ok(())
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl<R: Row> WriterRecordHooks for Staged<R> {
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Handle,
+        rows: &mut Vec<R>,
+    ) -> Result<(), SinkError> {
+        let rows = if self.table.link.sim.has(Choice::Consuming) { std::mem::take(rows) } else { rows.clone() };
+        self.write(txn, handle, rows).await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{marker::PhantomData, time::Duration};
 
-use ratified_runtime::{Capabilities, SinkError, job::DeadLetter};
+use ratified_runtime::{SinkError, author::Capabilities, job::DeadLetter, spi::CapabilitiesExt as _};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{

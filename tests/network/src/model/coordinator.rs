@@ -27,11 +27,14 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use ratified_coordinator::{
-    Clock, Config, Frontend, Periods,
-    store::{Claim, Store, StoreError},
-    writer::{BatchCapacity, Inbox, Pipeline, RandomIds, Release, Sweeps, load},
+    Config,
+    spi::{
+        Clock, Frontend, Periods,
+        store::{Claim, Store, StoreError},
+        writer::{BatchCapacity, Inbox, Pipeline, RandomIds, Release, Sweeps, load},
+    },
 };
-use ratified_core::{Answer, Input, Limits, Now, Ticket, Uptime};
+use ratified_core::{Input, Limits, MachineResponse, Now, Ticket, Uptime};
 use ratified_protocol::{Code, LoadNonce, WallTime};
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -161,7 +164,7 @@ struct Writer {
     sweeps: Sweeps,
     clock: Arc<SimClock>,
     /// Where to send the response to each request in the pipeline. A `Ticket` is the request's sequence number.
-    replies: BTreeMap<Ticket, oneshot::Sender<Result<Answer, Code>>>,
+    replies: BTreeMap<Ticket, oneshot::Sender<Result<MachineResponse, Code>>>,
     next_ticket: u64,
     disk: Disk,
     /// The sync task leaves its result here, and the writer takes it in the next iteration of its loop.
@@ -183,7 +186,7 @@ impl Writer {
     async fn serve(&mut self) -> Result<std::convert::Infallible, StoreError> {
         loop {
             self.send_released();
-            // Take as many queued requests (`turn.arrivals`) as fit in the next batch.
+            // Take as many queued requests (`turn.requests`) as fit in the next batch.
             let capacity = self.pipeline.remaining_capacity();
             let turn = self.inbox.take(capacity);
             // If a sync has ended, the pipeline can release the responses that waited for it.
@@ -203,8 +206,8 @@ impl Writer {
                 }
             }
             // Apply the requests, and remember where to send each response.
-            let is_idle = turn.arrivals.is_empty();
-            for arrival in turn.arrivals {
+            let is_idle = turn.requests.is_empty();
+            for arrival in turn.requests {
                 let ticket = Ticket(self.next_ticket);
                 self.next_ticket += 1;
                 self.replies.insert(ticket, arrival.reply);
@@ -274,7 +277,7 @@ impl Writer {
         }
     }
 
-    fn reply(&mut self, ticket: Ticket, response: Result<Answer, Code>) {
+    fn reply(&mut self, ticket: Ticket, response: Result<MachineResponse, Code>) {
         if let Some(reply) = self.replies.remove(&ticket) {
             let _ = reply.send(response);
         }

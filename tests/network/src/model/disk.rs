@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ratified_coordinator::store::{Batch, Change, Claim, Store, StoreError, StoreStatus, Visit, codec};
+use ratified_coordinator::spi::store::{Batch, Change, Claim, Store, StoreError, StoreStatus, Visit, codec};
 use ratified_core::Record;
 
 use super::{entropy::Rng, world::World};

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use async_trait::async_trait;
 use ratified_runtime::{
     ClientName, StoreIdentity, TxnId,
-    pending::{PendingContents, PendingError, PendingLog, PendingStore},
+    spi::{PendingContents, PendingError, PendingLog, PendingStore},
 };
 
 use super::world::{Host, World};

@@ -26,7 +26,7 @@ use hyper_util::{
     },
     rt::{TokioExecutor, TokioIo},
 };
-use ratified_runtime::{Cause, transport::HttpTransport};
+use ratified_runtime::{Cause, spi::transport::HttpTransport};
 use turmoil::net::TcpStream;
 
 use super::world::{Host, World};

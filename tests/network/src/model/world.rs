@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::{ApiOptions, CoordinatorApi, RetryDelays, TxnId};
+use ratified_runtime::{ApiOptions, CoordinatorApi, TxnId, spi::RetryDelays};
 
 use super::{
     clock::set_thread_time, disk::DiskState, entropy::Rng, pending_store::PendingDisks, sink::SinkState,

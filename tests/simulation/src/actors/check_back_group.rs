@@ -9,7 +9,7 @@
 
 use std::rc::Rc;
 
-use ratified_core::{Answer, Request, TxnCall};
+use ratified_core::{MachineResponse, Request, TxnCall};
 use ratified_protocol::{CheckRequest, Verdict};
 
 use super::{participant_name, random_client::SharedHistory, txn_request};
@@ -29,10 +29,10 @@ async fn respond_to_checks(world: Rc<World>, history: Rc<SharedHistory>) {
     // `is_healed` becomes true when the faults stop. `world.draw` takes a value from the run's random generator.
     while !world.is_healed.get() {
         let wait_ms = world.draw(|rng| *rng.pick(&[0, 15, 70]));
-        // Long-poll for at most three (`most`) checks that are due, and respond to each. A group's name has the same
-        // type as a participant's, hence `participant_name`.
-        let request = Request::Checks { group: participant_name(GROUP), most: Some(3), wait_ms };
-        if let Some(Answer::Checks(due)) = world.call_with_timeout(&request, wait_ms + 60).await {
+        // Long-poll for at most three (`max_checks`) checks that are due, and respond to each. A group's name has the
+        // same type as a participant's, hence `participant_name`.
+        let request = Request::Checks { group: participant_name(GROUP), max_checks: Some(3), wait_ms };
+        if let Some(MachineResponse::Checks(due)) = world.call_with_timeout(&request, wait_ms + 60).await {
             for check in due.checks {
                 let call = random_check_response(&world, check.number);
                 world.call_once(&txn_request(&check.client_name, check.txn_id, call)).await;
@@ -54,7 +54,7 @@ async fn respond_to_checks(world: Rc<World>, history: Rc<SharedHistory>) {
 /// undecided unless the coordinator has reached its limit of checks.
 fn random_check_response(world: &World, check_number: u64) -> TxnCall {
     use Verdict::{Abort, Commit, Unknown};
-    let answer = world.draw(|rng| *rng.pick(&[Unknown, Unknown, Unknown, Commit, Abort]));
+    let verdict = world.draw(|rng| *rng.pick(&[Unknown, Unknown, Unknown, Commit, Abort]));
     // `by` is the responding member's optional name, for the coordinator's log.
-    TxnCall::Check(CheckRequest { group: participant_name(GROUP), answer, number: Some(check_number), by: None })
+    TxnCall::Check(CheckRequest { group: participant_name(GROUP), verdict, number: Some(check_number), by: None })
 }

@@ -11,7 +11,7 @@
 
 use std::rc::Rc;
 
-use ratified_core::{Answer, ClientNames, OperatorAction, OperatorRequest, Page, Request, TxnFilter};
+use ratified_core::{ClientNames, MachineResponse, OperatorAction, OperatorRequest, Page, Request, TxnFilter};
 use ratified_protocol::{NameSet, Outcome, ShortText, Txn, TxnState};
 
 use super::{client_name, participant_name};
@@ -20,12 +20,12 @@ use crate::model::world::World;
 /// Wraps an action in a request. Its reason, "drill", is arbitrary text for the audit log.
 fn action_request(action: OperatorAction) -> Request {
     let reason = ShortText::try_from("drill".to_owned()).ok();
-    Request::Operate(Box::new(OperatorRequest::new(action, reason)))
+    Request::Operator(Box::new(OperatorRequest::new(action, reason)))
 }
 
 /// Turns an operator action into a dry run, which changes nothing.
 fn as_dry_run(mut request: Request) -> Request {
-    if let Request::Operate(operate) = &mut request {
+    if let Request::Operator(operate) = &mut request {
         operate.is_dry_run = true;
     }
     request
@@ -96,7 +96,7 @@ async fn take_random_action(world: &Rc<World>) {
 
 /// Picks a prepared transaction, and may force a random outcome on it.
 async fn resolve_random_txn(world: &Rc<World>) {
-    let Some(Answer::Txns(prepared)) = world.call_once(&list_prepared_request()).await else { return };
+    let Some(MachineResponse::Txns(prepared)) = world.call_once(&list_prepared_request()).await else { return };
     let index = world.draw(|rng| rng.below(prepared.items.len() as u64)) as usize;
     let Some(txn) = prepared.items.get(index) else { return };
     // The operator spares an engine job's transaction 94% of the time. A forced outcome can make that job fail
@@ -157,7 +157,9 @@ async fn retire_participants(world: &Rc<World>, names: Vec<String>) {
 }
 
 async fn abort_prepared_txns(world: &Rc<World>) {
-    let Ok(Answer::Txns(prepared)) = world.call_with_retries(&list_prepared_request(), None).await else { return };
+    let Ok(MachineResponse::Txns(prepared)) = world.call_with_retries(&list_prepared_request(), None).await else {
+        return;
+    };
     for txn in prepared.items {
         let _ = world.call_with_retries(&resolve_request(&txn, Outcome::Aborted), None).await;
     }

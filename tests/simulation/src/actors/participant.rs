@@ -4,7 +4,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
-use ratified_core::{Answer, Request, TxnCall};
+use ratified_core::{MachineResponse, Request, TxnCall};
 use ratified_protocol::{AckRequest, Code, Outcome, ParticipantName};
 
 use super::{participant_name, txn_request};
@@ -61,7 +61,7 @@ async fn poll_decisions(world: Rc<World>, participant: Rc<Participant>) {
         // decisions from the beginning.
         let request = Request::Decisions { participant: participant.name.clone(), after: cursor.take(), wait_ms };
         let response = world.call_with_timeout(&request, wait_ms + 90).await;
-        if let Some(Answer::Decisions(page)) = response {
+        if let Some(MachineResponse::Decisions(page)) = response {
             let mut all_acknowledged = true;
             for decision in page.decisions {
                 let key = (decision.client_name, decision.txn_id);
@@ -92,11 +92,11 @@ async fn apply_and_acknowledge(world: &Rc<World>, participant: &Participant, key
     match world.call_once(&request).await {
         // No response arrived in time.
         None => false,
-        Some(Answer::Problem(problem)) if problem.retryable => false,
+        Some(MachineResponse::Problem(problem)) if problem.retryable => false,
         // The transaction has finished and its outcome was removed, so it needs no acknowledgement.
-        Some(Answer::Problem(problem)) if problem.code == Code::OutcomeExpired => true,
+        Some(MachineResponse::Problem(problem)) if problem.code == Code::OutcomeExpired => true,
         // The coordinator must accept ("take") an acknowledgement of the outcome that it has reported ("told").
-        Some(Answer::Problem(problem)) => {
+        Some(MachineResponse::Problem(problem)) => {
             world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {problem}"));
             false
         }

@@ -9,7 +9,7 @@
 
 use std::{cell::RefCell, rc::Rc};
 
-use ratified_core::{Answer, ClientNames, Page, Request, TxnCall, TxnFilter};
+use ratified_core::{ClientNames, MachineResponse, Page, Request, TxnCall, TxnFilter};
 use ratified_protocol::{
     AckRequest, BatchItem, BatchOp, BeginRequest, CheckBack, CheckpointId, ClientName, CommitRequest, Epoch,
     EpochRequest, Incarnation, NameSet, OpenRequest, Outcome, ParticipantName, Payload, PrepareRequest, Problem, TxnId,
@@ -56,7 +56,7 @@ async fn send_random_requests(world: Rc<World>, name: ClientName, history: Rc<Sh
         let response = world.call_with_timeout(&request, timeout_ms).await;
         // Add each new epoch and each attempted `begin` to the history, for later requests.
         match (response, &request) {
-            (Some(Answer::Open(opened)), _) => {
+            (Some(MachineResponse::Open(opened)), _) => {
                 history.epochs.borrow_mut().push((name.clone(), opened.epoch));
             }
             (_, Request::Txn { client, txn_id, call: TxnCall::Begin(_), .. }) => {
@@ -118,7 +118,7 @@ fn random_open(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> Req
         new
     };
     // One request in five clears `create`, and is then rejected if the client does not exist.
-    let body = OpenRequest { incarnation, owner: None, create: !rng.permille(200), generation: None };
+    let body = OpenRequest { incarnation, owner: None, create: !rng.permille(200), generation: None, if_epoch: None };
     Request::Open { client: name.clone(), body, by: None }
 }
 

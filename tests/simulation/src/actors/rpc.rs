@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use ratified_core::{Answer, Request, TxnCall};
+use ratified_core::{MachineResponse, Request, TxnCall};
 use ratified_protocol::{ClientName, Code, Incarnation, Problem, Txn, TxnId};
 use ratified_runtime::{ApiError, Cause};
 use uuid::Uuid;
@@ -36,9 +36,9 @@ impl CallError {
     /// Converts this error to the one that the SDK's real client would return.
     pub fn into_api_error(self) -> ApiError {
         match self {
-            Self::Rejected(problem) => ApiError::Refused(problem),
+            Self::Rejected(problem) => ApiError::Rejected(problem),
             Self::TimedOut => {
-                ApiError::Unanswered { call: "a call", attempts: 1, cause: Cause::new("no answer in time") }
+                ApiError::Unavailable { call: "a call", attempts: 1, cause: Cause::new("no answer in time") }
             }
         }
     }
@@ -46,12 +46,12 @@ impl CallError {
 
 impl World {
     /// Sends a request once. Returns `None` on a timeout, in which case the request may have taken effect.
-    pub async fn call_once(self: &Rc<Self>, request: &Request) -> Option<Answer> {
+    pub async fn call_once(self: &Rc<Self>, request: &Request) -> Option<MachineResponse> {
         self.call_with_timeout(request, ATTEMPT_TIMEOUT_MS).await
     }
 
     /// Sends a request once, like [`World::call_once`], but with the given timeout.
-    pub async fn call_with_timeout(self: &Rc<Self>, request: &Request, timeout_ms: u64) -> Option<Answer> {
+    pub async fn call_with_timeout(self: &Rc<Self>, request: &Request, timeout_ms: u64) -> Option<MachineResponse> {
         let call_id = self.expect_reply();
         // This call also checks that the coordinator's store is never rolled back. Each reply carries `loads`, the
         // number of times that a coordinator has started on the store. Like a Raft term, it must never decrease. So
@@ -62,12 +62,12 @@ impl World {
         loop {
             if let Some(reply) = self.take_reply(call_id) {
                 // 0 means that the reply has no number, because the coordinator is starting, stopping or failing.
-                if reply.loads > 0 && reply.loads < min_loads {
+                if reply.load_count > 0 && reply.load_count < min_loads {
                     self.record_violation(|| {
-                        format!("the store's loads went back from {min_loads} to {}", reply.loads)
+                        format!("the store's loads went back from {min_loads} to {}", reply.load_count)
                     });
                 }
-                self.max_loads_seen.set(self.max_loads_seen.get().max(reply.loads));
+                self.max_loads_seen.set(self.max_loads_seen.get().max(reply.load_count));
                 return Some(reply.response);
             }
             if self.now() >= deadline {
@@ -87,13 +87,15 @@ impl World {
         self: &Rc<Self>,
         request: &Request,
         retry_timeout_ms: Option<u64>,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<MachineResponse, CallError> {
         let deadline = retry_timeout_ms.map(|timeout| self.now() + timeout);
         loop {
             match self.call_once(request).await {
-                Some(Answer::Problem(problem)) if !problem.retryable => return Err(CallError::Rejected(problem)),
+                Some(MachineResponse::Problem(problem)) if !problem.retryable => {
+                    return Err(CallError::Rejected(problem));
+                }
                 // Retry after a retryable error or a timeout.
-                Some(Answer::Problem(_)) | None => {}
+                Some(MachineResponse::Problem(_)) | None => {}
                 Some(response) => return Ok(response),
             }
             if deadline.is_some_and(|deadline| self.now() >= deadline) {
@@ -118,7 +120,7 @@ impl World {
         let request = txn_request(client, id, call);
         let result = self.call_with_retries(&request, retry_timeout_ms).await;
         match result.map_err(CallError::into_api_error)? {
-            Answer::Txn(_, txn) => Ok(*txn),
+            MachineResponse::Txn(_, txn) => Ok(*txn),
             other => {
                 self.record_violation(|| format!("a call about {client}/{id} was answered {other:?}"));
                 // The run has already failed, so any error will do.

@@ -5,7 +5,7 @@
 //! *step* of that machine applies one `Input`: a request, or a *sweep*, which is periodic work such as timeouts. The
 //! functions infer the path from the step's statistics, from a changed record, or from a response.
 
-use ratified_core::{Answer, Input, Key, OperatorAction, Record, Request, Stats, Success, Sweep};
+use ratified_core::{Input, Key, MachineResponse, OperatorAction, Record, Request, Stats, Success, Sweep};
 use ratified_protocol::{ClientName, Code, EndReason, Problem, Txn, TxnId, TxnState};
 
 use super::probes::{Probe, Probes};
@@ -96,11 +96,11 @@ fn count_client_change(probes: &mut Probes, input: &Input, before: Option<&Recor
 }
 
 /// Counts the paths that show in the response to a request.
-pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &Answer) {
+pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &MachineResponse) {
     let request = &pending.request;
     let calls = calls::of_request(request);
     match response {
-        Answer::Txn(status, txn) => {
+        MachineResponse::Txn(status, txn) => {
             let is_long_poll = matches!(request, Request::Txn { wait_ms, .. } if *wait_ms > 0);
             // A `replayed` response only repeats an earlier result, so it does not count as a wait that succeeded.
             if is_long_poll && txn.state.is_terminal() && !txn.replayed {
@@ -115,7 +115,7 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
                 count_successful_call(probes, call, txn);
             }
         }
-        Answer::Open(opened) => {
+        MachineResponse::Open(opened) => {
             // An `open` by a new owner raises the epoch, so one that changed nothing was a retry.
             if !pending.has_changed_state {
                 probes.hit(Probe::OpenRepeated);
@@ -123,7 +123,7 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
             let prepared = opened.unfinished.iter().filter(|txn| txn.state == TxnState::Prepared).count();
             probes.add(Probe::OpenKeptPrepared, prepared as u64);
         }
-        Answer::Batch(batch) => {
+        MachineResponse::Batch(batch) => {
             if batch.stopped_at.is_some() {
                 probes.hit(Probe::BatchStopped);
             }
@@ -134,7 +134,7 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
             }
         }
         // A participant polled for decisions. `after` is its cursor from an earlier poll.
-        Answer::Decisions(list) => {
+        MachineResponse::Decisions(list) => {
             let is_long_poll =
                 matches!(request, Request::Decisions { wait_ms, after, .. } if *wait_ms > 0 && after.is_some());
             if is_long_poll && !list.decisions.is_empty() {
@@ -142,9 +142,9 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
             }
         }
         // A producer group polled for check-backs.
-        Answer::Checks(list) => probes.add(Probe::CheckBackSent, list.checks.len() as u64),
+        MachineResponse::Checks(list) => probes.add(Probe::CheckBackSent, list.checks.len() as u64),
         // A `Problem` is an error response.
-        Answer::Problem(problem) => {
+        MachineResponse::Problem(problem) => {
             if matches!(request, Request::Open { .. }) && problem.code == Code::Fenced {
                 probes.hit(Probe::FencedOpen);
             }

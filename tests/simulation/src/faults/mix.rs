@@ -4,7 +4,7 @@
 //! Each seed enables a different subset of the faults ("swarm testing"). A run with every fault at once seldom makes
 //! enough progress to expose a bug.
 
-use ratified_coordinator::{Periods, writer::BatchCapacity};
+use ratified_coordinator::spi::{Periods, writer::BatchCapacity};
 use ratified_core::Limits;
 use ratified_runtime::UnnamedPolicy;
 

@@ -80,7 +80,7 @@ pub fn of_request(request: &Request) -> Vec<(&ClientName, TxnId, Call<'_>)> {
             items.iter().flatten().map(|item| (client, item.txn_id, of_batch_item(&item.op))).collect()
         }
         Request::PreserverLookup { client, txn_id } => vec![(client, *txn_id, Call::Get)],
-        Request::Operate(operate) => match &operate.act {
+        Request::Operator(operate) => match &operate.action {
             OperatorAction::Resolve { client, txn_id, .. } if operate.is_dry_run => vec![(client, *txn_id, Call::Get)],
             OperatorAction::Resolve { client, txn_id, outcome, .. } => vec![(client, *txn_id, Call::Resolve(*outcome))],
             _ => Vec::new(),
@@ -103,7 +103,7 @@ fn of_batch_item(op: &BatchOp) -> Call<'_> {
 /// Returns the operator action in an input, unless it is a dry run.
 pub fn operator_action(input: &Input) -> Option<&OperatorAction> {
     match input {
-        Input::Request { request: Request::Operate(operate), .. } if !operate.is_dry_run => Some(&operate.act),
+        Input::Request { request: Request::Operator(operate), .. } if !operate.is_dry_run => Some(&operate.action),
         _ => None,
     }
 }

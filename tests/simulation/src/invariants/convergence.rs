@@ -11,7 +11,7 @@
 
 use std::cmp::Reverse;
 
-use ratified_coordinator::Periods;
+use ratified_coordinator::spi::Periods;
 use ratified_core::{ClientRecord, Key, OutcomeRecord, Record, Uptime};
 use ratified_protocol::{ClientName, Outcome, ParticipantName, TxnId, TxnState};
 

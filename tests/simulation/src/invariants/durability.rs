@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified_coordinator::store::{
+use ratified_coordinator::spi::store::{
     Batch,
     codec::{self, Entry, Meta},
 };
@@ -192,7 +192,7 @@ impl Oracle {
 
     /// Recovers a second state machine from the same disk contents, as the next start would. Its records must be equal.
     fn check_recovery_is_idempotent(&self, on_disk: &DiskContents, recovered: &Records, now: Now) -> CheckResult {
-        let mut recovery = Recovery::new(self.limits, on_disk.loads + 1);
+        let mut recovery = Recovery::new(self.limits, on_disk.load_count + 1);
         for record in on_disk.records.values() {
             recovery.add(record.clone()).map_err(|error| error.to_string())?;
         }
@@ -271,7 +271,7 @@ impl Oracle {
 struct DiskContents {
     records: Records,
     /// How often a coordinator has started on this store.
-    loads: u64,
+    load_count: u64,
     uptime: Uptime,
 }
 
@@ -283,7 +283,7 @@ impl DiskContents {
                 Entry::Record(record) => {
                     contents.records.insert(record.key(), record);
                 }
-                Entry::Meta(Meta::Loads(loads)) => contents.loads = loads,
+                Entry::Meta(Meta::LoadCount(load_count)) => contents.load_count = load_count,
                 Entry::Meta(Meta::Uptime(uptime)) => contents.uptime = uptime,
                 Entry::Meta(_) => {}
             }

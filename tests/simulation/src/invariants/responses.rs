@@ -11,9 +11,9 @@
 //! and raises a *watermark*, `evicted_through`, to that transaction's id. A later call on the transaction gets an
 //! "expired" error.
 
-use ratified_core::{Answer, ClientRecord, Key, OperatorAction, Request, Success, TxnCall};
+use ratified_core::{ClientRecord, Key, MachineResponse, OperatorAction, Request, Success, TxnCall};
 use ratified_protocol::{
-    ClientName, Code, EndReason, Epoch, Incarnation, OpenAnswer, Outcome, Payload, Problem, Txn, TxnId, TxnState,
+    ClientName, Code, EndReason, Epoch, Incarnation, OpenResponse, Outcome, Payload, Problem, Txn, TxnId, TxnState,
     Verdict,
 };
 
@@ -37,7 +37,7 @@ enum Statement<'a> {
     Expired(TxnKey),
     /// A process opened this client, which is like a Kafka transactional id, and received an epoch. The incarnation is
     /// the unique id of that process.
-    Opened(&'a ClientName, &'a OpenAnswer, Incarnation),
+    Opened(&'a ClientName, &'a OpenResponse, Incarnation),
     /// The caller is fenced, because a newer owner has opened the client. The `Problem` is the error response, and the
     /// epoch is the one that the caller sent, if any.
     Fenced(&'a ClientName, &'a Problem, Option<Epoch>),
@@ -71,7 +71,12 @@ impl Oracle {
     ///
     /// # Errors
     /// Describes the first violated invariant.
-    pub fn check_response(&mut self, pending: &PendingRequest, response: &Answer, probes: &mut Probes) -> CheckResult {
+    pub fn check_response(
+        &mut self,
+        pending: &PendingRequest,
+        response: &MachineResponse,
+        probes: &mut Probes,
+    ) -> CheckResult {
         let mut statements = statements_of(&pending.request, response);
         if let Request::Batch { .. } = &pending.request {
             drop_superseded_reads(&mut statements, &pending.request);
@@ -213,12 +218,12 @@ fn stored_payload<'a>(pending: &'a PendingRequest, txn: &Txn) -> Option<&'a Payl
 }
 
 /// Splits a response into its statements. `known()` is `None` for a value that this version does not recognize.
-fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statement<'a>> {
+fn statements_of<'a>(request: &'a Request, response: &'a MachineResponse) -> Vec<Statement<'a>> {
     let mut statements = Vec::new();
     let client = client_of(request);
     match response {
-        Answer::Txn(_, txn) => statements.push(Statement::Txn(txn)),
-        Answer::Open(opened) => {
+        MachineResponse::Txn(_, txn) => statements.push(Statement::Txn(txn)),
+        MachineResponse::Open(opened) => {
             let (Some(client), Request::Open { body, .. }) = (client, request) else { return statements };
             statements.push(Statement::Opened(client, opened, body.incarnation));
             statements.extend(opened.unfinished.iter().map(Statement::Txn));
@@ -227,7 +232,7 @@ fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statemen
                 statements.push(Statement::Outcome(key, Outcome::Committed, last.end_reason.known()));
             }
         }
-        Answer::Batch(batch) => {
+        MachineResponse::Batch(batch) => {
             for (result, (client, id, call)) in batch.results.iter().zip(calls::of_request(request)) {
                 if let Some(txn) = &result.txn {
                     statements.push(Statement::Txn(txn));
@@ -238,20 +243,20 @@ fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statemen
             }
         }
         // A participant, which is a system that applies outcomes, polled for decisions.
-        Answer::Decisions(list) => {
+        MachineResponse::Decisions(list) => {
             for decision in &list.decisions {
                 let Some(outcome) = decision.outcome.known() else { continue };
                 statements.push(Statement::Outcome((decision.client_name.clone(), decision.txn_id), outcome, None));
             }
         }
         // A producer group polled for check-backs.
-        Answer::Checks(list) => {
+        MachineResponse::Checks(list) => {
             for check in &list.checks {
                 statements.push(Statement::CheckBack((check.client_name.clone(), check.txn_id)));
             }
         }
         // The *preserver* is the table of ended transactions' outcomes. This response lists one client's entries.
-        Answer::Preserver(list) => {
+        MachineResponse::Preserver(list) => {
             for preserved in &list.outcomes {
                 let Some(outcome) = preserved.outcome.known() else { continue };
                 let key = (list.client_name.clone(), preserved.txn_id);
@@ -259,13 +264,13 @@ fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statemen
             }
         }
         // This is one entry of that table.
-        Answer::Preserved(preserved) => {
+        MachineResponse::Preserved(preserved) => {
             let (Some(client), Some(outcome)) = (client, preserved.outcome.known()) else { return statements };
             let key = (client.clone(), preserved.txn_id);
             statements.push(Statement::Outcome(key, outcome, preserved.end_reason.known()));
         }
-        Answer::Txns(list) => statements.extend(list.items.iter().map(Statement::Txn)),
-        Answer::Problem(problem) => {
+        MachineResponse::Txns(list) => statements.extend(list.items.iter().map(Statement::Txn)),
+        MachineResponse::Problem(problem) => {
             let Some(client) = client else { return statements };
             let first_call = calls::of_request(request).into_iter().next();
             push_rejection(&mut statements, client, first_call.map(|(_, id, call)| (id, call.epoch())), problem);
@@ -306,7 +311,7 @@ fn client_of(request: &Request) -> Option<&ClientName> {
         | Request::Preserver { client }
         | Request::PreserverLookup { client, .. }
         | Request::OpenRestored { client, .. } => Some(client),
-        Request::Operate(operate) => match &operate.act {
+        Request::Operator(operate) => match &operate.action {
             OperatorAction::Resolve { client, .. } | OperatorAction::Forget(client) => Some(client),
             _ => None,
         },
@@ -443,11 +448,11 @@ fn client_unknown_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> Chec
 }
 
 /// A call that decides a transaction gets HTTP 202 until all participants have acknowledged. No other call gets 202.
-fn status_matches_state(pending: &PendingRequest, response: &Answer) -> CheckResult {
-    let Answer::Txn(status, txn) = response else { return Ok(()) };
+fn status_matches_state(pending: &PendingRequest, response: &MachineResponse) -> CheckResult {
+    let MachineResponse::Txn(status, txn) = response else { return Ok(()) };
     let is_decision = calls::of_request(&pending.request).iter().any(|(_, _, call)| match call {
         // A response to a check-back decides the transaction, unless it is "unknown".
-        Call::Check(request) => request.answer != Verdict::Unknown,
+        Call::Check(request) => request.verdict != Verdict::Unknown,
         call => matches!(call, Call::Commit(_) | Call::Abort(_) | Call::Resolve(_)),
     });
     // `Success::Accepted` is HTTP 202.
@@ -462,8 +467,8 @@ fn status_matches_state(pending: &PendingRequest, response: &Answer) -> CheckRes
 }
 
 /// A response is `replayed` if it repeats the result of an earlier call. Such a call must change no stored record.
-fn replay_changes_nothing(pending: &PendingRequest, response: &Answer) -> CheckResult {
-    let Answer::Txn(_, txn) = response else { return Ok(()) };
+fn replay_changes_nothing(pending: &PendingRequest, response: &MachineResponse) -> CheckResult {
+    let MachineResponse::Txn(_, txn) = response else { return Ok(()) };
     // There is one exception. Before it handles any call, the coordinator aborts the transaction if that has timed out
     // or is fenced. This changes a record, even if the call itself only repeats an earlier one.
     let was_aborted_lazily =

@@ -13,8 +13,8 @@
 use std::{collections::BTreeMap, fmt::Debug};
 
 use ratified_core::{
-    Answer, Effect, Input, Key, Limits, Lineage, Now, OperatorAction, OperatorRequest, Record, Recovery, Request,
-    Restoration, StateMachine, Success, Sweep, Ticket, TxnCall, Uptime, check_invariants,
+    Effect, Input, Key, Limits, Lineage, MachineResponse, Now, OperatorAction, OperatorRequest, Record, Recovery,
+    Request, Restoration, StateMachine, Success, Sweep, Ticket, TxnCall, Uptime, check_invariants,
 };
 use ratified_protocol::{
     BeginRequest, ClientName, Code, CommitRequest, Epoch, Incarnation, OpenRequest, ShortText, StoreId, TxnId,
@@ -53,8 +53,8 @@ impl RestoredCoordinator {
             .map_err(|error| error.to_string())?;
         // Load the converted records. `Restoration::loads` returns the new store's load count, which skips far ahead so
         // that it repeats no count that the original store reached after the backup.
-        let mut recovery =
-            Recovery::new(limits, Restoration::loads(BACKUP_LOADS)).restored_from(restoration.lineage().clone());
+        let mut recovery = Recovery::new(limits, Restoration::next_load_count(BACKUP_LOADS))
+            .restored_from(restoration.lineage().clone());
         for record in backup.values().filter_map(|record| restoration.restore(record.clone())) {
             recovery.add(record).map_err(|error| format!("a backup can be restored: {error}"))?;
         }
@@ -64,7 +64,7 @@ impl RestoredCoordinator {
     }
 
     /// Applies a request to the state machine, and returns its response.
-    fn send(&mut self, request: Request) -> Answer {
+    fn send(&mut self, request: Request) -> MachineResponse {
         self.requests_sent += 1;
         // The ticket matches the reply to this request.
         let own_ticket = Ticket(self.requests_sent);
@@ -73,7 +73,7 @@ impl RestoredCoordinator {
             let mut effects = Vec::new();
             self.machine.step(NOW, input, &mut effects);
             let response = effects.into_iter().find_map(|effect| match effect {
-                Effect::Reply { ticket, answer, .. } if ticket == own_ticket => Some(answer),
+                Effect::Reply { ticket, response, .. } if ticket == own_ticket => Some(response),
                 _ => None,
             });
             if let Some(response) = response {
@@ -85,7 +85,7 @@ impl RestoredCoordinator {
         }
     }
 
-    fn send_txn_call(&mut self, (client, id): &TxnKey, call: TxnCall) -> Answer {
+    fn send_txn_call(&mut self, (client, id): &TxnKey, call: TxnCall) -> MachineResponse {
         self.send(Request::Txn { client: client.clone(), txn_id: *id, call, wait_ms: 0 })
     }
 }
@@ -144,7 +144,7 @@ fn check_no_contradiction(
         format!("a restore contradicts no earlier response: {key:?} was {reported:?}, is {response:?}")
     };
     match restored.send_txn_call(key, TxnCall::Get) {
-        Answer::Txn(_, txn) => {
+        MachineResponse::Txn(_, txn) => {
             let outcome = txn.state.outcome();
             if outcome.is_none() && reported.outcome.is_some() {
                 probes.hit(Probe::DecisionLostInRestore);
@@ -152,7 +152,9 @@ fn check_no_contradiction(
             let agrees = outcome.is_none() || reported.outcome.is_none() || outcome == reported.outcome;
             ensure(agrees && txn.state != TxnState::Open, || describe(&txn))
         }
-        Answer::Problem(problem) => ensure(problem.code.known() != Some(Code::TxnNotFound), || describe(&problem)),
+        MachineResponse::Problem(problem) => {
+            ensure(problem.code.known() != Some(Code::TxnNotFound), || describe(&problem))
+        }
         response => Err(describe(&response)),
     }
 }
@@ -175,23 +177,23 @@ fn check_no_reuse(
     newest_epoch: Option<Epoch>,
     newest_id: Option<TxnId>,
 ) -> CheckResult {
-    let describe = |response: &Answer| {
+    let describe = |response: &MachineResponse| {
         format!("a restore reuses no epoch or id: {client} had {newest_epoch:?} and {newest_id:?}, got {response:?}")
     };
     // The reason is arbitrary text for the audit log, and the incarnation is an arbitrary id of the opening process.
     let reason = ShortText::try_from("compared".to_owned()).ok();
-    restored.send(Request::Operate(Box::new(OperatorRequest::new(OperatorAction::Accept(client.clone()), reason))));
+    restored.send(Request::Operator(Box::new(OperatorRequest::new(OperatorAction::Accept(client.clone()), reason))));
 
     let incarnation = Incarnation::new(Uuid::from_u128(0xbac2));
     let body = OpenRequest { create: true, ..OpenRequest::new(incarnation) };
     // `OpenRestored` is the `open` of a caller that last used the original store.
     let response = restored.send(Request::OpenRestored { client: client.clone(), body, by: None });
-    let Answer::Open(opened) = &response else { return Err(describe(&response)) };
+    let MachineResponse::Open(opened) = &response else { return Err(describe(&response)) };
     ensure(newest_epoch < Some(opened.epoch), || describe(&response))?;
 
     let Some(used_id) = newest_id else { return Ok(()) };
     let begin = TxnCall::Begin(BeginRequest { epoch: Some(opened.epoch), ..BeginRequest::default() });
     let response = restored.send_txn_call(&(client.clone(), used_id), begin);
     // An error or the earlier transaction's state is fine. Only `Created` would mean that the id was reused.
-    ensure(!matches!(response, Answer::Txn(Success::Created, _)), || describe(&response))
+    ensure(!matches!(response, MachineResponse::Txn(Success::Created, _)), || describe(&response))
 }

@@ -186,7 +186,7 @@ impl TxnChange<'_> {
         self.calls().any(|call| {
             let Call::Check(request) = call else { return false };
             let has_number = number.is_none() || request.number == number;
-            request.answer == response && request.group == check_back.group && has_number
+            request.verdict == response && request.group == check_back.group && has_number
         })
     }
 
@@ -250,12 +250,12 @@ fn parameters_never_change(change: &TxnChange<'_>) -> CheckResult {
         && before.labels == after.labels
         && before.begun == after.begun;
     ensure(keeps_begin, || "changed a parameter of its begin".to_owned())?;
-    // `terms()` returns the check-back's settings, without its progress. An `OPEN` transaction is exempt, because this
-    // step may be the prepare that sets these parameters.
-    let check_back_terms = |txn: &TransactionRecord| txn.check_back.as_ref().map(|check_back| check_back.terms());
+    // `settings()` returns the check-back's settings, without its progress. An `OPEN` transaction is exempt, because
+    // this step may be the prepare that sets these parameters.
+    let check_back_settings = |txn: &TransactionRecord| txn.check_back.as_ref().map(|check_back| check_back.settings());
     let keeps_prepare = before.checkpoint_id == after.checkpoint_id
         && before.prepared_timeout_ms == after.prepared_timeout_ms
-        && check_back_terms(before) == check_back_terms(after);
+        && check_back_settings(before) == check_back_settings(after);
     ensure(keeps_prepare || before.state == TxnState::Open, || "changed a parameter of its prepare".to_owned())?;
     ensure(before.decision.is_none() || before.decision == after.decision, || "changed its decision".to_owned())
 }
@@ -276,8 +276,8 @@ fn prepare_needs_current_epoch(change: &TxnChange<'_>) -> CheckResult {
 fn unknown_responses_count_once(change: &TxnChange<'_>) -> CheckResult {
     let Some(before) = change.pending_check_back() else { return Ok(()) };
     let Some(after) = change.after.and_then(|after| after.check_back.as_ref()) else { return Ok(()) };
-    let old_count = before.unknown_answers;
-    let new_count = after.unknown_answers;
+    let old_count = before.unknown_verdicts;
+    let new_count = after.unknown_verdicts;
     let counts_next = new_count == old_count + 1 && change.has_check_back_response(Verdict::Unknown, Some(new_count));
     ensure(new_count == old_count || counts_next, || format!("count {old_count} became {new_count}"))
 }
@@ -309,7 +309,7 @@ fn decision_has_valid_cause(change: &TxnChange<'_>) -> CheckResult {
         EndReason::ChecksExhausted => {
             let check_back = change.pending_check_back();
             let max_checks = check_back.and_then(|check_back| check_back.max_checks).map(u64::from);
-            let is_last_check = check_back.map(|check_back| check_back.unknown_answers + 1) == max_checks;
+            let is_last_check = check_back.map(|check_back| check_back.unknown_verdicts + 1) == max_checks;
             !is_commit && is_last_check && change.has_check_back_response(Verdict::Unknown, max_checks)
         }
     };
@@ -421,7 +421,7 @@ fn check_audit_record(step: &RecordChange<'_>, number: u64) -> CheckResult {
             // Deleting (*forgetting*) a client can take several steps. The action takes effect in the last one, whose
             // input is then `Sweep::Calls` instead of the operator's request.
             let completes_forget =
-                added.act == OperatorActionKind::Forget && matches!(step.input, Input::Sweep(Sweep::Calls));
+                added.action == OperatorActionKind::Forget && matches!(step.input, Input::Sweep(Sweep::Calls));
             let has_action = completes_forget || calls::operator_action(step.input).is_some();
             ensure(has_action, || describe("was added without an operator action"))?;
             ensure(numbers_before.max().unwrap_or(0) + 1 == number, || describe("does not follow the previous one"))

@@ -15,7 +15,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use ratified_coordinator::store::{Batch, Change, Claim, Store, StoreError, StoreStatus, Visit};
+use ratified_coordinator::spi::store::{Batch, Change, Claim, Store, StoreError, StoreStatus, Visit};
 
 use super::rng::Rng;
 use crate::{

@@ -11,7 +11,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use ratified_core::{Answer, Request};
+use ratified_core::{MachineResponse, Request};
 
 use super::{rng::Rng, world::World};
 
@@ -41,9 +41,9 @@ pub struct Envelope {
 pub struct Reply {
     /// How often a coordinator has started on this store, as in the `Ratified-Store` header. A decrease would reveal a
     /// rolled-back store. It is 0 if the coordinator rejected the request because it is starting, stopping or failing.
-    pub loads: u64,
+    pub load_count: u64,
     /// The response.
-    pub response: Answer,
+    pub response: MachineResponse,
 }
 
 /// An entry of the event queue.

@@ -60,7 +60,8 @@ fn incarnation(number: u128) -> Incarnation {
 
 /// Builds the `open` request of the process with this number.
 fn open(number: u128) -> Request {
-    let body = OpenRequest { incarnation: incarnation(number), owner: None, create: true, generation: None };
+    let body =
+        OpenRequest { incarnation: incarnation(number), owner: None, create: true, generation: None, if_epoch: None };
     Request::Open { client: owning_client(), body, by: None }
 }
 

@@ -14,7 +14,7 @@
 #![allow(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 use ratified_protocol::TxnId;
-use ratified_runtime::CommitRecord;
+use ratified_runtime::spi::CommitRecord;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 const PROCESSES: usize = 3;

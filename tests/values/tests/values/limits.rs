@@ -15,6 +15,7 @@ use ratified::{
     },
     prelude::*,
     protocol::{Epoch, TxnId},
+    spi::WriterHooks as _,
 };
 use ratified_servers::memory;
 use serde_json::{Value, json};

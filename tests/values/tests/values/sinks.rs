@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use ratified::{
     TwoPhaseSink,
-    job::{IntoSink, SinkContext},
+    job::IntoSink,
     object_store::arrow::{schema::DataType, schema_of, schema_with},
     prelude::*,
     sinks::composite::Composite,
+    spi::SinkContext,
 };
 use ratified_servers::{IcebergCatalog, Kafka, Postgres};
 use tempfile::TempDir;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use ratified::{
-    delta::{LakeSink, TableFormat},
+    lake::{LakeSink, TableFormat},
     prelude::*,
 };
 use ratified_servers::{IcebergCatalog, table_tool::spark};

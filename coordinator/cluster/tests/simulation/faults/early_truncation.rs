@@ -2,12 +2,11 @@
 //! compacted records. If the owner crashes in between, those records are lost.
 
 use ratified_cluster::{
-    Seq,
     compaction::{CompactLog, FinishedCompaction},
     etcd::{Compare, KeyRange, Op, Txn, TxnResponse},
     machine::{Machine, MachineError, Progress},
     ownership::FencingToken,
-    schema::Record,
+    schema::{Record, Seq},
 };
 
 /// Returns a transaction that deletes all log entries except the newest, which is the one before `next_seq`.
@@ -34,11 +33,11 @@ impl Machine for EarlyTruncation {
         self.truncation.clone().unwrap_or_else(|| self.compaction.command())
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
-        // Ignore the response to the truncation. `Goes` means that another transaction follows.
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
+        // Ignore the response to the truncation. `Continue` means that another transaction follows.
         if self.truncation.take().is_some() {
-            return Ok(Progress::Goes);
+            return Ok(Progress::Continue);
         }
-        self.compaction.answer(response)
+        self.compaction.handle_response(response)
     }
 }

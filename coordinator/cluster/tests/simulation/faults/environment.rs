@@ -8,8 +8,8 @@
 //! A run ends with a *final phase*, in which no new faults occur and the cluster must recover.
 
 use ratified_cluster::{
-    Partitions,
     etcd::{Op, Revision},
+    partition::Partitions,
 };
 
 use crate::{

@@ -4,10 +4,10 @@
 //! must ignore a batch whose last part is missing. The load in this file applies the parts that exist.
 
 use ratified_cluster::{
-    Partition,
     etcd::{Txn, TxnResponse},
     log::{LoadPartition, Loaded},
     machine::{Machine, MachineError, Progress},
+    partition::Partition,
     schema::{Change, Entry},
 };
 
@@ -50,11 +50,11 @@ impl Machine for IncompleteBatchLoad {
         self.load.command()
     }
 
-    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
+    fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
         self.track_entries(&response);
-        // `answer` passes etcd's response to the real load. `Goes` means that it has more pages to read.
-        Ok(match self.load.answer(response)? {
-            Progress::Goes => Progress::Goes,
+        // `handle_response` passes etcd's response to the real load. `Continue` means that it has more pages to read.
+        Ok(match self.load.handle_response(response)? {
+            Progress::Continue => Progress::Continue,
             Progress::Done(mut loaded) => {
                 // This is the defect: apply changes that the real load has correctly ignored.
                 for Change { key, value } in self.incomplete_changes.drain(..) {

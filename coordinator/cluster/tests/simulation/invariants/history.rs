@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratified_cluster::Partition;
+use ratified_cluster::partition::Partition;
 use ratified_protocol::{ClientName, TxnId};
 
 use crate::model::state_machine::txn_id;

@@ -3,7 +3,7 @@
 //! abort decisions. `mod.rs` lists the invariants.
 
 use ratified_cluster::routing::Listed;
-use ratified_protocol::{ClientItem, DecisionsAnswer, List, Outcome};
+use ratified_protocol::{ClientItem, DecisionsResponse, List, Outcome};
 
 use super::History;
 use crate::model::{
@@ -92,7 +92,7 @@ impl User {
     }
 
     /// Checks each polled decision against the known outcomes, and advances the cursor.
-    fn check_decisions(&mut self, response: DecisionsAnswer, history: &mut History) -> Result<(), String> {
+    fn check_decisions(&mut self, response: DecisionsResponse, history: &mut History) -> Result<(), String> {
         for decision in response.decisions {
             // Convert the transaction's id back to its number.
             let txn = (0..TXNS_PER_CLIENT).find(|txn| txn_id(*txn) == decision.txn_id).unwrap();

@@ -12,13 +12,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ratified_cluster::{
-    Keys, NodeId, Partition, Partitions, View,
     etcd::{EtcdError, Revision},
     log::LoadPartition,
     machine::MachineError,
-    membership::ReadView,
+    membership::{ReadView, View},
     ownership::{ClaimPartition, ClaimResult, FencingToken, LocalNode, OwnershipChange, ReleasePartition, assign},
+    partition::{Partition, Partitions},
     routing::PartitionLocation,
+    schema::{Keys, NodeId},
 };
 use ratified_protocol::{ClientName, LoadNonce};
 use uuid::Uuid;
@@ -137,9 +138,9 @@ impl Node {
     /// Returns where this node believes that a partition is served: here, by another node, or nowhere yet.
     pub(crate) fn locate(&self, partition: Partition) -> PartitionLocation {
         match self.held.get(&partition) {
-            Some(held) if held.is_serving() => PartitionLocation::Here,
+            Some(held) if held.is_serving() => PartitionLocation::Local,
             Some(_) => PartitionLocation::Loading,
-            None => self.view.as_ref().map_or(PartitionLocation::Nowhere, |view| view.locate(partition, self.id())),
+            None => self.view.as_ref().map_or(PartitionLocation::Unserved, |view| view.locate(partition, self.id())),
         }
     }
 
@@ -166,7 +167,7 @@ impl Node {
         for task_id in overdue {
             // An earlier timeout in this loop may have released the partition, which removes its other tasks.
             let Some((request_id, _)) = self.tasks.get(&task_id).and_then(|task| task.in_flight) else { continue };
-            let result = Err(EtcdError::Unanswered("late".to_owned()));
+            let result = Err(EtcdError::NoResponse("late".to_owned()));
             self.handle_etcd_response(now, rng, EtcdResponse { task_id, request_id, result })?;
         }
 
@@ -187,13 +188,13 @@ impl Node {
         let Some(term) = &mut held.term else { return };
         let term_id = held.term_id;
         let new_tasks = term.start_tasks();
-        // Each reply reports the partition and the owner's epoch, `loads`. With the planted defect `WrongStoreId`, it
-        // names the other of the two partitions, so users attribute the epoch to the wrong owner.
+        // Each reply reports the partition and the owner's epoch, `load_count`. With the planted defect `WrongStoreId`,
+        // it names the other of the two partitions, so users attribute the epoch to the wrong owner.
         let reported_partition = match self.defect {
             Some(Defect::WrongStoreId) => self.partitions.get(1 - partition.number()).unwrap_or(partition),
             _ => partition,
         };
-        let load = Some((reported_partition, term.token.claim().loads));
+        let load = Some((reported_partition, term.token.claim().load_count));
         for (ticket, response) in term.take_ready_responses() {
             self.replies.push((ticket, Reply { response, load }));
         }
@@ -301,10 +302,10 @@ impl Node {
         // `busy` is the partitions that this node holds, and `loading` counts those that it does not serve yet.
         let busy = self.held.keys().copied().collect();
         let loading = self.held.values().filter(|held| !held.is_serving()).count();
-        // `is_calm` allows rebalancing. A real node sets it once the membership has been stable for a while. This one
+        // `is_stable` allows rebalancing. A real node sets it once the membership has been stable for a while. This one
         // sets it at random, for one view in five.
-        let is_calm = rng.chance_per_mille(200);
-        for change in assign(&view, &LocalNode { node: self.id(), busy: &busy, loading, is_calm }) {
+        let is_stable = rng.chance_per_mille(200);
+        for change in assign(&view, &LocalNode { node: self.id(), busy: &busy, loading, is_stable }) {
             match change {
                 OwnershipChange::Claim(partition) => self.start_claim(&view, partition),
                 OwnershipChange::Release(partition) => self.release_if_idle(&view, partition),
@@ -331,12 +332,12 @@ impl Node {
     fn start_claim(&mut self, view: &View, partition: Partition) {
         let mut claim_view = view.clone();
         if self.defect == Some(Defect::EqualClaims) {
-            // The new claim's epoch, `loads`, is derived from the view's revision and from the previous claim's epoch.
-            // This planted defect zeroes both, so the node's new claim can equal its old one, and then does not fence
-            // it.
+            // The new claim's epoch, `load_count`, is derived from the view's revision and from the previous claim's
+            // epoch. This planted defect zeroes both, so the node's new claim can equal its old one, and then does not
+            // fence it.
             claim_view.revision = Revision(0);
             if let Some(claim) = claim_view.claims.get_mut(&partition) {
-                claim.record.loads = 0;
+                claim.record.load_count = 0;
             }
         }
         let nonce = self.next_nonce();
@@ -350,7 +351,7 @@ impl Node {
 
     /// Starts to load the partition if the claim succeeded, and forgets the partition otherwise.
     fn on_claim_result(&mut self, partition: Partition, result: ClaimResult) {
-        let ClaimResult::Ours(token) = result else {
+        let ClaimResult::Claimed(token) = result else {
             self.held.remove(&partition);
             return;
         };

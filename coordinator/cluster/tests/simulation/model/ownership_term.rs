@@ -15,10 +15,9 @@
 //! A run may enable one `Defect`: a deliberate bug that the simulation must detect. A correct owner has none.
 
 use ratified_cluster::{
-    Log,
     compaction::{CompactionThresholds, FinishedCompaction},
     etcd::{Revision, TxnResponse},
-    log::{AppendBatch, Appended, Loaded},
+    log::{AppendBatch, Appended, Loaded, Log},
     machine::{Machine, Progress},
     ownership::{ConfirmOwnership, FencingToken},
     schema::Batch,
@@ -91,8 +90,8 @@ pub(crate) struct OwnerRequest<'a> {
 
 impl OwnershipTerm {
     pub(crate) fn new(token: FencingToken, loaded: Loaded, defect: Option<Defect>) -> Self {
-        // `loads` is this owner's load number. `record_load` queues it as the first change to append.
-        let mut state_machine = StateMachine::new(loaded.records, token.claim().loads);
+        // `load_count` is this owner's load number. `record_load` queues it as the first change to append.
+        let mut state_machine = StateMachine::new(loaded.records, token.claim().load_count);
         state_machine.record_load();
         // Every batch that was loaded from etcd is durable.
         let durable_batch = state_machine.next_batch - 1;
@@ -273,9 +272,9 @@ impl OwnershipTerm {
 /// Returns the result that an append would have if etcd applied all of its entries, without sending any.
 fn fake_success(mut machine: AppendBatch) -> Appended {
     loop {
-        // `answer` feeds the operation a response to its next etcd request, here always a success.
+        // `handle_response` feeds the operation a response to its next etcd request, here always a success.
         let response = TxnResponse { revision: Revision(0), succeeded: true, results: Vec::new() };
-        if let Progress::Done(appended) = machine.answer(response).unwrap() {
+        if let Progress::Done(appended) = machine.handle_response(response).unwrap() {
             return appended;
         }
     }

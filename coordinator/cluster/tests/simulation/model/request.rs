@@ -11,7 +11,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ratified_cluster::{
-    Partition, Partitions,
+    partition::{Partition, Partitions},
     routing::{Cursors, ForwardFailure, PartitionLocation, RequestRouter, RoutingError, RoutingStep, merge_by_name},
 };
 use ratified_protocol::ClientName;
@@ -223,11 +223,11 @@ impl Subrequest {
         }
 
         // A node rejects a forwarded request if it maps the client to a different partition than the entry node did.
-        // The location `Nowhere` makes its router do that. The planted defect `WrongPartitionCount` omits this check.
+        // The location `Unserved` makes its router do that. The planted defect `WrongPartitionCount` omits this check.
         let was_forwarded = matches!(self.stage, Stage::Forwarded { .. });
         let agrees_on_partition = client.is_none_or(|client| node.partition_of(client) == self.partition);
         let location = if was_forwarded && !agrees_on_partition && defect != Some(Defect::WrongPartitionCount) {
-            PartitionLocation::Nowhere
+            PartitionLocation::Unserved
         } else {
             node.locate(self.partition)
         };
@@ -255,18 +255,18 @@ impl Subrequest {
                     self.stage = Stage::Forwarded { node: owner_node.number, router };
                 } else {
                     // The owner has crashed. The entry node tries again after its next poll.
-                    self.router.on_forward_failure(ForwardFailure::Unreached);
+                    self.router.on_forward_failure(ForwardFailure::NotSent);
                 }
                 Ok(None)
             }
             // The receiver is not the owner. The subrequest returns to the entry node, whose router retries or fails
             // it.
-            RoutingStep::Refuse(RoutingError::NotOwner) => {
+            RoutingStep::Reject(RoutingError::NotOwner) => {
                 self.stage = Stage::AtEntryNode;
                 let error = self.router.on_forward_failure(ForwardFailure::NotOwner);
                 Ok(error.map(|_| Reply::UNKNOWN))
             }
-            RoutingStep::Refuse(_) => Ok(Some(Reply::UNKNOWN)),
+            RoutingStep::Reject(_) => Ok(Some(Reply::UNKNOWN)),
         }
     }
 }

@@ -11,9 +11,9 @@ use std::{
 };
 
 use ratified_cluster::{
-    Partitions,
     etcd::{Compare, EtcdError, LeaseId, Op, Txn, TxnResponse},
     membership::BootstrapCluster,
+    partition::Partitions,
     schema::{ClusterState, Member, Meta, Record},
 };
 use ratified_etcd_model::Etcd;
@@ -145,7 +145,7 @@ impl Simulation {
         if std::mem::take(&mut node.needs_lease) {
             // Register the node as a member. This bypasses the simulated network, so it cannot fail.
             let member =
-                Member { url: node.url.clone(), version: "1".to_owned(), is_leaving: false, refuses: BTreeSet::new() };
+                Member { url: node.url.clone(), version: "1".to_owned(), is_leaving: false, declined: BTreeSet::new() };
             let key = keys().member(node.id());
             self.last_id += 1;
             let lease = LeaseId(self.last_id as i64);

@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
 use ratified_cluster::schema::{Change, Layout, Placement};
-use ratified_protocol::{ClientItem, ClientName, Decision, DecisionsAnswer, Epoch, List, Outcome, TxnId};
+use ratified_protocol::{ClientItem, ClientName, Decision, DecisionsResponse, Epoch, List, Outcome, TxnId};
 use uuid::Uuid;
 
 use crate::faults::Defect;
@@ -65,7 +65,7 @@ pub(crate) enum Response {
     /// The transaction is not decided.
     Absent,
     Clients(List<ClientItem>),
-    Decisions(DecisionsAnswer),
+    Decisions(DecisionsResponse),
     /// The caller sent a load number from an earlier response, and no record of that number exists, so data was lost.
     StoreChanged,
     /// The call may or may not have been applied. The caller must retry it.
@@ -205,7 +205,7 @@ impl StateMachine {
     }
 
     /// Returns the next decisions. A cursor is `<load>.<position in decided_keys>`.
-    fn poll_decisions(&self, cursor: Option<&str>, defect: Option<Defect>) -> DecisionsAnswer {
+    fn poll_decisions(&self, cursor: Option<&str>, defect: Option<Defect>) -> DecisionsResponse {
         let (cursor_load, position) = cursor.map_or(("0", "0"), |cursor| cursor.split_once('.').unwrap());
         // A new owner sorts the decisions by key, so a position from an earlier owner now means another decision. A
         // cursor from another load therefore restarts the poll from the beginning. The planted defect continues at the
@@ -219,7 +219,7 @@ impl StateMachine {
             Decision::new(client.parse().unwrap(), txn_id(txn.parse().unwrap()), outcome, None)
         };
         let next_cursor = format!("{}.{}", self.load, start + keys.len());
-        DecisionsAnswer::new(keys.iter().map(decision_of).collect(), next_cursor)
+        DecisionsResponse::new(keys.iter().map(decision_of).collect(), next_cursor)
     }
 }
 

@@ -5,12 +5,13 @@
 use std::time::Duration;
 
 use ratified_cluster::{
-    Partition, View,
     compaction::FinishedCompaction,
     etcd::{EtcdError, Revision, Txn, TxnResponse},
     log::{Appended, Loaded},
     machine::{Driver, Machine, MachineError, NextAction},
+    membership::View,
     ownership::ClaimResult,
+    partition::Partition,
 };
 
 /// How long a machine retries one transaction before it fails.
@@ -76,7 +77,7 @@ where
         Ok(match self.handle_response(now, result)? {
             NextAction::Done(output) => Some(output.into()),
             // All three mean "send a transaction". The simulation has no endpoints or logins, and ignores the backoff.
-            NextAction::Ask | NextAction::AskAnother(_) | NextAction::Login(_) => None,
+            NextAction::Send | NextAction::SendToNextEndpoint(_) | NextAction::Login(_) => None,
         })
     }
 }

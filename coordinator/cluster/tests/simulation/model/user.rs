@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ratified_cluster::Partitions;
+use ratified_cluster::partition::Partitions;
 use ratified_protocol::ClientName;
 
 use super::{node::Node, request::Request, state_machine::Call};

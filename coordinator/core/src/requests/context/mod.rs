@@ -113,7 +113,7 @@ impl<'a> Step<'a> {
     /// Logs a producer's response to a check-back, in which the coordinator asked for the outcome of a PREPARED
     /// transaction.
     pub(crate) fn log_check(&mut self, event: CheckBackEvent) {
-        self.effects.push(Effect::Checked(Box::new(event)));
+        self.effects.push(Effect::CheckBack(Box::new(event)));
     }
 
     /// Logs that a client has a new owner, or that a superseded owner was fenced.

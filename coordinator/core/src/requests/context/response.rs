@@ -9,7 +9,7 @@ use ratified_protocol::{ClientName, Code, Problem, Txn, TxnId};
 use super::Step;
 use crate::{
     state::Client,
-    types::{Answer, Effect, Revision, Success, Ticket},
+    types::{Effect, MachineResponse, Revision, Success, Ticket},
 };
 
 /// A successful response to a request about one transaction.
@@ -32,29 +32,33 @@ pub(crate) type TxnResult = Result<TxnResponse, Rejection>;
 
 impl Step<'_> {
     /// Emits a response or a rejection.
-    pub(crate) fn reply(&mut self, ticket: Ticket, result: Result<(Answer, Revision), Rejection>) {
-        let (answer, after) = match result {
+    pub(crate) fn reply(&mut self, ticket: Ticket, result: Result<(MachineResponse, Revision), Rejection>) {
+        let (response, after) = match result {
             Ok(response) => response,
-            Err(rejection) => (Answer::Problem(Box::new(rejection.problem)), rejection.depends_on),
+            Err(rejection) => (MachineResponse::Problem(Box::new(rejection.problem)), rejection.depends_on),
         };
-        self.effects.push(Effect::Reply { ticket, after, answer });
+        self.effects.push(Effect::Reply { ticket, after, response });
     }
 
     /// Emits a response that waits until every change so far is durable.
-    pub(crate) fn reply_at_latest_revision(&mut self, ticket: Ticket, answer: Answer) {
-        self.effects.push(Effect::Reply { ticket, after: self.latest_revision(), answer });
+    pub(crate) fn reply_at_latest_revision(&mut self, ticket: Ticket, response: MachineResponse) {
+        self.effects.push(Effect::Reply { ticket, after: self.latest_revision(), response });
     }
 
     /// Emits a success like [`Self::reply_at_latest_revision`]. A rejection keeps its own revision.
-    pub(crate) fn reply_result_at_latest_revision(&mut self, ticket: Ticket, result: Result<Answer, Rejection>) {
+    pub(crate) fn reply_result_at_latest_revision(
+        &mut self,
+        ticket: Ticket,
+        result: Result<MachineResponse, Rejection>,
+    ) {
         let revision = self.latest_revision();
-        self.reply(ticket, result.map(|answer| (answer, revision)));
+        self.reply(ticket, result.map(|response| (response, revision)));
     }
 
     pub(crate) fn reply_txn(&mut self, ticket: Ticket, result: TxnResult) {
         let result = result.map(|TxnResponse { success, txn, depends_on }| {
-            let answer = Answer::Txn(success, Box::new(txn));
-            (answer, depends_on)
+            let response = MachineResponse::Txn(success, Box::new(txn));
+            (response, depends_on)
         });
         self.reply(ticket, result);
     }

@@ -7,7 +7,7 @@ use ratified_protocol::{AuditActor, AuditItem, Code, Feed, NameSet, Problem, Sho
 
 use crate::{
     requests::context::{MAX_SCANNED, Rejection, Step, invalid_page_token, page_size},
-    types::{AuditFrom, AuditRecord, ByRecord, Revision, SubjectRecord},
+    types::{ActorRecord, AuditFrom, AuditRecord, Revision, SubjectRecord},
 };
 
 impl Step<'_> {
@@ -105,7 +105,7 @@ fn is_visible(subject: &SubjectRecord, visible: &NameSet) -> bool {
 
 /// Converts a stored audit record to its wire form.
 fn audit_item(number: u64, record: &AuditRecord) -> AuditItem {
-    let mut item = AuditItem::new(number, record.time, record.act, record.before, record.after);
+    let mut item = AuditItem::new(number, record.time, record.action, record.before, record.after);
     item.subject = audit_subject(&record.subject);
     item.by = audit_actor(&record.by);
     item.reason = record.reason.clone().map(String::from);
@@ -127,8 +127,8 @@ fn audit_subject(record: &SubjectRecord) -> Subject {
     subject
 }
 
-/// Converts the stored identity of the operator (`ByRecord`: who the action was requested *by*) to its wire form.
-fn audit_actor(record: &ByRecord) -> AuditActor {
+/// Converts the stored identity of the operator (`ActorRecord`: who the action was requested *by*) to its wire form.
+fn audit_actor(record: &ActorRecord) -> AuditActor {
     let to_string = |text: &Option<ShortText>| text.clone().map(String::from);
     let mut actor = AuditActor::default();
     actor.name = to_string(&record.name);

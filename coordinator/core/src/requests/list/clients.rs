@@ -17,16 +17,15 @@ impl ClientNames {
     fn prefix(&self) -> Cow<'_, str> {
         match self {
             Self::All => Cow::Borrowed(""),
-            // `From` selects the names that start with a prefix. It is not a lower bound.
-            Self::From(prefix) => Cow::Borrowed(prefix),
-            // `Of` selects the clients of one sink: `orders.0`, `orders.1` and so on for the sink `orders`.
-            Self::Of(sink) => Cow::Owned(format!("{sink}.")),
+            Self::WithPrefix(prefix) => Cow::Borrowed(prefix),
+            // The clients of a sink are `orders.0`, `orders.1` and so on for the sink `orders`.
+            Self::OfSink(sink) => Cow::Owned(format!("{sink}.")),
         }
     }
 
     /// Returns whether a name that starts with [`Self::prefix`] matches. A sink's clients are named `<sink>.<digits>`.
     fn matches(&self, name: &ClientName) -> bool {
-        let Self::Of(sink) = self else { return true };
+        let Self::OfSink(sink) = self else { return true };
         let suffix = name.as_str().get(sink.as_str().len() + 1..).unwrap_or_default();
         !suffix.is_empty() && suffix.bytes().all(|byte| byte.is_ascii_digit())
     }

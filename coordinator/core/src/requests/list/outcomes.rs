@@ -5,7 +5,7 @@
 
 use std::{cmp::Reverse, ops::Bound};
 
-use ratified_protocol::{ClientName, PreserverAnswer};
+use ratified_protocol::{ClientName, PreserverResponse};
 
 use crate::{
     requests::context::{Rejection, Step},
@@ -51,14 +51,14 @@ impl Step<'_> {
         &self,
         name: &ClientName,
         mut collected: CollectedOutcomes,
-    ) -> Result<(PreserverAnswer, Revision), Rejection> {
+    ) -> Result<(PreserverResponse, Revision), Rejection> {
         let client = self.require_client(name)?;
         // Drop the outcomes that expired after an earlier step collected them. If this response listed one, it could
         // contradict another response that has already reported the outcome as expired.
         collected.retain(|(_, outcome)| self.state().outcome(name, outcome.txn_id).is_some());
         collected.sort_by_key(|(finish_order, outcome)| Reverse((*finish_order, outcome.txn_id)));
         let outcomes = collected.into_iter().map(|(_, outcome)| outcome).collect();
-        let mut response = PreserverAnswer::new(name.clone(), self.state().limits().persist_count as u64, outcomes);
+        let mut response = PreserverResponse::new(name.clone(), self.state().limits().persist_count as u64, outcomes);
         response.evicted_through = client.record().evicted_through;
         response.last_committed = client.last_committed();
         Ok((response, client.revision()))

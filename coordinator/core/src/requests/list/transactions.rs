@@ -19,30 +19,6 @@ use crate::{
     types::{Page, TxnFilter, Uptime},
 };
 
-/// Separates a page token from the id that [`Page::only_txn`] appends to it.
-const ONLY_ID_SEPARATOR: char = '=';
-
-impl Page {
-    /// Narrows a listing of transactions to one id.
-    ///
-    /// This reuses the `token` field for a second purpose: it becomes `<token>=<id>`, and the listing splits it again.
-    /// The id is really a filter, but [`TxnFilter`] cannot gain a field without breaking its users.
-    #[must_use]
-    pub fn only_txn(self, id: TxnId) -> Self {
-        Self { token: Some(format!("{}{ONLY_ID_SEPARATOR}{id}", self.token.unwrap_or_default())), ..self }
-    }
-
-    /// Reverses [`only_txn`](Self::only_txn): returns the original page, and the id if one was appended.
-    fn split_only_txn(&self) -> Result<(Self, Option<TxnId>), Rejection> {
-        let Some((token, id)) = self.token.as_deref().and_then(|token| token.split_once(ONLY_ID_SEPARATOR)) else {
-            return Ok((self.clone(), None));
-        };
-        let token = if token.is_empty() { None } else { Some(token.to_owned()) };
-        let id = id.parse().map_err(|_| invalid_page_token())?;
-        Ok((Self { token, size: self.size }, Some(id)))
-    }
-}
-
 /// Decodes a page token. Returns `None` if it is malformed.
 fn decode_position(token: &str) -> Option<(ClientName, TxnId)> {
     let (client, id) = token.split_once(',')?;
@@ -77,7 +53,6 @@ impl Step<'_> {
         visible: &NameSet,
         page: &Page,
     ) -> Result<List<Txn>, Rejection> {
-        let (page, only_id) = page.split_only_txn()?;
         let size = page.size();
         let visible_patterns = filter.visible_patterns(visible);
         let mut position = page.parse_token(decode_position)?;
@@ -88,7 +63,7 @@ impl Step<'_> {
         let mut items = Vec::new();
         let mut budget = PayloadBudget::new();
         for _ in 0..MAX_SCANNED {
-            let Some((client, id)) = self.next_candidate(filter, only_id, visible, position.as_ref()) else {
+            let Some((client, id)) = self.next_candidate(filter, visible, position.as_ref()) else {
                 return Ok(list_page(items, None, visible_patterns));
             };
             self.abort_if_stale(&client, id);
@@ -109,14 +84,13 @@ impl Step<'_> {
     fn next_candidate(
         &self,
         filter: &TxnFilter,
-        only_id: Option<TxnId>,
         visible: &NameSet,
         position: Option<&(ClientName, TxnId)>,
     ) -> Option<(ClientName, TxnId)> {
         // Continue within the same client. Its name may come from the caller's token, so check the permission.
         if let Some((client, id)) = position
             && visible.covers(client.as_str())
-            && let Some(next) = self.next_id(filter, only_id, client, Some(*id))
+            && let Some(next) = self.next_id(filter, client, Some(*id))
         {
             return Some((client.clone(), next));
         }
@@ -124,7 +98,7 @@ impl Step<'_> {
         // Otherwise move on to the first transaction of the next client.
         let previous_client = position.map(|(client, _)| client);
         let client = self.next_client(filter, visible, previous_client)?;
-        let id = self.next_id(filter, only_id, &client, None)?;
+        let id = self.next_id(filter, &client, None)?;
         Some((client, id))
     }
 
@@ -155,14 +129,8 @@ impl Step<'_> {
     }
 
     /// Returns the client's next transaction id to scan. `after` is `None` at the start of the client.
-    fn next_id(
-        &self,
-        filter: &TxnFilter,
-        only_id: Option<TxnId>,
-        client: &ClientName,
-        after: Option<TxnId>,
-    ) -> Option<TxnId> {
-        if let Some(only_id) = only_id {
+    fn next_id(&self, filter: &TxnFilter, client: &ClientName, after: Option<TxnId>) -> Option<TxnId> {
+        if let Some(only_id) = filter.txn_id {
             // The listing is narrowed to one id. Return that id once for each client. `txn_if_matching` then checks
             // whether the client has such a transaction.
             let is_scanned = after.is_some_and(|after| after >= only_id);

@@ -20,7 +20,7 @@ use ratified_protocol::{Code, OperatorActionKind, ParticipantName, Preview, Prob
 use super::context::{Rejection, Step};
 use crate::{
     state::State,
-    types::{Answer, AuditRecord, OperatorAction, OperatorRequest, SubjectRecord, Ticket},
+    types::{AuditRecord, MachineResponse, OperatorAction, OperatorRequest, SubjectRecord, Ticket},
 };
 
 /// Describes the effect of retiring a participant that has this many unfinished transactions.
@@ -57,7 +57,7 @@ impl Step<'_> {
     /// Passes an operator action to its handler. `retire` and `forget` may take several steps, so they send their own
     /// responses.
     pub(crate) fn dispatch_operator_action(&mut self, ticket: Ticket, request: &OperatorRequest) {
-        match &request.act {
+        match &request.action {
             OperatorAction::Resolve { client, txn_id, outcome, if_state } => {
                 let result = self.run_txn_call(client, *txn_id, |step, client| {
                     step.resolve(client, *txn_id, *outcome, *if_state, request)
@@ -67,16 +67,19 @@ impl Step<'_> {
             OperatorAction::Retire(participant) => self.retire(ticket, participant, request),
             OperatorAction::Reinstate(participant) => {
                 let result = self.reinstate(participant, request);
-                self.reply_result_at_latest_revision(ticket, result.map(Answer::Participant));
+                self.reply_result_at_latest_revision(ticket, result.map(MachineResponse::Participant));
             }
             OperatorAction::Accept(client) => {
                 let result = self.accept(client, request);
-                self.reply_result_at_latest_revision(ticket, result.map(|item| Answer::Client(Box::new(item))));
+                self.reply_result_at_latest_revision(
+                    ticket,
+                    result.map(|item| MachineResponse::Client(Box::new(item))),
+                );
             }
             OperatorAction::Forget(client) => self.forget(ticket, client, request),
             OperatorAction::Backup(_) => {
                 let result = self.record_backup(request);
-                self.reply_result_at_latest_revision(ticket, result.map(Answer::Audit));
+                self.reply_result_at_latest_revision(ticket, result.map(MachineResponse::Audit));
             }
         }
     }
@@ -121,8 +124,8 @@ impl Step<'_> {
         let record = AuditRecord {
             time: self.now().wall,
             at: self.state().uptime(),
-            act: plan.kind,
-            subject: subject_of(&request.act),
+            action: plan.kind,
+            subject: subject_of(&request.action),
             by: request.by.clone(),
             reason: request.reason.clone(),
             before: plan.before,

@@ -3,7 +3,7 @@
 //!
 //! The participant does not rejoin the transactions from which `retire` removed it.
 
-use ratified_protocol::{OperatorActionKind, ParticipantAnswer, ParticipantName};
+use ratified_protocol::{OperatorActionKind, ParticipantName, ParticipantResponse};
 
 use crate::{
     requests::context::{Rejection, Step},
@@ -15,7 +15,7 @@ impl Step<'_> {
         &mut self,
         name: &ParticipantName,
         request: &OperatorRequest,
-    ) -> Result<ParticipantAnswer, Rejection> {
+    ) -> Result<ParticipantResponse, Rejection> {
         let record = ParticipantRecord { retired: false, reason: request.reason.clone() };
         let plan = self.plan_participant_action(name, OperatorActionKind::Reinstate);
         // A dry run only returns the plan as a preview. Otherwise this stores the record, audits the action and returns

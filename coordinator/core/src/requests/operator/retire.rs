@@ -6,12 +6,12 @@
 //!    state machine handles a bounded number of them, called a *page* (`requests/paging.rs`). The response follows the
 //!    last page.
 
-use ratified_protocol::{ClientName, OperatorActionKind, ParticipantAnswer, ParticipantName, SubjectState, TxnId};
+use ratified_protocol::{ClientName, OperatorActionKind, ParticipantName, ParticipantResponse, SubjectState, TxnId};
 
 use super::{ActionPlan, consequences};
 use crate::{
     requests::context::Step,
-    types::{Answer, OperatorRequest, ParticipantRecord, Ticket},
+    types::{MachineResponse, OperatorRequest, ParticipantRecord, Ticket},
     waiting::PagedRequest,
 };
 
@@ -25,7 +25,7 @@ impl Step<'_> {
             Ok(Some(preview)) => {
                 let mut response = self.participant_response(name);
                 response.dry_run = Some(preview);
-                self.reply_at_latest_revision(ticket, Answer::Participant(response));
+                self.reply_at_latest_revision(ticket, MachineResponse::Participant(response));
             }
             // This calls `retire_next_page` until it is done, and then responds.
             Ok(None) => self.run_paged(PagedRequest::Retire { ticket: Some(ticket), participant: name.clone() }),
@@ -73,10 +73,10 @@ impl Step<'_> {
     }
 
     /// Builds the response to `retire` or `reinstate` from the participant's current record.
-    pub(crate) fn participant_response(&self, name: &ParticipantName) -> ParticipantAnswer {
+    pub(crate) fn participant_response(&self, name: &ParticipantName) -> ParticipantResponse {
         let record = self.state().participant(name);
         let is_retired = record.is_some_and(|record| record.retired);
         let reason = record.and_then(|record| record.reason.clone()).map(String::from);
-        ParticipantAnswer::new(name.clone(), is_retired, reason)
+        ParticipantResponse::new(name.clone(), is_retired, reason)
     }
 }

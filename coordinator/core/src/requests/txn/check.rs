@@ -16,7 +16,7 @@ use crate::{
 impl Step<'_> {
     /// Applies a producer's response. It needs no epoch, because any member of the group may respond.
     pub(super) fn check(&mut self, name: &ClientName, id: TxnId, request: &CheckRequest) -> TxnResult {
-        let outcome = match request.answer {
+        let outcome = match request.verdict {
             Verdict::Commit => Outcome::Committed,
             Verdict::Abort => Outcome::Aborted,
             Verdict::Unknown => return self.record_unknown_response(name, id, request),
@@ -73,7 +73,7 @@ impl Step<'_> {
             return Err(self.reject_with_txn(name, id, Code::TxnNotPrepared, detail));
         }
         match &txn.record().check_back {
-            Some(check_back) if check_back.group == *group => Ok(check_back.unknown_answers + 1),
+            Some(check_back) if check_back.group == *group => Ok(check_back.unknown_verdicts + 1),
             _ => {
                 let detail = format!("group: {group} is not the checkBack group of this transaction");
                 Err(self.reject_with_txn(name, id, Code::InvalidTxnState, &detail))
@@ -82,8 +82,8 @@ impl Step<'_> {
     }
 
     fn log_check_response(&mut self, name: &ClientName, id: TxnId, request: &CheckRequest, number: u64) {
-        let CheckRequest { group, answer, by, .. } = request.clone();
-        self.log_check(CheckBackEvent { client: name.clone(), txn_id: id, group, answer, number, by });
+        let CheckRequest { group, verdict, by, .. } = request.clone();
+        self.log_check(CheckBackEvent { client: name.clone(), txn_id: id, group, verdict, number, by });
     }
 }
 

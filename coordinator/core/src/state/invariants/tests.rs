@@ -61,7 +61,8 @@ impl Driver {
         self.last_ticket += 1;
         let mut effects = Vec::new();
         self.machine.step(Now::default(), Input::Request { ticket: Ticket(self.last_ticket), request }, &mut effects);
-        let rejection = effects.iter().find(|e| matches!(e, Effect::Reply { answer: crate::Answer::Problem(_), .. }));
+        let rejection =
+            effects.iter().find(|e| matches!(e, Effect::Reply { response: crate::MachineResponse::Problem(_), .. }));
         assert_eq!(rejection, None);
     }
 
@@ -72,6 +73,7 @@ impl Driver {
             owner: None,
             create: true,
             generation: None,
+            if_epoch: None,
         };
         self.send(Request::Open { client: name(client), body, by: None });
     }
@@ -108,7 +110,7 @@ fn machine() -> StateMachine {
     driver.open("gone", 1);
     driver.begin("gone", 1, 1, &[]);
     driver.call("gone", 1, TxnCall::Abort(body(&json!({"epoch": 1}))), 0);
-    driver.send(Request::Operate(Box::new(OperatorRequest::new(OperatorAction::Forget(name("gone")), None))));
+    driver.send(Request::Operator(Box::new(OperatorRequest::new(OperatorAction::Forget(name("gone")), None))));
 
     driver.open("c", 1);
     driver.begin("c", PREPARED, 1, &[]);
@@ -139,7 +141,7 @@ fn machine() -> StateMachine {
     driver.call("c", ABORTING, TxnCall::Abort(body(&json!({"epoch": 2}))), 0);
     driver.begin("c", OPEN, 2, &[]);
     driver.send(Request::Decisions { participant: participant("q"), after: None, wait_ms: 1000 });
-    driver.send(Request::Checks { group: participant("g"), most: None, wait_ms: 2000 });
+    driver.send(Request::Checks { group: participant("g"), max_checks: None, wait_ms: 2000 });
     driver.machine.seal(&mut Vec::new());
     driver.machine
 }
@@ -293,7 +295,7 @@ fn detects_a_wrong_check_index_or_a_check_beyond_max_checks() {
     assert_violation(check_index_matches_txns, location, |state| {
         let check_back = txn(state, PREPARED).record.check_back.as_mut().unwrap();
         check_back.max_checks = 1.try_into().ok();
-        check_back.unknown_answers = 1;
+        check_back.unknown_verdicts = 1;
     });
 }
 

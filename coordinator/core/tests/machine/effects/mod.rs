@@ -14,9 +14,9 @@
 mod operator_actions;
 
 use ratified_core::{
-    AuditRecord, ByRecord, ClientRecord, DecisionRecord, Effect, Input, Key, LastCommittedRecord, Now, OutcomeRecord,
-    Ownership, OwnershipEvent, ParticipantEntry, ParticipantRecord, Record, Request, Revision, SubjectRecord, Sweep,
-    Ticket, TransactionRecord, Transition, Uptime, Write,
+    ActorRecord, AuditRecord, ClientRecord, DecisionRecord, Effect, Input, Key, LastCommittedRecord, Now,
+    OutcomeRecord, Ownership, OwnershipEvent, ParticipantEntry, ParticipantRecord, Record, Request, Revision,
+    SubjectRecord, Sweep, Ticket, TransactionRecord, Transition, Uptime, Write,
 };
 use ratified_protocol::{
     CheckpointId, EndReason, Epoch, Generation, OperatorActionKind, Outcome, SubjectState, TimeoutMs, TxnState,
@@ -33,7 +33,7 @@ use crate::support::{
 /// it waits for, and its status code.
 fn split_replies(effects: Vec<Effect>) -> (Vec<Effect>, Vec<(u64, u64, String)>) {
     let summarize = |(ticket, after, response): (Ticket, Revision, _)| {
-        (ticket.0, after.0, WireResponse::from_answer(response).status.to_string())
+        (ticket.0, after.0, WireResponse::from_response(response).status.to_string())
     };
     let reply_summaries = replies(&effects).into_iter().map(summarize).collect();
     let other_effects = effects.into_iter().filter(|effect| !matches!(effect, Effect::Reply { .. })).collect();

@@ -15,8 +15,8 @@ fn audit_record(
     [before, after]: [SubjectState; 2],
 ) -> AuditRecord {
     let Now { uptime: at, wall: time } = now(10);
-    let by = ByRecord { actor: Some(text("op")), ..ByRecord::default() };
-    AuditRecord { time, at, act: kind, subject, by, reason: Some(text(reason)), before, after, affected: 0 }
+    let by = ActorRecord { actor: Some(text("op")), ..ActorRecord::default() };
+    AuditRecord { time, at, action: kind, subject, by, reason: Some(text(reason)), before, after, affected: 0 }
 }
 
 /// Returns the log event for the audit record with this number.

@@ -53,7 +53,7 @@ pub(super) enum Op {
     Resolve(&'static str),
     /// A producer's response to the check-back with this number: COMMIT, ABORT or UNKNOWN.
     Check {
-        answer: &'static str,
+        verdict: &'static str,
         number: u64,
     },
     Get,
@@ -162,7 +162,7 @@ fn op() -> impl Strategy<Value = Op> {
             .prop_map(|(participant, matches_decision)| Op::Ack { participant, matches_decision }),
         2 => prop::sample::select(vec!["COMMIT", "ABORT"]).prop_map(Op::Resolve),
         3 => (prop::sample::select(vec!["COMMIT", "ABORT", "UNKNOWN", "UNKNOWN"]), 1_u64..4)
-            .prop_map(|(answer, number)| Op::Check { answer, number }),
+            .prop_map(|(verdict, number)| Op::Check { verdict, number }),
         3 => Just(Op::Get),
         1 => Just(Op::Lookup),
     ]
@@ -267,7 +267,7 @@ impl Op {
                 support::ack(client, n, participant, outcome)
             }
             Self::Resolve(outcome) => support::resolve(client, n, outcome),
-            Self::Check { answer, number } => support::respond_to_check(client, n, answer, Some(*number)),
+            Self::Check { verdict, number } => support::respond_to_check(client, n, verdict, Some(*number)),
             Self::Get => support::get(client, n),
             Self::Lookup => support::lookup(client, n),
         }

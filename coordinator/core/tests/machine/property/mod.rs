@@ -214,7 +214,7 @@ impl Run {
         let own_response = replies(&effects)
             .into_iter()
             .find(|(reply_ticket, _, _)| *reply_ticket == ticket)
-            .map(|(_, _, response)| WireResponse::from_answer(response));
+            .map(|(_, _, response)| WireResponse::from_response(response));
         if let Some(response) = own_response {
             self.count_response(&response);
             let has_transition = effects.iter().any(|effect| matches!(effect, Effect::Transition(_)));
@@ -305,7 +305,7 @@ impl Run {
                 let response = replies(effects)
                     .into_iter()
                     .next_back()
-                    .map(|(_, _, response)| WireResponse::from_answer(response));
+                    .map(|(_, _, response)| WireResponse::from_response(response));
                 response.is_some_and(|response| response.summary() == "200 OPEN").then(|| key.clone())
             }
             _ => None,
@@ -334,7 +334,7 @@ impl Run {
     /// Passes the released responses to the oracle, and checks that the synced records confirm them.
     fn check_released_responses(&mut self) {
         for (ticket, response) in self.driver.take_released() {
-            self.oracle.check_response(ticket, &WireResponse::from_answer(&response));
+            self.oracle.check_response(ticket, &WireResponse::from_response(&response));
         }
         self.oracle.check_against_disk(&Snapshot::of(self.driver.synced.values()));
     }

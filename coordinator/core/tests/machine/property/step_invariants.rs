@@ -148,17 +148,17 @@ impl ObservedStep<'_> {
             }),
             // In a check-back, the coordinator asks a group of producers for the outcome of a PREPARED transaction.
             (to, Some(EndReason::CheckBack)) => self.step_input.has_op(&key, |op, _| match op {
-                Op::Check { answer: "COMMIT", .. } => to == TxnState::Committing && was_prepared,
-                Op::Check { answer: "ABORT", .. } => to == TxnState::Aborting && was_prepared,
+                Op::Check { verdict: "COMMIT", .. } => to == TxnState::Committing && was_prepared,
+                Op::Check { verdict: "ABORT", .. } => to == TxnState::Aborting && was_prepared,
                 _ => false,
             }),
             // The input must be the UNKNOWN response to the last check-back that `max_checks` allows.
             (TxnState::Aborting, Some(EndReason::ChecksExhausted)) => {
                 let check_back = txn.and_then(|txn| txn.check_back.as_ref());
-                let current_check = check_back.map(|check_back| check_back.unknown_answers + 1);
+                let current_check = check_back.map(|check_back| check_back.unknown_verdicts + 1);
                 let max_checks = check_back.and_then(|check_back| check_back.max_checks).map(u64::from);
                 let has_unknown_response = self.step_input.has_op(&key, |op, _| match op {
-                    Op::Check { answer: "UNKNOWN", number } => Some(*number) == current_check,
+                    Op::Check { verdict: "UNKNOWN", number } => Some(*number) == current_check,
                     _ => false,
                 });
                 current_check == max_checks && has_unknown_response

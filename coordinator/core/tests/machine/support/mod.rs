@@ -18,8 +18,8 @@ pub(crate) mod wire_response;
 use std::collections::{BTreeMap, VecDeque};
 
 use ratified_core::{
-    Answer, Effect, Input, Key, Limits, Lineage, Now, Record, Recovery, RecoveryError, Request, Restoration, Revision,
-    StateMachine, StorePart, Sweep, Ticket, Uptime, Write, check_invariants,
+    Effect, Input, Key, Limits, Lineage, MachineResponse, Now, Record, Recovery, RecoveryError, Request, Restoration,
+    Revision, StateMachine, StorePart, Sweep, Ticket, Uptime, Write, check_invariants,
 };
 use ratified_protocol::{StoreId, WallTime};
 pub(crate) use requests::*;
@@ -56,9 +56,9 @@ pub(crate) struct Driver {
     unsynced: VecDeque<Batch>,
     sealed_revision: Revision,
     /// The responses that wait until their revision is synced. Each has the ticket (correlation id) of its request.
-    held: Vec<(Ticket, Revision, Answer)>,
+    held: Vec<(Ticket, Revision, MachineResponse)>,
     /// The responses that the coordinator would have sent and that the test has not yet taken, oldest first.
-    released: Vec<(Ticket, Answer)>,
+    released: Vec<(Ticket, MachineResponse)>,
     next_ticket: u64,
 }
 
@@ -209,11 +209,11 @@ impl Driver {
     pub(crate) fn take_response(&mut self, ticket: Ticket) -> Option<WireResponse> {
         let index = self.released.iter().position(|(other, _)| *other == ticket)?;
         let (_, response) = self.released.remove(index);
-        Some(WireResponse::from_answer(&response))
+        Some(WireResponse::from_response(&response))
     }
 
     /// Removes and returns all released responses.
-    pub(crate) fn take_released(&mut self) -> Vec<(Ticket, Answer)> {
+    pub(crate) fn take_released(&mut self) -> Vec<(Ticket, MachineResponse)> {
         std::mem::take(&mut self.released)
     }
 
@@ -323,7 +323,7 @@ impl Driver {
         self.synced = disk_of(self.machine.records().into_iter().filter_map(|record| restoration.restore(record)));
         self.lineage = restoration.lineage().clone();
         // A restored store skips every number of starts that the lost store can have reached.
-        self.load_count = Restoration::loads(self.load_count);
+        self.load_count = Restoration::next_load_count(self.load_count);
         self.crash(0);
     }
 

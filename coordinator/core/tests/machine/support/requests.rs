@@ -2,7 +2,7 @@
 //!
 //! In every constructor, `name` is the name of a client and `n` is the number of a transaction (see [`id`]).
 
-use ratified_core::{ByRecord, ClientNames, OperatorAction, OperatorRequest, Page, Request, TxnCall, TxnFilter};
+use ratified_core::{ActorRecord, ClientNames, OperatorAction, OperatorRequest, Page, Request, TxnCall, TxnFilter};
 use ratified_protocol::{
     AckRequest, BatchItem, ClientName, Generation, Incarnation, ManyItem, NameSet, OpenRequest, Outcome,
     ParticipantName, RequestBody, ShortText, TxnId, TxnState, decode_body,
@@ -64,7 +64,7 @@ pub(crate) fn open_with(name: &str, instance: u128, create: bool) -> Request {
     let owner = Some(text(&format!("owner-{instance}")));
     Request::Open {
         client: client(name),
-        body: OpenRequest { incarnation: incarnation(instance), owner, create, generation: None },
+        body: OpenRequest { incarnation: incarnation(instance), owner, create, generation: None, if_epoch: None },
         by: Some(text("10.0.0.7")),
     }
 }
@@ -140,25 +140,25 @@ pub(crate) fn ack(name: &str, n: u64, participant_name: &str, outcome: Outcome) 
 
 /// Builds a producer group's poll for check-backs, which request the outcome of a PREPARED transaction.
 pub(crate) fn poll_checks(group: &str, max_checks: Option<u64>) -> Request {
-    Request::Checks { group: participant(group), most: max_checks, wait_ms: 0 }
+    Request::Checks { group: participant(group), max_checks, wait_ms: 0 }
 }
 
-/// Builds the response of group `g` to a check-back. `answer` is COMMIT, ABORT or UNKNOWN, and `number` counts the
+/// Builds the response of group `g` to a check-back. `verdict` is COMMIT, ABORT or UNKNOWN, and `number` counts the
 /// transaction's check-backs from 1.
-pub(crate) fn respond_to_check(name: &str, n: u64, answer: &str, number: Option<u64>) -> Request {
-    txn(name, n, TxnCall::Check(body(&json!({"group": "g", "answer": answer, "number": number, "by": "host:7"}))))
+pub(crate) fn respond_to_check(name: &str, n: u64, verdict: &str, number: Option<u64>) -> Request {
+    txn(name, n, TxnCall::Check(body(&json!({"group": "g", "answer": verdict, "number": number, "by": "host:7"}))))
 }
 
 /// Builds a request from an operator named `op`.
 pub(crate) fn operate(action: OperatorAction, reason: &str) -> Request {
-    let by = ByRecord { actor: Some(text("op")), ..ByRecord::default() };
-    Request::Operate(Box::new(OperatorRequest { by, ..OperatorRequest::new(action, Some(text(reason))) }))
+    let by = ActorRecord { actor: Some(text("op")), ..ActorRecord::default() };
+    Request::Operator(Box::new(OperatorRequest { by, ..OperatorRequest::new(action, Some(text(reason))) }))
 }
 
 /// Turns an operator's request into a preview, which changes nothing.
 pub(crate) fn dry_run(mut request: Request) -> Request {
     match &mut request {
-        Request::Operate(operate) => operate.is_dry_run = true,
+        Request::Operator(operate) => operate.is_dry_run = true,
         other => panic!("{other:?} is not an operator action"),
     }
     request
@@ -217,14 +217,13 @@ pub(crate) fn forget(name: &str) -> Request {
 }
 
 pub(crate) fn list_clients(prefix: Option<&str>, page: Page) -> Request {
-    // `From` selects the names that start with the prefix.
-    let names = prefix.map_or(ClientNames::All, |prefix| ClientNames::From(prefix.to_owned()));
+    let names = prefix.map_or(ClientNames::All, |prefix| ClientNames::WithPrefix(prefix.to_owned()));
     Request::Clients { names, visible: NameSet::all(), page }
 }
 
-/// Builds a request for the clients of a sink, which are named `<sink>.<digits>`. `Of` selects those.
+/// Builds a request for the clients of a sink, which are named `<sink>.<digits>`.
 pub(crate) fn list_sink_clients(sink: &str, page: Page) -> Request {
-    Request::Clients { names: ClientNames::Of(client(sink)), visible: NameSet::all(), page }
+    Request::Clients { names: ClientNames::OfSink(client(sink)), visible: NameSet::all(), page }
 }
 
 pub(crate) fn list_txns(filter: TxnFilter, page: Page) -> Request {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ratified_core::{Answer, Effect, Revision, Ticket};
+use ratified_core::{Effect, MachineResponse, Revision, Ticket};
 use serde_json::Value;
 
 /// A response as the coordinator would send it.
@@ -13,26 +13,26 @@ pub(crate) struct WireResponse {
 }
 
 impl WireResponse {
-    pub(crate) fn from_answer(answer: &Answer) -> Self {
-        let (status, body) = match answer {
-            Answer::Txn(success, txn) => (success.status(), serde_json::to_value(txn)),
-            Answer::Open(open) => (200, serde_json::to_value(open)),
+    pub(crate) fn from_response(response: &MachineResponse) -> Self {
+        let (status, body) = match response {
+            MachineResponse::Txn(success, txn) => (success.status(), serde_json::to_value(txn)),
+            MachineResponse::Open(open) => (200, serde_json::to_value(open)),
             // The responses to a batch for one client, and for several clients.
-            Answer::Batch(batch) => (200, serde_json::to_value(batch)),
-            Answer::Many(batch) => (200, serde_json::to_value(batch)),
-            Answer::Decisions(decisions) => (200, serde_json::to_value(decisions)),
-            Answer::Checks(checks) => (200, serde_json::to_value(checks)),
-            Answer::Participant(participant) => (200, serde_json::to_value(participant)),
+            MachineResponse::Batch(batch) => (200, serde_json::to_value(batch)),
+            MachineResponse::Many(batch) => (200, serde_json::to_value(batch)),
+            MachineResponse::Decisions(decisions) => (200, serde_json::to_value(decisions)),
+            MachineResponse::Checks(checks) => (200, serde_json::to_value(checks)),
+            MachineResponse::Participant(participant) => (200, serde_json::to_value(participant)),
             // All of a client's retained outcomes, and a single one.
-            Answer::Preserver(preserver) => (200, serde_json::to_value(preserver)),
-            Answer::Preserved(outcome) => (200, serde_json::to_value(outcome)),
-            Answer::Clients(list) => (200, serde_json::to_value(list)),
-            Answer::Txns(list) => (200, serde_json::to_value(list)),
-            Answer::Client(item) => (200, serde_json::to_value(item)),
-            Answer::Audit(feed) => (200, serde_json::to_value(feed)),
-            Answer::Stuck(list) => (200, serde_json::to_value(list)),
-            Answer::Participants(list) => (200, serde_json::to_value(list)),
-            Answer::Problem(problem) => (problem.status, serde_json::to_value(problem)),
+            MachineResponse::Preserver(preserver) => (200, serde_json::to_value(preserver)),
+            MachineResponse::Preserved(outcome) => (200, serde_json::to_value(outcome)),
+            MachineResponse::Clients(list) => (200, serde_json::to_value(list)),
+            MachineResponse::Txns(list) => (200, serde_json::to_value(list)),
+            MachineResponse::Client(item) => (200, serde_json::to_value(item)),
+            MachineResponse::Audit(feed) => (200, serde_json::to_value(feed)),
+            MachineResponse::Stuck(list) => (200, serde_json::to_value(list)),
+            MachineResponse::Participants(list) => (200, serde_json::to_value(list)),
+            MachineResponse::Problem(problem) => (problem.status, serde_json::to_value(problem)),
         };
         Self { status, body: body.unwrap() }
     }
@@ -95,9 +95,9 @@ impl fmt::Debug for WireResponse {
 
 /// Returns the replies among `effects`. Each has its request's correlation id, the number of the change that must be
 /// durable before it is sent (a revision), and its response.
-pub(crate) fn replies(effects: &[Effect]) -> Vec<(Ticket, Revision, &Answer)> {
+pub(crate) fn replies(effects: &[Effect]) -> Vec<(Ticket, Revision, &MachineResponse)> {
     let reply = |effect| match effect {
-        &Effect::Reply { ticket, after, answer: ref response } => Some((ticket, after, response)),
+        &Effect::Reply { ticket, after, ref response } => Some((ticket, after, response)),
         _ => None,
     };
     effects.iter().filter_map(reply).collect()
@@ -108,5 +108,5 @@ pub(crate) fn only_reply(effects: &[Effect]) -> (u64, WireResponse) {
     let all = replies(effects);
     assert_eq!(all.len(), 1, "expected one reply in {effects:?}");
     let (_, revision, response) = all[0];
-    (revision.0, WireResponse::from_answer(response))
+    (revision.0, WireResponse::from_response(response))
 }

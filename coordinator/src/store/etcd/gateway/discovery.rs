@@ -13,12 +13,12 @@ use std::{
 
 use bytes::Bytes;
 use ratified_cluster::{
-    Keys,
     etcd::{
         ErrorClass, EtcdError, Op, Txn,
         discovery::{Choice, EndpointObservation, choose, successor},
     },
     machine::MachineError,
+    schema::Keys,
 };
 use tokio::{task::JoinSet, time::Instant};
 
@@ -58,7 +58,7 @@ impl ClusterPin {
             Err(RequestError { cause, .. }) => {
                 // An error carries no cluster ID, so it may come from another cluster. Rule that out before returning
                 // an error that the caller will not retry.
-                let is_retryable = matches!(cause.classify(), ErrorClass::Again | ErrorClass::Login);
+                let is_retryable = matches!(cause.classify(), ErrorClass::Retry | ErrorClass::Login);
                 if !is_retryable {
                     self.verify(member).await?;
                 }
@@ -78,7 +78,7 @@ impl ClusterPin {
         let Some(found) = found else { return Ok(()) };
         // The exchange pins `found` if nothing is pinned (0). Otherwise it fails, and returns the pinned ID.
         match self.0.compare_exchange(0, found, Ordering::SeqCst, Ordering::SeqCst) {
-            Err(pinned) if pinned != found => Err(EtcdError::Unanswered(format!(
+            Err(pinned) if pinned != found => Err(EtcdError::NoResponse(format!(
                 "{} belongs to another etcd cluster (cluster_id {found:x}, expected {pinned:x}) and is skipped; rejoin \
                  that member or remove it from etcd_endpoints",
                 member.endpoint
@@ -147,7 +147,7 @@ impl Gateway {
                 } else {
                     format!("too few of etcd_endpoints agree on one cluster; start or remove the others: {report}")
                 };
-                return Err(MachineError::TimedOut { patience: timeout, last: EtcdError::Unanswered(problem) }.into());
+                return Err(MachineError::TimedOut { timeout, last: EtcdError::NoResponse(problem) }.into());
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }

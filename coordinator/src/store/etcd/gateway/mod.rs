@@ -152,8 +152,7 @@ impl Gateway {
     /// Runs a machine to completion. Retries each of its transactions on one member after another, for up to `timeout`.
     ///
     /// # Errors
-    /// See [`MachineError`]. After [`MachineError::REVISION_DECREASED`], every call fails until
-    /// [`reset_highest_revision`](Self::reset_highest_revision) is called.
+    /// See [`MachineError`]. After [`MachineError::REVISION_DECREASED`], every call fails.
     pub async fn drive<M: Machine>(&self, machine: M, timeout: Duration) -> Result<M::Done, MachineError> {
         let started = Instant::now();
         // The driver wraps the machine. It decides when to retry, when to give up, and when to check for a rollback.
@@ -174,7 +173,7 @@ impl Gateway {
             let response = if may_send {
                 self.txn_at(cursor, &txn).await
             } else {
-                Err(EtcdError::Unanswered(ROLLBACK_CHECK_MESSAGE.to_owned()))
+                Err(EtcdError::NoResponse(ROLLBACK_CHECK_MESSAGE.to_owned()))
             };
 
             match &response {
@@ -197,9 +196,9 @@ impl Gateway {
             match next {
                 NextAction::Done(done) => return Ok(done),
                 // Send the machine's next transaction at once.
-                NextAction::Ask => {}
+                NextAction::Send => {}
                 // `Member::request` has already tried a new login, so a login failure also moves to the next member.
-                NextAction::AskAnother(pause) | NextAction::Login(pause) => {
+                NextAction::SendToNextEndpoint(pause) | NextAction::Login(pause) => {
                     self.fail_over_from(cursor);
                     tokio::time::sleep(pause).await;
                 }
@@ -241,7 +240,7 @@ impl Gateway {
 
     async fn txn_at(&self, cursor: usize, txn: &Txn) -> Result<TxnResponse, EtcdError> {
         let member = self.member(cursor)?;
-        let body = wire::encode(txn).map_err(|error| EtcdError::Unanswered(error.to_string()))?;
+        let body = wire::encode(txn).map_err(|error| EtcdError::NoResponse(error.to_string()))?;
         let body = self.pin.request(member, "kv/txn", body.into()).await?;
         let response = wire::decode(txn, &body).map_err(|error| RequestError::malformed(&member.endpoint, error))?;
         self.highest_revision.fetch_max(response.revision.0, Ordering::SeqCst);
@@ -251,12 +250,6 @@ impl Gateway {
     /// Returns the highest revision in any response so far.
     pub fn highest_revision(&self) -> Revision {
         Revision(self.highest_revision.load(Ordering::SeqCst))
-    }
-
-    /// Clears the highest revision and any detected rollback. Call it to accept an etcd that is known to be restored.
-    pub fn reset_highest_revision(&self) {
-        self.highest_revision.store(0, Ordering::SeqCst);
-        self.is_rolled_back.store(false, Ordering::SeqCst);
     }
 
     /// Blocks this client after a rollback. Returns a new client for the same etcd, with which the caller can still
@@ -296,7 +289,7 @@ impl Gateway {
 
     fn member(&self, cursor: usize) -> Result<&Arc<Member>, EtcdError> {
         let member = self.members.get(cursor % self.members.len().max(1));
-        member.ok_or_else(|| EtcdError::Unanswered("no etcd endpoint is configured; set etcd_endpoints".to_owned()))
+        member.ok_or_else(|| EtcdError::NoResponse("no etcd endpoint is configured; set etcd_endpoints".to_owned()))
     }
 
     /// Moves to the member after `cursor`, unless another request has already done so.

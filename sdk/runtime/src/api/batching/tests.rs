@@ -496,6 +496,6 @@ async fn queued_call_fails_at_its_deadline() {
     let api = CoordinatorApi { retry_limit: RetryLimit::Until(deadline), ..fixture.api.clone() };
     let name: ClientName = "a".parse().unwrap();
     let result = api.begin(&name, id(), &BeginRequest::default()).await;
-    assert!(matches!(result, Err(ApiError::Unanswered { .. })), "{result:?}");
+    assert!(matches!(result, Err(ApiError::Unavailable { .. })), "{result:?}");
     assert!(fixture.all_sent().await.is_empty());
 }

@@ -92,7 +92,7 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`]. `OVERLOADED` means that another backup is running.
     pub async fn backup(&self) -> Result<Backup, ApiError> {
-        let no_response = |cause| ApiError::Unanswered { call: CALL, attempts: 1, cause };
+        let no_response = |cause| ApiError::Unavailable { call: CALL, attempts: 1, cause };
         let candidates = self.endpoints.candidates(None);
         let endpoint =
             candidates.endpoints.first().ok_or_else(|| no_response(Cause::new("no coordinator URL is configured")))?;
@@ -106,7 +106,7 @@ impl CoordinatorApi {
         }
         let rejection = response::read(response).await.map_err(no_response)?;
         match rejection.body.problem() {
-            Some(problem) if problem.status == rejection.status => Err(ApiError::Refused(Box::new(problem))),
+            Some(problem) if problem.status == rejection.status => Err(ApiError::Rejected(Box::new(problem))),
             _ => Err(not_the_coordinator(CALL, &rejection)),
         }
     }

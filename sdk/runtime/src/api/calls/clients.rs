@@ -1,7 +1,7 @@
 //! Calls that open or create a client: the stable name under which a program runs its transactions, like Kafka's
 //! `transactional.id`. Each `open` grants a new epoch, which fences the process that had the previous one.
 
-use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest};
+use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenRequest, OpenResponse};
 
 use crate::{
     api::{
@@ -17,11 +17,11 @@ impl CoordinatorApi {
     ///
     /// # Errors
     /// See [`ApiError`].
-    pub async fn open(&self, client: &ClientName, request: &OpenRequest) -> Result<OpenAnswer, ApiError> {
-        let is_matching = |response: &OpenAnswer| response.unfinished.iter().all(|txn| txn.client_name == *client);
+    pub async fn open(&self, client: &ClientName, request: &OpenRequest) -> Result<OpenResponse, ApiError> {
+        let is_matching = |response: &OpenResponse| response.unfinished.iter().all(|txn| txn.client_name == *client);
         let post = self.post_request("open", format!("/v1/clients/{client}/open"), encode_body(request)?, &is_matching);
         let mut query = Vec::new();
-        push_query_param(&mut query, "ifEpoch", request.incarnation.required_epoch().as_ref());
+        push_query_param(&mut query, "ifEpoch", request.if_epoch.as_ref());
         self.send(Request { client: Some(client), query, ..post }).await
     }
 
@@ -31,8 +31,9 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn register_client(&self, client: &ClientName) -> Result<bool, ApiError> {
         // Only an unknown client has epoch 0, so this conditional `open` is rejected for any existing one.
-        let incarnation = Incarnation::new(uuid::Uuid::new_v4()).if_epoch(Some(Epoch::new(0)));
-        match self.open(client, &OpenRequest { create: true, ..OpenRequest::new(incarnation) }).await {
+        let incarnation = Incarnation::new(uuid::Uuid::new_v4());
+        let request = OpenRequest { create: true, if_epoch: Some(Epoch::new(0)), ..OpenRequest::new(incarnation) };
+        match self.open(client, &request).await {
             Err(error) if error.code() == Some(Code::Fenced) => Ok(false),
             opened => opened.map(|_| true),
         }

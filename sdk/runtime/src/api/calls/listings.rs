@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use ratified_protocol::{ClientItem, ClientName, List, PreservedOutcome, PreserverAnswer, Txn, TxnId, TxnState};
+use ratified_protocol::{ClientItem, ClientName, List, PreservedOutcome, PreserverResponse, Txn, TxnId, TxnState};
 
 use crate::{
     api::{
@@ -88,8 +88,8 @@ impl CoordinatorApi {
     ///
     /// # Errors
     /// See [`ApiError`].
-    pub async fn preserver(&self, client: &ClientName) -> Result<PreserverAnswer, ApiError> {
-        let is_matching = |response: &PreserverAnswer| response.client_name == *client;
+    pub async fn preserver(&self, client: &ClientName) -> Result<PreserverResponse, ApiError> {
+        let is_matching = |response: &PreserverResponse| response.client_name == *client;
         let request = self.get_request("preserver", format!("/v1/preserver/{client}"), &is_matching);
         self.send(Request { client: Some(client), ..request }).await
     }

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use ratified_protocol::{
-    AuditItem, ClusterAnswer, ConfigAnswer, EventItem, Feed, List, OverviewAnswer, ParticipantItem, StuckItem,
-    VersionAnswer,
+    AuditItem, ClusterResponse, ConfigResponse, EventItem, Feed, List, OverviewResponse, ParticipantItem, StuckItem,
+    VersionResponse,
 };
 use serde::de::DeserializeOwned;
 
@@ -131,7 +131,7 @@ impl CoordinatorApi {
     ///
     /// # Errors
     /// See [`ApiError`].
-    pub async fn overview(&self) -> Result<OverviewAnswer, ApiError> {
+    pub async fn overview(&self) -> Result<OverviewResponse, ApiError> {
         // Most responses must identify the coordinator's database in the `Ratified-Store` header. A coordinator that is
         // cut off from etcd cannot send it, but must still report its status. `config`, `version` and `cluster` waive
         // the header too.
@@ -143,7 +143,7 @@ impl CoordinatorApi {
     ///
     /// # Errors
     /// See [`ApiError`].
-    pub async fn config(&self) -> Result<ConfigAnswer, ApiError> {
+    pub async fn config(&self) -> Result<ConfigResponse, ApiError> {
         let request = self.get_request("config", "/v1/config".to_owned(), &|_| true);
         self.send(Request { requires_store_header: false, ..request }).await
     }
@@ -152,7 +152,7 @@ impl CoordinatorApi {
     ///
     /// # Errors
     /// See [`ApiError`].
-    pub async fn version(&self) -> Result<VersionAnswer, ApiError> {
+    pub async fn version(&self) -> Result<VersionResponse, ApiError> {
         let request = self.get_request("version", "/v1".to_owned(), &|_| true);
         self.send(Request { requires_store_header: false, ..request }).await
     }
@@ -161,7 +161,7 @@ impl CoordinatorApi {
     ///
     /// # Errors
     /// See [`ApiError`].
-    pub async fn cluster(&self) -> Result<ClusterAnswer, ApiError> {
+    pub async fn cluster(&self) -> Result<ClusterResponse, ApiError> {
         let request = self.get_request("cluster", "/v1/cluster".to_owned(), &|_| true);
         self.send(Request { requires_store_header: false, ..request }).await
     }

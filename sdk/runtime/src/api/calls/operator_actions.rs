@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http::Method;
 use ratified_protocol::{
-    AcceptRequest, ClientItem, ClientName, ForgetRequest, ParticipantAnswer, ParticipantName, ReinstateRequest,
+    AcceptRequest, ClientItem, ClientName, ForgetRequest, ParticipantName, ParticipantResponse, ReinstateRequest,
     ResolveRequest, RetireRequest, Txn, TxnId,
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -73,8 +73,8 @@ impl CoordinatorApi {
         &self,
         participant: &ParticipantName,
         request: &RetireRequest,
-    ) -> Result<ParticipantAnswer, ApiError> {
-        let is_matching = |response: &ParticipantAnswer| response.name == *participant && response.retired;
+    ) -> Result<ParticipantResponse, ApiError> {
+        let is_matching = |response: &ParticipantResponse| response.name == *participant && response.retired;
         self.send_action("retire", &participant_path(participant), Mode::Apply, request, &is_matching).await
     }
 
@@ -86,8 +86,8 @@ impl CoordinatorApi {
         &self,
         participant: &ParticipantName,
         request: &ReinstateRequest,
-    ) -> Result<ParticipantAnswer, ApiError> {
-        let is_matching = |response: &ParticipantAnswer| response.name == *participant && !response.retired;
+    ) -> Result<ParticipantResponse, ApiError> {
+        let is_matching = |response: &ParticipantResponse| response.name == *participant && !response.retired;
         self.send_action("reinstate", &participant_path(participant), Mode::Apply, request, &is_matching).await
     }
 
@@ -165,8 +165,8 @@ impl DryRun<'_> {
         &self,
         participant: &ParticipantName,
         request: &RetireRequest,
-    ) -> Result<ParticipantAnswer, ApiError> {
-        let is_matching = |response: &ParticipantAnswer| response.name == *participant && response.dry_run.is_some();
+    ) -> Result<ParticipantResponse, ApiError> {
+        let is_matching = |response: &ParticipantResponse| response.name == *participant && response.dry_run.is_some();
         self.0.send_action("retire", &participant_path(participant), Mode::DryRun, request, &is_matching).await
     }
 
@@ -178,8 +178,8 @@ impl DryRun<'_> {
         &self,
         participant: &ParticipantName,
         request: &ReinstateRequest,
-    ) -> Result<ParticipantAnswer, ApiError> {
-        let is_matching = |response: &ParticipantAnswer| response.name == *participant && response.dry_run.is_some();
+    ) -> Result<ParticipantResponse, ApiError> {
+        let is_matching = |response: &ParticipantResponse| response.name == *participant && response.dry_run.is_some();
         self.0.send_action("reinstate", &participant_path(participant), Mode::DryRun, request, &is_matching).await
     }
 }

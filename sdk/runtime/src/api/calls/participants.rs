@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use ratified_protocol::{ChecksAnswer, DecisionsAnswer, ParticipantName};
+use ratified_protocol::{ChecksResponse, DecisionsResponse, ParticipantName};
 
 use crate::{
     api::{
@@ -31,7 +31,7 @@ impl CoordinatorApi {
         participant: &ParticipantName,
         wait: Option<Duration>,
         after: Option<&str>,
-    ) -> Result<DecisionsAnswer, ApiError> {
+    ) -> Result<DecisionsResponse, ApiError> {
         let mut query = wait_query(wait);
         push_query_param(&mut query, "after", after.as_ref());
         let path = format!("/v1/participants/{participant}/decisions");
@@ -48,7 +48,7 @@ impl CoordinatorApi {
         group: &ParticipantName,
         wait: Option<Duration>,
         max: Option<u32>,
-    ) -> Result<ChecksAnswer, ApiError> {
+    ) -> Result<ChecksResponse, ApiError> {
         let mut query = wait_query(wait);
         push_query_param(&mut query, "max", max.as_ref());
         let path = format!("/v1/groups/{group}/checks");

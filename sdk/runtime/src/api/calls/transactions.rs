@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use http::Method;
 use ratified_protocol::{
-    AbortRequest, AckRequest, BatchAnswer, BatchRequest, BeginRequest, CheckRequest, ClientName, Code, CommitRequest,
+    AbortRequest, AckRequest, BatchRequest, BatchResponse, BeginRequest, CheckRequest, ClientName, Code, CommitRequest,
     Epoch, EpochRequest, Outcome, ParticipantName, PrepareRequest, Txn, TxnId, TxnState, Verdict,
 };
 
@@ -219,7 +219,7 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`]. OUTCOME_COMMITTED and OUTCOME_ABORTED mean that the opposite decision was already made.
     pub async fn check(&self, client: &ClientName, id: TxnId, request: &CheckRequest) -> Result<Txn, ApiError> {
-        let local_outcome = request.answer;
+        let local_outcome = request.verdict;
         let is_expected = move |state: TxnState| match local_outcome {
             Verdict::Commit => state.outcome() == Some(Outcome::Committed),
             Verdict::Abort => state.outcome() == Some(Outcome::Aborted),
@@ -233,9 +233,9 @@ impl CoordinatorApi {
     ///
     /// # Errors
     /// See [`ApiError`].
-    pub async fn batch(&self, client: &ClientName, request: &BatchRequest) -> Result<BatchAnswer, ApiError> {
+    pub async fn batch(&self, client: &ClientName, request: &BatchRequest) -> Result<BatchResponse, ApiError> {
         let operation_count = request.operations.len();
-        let is_matching = |response: &BatchAnswer| {
+        let is_matching = |response: &BatchResponse| {
             // There is one result for each operation, unless the batch has stopped early.
             let has_stopped_early = response.stopped_at.is_some() && response.results.len() < operation_count;
             if response.results.len() != operation_count && !has_stopped_early {

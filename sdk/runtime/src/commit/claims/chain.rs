@@ -18,7 +18,7 @@ use crate::{
     boxed::boxed,
     commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
     connector::{CommitOrder, Committed, TxnContext, erased::Handle},
-    error::{Cause, SinkError},
+    error::{Cause, CauseExt as _, SinkError},
 };
 
 /// How often an idle job checks its destination.

@@ -3,7 +3,7 @@
 //! A sink has one client at the coordinator for each *slot* (worker index), named `<sink>.<slot>`. After a scale-down,
 //! worker i of P also takes over every slot that equals i modulo P, and finishes its transactions.
 
-use ratified_protocol::{CheckpointId, ClientItem, ClientName, IdError, OpenAnswer, Txn, TxnId, TxnState};
+use ratified_protocol::{CheckpointId, ClientItem, ClientName, IdError, OpenResponse, Txn, TxnId, TxnState};
 
 use super::{ClientProgress, PreparedTxnOrigin, SnapshotShare};
 use crate::{
@@ -86,7 +86,7 @@ impl ClientProgress {
 }
 
 /// Returns the greatest transaction id that the coordinator has seen for the opened client. New ids must be greater.
-pub fn newest_known_id(opened: &OpenAnswer) -> Option<TxnId> {
+pub fn newest_known_id(opened: &OpenResponse) -> Option<TxnId> {
     opened.newest_txn_id.max(opened.evicted_through)
 }
 
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn the_newest_id_covers_both_begun_and_evicted_transactions() {
         let id = |last| TxnId::from_bytes([0, 0, 0, 0, 0, 0, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, last]).ok();
-        let mut opened = OpenAnswer::new(Epoch::FIRST);
+        let mut opened = OpenResponse::new(Epoch::FIRST);
         assert_eq!(newest_known_id(&opened), None);
         opened.evicted_through = id(1);
         assert_eq!(newest_known_id(&opened), id(1));

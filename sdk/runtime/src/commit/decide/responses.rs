@@ -86,7 +86,7 @@ pub fn interpret_keep_alive<T>(
 ) -> Result<KeepAliveResult, RuntimeError> {
     match response {
         Ok(_) => Ok(KeepAliveResult::Renewed),
-        Err(ApiError::Unanswered { .. }) => Ok(KeepAliveResult::Retry),
+        Err(ApiError::Unavailable { .. }) => Ok(KeepAliveResult::Retry),
         Err(error) => Err(RuntimeError::about_txn(client, id, error)),
     }
 }
@@ -99,7 +99,7 @@ mod tests {
     use crate::error::Cause;
 
     fn rejected<T>(code: Code) -> Result<T, ApiError> {
-        Err(ApiError::Refused(Box::new(Problem::new(code, "because"))))
+        Err(ApiError::Rejected(Box::new(Problem::new(code, "because"))))
     }
 
     fn client_and_id() -> (ClientName, TxnId) {
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn a_keep_alive_stops_the_writer_only_if_it_is_rejected() {
         let (client, id) = client_and_id();
-        let no_response = ApiError::Unanswered { call: "keep-alive", attempts: 1, cause: Cause::new("lost") };
+        let no_response = ApiError::Unavailable { call: "keep-alive", attempts: 1, cause: Cause::new("lost") };
         assert_eq!(interpret_keep_alive(&client, id, Ok(())).unwrap(), KeepAliveResult::Renewed);
         assert_eq!(interpret_keep_alive::<()>(&client, id, Err(no_response)).unwrap(), KeepAliveResult::Retry);
         let aborted = interpret_keep_alive::<()>(&client, id, rejected(Code::OutcomeAborted));

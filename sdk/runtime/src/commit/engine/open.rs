@@ -61,7 +61,7 @@ impl WorkerOpen<'_> {
         }
         let findings = match self.survey(&coordinator).await {
             // A restored store responds only to `open`, and no job runs on it before that.
-            Err(RuntimeError::Coordinator(ApiError::StoreChanged { .. } | ApiError::Refused(_))) => return Ok(()),
+            Err(RuntimeError::Coordinator(ApiError::StoreChanged { .. } | ApiError::Rejected(_))) => return Ok(()),
             findings => findings?,
         };
         check_restore(&self.recovery.rules, &findings)?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ratified_protocol::{ClientName, Epoch, Incarnation, TxnId};
+use ratified_protocol::{ClientName, Epoch, Incarnation, OpenRequest, TxnId};
 use uuid::Uuid;
 
 use crate::{
@@ -27,8 +27,8 @@ pub(crate) struct OpenContext {
     pub(crate) pending: Arc<dyn PendingStore>,
     /// The deadline of the whole `open`, once the sink is connected.
     pub(crate) limit: RetryLimit,
-    /// Lets the coordinator recognize a repeated `open` request.
-    pub(crate) incarnation: Incarnation,
+    /// The incarnation and the condition of the `open` request, which stay the same when it is repeated.
+    pub(crate) request: OpenRequest,
 }
 
 impl OpenContext {
@@ -37,11 +37,11 @@ impl OpenContext {
         builder.sink.capabilities().services.catch_up(client).await;
         let limit = builder.settings.open_limit();
         let DynSinkBuilder { sink, pending, settings, .. } = builder;
-        let incarnation = match &settings.opener {
-            Some(opener) => opener.next_incarnation(),
-            None => Incarnation::new(Uuid::new_v4()),
+        let request = match &settings.opener {
+            Some(opener) => opener.next_request(),
+            None => OpenRequest::new(Incarnation::new(Uuid::new_v4())),
         };
-        Ok(Self { session, settings, sink, pending, limit, incarnation })
+        Ok(Self { session, settings, sink, pending, limit, request })
     }
 
     pub(crate) fn new_claim(&self, client: &ClientName, epoch: Epoch) -> Arc<WriterClaim> {

@@ -130,7 +130,7 @@ impl Finisher {
     pub(crate) fn explain(&self, error: RuntimeError) -> RuntimeError {
         let is_late = matches!(
             error,
-            RuntimeError::Coordinator(ApiError::Unanswered { .. })
+            RuntimeError::Coordinator(ApiError::Unavailable { .. })
                 | RuntimeError::Sink { error: SinkError::Retry { .. }, .. }
         );
         if !is_late || self.remaining.is_empty() {

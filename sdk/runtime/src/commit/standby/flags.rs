@@ -179,6 +179,7 @@ impl FlagStore {
             create: owner.is_some(),
             owner,
             generation: None,
+            if_epoch: None,
         };
         if let Err(error) =
             coordinator.with_deadline(Instant::now() + DASHBOARD_TIMEOUT).open(&self.client, &request).await

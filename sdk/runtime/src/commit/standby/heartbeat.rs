@@ -21,14 +21,14 @@ use crate::{
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a process has a heartbeat. Release 0.6.0 waits for any of them.
+/// Why a process has a heartbeat.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Role {
     #[default]
     Owner,
     Command,
-    /// A copy of a paused job holds back the copies of 0.6.0, which ignore the pause itself.
+    /// Written by paused copies of 0.7.0 and 0.8.0, and only read since. It does not hold the job.
     Paused,
 }
 
@@ -65,7 +65,6 @@ pub(super) fn wall_time() -> WallTime {
 
 /// Beats until it is released. Dropping it leaves the record, as a crash does.
 pub(crate) struct Heartbeat {
-    role: Role,
     stop: oneshot::Sender<()>,
     removed: oneshot::Receiver<()>,
     _task: OwnedTask,
@@ -98,7 +97,6 @@ impl Record {
 
     /// Continues after a first beat.
     pub(super) fn keep_beating(mut self, timing: Timing) -> Heartbeat {
-        let role = self.value.role;
         let (stop, mut stopped) = oneshot::channel();
         let (report, removed) = oneshot::channel();
         let task = OwnedTask::spawn(async move {
@@ -119,17 +117,13 @@ impl Record {
                 let _ = report.send(());
             }
         });
-        Heartbeat { role, stop, removed, _task: task }
+        Heartbeat { stop, removed, _task: task }
     }
 }
 
 impl Heartbeat {
-    pub(crate) const fn role(&self) -> Role {
-        self.role
-    }
-
     pub(crate) async fn release(self) {
-        let Self { stop, removed, _task, .. } = self;
+        let Self { stop, removed, _task } = self;
         let _ = stop.send(());
         if !matches!(timeout(RELEASE_TIMEOUT, removed).await, Ok(Ok(()))) {
             tracing::warn!("cannot remove the job's heartbeat; a standby takes over after its timeout");

@@ -200,11 +200,6 @@ impl Replicas {
         self.signs.is_claimed()
     }
 
-    /// Starts a heartbeat, whatever other processes do.
-    pub(crate) async fn announce(&self, role: Role) -> Result<Heartbeat, RuntimeError> {
-        self.announce_as(new_key(), role, None).await
-    }
-
     /// Starts the heartbeat of the command with this name.
     pub(crate) async fn announce_command(&self, name: &str) -> Result<Heartbeat, RuntimeError> {
         self.announce_as(new_key(), Role::Command, Some(name.to_owned())).await

@@ -23,7 +23,7 @@ pub fn json_line<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Result
     Ok(())
 }
 
-/// A record as JSON, for [`Capabilities::record_content`](crate::Capabilities::record_content).
+/// A record as JSON, for [`Capabilities::record_content`](crate::author::Capabilities::record_content).
 pub fn json_content<T: Serialize>(record: &T) -> Option<Vec<u8>> {
     serde_json::to_vec(record).ok()
 }

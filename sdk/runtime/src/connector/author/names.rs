@@ -8,7 +8,7 @@ use thiserror::Error;
 /// The maximum length of a target name. It keeps file names below 255 bytes.
 pub const MAX_TARGET_CHARS: usize = 128;
 /// The maximum length of a file extension.
-pub const MAX_EXTENSION_CHARS: usize = 16;
+pub(crate) const MAX_EXTENSION_CHARS: usize = 16;
 
 /// An invalid name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]

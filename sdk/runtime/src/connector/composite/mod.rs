@@ -6,7 +6,7 @@
 //! * Members are published one after another, in the order they were added. After a crash, the retried commit completes
 //!   the rest.
 //! * In a job that commits directly, the first member that can decide does so, and is published first. The others stage.
-//! * Each member needs its own [location](crate::Capabilities::places), because all see the same client and transaction
+//! * Each member needs its own [location](crate::author::Capabilities::places), because all see the same client and transaction
 //!   id. This is checked at build and at open.
 //! * Transactions store member names. Finish pending transactions before removing or renaming a member. Adding one is
 //!   always safe.
@@ -28,14 +28,14 @@
 //! # let _ = sink; Ok(()) }
 //! ```
 
-mod committer;
+pub(crate) mod committer;
 mod failures;
-mod handle;
+pub(crate) mod handle;
 mod member;
-mod names;
+pub(crate) mod names;
 #[cfg(test)]
 mod tests;
-mod writer;
+pub(crate) mod writer;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,11 +51,12 @@ use crate::{
     error::SinkError,
 };
 
+pub(crate) use self::{
+    committer::CompositeCommitter, handle::CompositeHandle, names::MemberName, writer::CompositeWriter,
+};
 pub use self::{
-    committer::CompositeCommitter,
-    handle::{CompositeHandle, MAX_HANDLE_BYTES},
-    names::{CompositeError, MAX_MEMBERS, MAX_NAME_CHARS, MemberName},
-    writer::CompositeWriter,
+    handle::MAX_HANDLE_BYTES,
+    names::{CompositeError, MAX_MEMBERS, MAX_NAME_CHARS},
 };
 
 /// Several sinks that commit together. See the [module documentation](self).
@@ -158,8 +159,6 @@ impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
         all.iter_mut().skip_while(|one| !one.holds_transaction).skip(1).for_each(|one| one.services.always_stage());
         all.into_iter().reduce(Capabilities::merge).unwrap_or_default()
     }
-
-    crate::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<CompositeWriter<R>, SinkError> {
         let mut writers = Vec::with_capacity(self.members.len());

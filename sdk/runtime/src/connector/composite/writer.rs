@@ -11,7 +11,7 @@ use super::{
     member::MemberWriter,
 };
 use crate::{
-    connector::{SinkWriter, TxnContext, WriterCapabilities},
+    connector::{SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks},
     error::{ErrorScope, SinkError},
 };
 
@@ -80,6 +80,54 @@ impl<R: Send + 'static> SinkWriter for CompositeWriter<R> {
         self.write_borrowed(txn, handle, &mut records).await
     }
 
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut CompositeHandle) -> Result<(), SinkError> {
+        let flushed = self.with_handles(handle)?.into_iter().map(|(member, handle)| async move {
+            let flushed = member.pre_commit(txn, handle).await;
+            (member.name().clone(), flushed)
+        });
+        let mut failures = Failures::default();
+        for (name, flushed) in join_all(flushed).await {
+            failures.note(&name, flushed);
+        }
+        failures.before_decision()?;
+        handle.check_size().map_err(|error| error.or_scope(ErrorScope::Capacity))
+    }
+
+    async fn decide(&mut self, txn: &TxnContext, handle: &CompositeHandle) -> Result<(), SinkError> {
+        let member = self.decider.and_then(|index| self.members.get_mut(index));
+        let Some((part, member)) = member.and_then(|member| Some((handle.get(member.name())?, member))) else {
+            return Err(SinkError::unusable("no member of this writer commits directly"));
+        };
+        let decided = member.decide(txn, part).await;
+        named(member.name(), decided)
+    }
+
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> WriterHooks for CompositeWriter<R> {
+    fn capabilities(&self) -> WriterCapabilities {
+        let members = self.members.iter().map(|member| member.capabilities());
+        members.reduce(WriterCapabilities::merge).unwrap_or_default()
+    }
+
+    fn is_full(&self) -> bool {
+        self.members.iter().any(|member| member.is_full())
+    }
+
+    fn staged_bytes(&self) -> u64 {
+        self.members.iter().map(|member| member.staged_bytes()).sum()
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> WriterRecordHooks for CompositeWriter<R> {
     async fn write_borrowed(
         &mut self,
         txn: &TxnContext,
@@ -130,44 +178,7 @@ impl<R: Send + 'static> SinkWriter for CompositeWriter<R> {
         Ok(Ok(()))
     }
 
-    fn capabilities(&self) -> WriterCapabilities {
-        let members = self.members.iter().map(|member| member.capabilities());
-        members.reduce(WriterCapabilities::merge).unwrap_or_default()
-    }
-
-    crate::deprecated_flags!(writer);
-
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut CompositeHandle) -> Result<(), SinkError> {
         undo(txn, self.with_handles(handle)?).await
-    }
-
-    fn is_full(&self) -> bool {
-        self.members.iter().any(|member| member.is_full())
-    }
-
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut CompositeHandle) -> Result<(), SinkError> {
-        let flushed = self.with_handles(handle)?.into_iter().map(|(member, handle)| async move {
-            let flushed = member.pre_commit(txn, handle).await;
-            (member.name().clone(), flushed)
-        });
-        let mut failures = Failures::default();
-        for (name, flushed) in join_all(flushed).await {
-            failures.note(&name, flushed);
-        }
-        failures.before_decision()?;
-        handle.check_size().map_err(|error| error.or_scope(ErrorScope::Capacity))
-    }
-
-    async fn decide(&mut self, txn: &TxnContext, handle: &CompositeHandle) -> Result<(), SinkError> {
-        let member = self.decider.and_then(|index| self.members.get_mut(index));
-        let Some((part, member)) = member.and_then(|member| Some((handle.get(member.name())?, member))) else {
-            return Err(SinkError::unusable("no member of this writer commits directly"));
-        };
-        let decided = member.decide(txn, part).await;
-        named(member.name(), decided)
-    }
-
-    fn staged_bytes(&self) -> u64 {
-        self.members.iter().map(|member| member.staged_bytes()).sum()
     }
 }

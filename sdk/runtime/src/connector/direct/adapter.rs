@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     connector::{
-        Capabilities, CommitOrder, Decider, Place, TwoPhaseSink, TxnContext,
+        Capabilities, CapabilitiesExt as _, CommitOrder, Decider, Place, TwoPhaseSink, TxnContext,
         author::{Spool, Version},
     },
     error::SinkError,
@@ -154,7 +154,7 @@ impl<S: DirectSink> Direct<S> {
         self.write_ahead.as_ref().ok_or_else(|| {
             SinkError::unusable(format!(
                 "cannot stage records for {} without a spool; add .write_ahead(Spool::directory(path)) to the sink, or \
-                 Spool::store(store) if the job has no disk. Only a job's first sink commits directly, and Job::new needs direct_commit(true) for that",
+                 Spool::store(store) if the job has no disk. Only a job's first sink commits directly, and a JobSinkBuilder needs direct_commit(true) for that",
                 self.sink().destination()
             ))
         })
@@ -176,7 +176,10 @@ impl<S: DirectSink> Direct<S> {
     /// Whether the target was recreated between these ids. A sink may start or stop reporting ids.
     pub(super) async fn is_recreated(&self, earlier: Option<&str>, present: Option<&str>) -> Result<bool, SinkError> {
         match earlier.zip(present) {
-            Some((earlier, present)) if earlier != present => Ok(!self.sink().is_other_target(earlier).await?),
+            Some((earlier, present)) if earlier != present => match self.sink().hooks() {
+                Some(hooks) => Ok(!hooks.is_other_target(earlier).await?),
+                None => Ok(true),
+            },
             _ => Ok(false),
         }
     }
@@ -251,7 +254,9 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
     }
 
     async fn committer(&self) -> Result<Self::Committer, SinkError> {
-        self.sink().resolve_targets().await?;
+        if let Some(hooks) = self.sink().hooks() {
+            hooks.resolve_targets().await?;
+        }
         Ok(DirectCommitter(Arc::new(self.share())))
     }
 
@@ -271,6 +276,4 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
             .push(Arc::new(move |client| Box::pin(markers.clone().remove_if_empty(client))));
         capabilities
     }
-
-    crate::deprecated_flags!(sink);
 }

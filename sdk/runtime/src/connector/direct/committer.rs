@@ -12,7 +12,7 @@ use super::{
     state::{Commit, Proof, State},
 };
 use crate::{
-    connector::{Claims, Committed, SinkCommitter, TxnContext, author::Newest},
+    connector::{Claims, Committed, SinkCommitter, TxnContext, author::Newest, hooks::target_id},
     error::SinkError,
 };
 
@@ -129,10 +129,7 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
         if handle.target.is_some()
             && self
                 .0
-                .is_recreated(
-                    handle.target.as_deref(),
-                    self.0.sink().target_id_for(txn.client.as_str()).await?.as_deref(),
-                )
+                .is_recreated(handle.target.as_deref(), target_id(self.0.sink(), txn.client.as_str()).await?.as_deref())
                 .await?
         {
             let (place, id, client) = (self.0.place(), txn.txn_id, &txn.client);

@@ -18,6 +18,22 @@ use super::{
 };
 use crate::error::SinkError;
 
+/// What the value of a marker says about its client's output.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MarkerSummary {
+    /// Drawn when the marker was created. A backup of the marker has the same id.
+    pub id: u128,
+    /// The recent commits, ascending.
+    pub commits: Vec<TxnId>,
+    /// Whether the client has earlier commits too.
+    pub has_earlier_commits: bool,
+    /// The [target id](super::DirectSink::target_id) at the last direct commit.
+    pub target_id: Option<String>,
+    /// The [targets](crate::author::Capabilities::targets) of the last run. Empty unless the job keeps its state in the destination.
+    pub targets: Vec<String>,
+}
+
 /// Conflicts in a row before the caller's own retry policy takes over.
 pub(super) const MAX_CONFLICTS: usize = 8;
 
@@ -74,7 +90,10 @@ impl<S: DirectSink> Markers<S> {
         if stored.is_some_and(|Stored { state, .. }| !state.claim_keys().is_empty() || !state.txns().is_empty()) {
             return Ok(());
         }
-        self.sink.remove_marker(client.as_str()).await
+        match self.sink.hooks() {
+            Some(hooks) => hooks.remove_marker(client.as_str()).await,
+            None => Ok(()),
+        }
     }
 
     /// Reads the marker for a write, and creates it if necessary. The caller holds `writing`.

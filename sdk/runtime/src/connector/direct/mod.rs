@@ -72,23 +72,28 @@
 mod adapter;
 mod claims;
 mod committer;
-mod markers;
-mod positions;
+pub(crate) mod markers;
+pub(crate) mod positions;
 mod state;
 mod write_ahead;
-mod writer;
+pub(crate) mod writer;
 
+use self::markers::MarkerSummary;
 use async_trait::async_trait;
-use ratified_protocol::TxnId;
 
 pub use self::{
     adapter::{Direct, DirectHandle},
     committer::DirectCommitter,
+};
+pub(crate) use self::{
     positions::{CommittedPosition, Positions},
     writer::DirectWriter,
 };
-pub use super::author::Spool;
-use crate::{connector::Capabilities, error::SinkError};
+pub use super::author::spool::Spool;
+use crate::{
+    connector::{Capabilities, DirectHooks},
+    error::SinkError,
+};
 
 /// A compare-and-set of one stored text. It is part of the transaction that [`DirectSink::commit`] commits.
 #[derive(Debug, Clone, Copy)]
@@ -100,24 +105,8 @@ pub struct Marker<'a> {
     pub previous: Option<&'a str>,
     /// The new value: ASCII text, usually a few KiB and at most 1 MiB.
     pub value: &'a str,
-    /// Set if the transaction decides a checkpoint, and the sink [tracks the position](Capabilities::tracks_position).
+    /// Set if the transaction decides a checkpoint, and the sink tracks the position.
     pub positions: Option<&'a Positions>,
-}
-
-/// What the value of a marker says about its client's output.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MarkerSummary {
-    /// Drawn when the marker was created. A backup of the marker has the same id.
-    pub id: u128,
-    /// The recent commits, ascending.
-    pub commits: Vec<TxnId>,
-    /// Whether the client has earlier commits too.
-    pub has_earlier_commits: bool,
-    /// The [target id](DirectSink::target_id) at the last direct commit.
-    pub target_id: Option<String>,
-    /// The [targets](Capabilities::targets) of the last run. Empty unless the job keeps its state in the destination.
-    pub targets: Vec<String>,
 }
 
 impl<'a> Marker<'a> {
@@ -149,7 +138,7 @@ impl<'a> Marker<'a> {
         serde_json::from_str::<state::State>(value).ok()?.position()
     }
 
-    /// The job's records in the value of a marker, for [`Capabilities::other_records`].
+    /// The job's records in the value of a marker, for another kind of sink that takes the job over.
     ///
     /// # Errors
     /// The value is not the marker of this key.
@@ -209,39 +198,6 @@ pub trait DirectSink: Send + Sync + 'static {
     /// [`SinkError::Retry`] is retried. Never return `None` for a failed read.
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError>;
 
-    /// Looks up facts that [`capabilities`](Self::capabilities) reports from then on, such as the name under which a target was
-    /// recorded. It is called before a client is opened or inspected, and must write nothing. The default does nothing.
-    ///
-    /// # Errors
-    /// [`SinkError::Retry`] is retried.
-    async fn resolve_targets(&self) -> Result<(), SinkError> {
-        Ok(())
-    }
-
-    /// Like [`begin`](Self::begin), for the transaction whose commit decides a checkpoint. The sink may add the objects of
-    /// [`StateStore::put_for_commit`](crate::job::StateStore::put_for_commit) to it. The default calls `begin`.
-    ///
-    /// # Errors
-    /// As for `begin`.
-    async fn begin_deciding(&self, key: &str) -> Result<Self::Transaction, SinkError> {
-        self.begin(key).await
-    }
-
-    /// Like [`begin_deciding`](Self::begin_deciding), on condition that the marker still has this value and the target this
-    /// [id](Self::target_id). A sink that checks both while it begins saves two reads per commit.
-    ///
-    /// Return `None` if either differs, or after any error. The SDK then reads them, and calls `begin_deciding`. That is the default.
-    async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<Self::Transaction> {
-        let _ = (key, marker, target_id);
-        None
-    }
-
-    /// Reports the position from which a deciding transaction continues, before its first write. It is called only if
-    /// the sink [tracks the position](Capabilities::tracks_position). The default does nothing.
-    fn begins_at(&self, transaction: &mut Self::Transaction, position: &CommittedPosition) {
-        let _ = (transaction, position);
-    }
-
     /// Like [`write`](Self::write), inside a savepoint. A job calls this after a rejection, and then finds each rejected record
     /// without repeating its transaction. The default calls `write`.
     ///
@@ -292,38 +248,14 @@ pub trait DirectSink: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Like [`target_id`](Self::target_id), for a sink that keeps that id with the marker of this key. It is called after
-    /// [`marker`](Self::marker). The default calls `target_id`.
-    ///
-    /// # Errors
-    /// [`SinkError::Retry`] is retried.
-    async fn target_id_for(&self, key: &str) -> Result<Option<String>, SinkError> {
-        let _ = key;
-        self.target_id().await
-    }
-
-    /// Whether an earlier [`target_id`](Self::target_id) is that of a table which the program no longer names. The job then
-    /// continues in the present table, instead of reporting it as recreated. Default: `false`.
-    ///
-    /// # Errors
-    /// [`SinkError::Retry`] is retried.
-    async fn is_other_target(&self, id: &str) -> Result<bool, SinkError> {
-        let _ = id;
-        Ok(false)
-    }
-
-    /// Removes a marker that the `reset` command has emptied, with whatever retains it. The default does nothing.
-    ///
-    /// # Errors
-    /// The command fails, and can be repeated.
-    async fn remove_marker(&self, key: &str) -> Result<(), SinkError> {
-        let _ = key;
-        Ok(())
-    }
-
     /// The sink's ordering and preferred checkpoint size. [`Direct`] adds the [`destination`](Self::destination), and
     /// [prompt](crate::CheckpointHint::is_prompt) commits unless the hint has an interval.
     fn capabilities(&self) -> Capabilities {
         Capabilities::default()
+    }
+
+    /// For the built-in sinks. Leave the default.
+    fn hooks(&self) -> Option<&dyn DirectHooks<Record = Self::Record, Transaction = Self::Transaction>> {
+        None
     }
 }

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use crate::connector::position::{Checkpoint, PositionError, decode_position};
 
-/// How a commit moves its client. See [`Capabilities::tracks_position`](crate::Capabilities::tracks_position).
+/// How a commit moves its client. See [`Capabilities::tracks_position`](crate::spi::CapabilitiesExt::tracks_position).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Positions {
     pub(crate) previous: Option<Vec<u8>>,
@@ -29,7 +29,7 @@ impl Positions {
     }
 }
 
-/// A client's position when a transaction begins. See [`DirectSink::begins_at`](super::DirectSink::begins_at).
+/// A client's position when a transaction begins. See [`DirectSink::begins_at`](crate::spi::DirectHooks::begins_at).
 /// The default is the start of the input.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CommittedPosition(pub(crate) Option<Arc<[u8]>>);

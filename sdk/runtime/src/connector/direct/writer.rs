@@ -13,8 +13,9 @@ use super::{
 };
 use crate::{
     connector::{
-        CommitRecord, SinkWriter, TxnContext, WriterCapabilities,
+        CommitRecord, SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks,
         author::{Current, Stage},
+        hooks::{begin_deciding, target_id},
     },
     error::{Certainty, SinkError},
 };
@@ -78,10 +79,10 @@ impl<S: DirectSink> Direct<S> {
         let _writing = self.markers.writing.lock().await;
         let (base, mut transaction) = match self.begin_after_own_write(txn).await {
             Some(begun) => begun,
-            None => (self.read_base(txn).await?, self.sink().begin_deciding(client.as_str()).await?),
+            None => (self.read_base(txn).await?, begin_deciding(self.sink(), client.as_str()).await?),
         };
-        if let Some(position) = &txn.committed {
-            self.sink().begins_at(&mut transaction, position);
+        if let Some((position, hooks)) = txn.committed.as_ref().zip(self.sink().hooks()) {
+            hooks.begins_at(&mut transaction, position);
         }
         let handle =
             self.handle(Some(base.state.id), base.state.target.clone(), Mode::Direct { revision: base.state.revision });
@@ -94,14 +95,17 @@ impl<S: DirectSink> Direct<S> {
     async fn begin_after_own_write(&self, txn: &TxnContext) -> Option<(Stored, S::Transaction)> {
         let base = self.markers.local(&txn.client, |local| local.written.take())?;
         txn.record.as_ref()?.check(&base.state.claim_keys()).ok()?;
-        let transaction =
-            self.sink().begin_if_unchanged(txn.client.as_str(), &base.text, base.state.target.as_deref()).await?;
+        let transaction = self
+            .sink()
+            .hooks()?
+            .begin_if_unchanged(txn.client.as_str(), &base.text, base.state.target.as_deref())
+            .await?;
         Some((base, transaction))
     }
 
     async fn read_base(&self, txn: &TxnContext) -> Result<Stored, SinkError> {
         let mut base = self.markers.read_or_create(&txn.client).await?;
-        let target = self.sink().target_id_for(txn.client.as_str()).await?;
+        let target = target_id(self.sink(), txn.client.as_str()).await?;
         // The commit fails unless the marker is still the one that passes these checks.
         if let Some(record) = &txn.record {
             record.check(&base.state.claim_keys())?;
@@ -123,7 +127,7 @@ impl<S: DirectSink> Direct<S> {
             self.markers.read(&txn.client).await?.map(|stored| stored.state.id)
         };
         let spooling = self.spool()?.begin(txn);
-        let target = self.sink().target_id_for(txn.client.as_str()).await?;
+        let target = target_id(self.sink(), txn.client.as_str()).await?;
         let handle = self.handle(marker, target, Mode::Spooled(spooling.spooled()));
         Ok((Open::Spooling(spooling), handle))
     }
@@ -171,6 +175,53 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
         self.write_borrowed(txn, handle, &mut records).await
     }
 
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut DirectHandle) -> Result<(), SinkError> {
+        let prepared = match self.current.take(txn)? {
+            Stage::Open(open) => self.direct.prepare(txn, handle, open).await,
+            Stage::Prepared(prepared) => Ok(prepared),
+        };
+        // The failure has dropped the transaction, so a retry cannot succeed.
+        self.current.put(prepared.map(Stage::Prepared).map_err(|error| with_certainty(error, Certainty::Indeterminate)))
+    }
+
+    async fn decide(&mut self, txn: &TxnContext, _: &DirectHandle) -> Result<(), SinkError> {
+        let Stage::Prepared(Some(Live { transaction, base, registration })) = self.current.take(txn)? else {
+            return Err(SinkError::unusable(format!("{} is not a prepared direct transaction", txn.txn_id)));
+        };
+        let mut next = self.direct.with_commit(txn, base.state, 0).await?;
+        next.change_claims(&txn.record.iter().flat_map(|record| record.changes()).collect());
+        let committed =
+            self.direct.markers.commit(&txn.client, transaction, &base.text, next, txn.positions.as_deref()).await;
+        drop(registration);
+        committed
+    }
+
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl<S: DirectSink> WriterHooks for DirectWriter<S> {
+    fn capabilities(&self) -> WriterCapabilities {
+        // Publishing changes the marker, so it must end before the next direct transaction begins.
+        WriterCapabilities::default().reads_earlier_commits(self.decides || self.direct.has_trial)
+    }
+
+    fn is_full(&self) -> bool {
+        matches!(self.current.open(), Some(Open::Live(live)) if self.direct.sink().is_full(&live.transaction))
+    }
+
+    fn staged_bytes(&self) -> u64 {
+        self.spooled_bytes
+    }
+}
+
+#[async_trait]
+impl<S: DirectSink> WriterRecordHooks for DirectWriter<S> {
     async fn write_borrowed(
         &mut self,
         txn: &TxnContext,
@@ -206,40 +257,4 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
             }
         }
     }
-
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut DirectHandle) -> Result<(), SinkError> {
-        let prepared = match self.current.take(txn)? {
-            Stage::Open(open) => self.direct.prepare(txn, handle, open).await,
-            Stage::Prepared(prepared) => Ok(prepared),
-        };
-        // The failure has dropped the transaction, so a retry cannot succeed.
-        self.current.put(prepared.map(Stage::Prepared).map_err(|error| with_certainty(error, Certainty::Indeterminate)))
-    }
-
-    async fn decide(&mut self, txn: &TxnContext, _: &DirectHandle) -> Result<(), SinkError> {
-        let Stage::Prepared(Some(Live { transaction, base, registration })) = self.current.take(txn)? else {
-            return Err(SinkError::unusable(format!("{} is not a prepared direct transaction", txn.txn_id)));
-        };
-        let mut next = self.direct.with_commit(txn, base.state, 0).await?;
-        next.change_claims(&txn.record.iter().flat_map(|record| record.changes()).collect());
-        let committed =
-            self.direct.markers.commit(&txn.client, transaction, &base.text, next, txn.positions.as_deref()).await;
-        drop(registration);
-        committed
-    }
-
-    fn capabilities(&self) -> WriterCapabilities {
-        // Publishing changes the marker, so it must end before the next direct transaction begins.
-        WriterCapabilities::default().reads_earlier_commits(self.decides || self.direct.has_trial)
-    }
-
-    fn is_full(&self) -> bool {
-        matches!(self.current.open(), Some(Open::Live(live)) if self.direct.sink().is_full(&live.transaction))
-    }
-
-    fn staged_bytes(&self) -> u64 {
-        self.spooled_bytes
-    }
-
-    crate::deprecated_flags!(writer);
 }

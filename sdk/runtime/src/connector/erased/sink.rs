@@ -10,12 +10,12 @@ use super::{AnyBlockFormat, AnyHandle, Batch, BatchSize, Erased, Handle, typed};
 use crate::{
     connector::{
         Capabilities, Claims, Committed, Decider, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
-        WriterCapabilities,
+        WriterCapabilities, hooks,
     },
     error::SinkError,
 };
 
-/// The records that a batch was staged without, by index. See `SinkWriter::try_write_except`.
+/// The records that a batch was staged without, by index. See `WriterRecordHooks::try_write_except`.
 pub(crate) type Rejected = Vec<(usize, SinkError)>;
 
 /// See [`TwoPhaseSink`].
@@ -91,8 +91,14 @@ pub(crate) fn erase_sink<S: TwoPhaseSink>(sink: Arc<S>) -> Arc<dyn DynSink> {
     Arc::new(Erased(sink))
 }
 
-fn erase_writer<W: SinkWriter<Handle: AnyHandle>>(writer: W) -> Box<dyn DynWriter> {
-    Box::new(Erased(writer))
+struct ErasedWriter<W> {
+    writer: W,
+    has_record_hooks: bool,
+}
+
+fn erase_writer<W: SinkWriter<Handle: AnyHandle>>(mut writer: W) -> Box<dyn DynWriter> {
+    let has_record_hooks = writer.record_hooks().is_some();
+    Box::new(ErasedWriter { writer, has_record_hooks })
 }
 
 #[async_trait]
@@ -102,7 +108,8 @@ impl<S: TwoPhaseSink> DynSink for Erased<Arc<S>> {
     }
 
     fn measure(&self, records: &Batch) -> BatchSize {
-        BatchSize::of(records.as_slice(), |record| self.0.record_size(record))
+        let hooks = self.0.record_hooks();
+        BatchSize::of(records.as_slice(), |record| hooks?.record_size(record))
     }
 
     fn block_format(&self) -> Option<AnyBlockFormat> {
@@ -123,17 +130,19 @@ impl<S: TwoPhaseSink> DynSink for Erased<Arc<S>> {
 }
 
 #[async_trait]
-impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
+impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for ErasedWriter<W> {
     fn capabilities(&self) -> WriterCapabilities {
-        self.0.capabilities()
+        let capabilities = self.writer.hooks().capabilities();
+        // A wrapper may forward the inner writer's capabilities without its `undo_write`.
+        capabilities.can_undo(capabilities.can_undo && self.has_record_hooks)
     }
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<Handle, SinkError> {
-        self.0.begin(txn).await.map(Handle::new)
+        self.writer.begin(txn).await.map(Handle::new)
     }
 
     async fn write(&mut self, txn: &TxnContext, handle: &mut Handle, records: Batch) -> Result<(), SinkError> {
-        self.0.write(txn, handle.typed_mut(), records.into_vec()).await
+        self.writer.write(txn, handle.typed_mut(), records.into_vec()).await
     }
 
     async fn write_borrowed(
@@ -144,17 +153,18 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
     ) -> Result<(), SinkError> {
         if let Some(blocks) = records.blocks() {
             let blocks = blocks.to_vec();
-            return self.0.write_blocks(txn, handle.typed_mut(), &blocks).await;
+            let hooks = self.writer.record_hooks().ok_or_else(hooks::cannot_write_blocks)?;
+            return hooks.write_blocks(txn, handle.typed_mut(), &blocks).await;
         }
-        self.0.write_borrowed(txn, handle.typed_mut(), records.as_vec()).await
+        hooks::write_borrowed(&mut self.writer, txn, handle.typed_mut(), records.as_vec()).await
     }
 
     fn check_record(&mut self, record: &dyn Any) -> Result<(), SinkError> {
-        self.0.check_record(typed(record))
+        hooks::check_record(&mut self.writer, typed(record))
     }
 
     fn accepts_all(&mut self, records: &mut Batch) -> bool {
-        self.0.accepts_all(records.as_slice())
+        self.writer.record_hooks().is_some_and(|hooks| hooks.accepts_all(records.as_slice()))
     }
 
     async fn try_write(
@@ -164,22 +174,24 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
         records: &mut Batch,
         rejected: Option<&mut Rejected>,
     ) -> Result<Result<(), SinkError>, SinkError> {
-        match rejected {
-            Some(rejected) => self.0.try_write_except(txn, handle.typed_mut(), records.as_vec(), rejected).await,
-            None => self.0.try_write(txn, handle.typed_mut(), records.as_vec()).await,
+        match self.writer.record_hooks().zip(rejected) {
+            Some((hooks, rejected)) => {
+                hooks.try_write_except(txn, handle.typed_mut(), records.as_vec(), rejected).await
+            }
+            None => hooks::try_write(&mut self.writer, txn, handle.typed_mut(), records.as_vec()).await,
         }
     }
 
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError> {
-        self.0.undo_write(txn, handle.typed_mut()).await
+        hooks::undo_write(&mut self.writer, txn, handle.typed_mut()).await
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError> {
-        self.0.pre_commit(txn, handle.typed_mut()).await
+        self.writer.pre_commit(txn, handle.typed_mut()).await
     }
 
     async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError> {
-        self.0.decide(txn, handle.typed()).await
+        self.writer.decide(txn, handle.typed()).await
     }
 
     fn has_other_parts(&self) -> bool {
@@ -187,11 +199,11 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
     }
 
     fn is_full(&self) -> bool {
-        self.0.is_full()
+        self.writer.hooks().is_full()
     }
 
     fn staged_bytes(&self) -> u64 {
-        self.0.staged_bytes()
+        self.writer.hooks().staged_bytes()
     }
 }
 

@@ -57,10 +57,10 @@ pub(crate) trait DynSource: Send {
     fn measure(&self, records: &Batch) -> BatchSize;
     fn split_records(&mut self, is_split: bool);
     fn describe(&self, position: &Position) -> String;
-    fn describe_in_full(&self, position: &Position) -> String;
+    fn describe_in_full(&mut self, position: &Position) -> String;
     async fn acknowledge(&mut self, position: &Position) -> Result<(), Cause>;
     fn exclude(&mut self, own: &OwnFiles);
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<Position>>>;
+    fn lag_probe(&mut self) -> Option<Arc<dyn LagProbe<Position>>>;
     async fn relocate(
         &mut self,
         request: &Relocate,
@@ -68,7 +68,7 @@ pub(crate) trait DynSource: Send {
     ) -> Result<Option<Relocation<Position>>, Cause>;
     async fn can_replay(&mut self, from: Option<&Position>, to: &Position) -> Result<Replay, Cause>;
     fn pass_unreadable(&mut self, letter: &DeadLetter);
-    fn partition_runs(&self, records: &Batch) -> Vec<PartitionRun>;
+    fn partition_runs(&mut self, records: &Batch) -> Vec<PartitionRun>;
     fn restore_choices(&mut self, committed: Option<&Position>) -> Vec<String>;
     fn note_dead_letter(&mut self, index: u64, reason: String);
     fn line_sample(&mut self) -> Option<&mut LineSample>;
@@ -117,7 +117,8 @@ impl<Src: Source> DynSource for Erased<Src> {
     }
 
     async fn preview(&mut self, committed: &Position, max_records: usize) -> Result<Batch, Cause> {
-        self.0.preview(committed.typed(), max_records).await.map(Batch::new)
+        let Some(hooks) = self.0.record_hooks() else { return Ok(Batch::new(Vec::<Src::Record>::new())) };
+        hooks.preview(committed.typed(), max_records).await.map(Batch::new)
     }
 
     async fn read(&mut self, max_records: usize) -> Result<DynRead, Cause> {
@@ -129,7 +130,8 @@ impl<Src: Source> DynSource for Erased<Src> {
         max_records: usize,
         format: &AnyBlockFormat,
     ) -> Result<(DynRead, Option<usize>), Cause> {
-        Ok(match self.0.read_blocks(max_records, typed(&**format)).await? {
+        let Some(hooks) = self.0.record_hooks() else { return Ok((self.read(max_records).await?, None)) };
+        Ok(match hooks.read_blocks(max_records, typed(&**format)).await? {
             BlockRead::Encoded { inputs, blocks } => (DynRead::Records(Batch::of_blocks(blocks)), Some(inputs)),
             BlockRead::Plain(read) => (read.into(), None),
         })
@@ -183,8 +185,9 @@ impl<Src: Source> DynSource for Erased<Src> {
         self.0.describe(position.typed())
     }
 
-    fn describe_in_full(&self, position: &Position) -> String {
-        self.0.describe_in_full(position.typed())
+    fn describe_in_full(&mut self, position: &Position) -> String {
+        let in_full = self.0.hooks().describe_in_full(position.typed());
+        in_full.unwrap_or_else(|| self.describe(position))
     }
 
     async fn acknowledge(&mut self, position: &Position) -> Result<(), Cause> {
@@ -192,11 +195,11 @@ impl<Src: Source> DynSource for Erased<Src> {
     }
 
     fn exclude(&mut self, own: &OwnFiles) {
-        self.0.exclude(own);
+        self.0.hooks().exclude(own);
     }
 
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<Position>>> {
-        Some(Arc::new(Erased(self.0.lag_probe()?)))
+    fn lag_probe(&mut self) -> Option<Arc<dyn LagProbe<Position>>> {
+        Some(Arc::new(Erased(self.0.hooks().lag_probe()?)))
     }
 
     async fn relocate(
@@ -215,27 +218,27 @@ impl<Src: Source> DynSource for Erased<Src> {
     }
 
     async fn can_replay(&mut self, from: Option<&Position>, to: &Position) -> Result<Replay, Cause> {
-        self.0.can_replay(from.map(Position::typed), to.typed()).await
+        self.0.hooks().can_replay(from.map(Position::typed), to.typed()).await
     }
 
     fn pass_unreadable(&mut self, letter: &DeadLetter) {
-        self.0.pass_unreadable(letter);
+        self.0.hooks().pass_unreadable(letter);
     }
 
-    fn partition_runs(&self, records: &Batch) -> Vec<PartitionRun> {
-        self.0.partition_runs(records.as_slice())
+    fn partition_runs(&mut self, records: &Batch) -> Vec<PartitionRun> {
+        self.0.record_hooks().map(|hooks| hooks.partition_runs(records.as_slice())).unwrap_or_default()
     }
 
     fn restore_choices(&mut self, committed: Option<&Position>) -> Vec<String> {
-        self.0.restore_choices(committed.map(Position::typed))
+        self.0.hooks().restore_choices(committed.map(Position::typed))
     }
 
     fn note_dead_letter(&mut self, index: u64, reason: String) {
-        self.0.note_dead_letter(index, reason);
+        self.0.hooks().note_dead_letter(index, reason);
     }
 
     fn line_sample(&mut self) -> Option<&mut LineSample> {
-        self.0.line_sample()
+        self.0.hooks().line_sample()
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Batch, Cause> {
@@ -243,11 +246,11 @@ impl<Src: Source> DynSource for Erased<Src> {
     }
 
     fn clear_cache(&mut self) {
-        self.0.clear_cache();
+        self.0.hooks().clear_cache();
     }
 
     fn disconnect(&mut self) {
-        self.0.disconnect();
+        self.0.hooks().disconnect();
     }
 
     async fn release(&mut self, committed: Option<&Position>) -> Result<(), Cause> {

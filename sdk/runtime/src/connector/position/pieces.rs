@@ -5,7 +5,7 @@ use std::{ops::Range, panic::catch_unwind};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{decode_value, write};
-use crate::connector::author::cpu;
+use crate::connector::cpu;
 
 /// A value of up to this size is deserialized whole.
 const MAX_WHOLE_BYTES: usize = if cfg!(test) { 256 } else { 4 << 20 };

@@ -24,8 +24,9 @@ use super::{
 use crate::{
     connector::{
         Claims, Committed, SinkCommitter, TxnContext,
-        author::{FileError, Found, at, blocking, checksum, claims_in_directory, compare_file, lost, not_as_staged},
+        author::{FileError, Found, at, blocking, checksum, claims_in_directory, compare_file, lost},
     },
+    disk::not_as_staged,
     error::SinkError,
 };
 

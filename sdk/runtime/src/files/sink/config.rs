@@ -200,14 +200,6 @@ impl<R> FileSinkBuilder<R> {
         self
     }
 
-    /// Sets the write buffer size, 1 to [`MAX_BUFFER_BYTES`]. A buffer may exceed it by one record, and a second buffer
-    /// may be in flight.
-    #[must_use]
-    pub fn buffer_bytes(mut self, bytes: usize) -> Self {
-        self.buffer_bytes = bytes;
-        self
-    }
-
     /// Sets the size above which an encoded record, including its line end, is rejected: 1 to [`MAX_RECORD_BYTES`].
     ///
     /// The default is 1 MiB, or 64 MiB for dead letters and for a job that reads Pulsar. JSON escaping can enlarge text
@@ -279,6 +271,21 @@ impl<R: Send + 'static> IntoSink for FileSinkBuilder<R> {
 /// Returns `value` if it is between 1 and `max`. `key` names the setting in the error.
 fn check_range(key: &'static str, value: usize, max: usize) -> Result<usize, FileSinkError> {
     if (1..=max).contains(&value) { Ok(value) } else { Err(FileSinkError::OutOfBounds { key, max }) }
+}
+
+/// The options of a [`FileSinkBuilder`] that only tests need.
+pub trait FileSinkTuning: Sized {
+    /// Sets the write buffer size, 1 to [`MAX_BUFFER_BYTES`]. A buffer may exceed it by one record, and a second buffer
+    /// may be in flight.
+    #[must_use]
+    fn buffer_bytes(self, bytes: usize) -> Self;
+}
+
+impl<R> FileSinkTuning for FileSinkBuilder<R> {
+    fn buffer_bytes(mut self, bytes: usize) -> Self {
+        self.buffer_bytes = bytes;
+        self
+    }
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ impl Disk {
     /// Makes the renames of a commit, or the removals of an abort, durable. A failed sync makes the sink unusable: the
     /// kernel reports the failure only once, so a retry could succeed without having written anything.
     pub(super) fn sync_outcome(&self, path: &Path) -> Result<(), SinkError> {
-        self.sync_dir(path).or_else(|error| self.failed_sync.judge(error))
+        self.sync_dir(path).or_else(|error| self.failed_sync.classify(error))
     }
 
     /// Creates the root and the client's staging directory, and makes them durable.

@@ -92,7 +92,7 @@ mod tests {
     use ratified_protocol::Epoch;
 
     use super::*;
-    use crate::connector::{Slot, TxnContext, author::MAX_TARGET_CHARS};
+    use crate::connector::{Slot, TxnContext, author::names::MAX_TARGET_CHARS};
 
     const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
 

@@ -36,17 +36,17 @@
 // 3. Commit. The committer verifies every file, renames each into the root, and syncs the directories (`committer.rs`).
 //    An abort removes the staged files instead.
 
-mod committer;
-mod config;
-mod disk;
-mod handle;
+pub(crate) mod committer;
+pub(crate) mod config;
+pub(crate) mod disk;
+pub(crate) mod handle;
 mod names;
 mod read;
 mod staged;
 mod synced_files;
 #[cfg(test)]
 mod tests;
-mod writer;
+pub(crate) mod writer;
 
 use std::{fmt, path::Path, sync::Arc};
 
@@ -57,24 +57,24 @@ use self::{
     disk::Disk,
 };
 use crate::{
-    connector::{Capabilities, Place, TwoPhaseSink, author::claims_in_directory},
+    connector::{
+        Capabilities, CapabilitiesExt as _, Place, SinkRecordHooks, TwoPhaseSink, author::claims_in_directory,
+    },
     error::SinkError,
     job::StateDirectory,
 };
 
-pub use crate::connector::author::{MAX_TARGET_CHARS, Partition, TargetName};
+pub use crate::connector::author::names::{MAX_TARGET_CHARS, TargetName};
 
-pub use self::disk::FileStep;
+pub(crate) use self::disk::FileStep;
+pub(crate) use self::{committer::FileCommitter, handle::FileHandle, writer::FileWriter};
 pub use self::{
-    committer::FileCommitter,
     config::{
         DEFAULT_BUFFER_BYTES, DEFAULT_MAX_RECORD_BYTES, DEFAULT_MAX_TARGETS, FileSinkBuilder, MAX_BUFFER_BYTES,
         MAX_RECORD_BYTES, MAX_TARGETS,
     },
-    handle::FileHandle,
     names::FileSinkError,
     read::{FilePart, parts, read_target},
-    writer::FileWriter,
 };
 
 /// The directory in the root for the state of jobs that keep it in their destination.
@@ -135,17 +135,21 @@ impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
         }
     }
 
-    crate::deprecated_flags!(sink);
-
-    fn record_size(&self, record: &R) -> Option<crate::connector::RecordSize> {
-        self.settings.record_size.map(|size| size(record))
-    }
-
     async fn writer(&self) -> Result<FileWriter<R>, SinkError> {
         Ok(FileWriter::new(self.settings.clone(), self.disk.clone()))
     }
 
     async fn committer(&self) -> Result<FileCommitter, SinkError> {
         Ok(FileCommitter::new(self.disk.clone()))
+    }
+
+    fn record_hooks(&self) -> Option<&dyn SinkRecordHooks<Self::Record>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> SinkRecordHooks<R> for FileSink<R> {
+    fn record_size(&self, record: &R) -> Option<crate::connector::RecordSize> {
+        self.settings.record_size.map(|size| size(record))
     }
 }

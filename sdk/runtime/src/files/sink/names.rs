@@ -23,14 +23,6 @@ pub enum FileSinkError {
     /// A target name or extension is invalid.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// No longer returned.
-    #[deprecated(since = "0.2.0", note = "reported as `Name`")]
-    #[error("invalid target name; use 1 to 128 characters of A-Z a-z 0-9 . _ : @ ~ -")]
-    Target,
-    /// No longer returned.
-    #[deprecated(since = "0.2.0", note = "reported as `Name`")]
-    #[error("invalid file extension; use 1 to 16 letters and digits")]
-    Extension,
     /// A setting is out of range.
     #[error("{key} must be between 1 and {max}")]
     OutOfBounds {
@@ -181,7 +173,7 @@ mod tests {
     use ratified_protocol::Epoch;
 
     use super::*;
-    use crate::connector::author::{MAX_EXTENSION_CHARS, MAX_TARGET_CHARS};
+    use crate::connector::author::names::{MAX_EXTENSION_CHARS, MAX_TARGET_CHARS};
 
     const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
 

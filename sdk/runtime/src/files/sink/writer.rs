@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     connector::{
-        SinkWriter, TxnContext,
+        SinkWriter, TxnContext, WriterHooks, WriterRecordHooks,
         author::{Current, FileError, Stage, TargetName, blocking},
     },
     error::SinkError,
@@ -148,6 +148,35 @@ impl<R: Send + 'static> SinkWriter for FileWriter<R> {
         self.write_borrowed(txn, handle, &mut records).await
     }
 
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut FileHandle) -> Result<(), SinkError> {
+        let parts = match self.current.take(txn)? {
+            Stage::Open(staging) => staging.seal(self.disk.clone()).await,
+            // A repeated call returns the same handle.
+            Stage::Prepared(parts) => Ok(parts),
+        };
+        if let Ok(parts) = &parts {
+            *handle = FileHandle::of(parts.clone());
+        }
+        self.current.put(parts.map(Stage::Prepared))
+    }
+
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> WriterHooks for FileWriter<R> {
+    fn staged_bytes(&self) -> u64 {
+        self.staged_bytes
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> WriterRecordHooks for FileWriter<R> {
     async fn write_borrowed(
         &mut self,
         txn: &TxnContext,
@@ -162,22 +191,6 @@ impl<R: Send + 'static> SinkWriter for FileWriter<R> {
     fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
         self.settings.partition_of(record).path()?;
         self.settings.append(record, &mut Vec::new()).map(drop)
-    }
-
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut FileHandle) -> Result<(), SinkError> {
-        let parts = match self.current.take(txn)? {
-            Stage::Open(staging) => staging.seal(self.disk.clone()).await,
-            // A repeated call returns the same handle.
-            Stage::Prepared(parts) => Ok(parts),
-        };
-        if let Ok(parts) = &parts {
-            *handle = FileHandle::of(parts.clone());
-        }
-        self.current.put(parts.map(Stage::Prepared))
-    }
-
-    fn staged_bytes(&self) -> u64 {
-        self.staged_bytes
     }
 }
 

@@ -15,7 +15,7 @@ use super::{
     typed::Demand,
 };
 use crate::{
-    connector::{BlockFormat, RecordSize, author::cpu},
+    connector::{BlockFormat, RecordSize, cpu},
     value::SharedText,
 };
 

@@ -1,13 +1,15 @@
 //! Runs a blocking file reader as the source of a job.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 use super::{
     FilePosition, FileSourceError,
     input::{Input, Tail},
+    relocate::FileLag,
     thread::FileThread,
 };
 use crate::{
+    connector::LagProbe,
     error::Cause,
     job::{Read, SourceCapabilities, SourceProgress},
     redact::escaped,
@@ -52,6 +54,10 @@ impl<R: Reader> Cursor<R> {
 
     pub(super) fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities::default().bounded(!self.tail.follow).can_rewind(true)
+    }
+
+    pub(super) fn lag_probe(&self) -> Arc<dyn LagProbe<FilePosition>> {
+        Arc::new(FileLag(self.path.clone(), self.tail))
     }
 
     pub(super) fn progress(&self) -> SourceProgress {
@@ -146,15 +152,8 @@ macro_rules! cursor_methods {
             self.cursor.position
         }
 
-        $crate::deprecated_flags!(source);
-
         fn progress(&self) -> $crate::job::SourceProgress {
             self.cursor.progress()
-        }
-
-        fn lag_probe(&self) -> Option<std::sync::Arc<dyn $crate::job::LagProbe<FilePosition>>> {
-            let probe = $crate::files::source::relocate::FileLag(self.cursor.path.clone(), self.cursor.tail);
-            Some(std::sync::Arc::new(probe))
         }
 
         fn describe(&self, position: &FilePosition) -> String {

@@ -29,7 +29,7 @@ const ENOUGH_LINES: u64 = 1000;
 /// * The file is UTF-8, although another encoding is set.
 ///
 /// Otherwise a malformed line is a dead letter. `encoding(TextEncoding::UTF_8)` skips the scan. So does a `CsvSource` or
-/// `LineSource` that is passed directly to `Job::new`.
+/// `LineSource` that is read outside a job, or through `CustomSource`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TextEncoding(&'static Encoding);
 

@@ -9,7 +9,7 @@ use std::{
 use thiserror::Error;
 
 use super::FilePosition;
-use crate::error::Cause;
+use crate::error::{Cause, CauseExt as _};
 
 const REMOVED: &str = "the file was removed or renamed before it was read to its end";
 
@@ -159,13 +159,11 @@ pub enum FileSourceError {
         lines: u64,
     },
     /// A partly read file of a directory is gone.
-    #[error("{}: {REMOVED}; restore it, or continue without its remaining records with accept_loss({position:?})", path.display())]
+    #[error("{}: {REMOVED}; restore it if you can", path.display())]
     #[non_exhaustive]
     Removed {
         /// The file.
         path: PathBuf,
-        /// The argument for [`accept_loss`](super::DirectorySource::accept_loss).
-        position: String,
     },
     /// A directory source cannot read or write its list of finished files.
     #[error("{}: cannot use the index of finished files: {why}", path.display())]
@@ -199,10 +197,7 @@ impl FileSourceError {
     pub(super) fn into_cause(self) -> Cause {
         match self {
             _ if self.is_temporary() => Cause::temporary(self),
-            Self::Removed { ref path, .. } => {
-                let summary = format!("{}: {REMOVED}; restore it if you can", path.display());
-                Cause::lost(self).with_summary(summary)
-            }
+            Self::Removed { .. } => Cause::lost(self),
             Self::Grown { .. } => Cause::new(self).with_remedy(
                 "To continue, cut the line back to that byte, or use `seek --to LINE`. That line's number writes its \
                  record again, and the next number loses the added bytes",

@@ -2,7 +2,6 @@
 
 use std::{marker::PhantomData, path::PathBuf, sync::Arc};
 
-use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -11,7 +10,7 @@ use super::{
 };
 use crate::{
     beginning::beginning,
-    job::{JobError, JobSource, Runner},
+    job::{JobHooks, JobInput, JobSource},
     value::{Json, LongNumbers, from_json},
 };
 
@@ -19,7 +18,7 @@ use crate::{
 const MAX_REASON_BYTES: usize = 1000;
 
 /// Reads a file with one JSON value per line, each as a `T`. Blank lines are skipped, and any other line that is not a `T`
-/// is an unreadable record. For `Job::new`, convert it to a [`FileSource`].
+/// is an unreadable record. To read it outside a job, convert it to a [`FileSource`].
 ///
 /// # Objects without line ends
 /// Objects may also follow each other on one line, as Firehose writes them, or be indented over several. Each is a record, and
@@ -159,14 +158,13 @@ impl<T: DeserializeOwned + 'static> From<JsonLinesSource<T>> for FileSource<T> {
     }
 }
 
-#[async_trait]
 impl<T: DeserializeOwned + Send + 'static> JobSource for JsonLinesSource<T> {
     type Source = FileSource<T>;
     type Value = T;
 
     file_record_methods!();
 
-    async fn run(self, job: Runner<FileSource<T>>) -> Result<(), JobError> {
-        JobSource::run(FileSource::from(self), job).await
+    fn into_input(self) -> JobInput<Self::Source> {
+        FileSource::from(self).hooked()
     }
 }

@@ -19,8 +19,9 @@ use super::{
     typed::{Decode, Decoder, Demand},
 };
 use crate::{
+    connector::{LagProbe, SourceHooks},
     error::Cause,
-    job::{JobError, JobSource, Read, Runner, Source, SourceCapabilities},
+    job::{JobHooks, JobInput, JobSource, Read, Source, SourceCapabilities},
 };
 
 /// A line of text.
@@ -164,11 +165,21 @@ impl Source for LineSource {
         self.cursor.capabilities()
     }
 
+    cursor_methods!();
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+impl SourceHooks<FilePosition> for LineSource {
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<FilePosition>>> {
+        Some(self.cursor.lag_probe())
+    }
+
     fn clear_cache(&mut self) {
         self.cursor.close();
     }
-
-    cursor_methods!();
 }
 
 impl From<LineSource> for FileSource<String> {
@@ -177,15 +188,14 @@ impl From<LineSource> for FileSource<String> {
     }
 }
 
-#[async_trait]
 impl JobSource for LineSource {
     type Source = FileSource<String>;
     type Value = String;
 
     file_record_methods!();
 
-    async fn run(self, job: Runner<FileSource<String>>) -> Result<(), JobError> {
-        JobSource::run(FileSource::from(self), job).await
+    fn into_input(self) -> JobInput<Self::Source> {
+        FileSource::from(self).hooked()
     }
 }
 

@@ -7,16 +7,17 @@ use percent_encoding::percent_decode_str;
 use super::facts::FileFacts;
 
 /// A directory named `name=value`.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct FolderColumn<'a> {
+    /// The folder.
     pub dir: &'a Path,
+    /// The column's name.
     pub name: String,
+    /// `None` for a null.
     pub value: Option<String>,
 }
 
 /// The `name=value` directories of a path, from the top. Of two with one name, the deeper counts.
-#[doc(hidden)]
 pub fn folder_columns(path: &Path) -> Vec<FolderColumn<'_>> {
     let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let mut columns = Vec::<FolderColumn<'_>>::new();

@@ -17,7 +17,6 @@ use super::{
 use crate::connector::RecordSize;
 
 /// Identifies the files of a format. Both functions block.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct RowLayout {
     /// With `true`, returns `None` instead of an error for a file that is still being written.
@@ -27,7 +26,6 @@ pub struct RowLayout {
 }
 
 /// What a file's metadata says.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct RowSummary {
     /// The number of rows.
@@ -37,7 +35,6 @@ pub struct RowSummary {
 }
 
 /// An open file.
-#[doc(hidden)]
 pub trait RowFile: Send + 'static {
     /// Consecutive rows.
     type Batch: Clone + Send + 'static;

@@ -25,12 +25,11 @@ use super::{
     thread::FileThread,
 };
 use crate::{
-    connector::OwnFiles,
-    connector::{BlockFormat, BlockRead, InputName, Replacement},
+    connector::{BlockFormat, BlockRead, InputName, LagProbe, OwnFiles, Replacement, SourceHooks, SourceRecordHooks},
     error::Cause,
     job::{
-        DeadLetter, JobError, JobSource, LineSample, Read, Relocate, Relocation, Replay, Runner, Source,
-        SourceCapabilities,
+        DeadLetter, JobError, JobHooks, JobInput, JobSource, LineSample, Read, Relocate, Relocation, Replay, Runner,
+        Source, SourceCapabilities, rejection::at_input,
     },
 };
 
@@ -151,8 +150,7 @@ impl<T: 'static> Reader for Decoder<T> {
 }
 
 /// A file whose records keep their original content, converted from a `CsvSource`, a
-/// [`JsonLinesSource`](super::JsonLinesSource) or a [`LineSource`](super::LineSource). `Job::named` converts them itself. With
-/// `Job::new`, pass `FileSource::from(source)`, and the transform receives a [`FileRecord`](super::FileRecord).
+/// [`JsonLinesSource`](super::JsonLinesSource) or a [`LineSource`](super::LineSource). A job converts them itself.
 ///
 /// # Reading
 /// * Lines end with `\n`, `\r\n` or `\r`. Only a `LineSource` returns blank lines.
@@ -290,7 +288,7 @@ impl<T: Send + 'static> FileSource<T> {
             }
             Some(FileSourceError::StrayQuote { path, line }) => {
                 let letter = DeadLetter::new(describe(path, *line), "", "it has an unmatched quote").with_line(*line);
-                error.at_input(letter)
+                at_input(error, letter)
             }
             _ => error,
         }
@@ -332,22 +330,8 @@ impl<T: Send + 'static> Source for FileSource<T> {
         Ok(())
     }
 
-    async fn preview(&mut self, committed: &FilePosition, max_records: usize) -> Result<Vec<FileRecord<T>>, Cause> {
-        let (Located { path, tail, format, .. }, end) = (self.located(), *committed);
-        let read = move || first_records(format(Input::open(&path, tail)?)?, &end, max_records);
-        FileThread::default().run(move || unless_unfit(read())).await
-    }
-
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
         self.read_as(max_records, None).await
-    }
-
-    async fn read_blocks(
-        &mut self,
-        max_records: usize,
-        format: &BlockFormat<FileRecord<T>>,
-    ) -> Result<BlockRead<FileRecord<T>>, Cause> {
-        self.read_as(max_records, Some(format.clone())).await.map(FileRecord::into_read)
     }
 
     async fn relocate(
@@ -361,6 +345,37 @@ impl<T: Send + 'static> Source for FileSource<T> {
         let planned = FileThread::default().run(move || Ok((file.relocate(&request, committed), file.sample))).await?;
         self.sample = planned.1;
         planned.0
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
+        self.text_columns.resolve().await?;
+        let path = self.cursor.path.clone();
+        let proof = letter::Proof::Sample(self.sample.clone());
+        let file = letter::LetterFile { path, encoding: self.cursor.tail.encoding, proof };
+        letter::parse(self.format.clone(), file, letter).await
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        self.cursor.capabilities().splits_records(self.batching.clone.is_some())
+    }
+
+    batching_methods!();
+
+    super::cursor::cursor_methods!();
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn SourceRecordHooks<Record = Self::Record, Position = Self::Position>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> SourceHooks<FilePosition> for FileSource<T> {
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<FilePosition>>> {
+        Some(self.cursor.lag_probe())
     }
 
     async fn can_replay(&mut self, from: Option<&FilePosition>, to: &FilePosition) -> Result<Replay, Cause> {
@@ -383,34 +398,42 @@ impl<T: Send + 'static> Source for FileSource<T> {
         self.text_columns.join(own);
     }
 
-    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
-        self.text_columns.resolve().await?;
-        let path = self.cursor.path.clone();
-        let proof = letter::Proof::Sample(self.sample.clone());
-        let file = letter::LetterFile { path, encoding: self.cursor.tail.encoding, proof };
-        letter::parse(self.format.clone(), file, letter).await
-    }
-
-    fn capabilities(&self) -> SourceCapabilities {
-        self.cursor.capabilities().splits_records(self.batching.clone.is_some())
-    }
-
-    batching_methods!();
     fn clear_cache(&mut self) {
         self.cursor.close();
         self.first_file = FirstFile::default();
     }
-
-    super::cursor::cursor_methods!();
 }
 
 #[async_trait]
+impl<T: Send + 'static> SourceRecordHooks for FileSource<T> {
+    async fn preview(&mut self, committed: &FilePosition, max_records: usize) -> Result<Vec<FileRecord<T>>, Cause> {
+        let (Located { path, tail, format, .. }, end) = (self.located(), *committed);
+        let read = move || first_records(format(Input::open(&path, tail)?)?, &end, max_records);
+        FileThread::default().run(move || unless_unfit(read())).await
+    }
+
+    async fn read_blocks(
+        &mut self,
+        max_records: usize,
+        format: &BlockFormat<FileRecord<T>>,
+    ) -> Result<BlockRead<FileRecord<T>>, Cause> {
+        self.read_as(max_records, Some(format.clone())).await.map(FileRecord::into_read)
+    }
+}
+
 impl<T: Send + 'static> JobSource for FileSource<T> {
     type Source = Self;
     type Value = T;
 
     file_record_methods!();
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> JobHooks for FileSource<T> {
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
         job.note_commits_in([self.path().with_file_name(".ratified")]);
         job.run(self).await

@@ -230,7 +230,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         loop {
             match request().await {
                 // The call has already retried with backoff until its own deadline, so no delay is needed here.
-                Err(error @ ApiError::Unanswered { .. }) => self.warn_no_response(&error),
+                Err(error @ ApiError::Unavailable { .. }) => self.warn_no_response(&error),
                 response => return response,
             }
         }

@@ -67,7 +67,7 @@ impl<S: TwoPhaseSink> Instance<S> {
                         });
                     }
                 }
-                Err(error @ ApiError::Unanswered { .. }) => self.warn_no_response(&error),
+                Err(error @ ApiError::Unavailable { .. }) => self.warn_no_response(&error),
                 Err(error) => return self.fail(error.into()),
             }
             tokio::time::sleep(jittered(MIN_POLL_INTERVAL.max(timeout / 4))).await;

@@ -2,15 +2,14 @@
 
 use std::{fmt::Debug, sync::Arc};
 
-use async_trait::async_trait;
 use ratified_protocol::ClientName;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::runner::Runner;
+use super::input::JobInput;
 use crate::{
     connector::TwoPhaseSink,
     error::Cause,
-    job::{ChannelSource, DeadLetter, JobError, MemorySource, PagedRecord, PagedSource, Source, StreamSource},
+    job::{ChannelSource, DeadLetter, MemorySource, PagedRecord, PagedSource, Source, StreamSource},
 };
 
 /// The role of a sink in its job.
@@ -19,9 +18,9 @@ use crate::{
 pub struct SinkContext {
     /// The job's name.
     pub job: ClientName,
-    /// Whether the sink receives dead letters. It then needs a [location](crate::Capabilities::places) apart from the output's.
+    /// Whether the sink receives dead letters. It then needs a [location](crate::author::Capabilities::places) apart from the output's.
     pub is_dead_letters: bool,
-    /// See [`JobSource::HAS_LARGE_RECORDS`].
+    /// Whether records of many megabytes are ordinary input.
     pub has_large_records: bool,
 }
 
@@ -65,16 +64,12 @@ pub type RecordOf<J> = <<J as JobSource>::Source as Source>::Record;
     note = "a typed source needs a record type that derives `serde::Deserialize`",
     note = "wrap your own `Source` in `CustomSource::new(source)`"
 )]
-#[async_trait]
 pub trait JobSource: Send + Sized + 'static {
     /// The source that the job reads; usually `Self`. After a [temporary](Cause::temporary) error, its next `seek` must
     /// reconnect.
     type Source: Source;
     /// The value that transforms receive.
     type Value: Send + 'static;
-
-    /// Whether records of many megabytes are ordinary input. A `FileSink` then raises its default size limit.
-    const HAS_LARGE_RECORDS: bool = false;
 
     /// Takes a record's value.
     ///
@@ -88,27 +83,8 @@ pub trait JobSource: Send + Sized + 'static {
     /// The dead letter of a rejected record, with its original content.
     fn dead_letter(record: &RecordOf<Self>, reason: String) -> DeadLetter;
 
-    /// A job never calls this.
-    #[doc(hidden)]
-    #[deprecated(since = "0.7.0", note = "implement `Source::record_id`")]
-    fn fingerprint(_record: &RecordOf<Self>) -> Option<u64> {
-        None
-    }
-
-    /// Runs the job, usually as `job.run(self).await`. A partitioned source calls [`Runner::run_split`] instead.
-    ///
-    /// # Errors
-    /// The job failed.
-    async fn run(self, job: Runner<Self::Source>) -> Result<(), JobError>;
-
-    /// Runs a [command](Runner::command) instead of the job. The default calls `run`, whose [`Runner::run`] then carries
-    /// out the command. A partitioned source passes all its partitions to [`Runner::operate`] instead.
-    ///
-    /// # Errors
-    /// The command failed.
-    async fn operate(self, job: Runner<Self::Source>) -> Result<(), JobError> {
-        self.run(job).await
-    }
+    /// Passes the source to its job, usually as `JobInput::new(self)`.
+    fn into_input(self) -> JobInput<Self::Source>;
 }
 
 /// Adapts any [`Source`] to the builder. Dead letters contain its records in `Debug` format.
@@ -130,7 +106,6 @@ impl<S: Source> CustomSource<S> {
 /// Implements [`JobSource`] for a source whose records are always readable.
 macro_rules! plain_records {
     (<$($parameter:ident),*> $outer:ty => $source:ty $(, $field:tt)?) => {
-        #[async_trait]
         impl<$($parameter),*> JobSource for $outer
         where
             $source: Source<Record: Debug>,
@@ -151,8 +126,8 @@ macro_rules! plain_records {
                 DeadLetter::new("", format!("{record:?}"), reason)
             }
 
-            async fn run(self, job: Runner<$source>) -> Result<(), JobError> {
-                job.run(self$(.$field)?).await
+            fn into_input(self) -> JobInput<$source> {
+                JobInput::new(self$(.$field)?)
             }
         }
     };
@@ -164,7 +139,6 @@ plain_records!(<R, P> ChannelSource<R, P> => ChannelSource<R, P>);
 
 macro_rules! paged_records {
     ($source:ident) => {
-        #[async_trait]
         impl<R, C> JobSource for $source<R, C>
         where
             R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
@@ -185,8 +159,8 @@ macro_rules! paged_records {
                 record.dead_letter(reason)
             }
 
-            async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
-                job.run(self).await
+            fn into_input(self) -> JobInput<Self> {
+                JobInput::new(self)
             }
         }
     };

@@ -7,23 +7,21 @@ use std::{
     time::Duration,
 };
 
-use ratified_protocol::TxnId;
-
 use super::{
     connectors::{IntoSink, JobSource, RecordOf, SinkContext},
     inline::Inline,
-    named::{DynJob, erase_job_source},
+    named::{DynJob, DynJobSource},
     pipeline::Steps,
 };
 use crate::{
     api::CoordinatorApi,
-    connector::{TwoPhaseSink, composite::Composite},
+    connector::{SinkRecordHooks, TwoPhaseSink, composite::Composite},
     job::{
         DeadLetter, DeadLetterBudget, Progress, Readiness, RetryPolicy, StateStore, StopHandle,
         commands::{Command, CommandOptions, CommandReport},
         rejects::JobSinks,
         run::{
-            launch::{EmbeddedLauncher, Service, connect},
+            launch::{EmbeddedLauncher, ProcessOptions, Service, connect},
             outcome::{RunError, Summary},
         },
         step::DynStep,
@@ -47,14 +45,18 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         inline: Option<Inline<RecordOf<J>, S::Record>>,
         sink: impl IntoSink<Sink = S>,
     ) -> Self {
+        let input = source.into_input();
+        let has_large_records = input.has_large_records;
         let steps = Box::new(move || DynStep::new(steps()));
         let sink = Box::new(|context: &SinkContext| {
-            let context = SinkContext { has_large_records: J::HAS_LARGE_RECORDS, ..context.clone() };
+            let context = SinkContext { has_large_records, ..context.clone() };
             let sink = sink.into_sink(&context)?;
-            let block_format = inline.zip(sink.block_format()).map(|(inline, format)| inline.into_format(format));
+            let block_format = inline
+                .zip(sink.record_hooks().and_then(SinkRecordHooks::block_format))
+                .map(|(inline, format)| inline.into_format(format));
             Ok(JobSinks::new(sink, block_format))
         });
-        Self { job: DynJob::new(name, erase_job_source(source), steps, sink), types: PhantomData }
+        Self { job: DynJob::new(name, DynJobSource::new::<J>(input), steps, sink), types: PhantomData }
     }
 
     /// Writes unreadable and rejected inputs to this sink. One decision commits the output and its letters, but the letters
@@ -99,7 +101,7 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     }
 
     /// Takes over the position and the state that the job has [kept in the destination](Self::state_in_destination) of another
-    /// sink, as when it changes from `PostgresSink` to `SqlxSink`. The job fences that sink's owner, and writes no record to it.
+    /// sink, as when it changes from `PostgresSink` to `SqlSink`. The job fences that sink's owner, and writes no record to it.
     ///
     /// One run is enough, and the call must be removed once the other sink's table is gone. A job with a state directory or a
     /// coordinator continues without this call, and ignores it.
@@ -222,7 +224,7 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     }
 
     /// The number of input rows per checkpoint, rounded up to a batch. Default: the sink's
-    /// [hint](crate::Capabilities::checkpoint_hint), or 100,000.
+    /// [hint](crate::author::Capabilities::checkpoint_hint), or 100,000.
     ///
     /// Unless you set this or `checkpoint_bytes`, the job adjusts the size:
     ///
@@ -261,8 +263,9 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     }
 
     /// Limits the memory for a checkpoint's outputs, which the job keeps in case the sink rejects one. Default: 20 MiB, or up
-    /// to 64 MiB for a sink that prefers large files. See also
-    /// [`Job::replay_buffer_bytes`](crate::job::Job::replay_buffer_bytes).
+    /// to 64 MiB for a sink that prefers large files. The size is estimated from the bytes read and staged.
+    /// At the limit, a job with dead letters checkpoints early. Any other job drops the outputs, and runs its steps again
+    /// if it needs them.
     ///
     /// A job keeps no outputs if its source can rewind and its only transforms are `parse`, `stateful` and pure ones. It reads
     /// a rejected checkpoint again instead.
@@ -301,11 +304,6 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self.sink_options(move |options| options.allow_new_targets(is_allowed))
     }
 
-    /// See [`SinkBuilder::accept_unknown_data_through`](crate::SinkBuilder::accept_unknown_data_through).
-    pub fn accept_unknown_data_through(self, newest: TxnId) -> Self {
-        self.sink_options(move |options| options.accept_unknown_data_through(newest))
-    }
-
     /// Changes deadlines, the pending store and the other options of [`SinkBuilder`](crate::SinkBuilder).
     ///
     /// For example, `.sink_options(|options| options.direct_commit(false))` makes the job stage its output.
@@ -317,7 +315,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self
     }
 
-    /// See [`Job::on_progress`](crate::job::Job::on_progress). Each split of a partitioned source reports separately.
+    /// Calls `observe` between batches, at most every 100 ms, and at the end of a successful run. It must not block. Each
+    /// split of a partitioned source reports separately.
     ///
     /// `run_cli()` shows a progress line itself if it runs on a terminal.
     pub fn on_progress(mut self, observe: impl FnMut(&Progress) + Send + 'static) -> Self {
@@ -349,20 +348,6 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self.job.process.readiness.clone()
     }
 
-    /// For the `ratified` crate, which alone links the coordinator.
-    #[doc(hidden)]
-    pub fn with_state_dir(mut self, dir: PathBuf, launcher: Option<EmbeddedLauncher>) -> Self {
-        (self.job.process.state_dir, self.job.process.launcher) = (Some(dir), launcher);
-        self
-    }
-
-    /// For the `ratified` crate: the metrics server.
-    #[doc(hidden)]
-    pub fn with_service(mut self, service: Service) -> Self {
-        self.job.process.service = Some(service);
-        self
-    }
-
     /// Runs until the input ends or the job is stopped. On success, all committed output is visible. After a temporary
     /// failure of the source, a sink or the coordinator, the job resumes from its last commit, with backoff.
     ///
@@ -392,5 +377,16 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     pub fn with_commands(mut self) -> Self {
         self.job.process.has_commands = true;
         self
+    }
+}
+
+impl<J: JobSource, S: TwoPhaseSink> ProcessOptions for JobBuilder<J, S> {
+    fn set_state_dir(&mut self, dir: PathBuf, launcher: Option<EmbeddedLauncher>) {
+        self.job.process.state_dir = Some(dir);
+        self.job.process.launcher = launcher;
+    }
+
+    fn set_service(&mut self, service: Service) {
+        self.job.process.service = Some(service);
     }
 }

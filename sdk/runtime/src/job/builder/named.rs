@@ -1,4 +1,4 @@
-//! A named job without its types: what [`JobBuilder`](super::JobBuilder) configures and runs.
+//! A job without its types: what [`JobBuilder`](super::JobBuilder) configures and runs.
 
 use std::{
     path::PathBuf,
@@ -10,6 +10,7 @@ use ratified_protocol::ClientName;
 
 use super::{
     connectors::{JobSource, SinkContext},
+    input::JobInput,
     runner::{DynRunner, Runner},
 };
 use crate::{
@@ -42,39 +43,26 @@ use crate::{
     warnings::reported,
 };
 
-/// See [`JobSource`].
-pub(super) trait DynJobSource: Send {
-    fn source_type(&self) -> SourceType;
-    fn run(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>>;
-    fn operate(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>>;
+/// A [`JobSource`] without its types.
+pub(super) struct DynJobSource {
+    source_type: SourceType,
+    /// Runs the job, or its command.
+    start: Box<dyn FnOnce(DynRunner) -> BoxFuture<'static, Result<(), JobError>> + Send>,
 }
 
-struct Erased<J>(J);
-
-pub(super) fn erase_job_source(source: impl JobSource) -> Box<dyn DynJobSource> {
-    Box::new(Erased(source))
-}
-
-impl<J: JobSource> DynJobSource for Erased<J> {
-    fn source_type(&self) -> SourceType {
-        SourceType {
+impl DynJobSource {
+    pub(super) fn new<J: JobSource>(input: JobInput<J::Source>) -> Self {
+        let source_type = SourceType {
             dead_letter: |record, reason| J::dead_letter(typed(record), redacted(reason, MAX_STORED_BYTES)),
             decode_position: Position::decoder::<J::Source>(),
             typed_report: |report| Arc::new(report.typed::<<J::Source as Source>::Position>()),
-        }
-    }
-
-    fn run(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>> {
-        self.0.run(Runner::new(job))
-    }
-
-    fn operate(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>> {
-        self.0.operate(Runner::new(job))
+        };
+        Self { source_type, start: Box::new(|job| (input.start)(Runner::new(job))) }
     }
 }
 
 pub(super) struct DynJob {
-    source: Box<dyn DynJobSource>,
+    source: DynJobSource,
     steps: DynSteps,
     /// The name and the sinks, or the first configuration error.
     configured: Result<(ClientName, JobSinks), RunError>,
@@ -86,12 +74,7 @@ pub(super) struct DynJob {
 type CreateSink<'a, T> = Box<dyn FnOnce(&SinkContext) -> Result<T, Cause> + 'a>;
 
 impl DynJob {
-    pub(super) fn new(
-        name: &str,
-        source: Box<dyn DynJobSource>,
-        steps: DynSteps,
-        sink: CreateSink<'_, JobSinks>,
-    ) -> Self {
+    pub(super) fn new(name: &str, source: DynJobSource, steps: DynSteps, sink: CreateSink<'_, JobSinks>) -> Self {
         let parsed = name.parse().map_err(|error| RunError::setup(format!("invalid job name {name:?}: {error}")));
         let configured = parsed.and_then(|name| {
             let context = SinkContext::new(name, false);
@@ -221,7 +204,7 @@ impl DynJob {
             let Context { options, is_embedded, state_dir, durable_dirs, stop, readiness } = context;
             let mut job = Definition {
                 name,
-                source_type: source.source_type(),
+                source_type: source.source_type,
                 steps,
                 sinks: Arc::new(sinks),
                 settings,
@@ -277,7 +260,7 @@ fn choose_state_store(
 
 /// A command leaves its result in the request.
 async fn run_source(
-    source: Box<dyn DynJobSource>,
+    source: DynJobSource,
     splits: Arc<Splits>,
     request: Option<Arc<Request>>,
     is_embedded: bool,
@@ -285,9 +268,9 @@ async fn run_source(
     let is_command = request.is_some();
     let runner = DynRunner::new(splits.clone(), request, is_embedded);
     if !is_command {
-        return splits.run(async { source.run(runner).await }).await;
+        return splits.run(async { (source.start)(runner).await }).await;
     }
-    match source.operate(runner).await {
+    match (source.start)(runner).await {
         Ok(()) => Ok(Summary::new(splits.job.name.clone())),
         Err(error) => Err(splits.explain(error).await),
     }

@@ -1,4 +1,4 @@
-//! [`JobSink::named`]: a sink for a program's own loop, set up like a named job.
+//! [`JobSink::named`]: a sink for a program's own loop, set up like a job.
 
 use std::{marker::PhantomData, path::PathBuf, sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::{
     error::Cause,
     job::{
         checks::diskless::{check_directories, check_standby},
-        run::launch::{EmbeddedLauncher, Process, connect},
+        run::launch::{EmbeddedLauncher, Process, ProcessOptions, Service, connect},
     },
     sink::{JobSink, JobSinkBuilder, OwnLoop, Start},
 };
@@ -105,14 +105,6 @@ impl<S: TwoPhaseSink> NamedSink<S> {
         self
     }
 
-    /// For the `ratified` crate, which alone links the coordinator.
-    #[doc(hidden)]
-    pub fn with_state_dir(mut self, dir: PathBuf, launcher: Option<EmbeddedLauncher>) -> Self {
-        self.process.state_dir = Some(dir);
-        self.process.launcher = launcher;
-        self
-    }
-
     /// Fences earlier owners of the name, and finishes their transactions.
     ///
     /// # Errors
@@ -131,6 +123,17 @@ impl<S: TwoPhaseSink> NamedSink<S> {
         open(self.configured, self.process, Start::FromDestination, self.is_standby.then_some(self.timing))
             .await
             .map(JobSink::new)
+    }
+}
+
+impl<S> ProcessOptions for NamedSink<S> {
+    fn set_state_dir(&mut self, dir: PathBuf, launcher: Option<EmbeddedLauncher>) {
+        self.process.state_dir = Some(dir);
+        self.process.launcher = launcher;
+    }
+
+    fn set_service(&mut self, service: Service) {
+        self.process.service = Some(service);
     }
 }
 
@@ -153,7 +156,7 @@ fn open(
         }
         let (options, embedded) = process.start().await.map_err(|error| RuntimeError::Setup(Cause::new(error)))?;
         let JobSinkBuilder { authority, pending, mut settings, .. } = options;
-        settings.opener = Some(Arc::new(Ownership::new(settings.owner.clone(), Arc::default(), None)));
+        settings.opener = Some(Arc::new(Ownership::new(Arc::default(), None)));
         let builder = DynSinkBuilder { sink, authority, pending, settings };
         match standby {
             Some(timing) => OwnLoop::open_in_turn(builder, client, start, timing).await,

@@ -13,19 +13,27 @@ use super::{
 use crate::{
     connector::{TwoPhaseSink, letter::Item},
     error::{BoxError, Cause},
-    job::{State, Step, Tick},
+    job::{State, Tick, step::Step},
     redact::{MAX_STORED_BYTES, redacted},
 };
 
 /// Creates the transform, once per split.
 pub(super) type Steps<J, V> = Box<dyn Fn() -> Step<RecordOf<J>, Item<V>> + Send + Sync>;
 
-/// A job without a source yet.
+/// A source, its transforms and a sink. Start with [`Job::named`].
+///
+/// The transforms are methods of [`Pipeline`], and the options are methods of [`JobBuilder`].
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct NamedJob(pub(super) String);
+pub struct Job(String);
 
-impl NamedJob {
+impl Job {
+    /// Starts building a job that registers itself, recovers from outages and stops gracefully on SIGTERM. The name
+    /// identifies its position, and must belong to this job permanently.
+    pub fn named(name: impl std::fmt::Display) -> Self {
+        Self(name.to_string())
+    }
+
     /// Sets the source.
     pub fn source<J: JobSource>(self, source: J) -> Pipeline<J, J::Value, true> {
         let steps = Box::new(|| Step::pure(value_of::<J>));
@@ -240,10 +248,13 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     /// Transforms each value with a state that commits atomically with the output and the source position. Changes to
     /// the state remain if the input is then rejected, and a temporary error restarts the job from its last commit.
     ///
+    /// The state starts as `St::default()`. The result must depend only on the state and the input, because the job may
+    /// restore the state and repeat calls.
+    ///
     /// An output may stem from many inputs, so the job passes or rejects each output by itself:
     ///
-    /// * If the sink rejects one, its dead letter holds that output, [as the sink shows it](crate::Capabilities::record_content).
-    ///   A sink without [`write_borrowed`](crate::SinkWriter::write_borrowed) stops the job if the call had other outputs.
+    /// * If the sink rejects one, its dead letter holds that output, [as the sink shows it](crate::author::Capabilities::record_content).
+    ///   A custom two-phase sink stops the job if the call had other outputs.
     /// * If a later step rejects one, that step has consumed it. The letter holds the step's error and the input, if any.
     pub fn stateful<St, U>(
         self,
@@ -260,7 +271,17 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     }
 
     /// Like [`stateful`](Self::stateful), and calls `on_timer` once per `period` and at the end of the input, to emit or
-    /// expire entries. See [`Step::stateful_with_timer`].
+    /// expire entries. Its outputs and its changes to the state commit together, exactly once. A rejected output becomes a
+    /// dead letter. Pass [`Duration::MAX`] for the final call alone.
+    ///
+    /// The timer fires between inputs, in these cases:
+    ///
+    /// * The wall clock passes a multiple of the period, also while the source is idle.
+    /// * The job restarts after it has missed one or more such times. The timer fires once.
+    /// * The input ends. A later run repeats that final call only after new input.
+    ///
+    /// Stopping the job does not fire the timer, and the state is kept for the next run. Each partition has its own timers,
+    /// which fire only while the job has that partition open.
     pub fn stateful_with_timer<St, U>(
         self,
         state: State<St>,

@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// A configured job that only lacks its source. See [`JobSource::run`](super::JobSource::run).
+/// A configured job that only lacks its source. See [`JobHooks::run`](super::JobHooks::run).
 pub struct Runner<Src> {
     inner: DynRunner,
     erase: fn(Src) -> Box<dyn DynSource>,
@@ -69,7 +69,7 @@ impl<Src> Runner<Src> {
         self.inner.is_embedded || !self.has_coordinator()
     }
 
-    /// Runs the sinks' [start checks](crate::Capabilities::start_check). A source that takes partitions from other
+    /// Runs the sinks' [start checks](crate::author::Capabilities::start_check). A source that takes partitions from other
     /// copies calls this first.
     ///
     /// # Errors
@@ -79,7 +79,7 @@ impl<Src> Runner<Src> {
     }
 
     /// Like [`destination`](Self::destination), but the same under every address of its
-    /// [system](crate::Capabilities::system_id). `None` if the sink cannot tell.
+    /// [system](crate::spi::CapabilitiesExt::system_id). `None` if the sink cannot tell.
     ///
     /// # Errors
     /// The sink is unreachable.
@@ -87,7 +87,7 @@ impl<Src> Runner<Src> {
         self.inner.destination_id().await
     }
 
-    /// Like [`destination_id`](Self::destination_id), with an id for each [target](crate::Capabilities::targets). A sink that
+    /// Like [`destination_id`](Self::destination_id), with an id for each [target](crate::author::Capabilities::targets). A sink that
     /// gains a target keeps the ids that it had.
     ///
     /// # Errors
@@ -101,7 +101,7 @@ impl<Src> Runner<Src> {
         self.inner.is_destination_empty().await
     }
 
-    /// See [`Capabilities::threads_per_client`](crate::Capabilities::threads_per_client).
+    /// See [`Capabilities::threads_per_client`](crate::spi::CapabilitiesExt::threads_per_client).
     pub fn threads_per_split(&self) -> usize {
         self.inner.splits.job.sinks.capabilities().threads_per_client
     }
@@ -138,7 +138,7 @@ impl<Src> Runner<Src> {
         self.inner.splits.stop.clone()
     }
 
-    /// Where the job's output goes; see [`Capabilities::destinations`](crate::Capabilities::destinations).
+    /// Where the job's output goes; see [`Capabilities::destinations`](crate::author::Capabilities::destinations).
     pub fn destination(&self) -> &str {
         &self.inner.destination
     }

@@ -15,7 +15,7 @@ pub(in crate::job) async fn check_redriven(builder: DynSinkBuilder, client: Clie
     let Some(coordinator) = builder.authority.coordinator() else { return Ok(()) };
     match boxed(client_item(coordinator, &client)).await {
         // A token that cannot see the client has not used it.
-        Ok(None) | Err(ApiError::Refused(_)) => return Ok(()),
+        Ok(None) | Err(ApiError::Rejected(_)) => return Ok(()),
         found => drop(found.map_err(RuntimeError::from)?),
     }
     match boxed(Inspector::new(&builder)).await?.inspect(&client).await?.problem {

@@ -35,12 +35,6 @@ impl Operator {
             return Err(JobError::Command(format!("{name} cannot pause, because {why}; stop all its copies instead")));
         }
         let owners = self.required_copies()?.replicas.alive(Role::Owner);
-        if owners.iter().any(|beat| beat.age().is_none()) && !self.request.options.is_forced {
-            return Err(JobError::Command(format!(
-                "the active copy of {name} is of release 0.6.0, which ignores a pause; deploy this version first. If that copy has \
-                 crashed, add --force"
-            )));
-        }
         let found = self.glance().await?;
         self.reject_if_running(&name, &found)?;
         self.report.changes.push(format!("{name}: {PAUSE_EFFECT}"));

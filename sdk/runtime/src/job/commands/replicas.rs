@@ -2,7 +2,7 @@
 //!
 //! 1. The command starts a heartbeat, so that no copy takes the job.
 //! 2. It changes the nonce. The owner then commits what it has read, and removes its heartbeat.
-//! 3. It fences an owner that keeps running, such as one of release 0.6.0.
+//! 3. It fences an owner that keeps running.
 //! 4. It inspects the job, and plans or applies its change.
 //! 5. It removes its heartbeat. If it is killed instead, the copies continue after their timeout.
 //!

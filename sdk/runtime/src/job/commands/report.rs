@@ -45,7 +45,7 @@ pub struct ClientStatus {
     pub claimed_by: Option<String>,
     /// For a job with a standby or parking: the owners whose last heartbeat is within the timeout, by this host's clock.
     pub active: Option<Vec<String>>,
-    /// The owners and commands that have a heartbeat, with its age. That of release 0.6.0 has no age, and counts as active.
+    /// The owners and commands that have a heartbeat, with its age. An old stored heartbeat may have none.
     pub heartbeats: Vec<(String, Option<Duration>)>,
     /// For a job with a standby or parking: the command that keeps the copies from running it, with its process.
     pub held_by: Option<String>,

@@ -139,13 +139,13 @@ impl Operator {
 
     async fn status_of(&mut self, inspector: Option<&Inspector>, mut part: Part) -> ClientStatus {
         let problem = self.problem_of(inspector, &mut part).await;
-        let (position, Part { client, source, found, .. }) = (part.position().ok(), part);
+        let (position, Part { client, mut source, found, .. }) = (part.position().ok(), part);
         let present = source
-            .as_ref()
+            .as_mut()
             .zip(position.as_ref().and_then(Option::as_ref))
             .map(|(source, at)| source.describe_in_full(at));
         let mut lag = SourceProgress::default();
-        if let Some((probe, position)) = source.and_then(|source| source.lag_probe()).zip(position) {
+        if let Some((probe, position)) = source.and_then(|mut source| source.lag_probe()).zip(position) {
             match tokio::time::timeout(STATUS_TIMEOUT, probe.lag(position.as_ref())).await {
                 Ok(Ok(measured)) => lag = measured,
                 Ok(Err(error)) => self.report.notes.push(format!("cannot measure the lag of {client}: {error}")),

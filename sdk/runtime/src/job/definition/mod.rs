@@ -2,7 +2,7 @@
 
 pub(super) mod clients;
 pub(super) mod settings;
-pub(super) mod split;
+pub(crate) mod split;
 
 use std::{
     any::Any,
@@ -109,7 +109,7 @@ impl Definition {
     }
 
     pub(super) fn transformation(&self) -> Transformation {
-        Transformation::named((self.steps)(), self.source_type.dead_letter, self.sinks.items, self.sinks.has_letters())
+        Transformation::new((self.steps)(), self.source_type.dead_letter, self.sinks.items, self.sinks.has_letters())
     }
 
     pub(super) async fn rows(&self) -> Rows {

@@ -1,4 +1,4 @@
-//! A named job's settings.
+//! A job's settings.
 
 use std::{
     path::PathBuf,

@@ -1,7 +1,5 @@
 //! One partition of a source.
 
-use std::time::Duration;
-
 use ratified_protocol::{ClientName, Epoch, Generation, ShortText};
 
 use crate::job::StopHandle;
@@ -14,7 +12,6 @@ pub struct Split {
     pub(in crate::job) generation: Option<Generation>,
     pub(in crate::job) owner: Option<ShortText>,
     pub(in crate::job) first_start: bool,
-    pub(in crate::job) reclaim_after: Option<Duration>,
     pub(in crate::job) epoch: Option<Epoch>,
     pub(in crate::job) has_resumed: Option<bool>,
 }
@@ -22,8 +19,7 @@ pub struct Split {
 impl Split {
     /// A partition with its own client, and a handle that stops only this partition.
     pub fn new(client: ClientName, stop: StopHandle) -> Self {
-        let (generation, owner, first_start, reclaim_after, epoch, has_resumed) = Default::default();
-        Self { client, stop, generation, owner, first_start, reclaim_after, epoch, has_resumed }
+        Self { client, stop, generation: None, owner: None, first_start: false, epoch: None, has_resumed: None }
     }
 
     /// See [`SinkBuilder::generation`](crate::SinkBuilder::generation).
@@ -37,15 +33,6 @@ impl Split {
     #[must_use]
     pub fn owner(mut self, owner: ShortText) -> Self {
         self.owner = Some(owner);
-        self
-    }
-
-    /// Takes the partition back if another process opens it, after between half and all of `delay`. Use this only if
-    /// something else assigns partitions, and stops the split in the process that has lost it. Default: fencing is an
-    /// error.
-    #[must_use]
-    pub fn reclaim_after(mut self, delay: Duration) -> Self {
-        self.reclaim_after = Some(delay);
         self
     }
 

@@ -284,7 +284,7 @@ impl Attempt<'_> {
         self.checkpoints.sink().discard().await?;
         self.rejects.rewind(self.checkpoints.open).await?;
         self.checkpoints.rewind().await?;
-        self.mark = Mark::of(&mut **self.rejects.inputs.source.lock().await, self.plan.config.describes_positions);
+        self.mark = Mark::of(&mut **self.rejects.inputs.source.lock().await);
         self.unsent = Batch::default();
         self.has_input_ended = false;
         self.policy.restart(Instant::now());

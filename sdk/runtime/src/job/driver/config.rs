@@ -1,4 +1,4 @@
-//! The settings of a job. `Job::new` and `Job::named` are two presets of them.
+//! The settings of a job.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,6 +11,7 @@ use crate::{
 };
 
 const MIB: u64 = 1 << 20;
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_PAUSE: Duration = Duration::from_micros(100);
 const PROMPT_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(50);
@@ -43,8 +44,6 @@ pub(in crate::job) struct JobConfig {
     /// See [`CheckpointHint::is_per_input`].
     pub(in crate::job) is_per_input: bool,
     pub(in crate::job) batch_records: usize,
-    /// `None`: see [`Self::pause_after`].
-    pub(in crate::job) idle_pause: Option<Duration>,
     /// Reads and transforms ahead of the sink, in batches of adaptive size.
     pub(in crate::job) reads_ahead: bool,
     /// Set by the `skip` command. A source of batches then returns one row per record throughout.
@@ -52,8 +51,6 @@ pub(in crate::job) struct JobConfig {
     pub(in crate::job) replay_buffer_bytes: usize,
     pub(in crate::job) budget: DeadLetterBudget,
     pub(in crate::job) siblings: Siblings,
-    /// Stores a text for operators with each position.
-    pub(in crate::job) describes_positions: bool,
     /// Otherwise timers fire only at the end of the input, so that a test does not depend on the time.
     pub(in crate::job) has_periodic_ticks: bool,
     pub(in crate::job) state_store: Option<Arc<dyn StateStore>>,
@@ -62,55 +59,32 @@ pub(in crate::job) struct JobConfig {
 }
 
 impl JobConfig {
-    /// The preset of `Job::new`.
-    pub(in crate::job) fn basic() -> Self {
+    /// The defaults for a sink with this hint.
+    pub(in crate::job) fn for_sink(hint: CheckpointHint) -> Self {
         Self {
             client: String::new(),
             letter_destination: None,
-            checkpoint_records: 10_000,
-            checkpoint_bytes: u64::MAX,
-            checkpoint_interval: Duration::from_secs(10),
-            has_default_interval: true,
-            is_prompt: false,
-            letter_interval: Duration::ZERO,
-            sizes_checkpoints: false,
-            has_default_sizes: false,
-            sink_write_time: None,
-            sink_min_write_time: None,
-            sink_batch_records: None,
-            is_per_input: false,
-            batch_records: 512,
-            idle_pause: None,
-            reads_ahead: false,
-            allowance: None,
-            replay_buffer_bytes: 64 << 20,
-            budget: DeadLetterBudget::default(),
-            siblings: Siblings::default(),
-            describes_positions: false,
-            has_periodic_ticks: true,
-            state_store: None,
-            keeps_spare_snapshots: false,
-        }
-    }
-
-    /// The preset of `Job::named`.
-    pub(in crate::job) fn for_sink(hint: CheckpointHint) -> Self {
-        let basic = Self::basic();
-        Self {
             checkpoint_records: hint.records.unwrap_or(if hint.bytes.is_some() { u64::MAX } else { 100_000 }).max(1),
             checkpoint_bytes: hint.bytes.unwrap_or(128 * MIB).max(1),
-            checkpoint_interval: hint.interval.unwrap_or(basic.checkpoint_interval),
+            checkpoint_interval: hint.interval.unwrap_or(DEFAULT_INTERVAL),
+            has_default_interval: true,
             is_prompt: hint.is_prompt,
+            letter_interval: Duration::ZERO,
             sizes_checkpoints: hint.bytes.is_none(),
             has_default_sizes: true,
             sink_write_time: hint.write_time,
             sink_min_write_time: hint.min_write_time,
             sink_batch_records: hint.batch_records,
+            is_per_input: false,
             batch_records: 2048,
             reads_ahead: true,
+            allowance: None,
             replay_buffer_bytes: hint.bytes.unwrap_or(0).clamp(20 * MIB, 64 * MIB) as usize,
-            describes_positions: true,
-            ..basic
+            budget: DeadLetterBudget::default(),
+            siblings: Siblings::default(),
+            has_periodic_ticks: true,
+            state_store: None,
+            keeps_spare_snapshots: false,
         }
     }
 
@@ -150,7 +124,7 @@ impl JobConfig {
     }
 
     pub(in crate::job) fn set_letter_hint(&mut self, hint: CheckpointHint) {
-        let interval = hint.interval.unwrap_or(Self::basic().checkpoint_interval);
+        let interval = hint.interval.unwrap_or(DEFAULT_INTERVAL);
         self.letter_interval = if hint.is_prompt { Duration::ZERO } else { interval.min(self.checkpoint_interval) };
         if !hint.is_prompt {
             // Shorter checkpoints would leave more files of dead letters.
@@ -162,7 +136,7 @@ impl JobConfig {
     /// between commits, and grows.
     pub(in crate::job) fn pause_after(&self, idle: Duration) -> Duration {
         let shortest = if self.is_prompt { PROMPT_PAUSE } else { self.checkpoint_interval / 10 };
-        self.idle_pause.unwrap_or_else(|| shortest.max(idle / 10).clamp(MIN_PAUSE, MAX_PAUSE))
+        shortest.max(idle / 10).clamp(MIN_PAUSE, MAX_PAUSE)
     }
 
     /// The time for which the job sizes its checkpoints, unless the program has set a size.
@@ -190,7 +164,6 @@ impl JobConfig {
             replay_buffer_bytes: self.replay_buffer_bytes,
             write_time: self.write_time(),
             is_per_input: self.is_per_input,
-            describes_positions: self.describes_positions,
             is_bounded: source.is_bounded,
             splits_records: source.splits_records,
         }
@@ -229,6 +202,6 @@ mod tests {
         assert_eq!(pauses(&config), [10, 20, 50]);
         config.set_checkpoint_interval(Duration::from_millis(1));
         assert_eq!(pauses(&config), [0, 20, 50]);
-        assert_eq!(pauses(&JobConfig::basic()), [50; 3]);
+        assert_eq!(pauses(&JobConfig::for_sink(Default::default())), [50; 3]);
     }
 }

@@ -123,7 +123,7 @@ impl Feed {
         reader.base = inputs.ordinal(0);
         reader.read_size = plan.read_size.clone();
         reader.takes_fingerprints = inputs.can_repeat.after_restart();
-        reader.counts_partitions = traits.has_handler;
+        reader.counts_partitions = traits.has_letter_sink;
         reader.poll_interval = source.poll_interval;
         reader.blocks = block_format.map(BlockReads::new);
         let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
@@ -132,7 +132,8 @@ impl Feed {
         let transformer = Transformer {
             reader,
             transformation: plan.transformation.clone(),
-            prepares_letters: !inputs.can_repeat.after_restart() && (traits.has_handler || config.allowance.is_some()),
+            prepares_letters: !inputs.can_repeat.after_restart()
+                && (traits.has_letter_sink || config.allowance.is_some()),
             inputs,
             // Batches may hold other rows the second time.
             history: (traits.step.may_hide_state() && !source.splits_records).then(|| plan.history.clone()),

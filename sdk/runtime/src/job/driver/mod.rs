@@ -13,8 +13,7 @@
 //!
 //! An error ends the attempt and aborts the open transaction. After a temporary error of the source, the attempt first commits
 //! what it has read. The supervisor starts another attempt if the error is temporary. It reopens only while it still holds the
-//! client's epoch, so a fenced job never takes the client back. The exception is a `Split` with `reclaim_after`, whose
-//! partition is assigned by something else, such as a Kafka group.
+//! client's epoch, so a fenced job never takes the client back.
 
 mod attempt;
 mod blocks;
@@ -63,7 +62,7 @@ pub(super) struct Driver {
     pub(super) read_size: ReadSize,
     pub(super) earlier_destination: Option<EarlierDestination>,
     pub(super) witness: Option<Arc<Witness>>,
-    /// Set for a named job that has no other splits.
+    /// Set for a job that has no other splits.
     pub(super) is_whole_job: bool,
     /// Set for a supervised job.
     pub(super) retry: Option<RetryPolicy>,
@@ -80,7 +79,7 @@ pub(super) struct Driver {
 impl Driver {
     pub(super) fn new(
         client: ClientName,
-        source: Box<dyn DynSource>,
+        mut source: Box<dyn DynSource>,
         transformation: Transformation,
         sink: DynSinkBuilder,
         config: JobConfig,

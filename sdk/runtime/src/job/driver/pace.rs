@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::config::JobConfig;
-use crate::{connector::author::cpu, job::rejects::RejectsStatus};
+use crate::{connector::cpu, job::rejects::RejectsStatus};
 
 const BATCH_BYTES: usize = 1 << 20;
 /// A source of multi-row records converts one of them per core.
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn reads_grow_to_a_full_batch_and_shrink_for_slow_or_large_records() {
-        let pace = Pace::new(&JobConfig { reads_ahead: true, batch_records: 100, ..JobConfig::basic() }, None, false);
+        let pace = Pace::new(&JobConfig { batch_records: 100, ..JobConfig::for_sink(Default::default()) }, None, false);
         assert_eq!([0, 1, 32, 64, 100].map(|read| pace.next_read(read)), [1, 1, 32, 36, 100]);
         pace.transformed(100, 2 * BATCH_TIME);
         assert_eq!(pace.next_read(1000), 50);

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     connector::erased::{AnyBlockFormat, Batch, BatchSize, DynRead},
-    error::Cause,
+    error::{Cause, CauseExt as _},
     job::{
         JobError, StopHandle,
         batch::{Mark, ReadInfo, SharedSource},
@@ -156,7 +156,7 @@ impl Reader {
         };
         let count = encoded.unwrap_or(records.len());
         let is_encoded = encoded.is_some();
-        let mut end = Mark { is_idle, ..Mark::of(&mut **source, self.config.describes_positions) };
+        let mut end = Mark { is_idle, ..Mark::of(&mut **source) };
         end.is_boundary |= self.config.ignores_boundaries();
         let runs = if self.counts_partitions && !is_encoded { source.partition_runs(&records) } else { Vec::new() };
         let BatchSize { rows, bytes: memory, multi_row: batches } = if is_encoded {
@@ -282,7 +282,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_wait_for_a_commit_counts_towards_the_idle_pause() {
-        let (config, source) = (JobConfig::basic(), Arc::new(Mutex::new(erase_source(Empty))));
+        let (config, source) = (JobConfig::for_sink(Default::default()), Arc::new(Mutex::new(erase_source(Empty))));
         let pace = Arc::new(Pace::new(&config, None, false));
         let mut reader = Reader::new(source, config, pace, StopHandle::new());
         let start = Instant::now();

@@ -67,7 +67,7 @@ impl Start {
         if config.ignores_boundaries() {
             capabilities.has_boundaries = false;
             // The job itself cannot divert the record that this rehearsal looks for, so the search must stop at it.
-            traits.has_handler = false;
+            traits.has_letter_sink = false;
         }
         let can_repeat = Repeatability::of(capabilities);
         let mut history = driver.history.lock().await;
@@ -80,7 +80,7 @@ impl Start {
         let is_at_beginning = resumed_from.is_none();
         let inputs =
             Inputs::new(driver.source.clone(), can_repeat, source.position(), is_at_beginning, transform.letter_of);
-        let mark = Mark::of(&mut **source, config.describes_positions);
+        let mark = Mark::of(&mut **source);
         Ok(Self { resumed_from, mark, inputs, capabilities, traits, state, timers, recent, is_first_load })
     }
 }

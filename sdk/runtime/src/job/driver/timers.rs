@@ -5,7 +5,7 @@
 //! 2. The job calls the due timers, and passes their outputs through the later steps.
 //! 3. It commits those outputs and the new state in a transaction of their own, at the unchanged position.
 //!
-//! If the sink rejects an output, a named job restores the state and repeats the call in a search, which treats it as a
+//! If the sink rejects an output, a job restores the state and repeats the call in a search, which treats it as a
 //! checkpoint of one input.
 //!
 //! Each commit stores a clock before the state. It holds the time of the last call, and whether the final call was made. A

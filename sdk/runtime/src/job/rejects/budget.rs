@@ -21,7 +21,7 @@ const BURST_FACTOR: u64 = 100;
 ///   checkpoints of which it accepts nothing;
 /// * the input ends, and the job has never accepted any of it.
 ///
-/// The first rule also applies to each of several [topics](crate::job::Source::partition_runs). Rejections in just one of
+/// The first rule also applies to each of several Kafka topics. Rejections in just one of
 /// a consumer group's partitions count from 100 times as many inputs, because other copies may read healthy ones.
 ///
 /// A restart resets the counts per topic.

@@ -14,7 +14,6 @@ pub(in crate::job) struct RejectsConfig {
     pub(in crate::job) replay_buffer_bytes: usize,
     pub(in crate::job) write_time: Option<Duration>,
     pub(in crate::job) is_per_input: bool,
-    pub(in crate::job) describes_positions: bool,
     /// From the source's capabilities.
     pub(in crate::job) is_bounded: bool,
     pub(in crate::job) splits_records: bool,

@@ -63,8 +63,7 @@ pub(in crate::job) struct Inputs {
     has_rewound: bool,
     /// The inputs that this attempt has read before input 0.
     base: u64,
-    /// `Some` in a named job.
-    letter_of: Option<LetterOf>,
+    letter_of: LetterOf,
     /// Prepared for every input of a source that can neither repeat nor copy its records.
     letters: Vec<DeadLetter>,
 }
@@ -75,7 +74,7 @@ impl Inputs {
         can_repeat: Repeatability,
         start: Position,
         is_at_beginning: bool,
-        letter_of: Option<LetterOf>,
+        letter_of: LetterOf,
     ) -> Self {
         let (paused, batches, copies, copied_bytes, cursor, has_rewound) = Default::default();
         Self {
@@ -108,20 +107,15 @@ impl Inputs {
         self.base + input as u64
     }
 
-    pub(super) fn has_letters(&self) -> bool {
-        self.letter_of.is_some()
-    }
-
     /// The dead letter of a record, which may lack a position.
-    pub(super) fn letter(&self, input: usize, record: &dyn Any) -> Option<DeadLetter> {
-        self.letters.get(input).cloned().or_else(|| Some(self.letter_of?(record, String::new())))
+    pub(super) fn letter(&self, input: usize, record: &dyn Any) -> DeadLetter {
+        self.letters.get(input).cloned().unwrap_or_else(|| (self.letter_of)(record, String::new()))
     }
 
     /// Prepares the dead letters of a batch that cannot be read again.
     pub(in crate::job) fn prepare_letters(&self, read: &mut ReadInfo, records: &Batch) {
-        let Some(letter_of) = self.letter_of else { return };
         let letter = |(index, record)| {
-            letter_of(record, String::new()).or_position(&within_batch(index, read.count, &read.end.description))
+            (self.letter_of)(record, String::new()).or_position(&within_batch(index, read.count, &read.end.description))
         };
         read.letters = records.iter().enumerate().map(letter).collect();
     }
@@ -229,12 +223,12 @@ impl Inputs {
     }
 
     /// A rejected input, and its rejection with the position filled in. The batch is empty if its letter was prepared.
-    pub(super) async fn rejection(&mut self, input: usize, error: RuntimeError) -> Result<(Batch, Rejection), Cause> {
-        let (record, behind, position) = match self.letters.get(input) {
-            Some(letter) => (Batch::default(), String::new(), letter.position.clone()),
+    pub(super) async fn rejection(&mut self, input: usize, error: RuntimeError) -> Result<Rejection, Cause> {
+        let (record, position) = match self.letters.get(input) {
+            Some(letter) => (Batch::default(), letter.position.clone()),
             None => {
                 let (record, after) = self.fetch_one(input).await?;
-                (record, format!("{after:?}"), self.describe(&after).await)
+                (record, self.describe(&after).await)
             }
         };
         let blame = |mut letter: DeadLetter| {
@@ -251,9 +245,9 @@ impl Inputs {
             }
         };
         let letter =
-            record.get(0).map_or_else(|| self.letters.get(input).cloned(), |record| self.letter(input, record));
+            record.get(0).map_or_else(|| self.letters.get(input).cloned(), |record| Some(self.letter(input, record)));
         let input = letter.map(blame).map(Arc::new);
-        Ok((record, Rejection { behind, position, error, input }))
+        Ok(Rejection { position, error, input })
     }
 
     /// A position of its own for an input whose record has none. It is the same in a replay if the source can rewind.

@@ -212,7 +212,7 @@ impl Rejects {
 
     /// Whether a rejection by the sink becomes a dead letter.
     fn can_divert(&self) -> bool {
-        self.traits.has_handler && self.inputs.can_repeat.in_parts()
+        self.traits.has_letter_sink && self.inputs.can_repeat.in_parts()
     }
 
     fn replay_bytes(&self) -> usize {
@@ -250,8 +250,7 @@ impl Rejects {
         let could_divert = self.can_divert();
         self.inputs.can_repeat.observe(read);
         if could_divert && !self.can_divert() {
-            // The source has boundaries that it did not declare.
-            return Err(JobError::HandlerWithBoundaries);
+            return Err(JobError::UndeclaredBoundaries);
         }
         if self.is_buffering() && read.count > 0 {
             // `skip` must name its input, however late in a checkpoint that is.
@@ -331,7 +330,7 @@ impl Rejects {
             || (self.buffer.retention == Retention::Rewind
                 && (self.traits.step.is_repeatable || self.config.allowance.is_some()));
         self.is_fatal = error.staging_scope() == Some(ErrorScope::Sink) && !can_repeat;
-        let can_blame = self.inputs.has_letters() && self.is_buffering();
+        let can_blame = self.is_buffering();
         let is_searchable =
             error.staging_scope().is_some() || (self.locates_blockage && can_repeat && error.blockage().is_some());
         if !self.inputs.can_repeat.in_parts() || !is_searchable || (self.is_fatal && !can_blame) {

@@ -1,4 +1,4 @@
-//! A job's transform together with its dead-letter handler.
+//! A job's transform together with what becomes of the inputs that it rejects.
 
 use std::{ops::Range, sync::Arc, time::SystemTime};
 
@@ -16,24 +16,19 @@ use crate::{
     job::{
         JobError, Tick,
         rejection::{Blamed, FailedAfter, Identity, Rejection, TIMER},
-        step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch, resume_panic},
+        step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch},
     },
     redact::escaped,
     redact::{MAX_STORED_BYTES, redacted},
 };
 
 /// Maps a batch of one rejected input to the outputs that replace it.
-type Handler = Box<dyn FnMut(Batch, &Rejection) -> Result<Batch, Cause> + Send>;
-
 pub(in crate::job) struct Transformation {
     pub(in crate::job) step: DynStep,
-    pub(in crate::job) handler: Option<Handler>,
     /// `Some` if the job has a dead-letter sink.
     letters: Option<ItemType>,
-    /// `Some` in a named job.
-    items: Option<ItemType>,
-    /// `Some` in a named job.
-    pub(in crate::job) letter_of: Option<LetterOf>,
+    items: ItemType,
+    pub(in crate::job) letter_of: LetterOf,
     pub(in crate::job) allowance: Option<Arc<Allowance>>,
 }
 
@@ -41,9 +36,9 @@ pub(in crate::job) struct Transformation {
 #[derive(Clone, Copy)]
 pub(in crate::job) struct Traits {
     pub(in crate::job) step: Properties,
-    pub(in crate::job) has_handler: bool,
+    pub(in crate::job) has_letter_sink: bool,
     pub(in crate::job) find_letters: FindLetters,
-    /// Set for a named job with state, which rejects outputs instead of inputs.
+    /// Set for a job with state, which rejects outputs instead of inputs.
     pub(super) output_type: Option<ItemType>,
 }
 
@@ -57,26 +52,16 @@ pub(in crate::job) struct Firing {
 }
 
 impl Transformation {
-    pub(in crate::job) fn new(step: DynStep) -> Self {
-        Self { step, handler: None, letters: None, items: None, letter_of: None, allowance: None }
-    }
-
-    /// The transformation of a named job. `items` is the type of its outputs.
-    pub(in crate::job) fn named(step: DynStep, letter_of: LetterOf, items: ItemType, has_letters: bool) -> Self {
+    /// `items` is the type of the outputs.
+    pub(in crate::job) fn new(step: DynStep, letter_of: LetterOf, items: ItemType, has_letters: bool) -> Self {
         let letters = has_letters.then_some(items);
-        let handler = letters.map(|items| -> Handler {
-            Box::new(move |_, rejection| {
-                let input = rejection.input.as_ref().ok_or_else(|| Cause::new("the rejected input is missing"))?;
-                Ok((items.from_letter)(input.letter.clone()))
-            })
-        });
-        Self { step, handler, letters, items: Some(items), letter_of: Some(letter_of), allowance: None }
+        Self { step, letters, items, letter_of, allowance: None }
     }
 
     pub(in crate::job) fn traits(&self) -> Traits {
         let find_letters = self.letters.map_or::<FindLetters, _>(|_| Vec::new(), |items| items.find_letters);
-        let output_type = self.items.filter(|_| self.step.properties.is_stateful);
-        Traits { step: self.step.properties, has_handler: self.handler.is_some(), find_letters, output_type }
+        let output_type = self.step.properties.is_stateful.then_some(self.items);
+        Traits { step: self.step.properties, has_letter_sink: self.letters.is_some(), find_letters, output_type }
     }
 
     /// Calls the timers that are due. Dead letters stand in for the outputs that a later step rejects.
@@ -96,7 +81,7 @@ impl Transformation {
                 Some(allowance) => allowance.pass_output(TIMER, letter.clone()),
                 None if self.letters.is_some() => {}
                 None => {
-                    return Err(JobError::Timer(cause.blaming(self.items.map(|_| Arc::new(Blamed::timer(letter))))));
+                    return Err(JobError::Timer(cause.blaming(Some(Arc::new(Blamed::timer(letter))))));
                 }
             }
             outputs.append(self.replacement(letter));
@@ -162,6 +147,15 @@ impl Transformation {
         Some(self.replacement(input.letter.clone()))
     }
 
+    /// The dead letter that replaces the outputs of a rejected input.
+    pub(super) fn letter_for(&self, rejection: &Rejection) -> Result<Batch, JobError> {
+        let items = self.letters.ok_or_else(|| JobError::Rejected(rejection.clone()))?;
+        let input = rejection.input.as_ref().ok_or_else(|| {
+            JobError::Transform(Cause::new("the rejected input is missing").or_position(ending_at(&rejection.position)))
+        })?;
+        Ok((items.from_letter)(input.letter.clone()))
+    }
+
     /// A job without a dead-letter sink drops a passed input.
     fn replacement(&self, letter: DeadLetter) -> Batch {
         self.letters.map(|items| (items.from_letter)(letter)).unwrap_or_default()
@@ -199,12 +193,12 @@ impl Transformation {
         };
         let (rejected, mut letters) = (std::mem::take(&mut emitted.failures), EmittedBatch::default());
         for (input, cause) in rejected.iter().map(|(input, cause)| (first + input, cause.clone())) {
-            if self.handler.is_none() {
+            if self.letters.is_none() {
                 self.drop_output(inputs, input, cause).await?;
                 letters.push(Batch::default());
                 continue;
             }
-            let (record, rejection) = match inputs.rejection(input, RuntimeError::InvalidRecord(cause.clone())).await {
+            let rejection = match inputs.rejection(input, RuntimeError::InvalidRecord(cause.clone())).await {
                 Ok(fetched) => fetched,
                 Err(why) if why.is_temporary() => return Err(JobError::Source(why)),
                 Err(why) => {
@@ -216,7 +210,7 @@ impl Transformation {
                     ));
                 }
             };
-            letters.push(self.handle(record, &rejection)?);
+            letters.push(self.letter_for(&rejection)?);
         }
         let indexes: Vec<_> = rejected.keys().copied().collect();
         let keeps_outputs = self.traits().output_type.is_some();
@@ -242,24 +236,13 @@ impl Transformation {
         Ok(())
     }
 
-    /// The outputs that replace a rejected input.
-    pub(super) fn handle(&mut self, record: Batch, rejection: &Rejection) -> Result<Batch, JobError> {
-        let handler = self.handler.as_mut().ok_or_else(|| JobError::Rejected(rejection.clone()))?;
-        handler(record, rejection)
-            .map_err(|cause| JobError::Transform(cause.or_position(ending_at(&rejection.position))))
-    }
-
     async fn failed(&mut self, inputs: &mut Inputs, input: usize, cause: Cause) -> JobError {
-        if self.letter_of.is_none() {
-            // The caller of `Job::new` handles failures itself.
-            resume_panic(&cause);
-        }
         let cause = cause.attach(FailedAfter(inputs.ordinal(input)));
         if cause.position().is_some() && cause.is_temporary() && self.allowance.is_none() {
             return JobError::Transform(cause);
         }
         JobError::Transform(match inputs.rejection(input, RuntimeError::InvalidRecord(cause.clone())).await {
-            Ok((_, Rejection { position, input, .. })) => {
+            Ok(Rejection { position, input, .. }) => {
                 let placed = input.as_ref().filter(|input| input.identity != Identity::Ordinal);
                 let position = placed.map_or_else(|| ending_at(&position), |input| input.letter.position.clone());
                 cause.or_position(position).blaming(input)
@@ -280,7 +263,7 @@ fn next_exception(
     records.iter().enumerate().find_map(|(index, record)| {
         let ordinal = inputs.ordinal(first + index);
         let may_fail = allowance.may_fail(ordinal);
-        let letter = if has_listed || may_fail { inputs.letter(first + index, record)? } else { return None };
+        let letter = if has_listed || may_fail { inputs.letter(first + index, record) } else { return None };
         let listed = allowance.bypass(ordinal, &letter).map(|letter| (index, letter, true));
         listed.or(may_fail.then_some((index, letter, false)))
     })

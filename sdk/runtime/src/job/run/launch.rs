@@ -36,6 +36,15 @@ const PROMPT_WITHDRAWN: &str =
 type SinkOption = Box<dyn FnOnce(JobSinkBuilder<()>) -> JobSinkBuilder<()> + Send>;
 type StartJob = Box<dyn FnOnce(Context) -> BoxFuture<'static, Result<Summary, RunError>> + Send>;
 
+/// The options that the `ratified` crate sets, because it alone links the coordinator and the metrics server.
+pub trait ProcessOptions {
+    /// Sets the state directory, and the function that starts a coordinator in it.
+    fn set_state_dir(&mut self, dir: PathBuf, launcher: Option<EmbeddedLauncher>);
+
+    /// Runs a service beside the job.
+    fn set_service(&mut self, service: Service);
+}
+
 #[derive(Default)]
 pub(in crate::job) struct Process {
     pub(in crate::job) coordinator: Option<Result<CoordinatorApi, RunError>>,

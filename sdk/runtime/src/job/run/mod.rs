@@ -8,11 +8,11 @@
 
 mod control;
 mod directory_lock;
-pub(super) mod launch;
+pub(crate) mod launch;
 mod lifecycle;
 pub(super) mod outcome;
 mod parking;
-pub(super) mod positions;
+pub(crate) mod positions;
 mod prepare;
 mod progress_line;
 pub(super) mod readiness;

@@ -234,10 +234,10 @@ impl JobStore {
     fn recover<'a>(&'a self, client: &'a ClientName, epoch: Option<Epoch>) -> BoxFuture<'a, Result<Epoch, JobError>> {
         boxed(async move {
             let mut builder = self.builder.clone();
-            let (owner, has_opened) = (builder.settings.owner.clone(), self.splits.has_opened.clone());
+            let has_opened = self.splits.has_opened.clone();
             // An action keeps `open` from creating a writer. Without a commit, it is not recorded.
-            builder.settings.action = Some(Action::now(owner.to_string(), "", ""));
-            builder.settings.opener = Some(Arc::new(Ownership::new(owner, has_opened, epoch)));
+            builder.settings.action = Some(Action::now(builder.settings.owner.to_string(), "", ""));
+            builder.settings.opener = Some(Arc::new(Ownership::new(has_opened, epoch)));
             let opened = builder.open(client.clone()).await?;
             let epoch = Epoch::new(opened.next_sequence().0);
             opened.close().await?;

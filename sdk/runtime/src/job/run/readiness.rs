@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-/// Whether a named job is running. See [`JobBuilder::readiness`](crate::job::JobBuilder::readiness).
+/// Whether a job is running. See [`JobBuilder::readiness`](crate::job::JobBuilder::readiness).
 #[derive(Debug, Clone, Default)]
 pub struct Readiness(Arc<AtomicBool>);
 

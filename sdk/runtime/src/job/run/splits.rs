@@ -1,4 +1,4 @@
-//! Creates a supervised driver for each split of a named job, and sums their results.
+//! Creates a supervised driver for each split of a job, and sums their results.
 
 use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
@@ -247,8 +247,7 @@ impl Splits {
             Driver::new(split.client, source, self.job.transformation(), sink, config, reporter, split.stop);
         driver.is_whole_job = is_whole_job;
         driver.witness = self.job.witness.get().cloned();
-        let mut supervisor =
-            Supervisor::new(driver, self.job.settings.retry, split.reclaim_after, self.has_opened.clone(), split.epoch);
+        let mut supervisor = Supervisor::new(driver, self.job.settings.retry, self.has_opened.clone(), split.epoch);
         supervisor.readiness = self.readiness.clone();
         if let Some(client) = redrive_client(&self.job.name) {
             let builder = self.job.sink_builder(None);

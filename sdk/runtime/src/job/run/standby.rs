@@ -6,7 +6,7 @@ use ratified_protocol::Escaped;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    lifecycle::{Action, Facts, Lifecycle, Notice, Observation, ParkingCause, Peers, Rules, Scan, State},
+    lifecycle::{Action, Facts, Lifecycle, Notice, Observation, ParkingCause, Peers, Rules, Scan},
     parking::StopCause,
     prepare::prepare,
     splits::Splits,
@@ -77,7 +77,7 @@ impl Standby<'_> {
             if matches!(step.action, Action::StandDown) {
                 self.supervisor.stand_down().await;
             }
-            if let Some(heartbeat) = self.heartbeat.take_if(|heartbeat| !state.keeps_heartbeat(heartbeat.role())) {
+            if let Some(heartbeat) = self.heartbeat.take_if(|_| !state.keeps_heartbeat()) {
                 heartbeat.release().await;
             }
             let action = match step.action {
@@ -87,7 +87,7 @@ impl Standby<'_> {
             observation = tokio::select! {
                 biased;
                 () = splits.stop.stopped(), if state.is_cancellable() => Observation::Finished(None),
-                observed = boxed(self.perform(action, state)) => observed.unwrap_or_else(Observation::Failed),
+                observed = boxed(self.perform(action)) => observed.unwrap_or_else(Observation::Failed),
             };
         }
     }
@@ -141,7 +141,7 @@ impl Standby<'_> {
         }
     }
 
-    async fn perform(&mut self, action: Action, state: &State) -> Result<Observation, JobError> {
+    async fn perform(&mut self, action: Action) -> Result<Observation, JobError> {
         let splits = self.splits;
         Ok(match action {
             // The start checks explain a failure.
@@ -177,9 +177,6 @@ impl Standby<'_> {
             }
             Action::StoreStop(cause) => boxed(self.store_stop(cause)).await,
             Action::Sleep => {
-                if matches!(state, State::Paused) {
-                    self.hold_back_old_copies().await;
-                }
                 sleep(jittered(splits.job.settings.standby_timing.poll() * 2 / 3)).await;
                 Observation::Woke
             }
@@ -269,15 +266,5 @@ impl Standby<'_> {
             }
         };
         Observation::StopStored { earlier_stops: splits.note_parking(&cause).await }
-    }
-
-    /// Copies of release 0.6.0 ignore a pause, but wait for any heartbeat.
-    async fn hold_back_old_copies(&mut self) {
-        if self.heartbeat.is_none()
-            && let Some(replicas) = &self.replicas
-        {
-            // A migration may have removed the destination for now.
-            self.heartbeat = boxed(replicas.announce(Role::Paused)).await.ok();
-        }
     }
 }

@@ -14,7 +14,6 @@ use tokio::time::{Instant, timeout};
 
 use super::turn::Permit;
 use crate::{
-    backoff::jittered,
     boxed::boxed,
     commit::{EarlierDestination, Ownership, RuntimeError},
     connector::erased::Position,
@@ -24,7 +23,6 @@ use crate::{
         progress::{Totals, restarts_counter},
         repeat::Repeatability,
     },
-    redact::escaped,
 };
 
 /// An attempt that has caught up after this time has made progress, even if it committed nothing.
@@ -36,8 +34,6 @@ const RELEASE_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct Supervisor {
     pub(in crate::job) driver: Driver,
     policy: RetryPolicy,
-    /// `None` if fencing ends the job.
-    reclaim_after: Option<Duration>,
     /// The split continues from a position that it has read, and its source handles fencing.
     is_continuing: bool,
     ownership: Arc<Ownership>,
@@ -55,26 +51,15 @@ impl Supervisor {
     pub(in crate::job) fn new(
         mut driver: Driver,
         policy: RetryPolicy,
-        reclaim_after: Option<Duration>,
         has_opened: Arc<AtomicBool>,
         epoch: Option<Epoch>,
     ) -> Self {
-        let ownership = Arc::new(Ownership::new(driver.sink.settings.owner.clone(), has_opened.clone(), epoch));
+        let ownership = Arc::new(Ownership::new(has_opened.clone(), epoch));
         driver.sink.settings.opener = Some(ownership.clone());
         let is_continuing = epoch.is_some();
         driver.retry = Some(policy);
         let (readiness, start_check) = Default::default();
-        Self {
-            driver,
-            policy,
-            reclaim_after,
-            is_continuing,
-            ownership,
-            has_opened,
-            readiness,
-            start_check,
-            permit: None,
-        }
+        Self { driver, policy, is_continuing, ownership, has_opened, readiness, start_check, permit: None }
     }
 
     /// The committed counts of all attempts.
@@ -161,8 +146,7 @@ impl Supervisor {
                 (restarts, outage) = (restarts + 1, Some(error));
                 delay
             } else {
-                outage = None;
-                self.reclaim(error).await?
+                return Err(self.final_error(error).await);
             };
             let _ = timeout(delay, stop.stopped()).await;
         }
@@ -202,28 +186,14 @@ impl Supervisor {
         Ok(attempt)
     }
 
-    /// Returns the delay before a fenced split takes its client back, or the error that ends the job.
-    async fn reclaim(&mut self, error: JobError) -> Result<Duration, JobError> {
+    /// The error that ends the job.
+    async fn final_error(&mut self, error: JobError) -> JobError {
         // A successor can cause other errors, for example by deleting state. As fencing, they keep a process manager from
         // restarting this process.
-        let may_hide_fencing = self.reclaim_after.is_some()
-            || self.is_continuing
+        let may_hide_fencing = self.is_continuing
             || matches!(error, JobError::Source(_) | JobError::State(_) | JobError::Runtime(RuntimeError::Sink { .. }));
         let (sink, client) = (&self.driver.sink, &self.driver.client);
         let fenced = if may_hide_fencing { self.ownership.find_successor(sink, client).await } else { None };
-        let error = fenced.map_or(error, JobError::Runtime);
-        match (&error, self.reclaim_after) {
-            (
-                JobError::Runtime(error @ (RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })),
-                Some(delay),
-            ) => {
-                let error = error.without_stop_advice();
-                tracing::warn!(%client, error = %escaped(&error), "another worker opened this partition; reopening it unless it is revoked");
-                self.ownership.release();
-                self.driver.forget_history();
-                Ok(jittered(delay / 2) / 2 + delay / 2)
-            }
-            _ => Err(error),
-        }
+        fenced.map_or(error, JobError::Runtime)
     }
 }

@@ -12,7 +12,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
-    connector::{Read, Source, SourceCapabilities},
+    connector::{Read, Source, SourceCapabilities, SourceHooks},
     error::Cause,
 };
 
@@ -25,9 +25,9 @@ const READ_WAIT: Duration = Duration::from_millis(20);
 /// means visible in the sink. After a restart, resend everything after [`ChannelSender::resume_after`]. A record
 /// that has become a dead letter is durable too; [`send_tracked`](ChannelSender::send_tracked) tells the two apart.
 ///
-/// During an outage of the sink, a named job keeps its open checkpoint in memory, up to
-/// [`replay_buffer_bytes`](crate::job::JobBuilder::replay_buffer_bytes). It reads no more, so `send` waits. That needs a sink with
-/// [`write_borrowed`](crate::SinkWriter::write_borrowed), which the built-in sinks have. With any other, the job ends.
+/// During an outage of the sink, a job keeps its open checkpoint in memory, up to
+/// [`replay_buffer_bytes`](crate::job::JobBuilder::replay_buffer_bytes). It reads no more, so `send` waits. That needs a built-in
+/// sink or a `DirectSink`. With any other, the job ends.
 ///
 /// If the job ends, run it again with a new channel.
 ///
@@ -306,6 +306,16 @@ where
         Ok(())
     }
 
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+impl<R, P> SourceHooks<Option<P>> for ChannelSource<R, P>
+where
+    R: Send + 'static,
+    P: Serialize + DeserializeOwned + Ord + fmt::Debug + Clone + Send + Sync + 'static,
+{
     fn note_dead_letter(&mut self, index: u64, reason: String) {
         if let Some(tracked) = self.tracked.get_mut(&index) {
             tracked.delivery = Delivery::DeadLetter(reason);

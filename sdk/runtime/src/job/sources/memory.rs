@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 
 use crate::{
-    connector::{Read, Replay, Source, SourceCapabilities, SourceProgress},
+    connector::{Read, Replay, Source, SourceCapabilities, SourceHooks, SourceProgress},
     error::Cause,
 };
 
@@ -46,18 +46,23 @@ impl<R: Clone + Send + Sync + 'static> Source for MemorySource<R> {
         self.next
     }
 
-    async fn can_replay(&mut self, _: Option<&Self::Position>, to: &Self::Position) -> Result<Replay, Cause> {
-        self.seek(Some(to)).await.map(|()| Replay::Complete)
-    }
-
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities::default().bounded(true).can_rewind(true)
     }
 
-    crate::deprecated_flags!(source);
-
     fn progress(&self) -> SourceProgress {
         SourceProgress::default().lag_records((self.records.len() as u64).saturating_sub(self.next))
+    }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+#[async_trait]
+impl<R: Clone + Send + Sync + 'static> SourceHooks<u64> for MemorySource<R> {
+    async fn can_replay(&mut self, _: Option<&u64>, to: &u64) -> Result<Replay, Cause> {
+        self.seek(Some(to)).await.map(|()| Replay::Complete)
     }
 }
 

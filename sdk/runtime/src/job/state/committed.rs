@@ -20,7 +20,10 @@ use super::{
     format::{self, Clock, Reference, Sequence},
     hold,
 };
-use crate::{error::Cause, redact::escaped};
+use crate::{
+    error::{Cause, CauseExt as _},
+    redact::escaped,
+};
 
 /// Leaves most of a commit's 64 KiB to the sink's handle and the position.
 const MAX_INLINE_BYTES: usize = 16 << 10;

@@ -37,7 +37,7 @@ const SLOW_DROP_BYTES: usize = 4 << 20;
 
 type Migration<St> = Arc<dyn Fn(&[u8]) -> Result<St, String> + Send + Sync>;
 
-/// The version and size limit of a [stateful transform](super::Step::stateful)'s state.
+/// The version and size limit of a [stateful transform](super::Pipeline::stateful)'s state.
 ///
 /// Up to 16 KiB travel in every commit. A larger state needs a [`StateStore`], which receives all of it whenever it has
 /// changed. Unless the program sets an interval, the job then waits up to 1.5 s between commits. Above 768 KiB, it waits a

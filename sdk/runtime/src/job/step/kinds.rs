@@ -7,7 +7,7 @@ use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    Apply, Emitted, Failure, Period, Refetch, Tick, Transform,
+    Apply, Emitted, Failure, Period, Refetch, Tick,
     panics::{catch, cause_of},
     retry::{Backoff, Breaker},
 };
@@ -43,12 +43,12 @@ pub(super) struct Each<T> {
 }
 
 #[async_trait]
-impl<I: Send + 'static, O, T: Transform<I, O>> Apply<I, O> for Each<T> {
+impl<I: Send + 'static, O, T: FnMut(I, &mut Vec<O>) -> Result<(), Cause> + Send> Apply<I, O> for Each<T> {
     async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
         let mut breaker = Breaker::default();
         for_each(inputs.into_iter(), self.is_retried, |input, emit| {
             breaker.check()?;
-            breaker.note(self.transform.apply(input, emit))
+            breaker.note((self.transform)(input, emit))
         })
     }
 }

@@ -28,7 +28,6 @@ pub(super) use self::{
     counts::Counts,
     emitted::EmittedBatch,
     erased::{DynStep, RefetchBatch},
-    panics::resume_panic,
     retry::NoRefetch,
     timer::Period,
 };
@@ -37,24 +36,6 @@ use super::{
     state::{Checkpointed, StateCell},
 };
 use crate::error::{BoxError, Cause};
-
-/// Maps one input to any number of sink records. Its fields are not checkpointed; use [`Step::stateful`] for state.
-pub trait Transform<I, O>: Send + 'static {
-    /// Appends the outputs of one input to `emit`.
-    ///
-    /// # Errors
-    /// [`Cause::invalid_record`] passes the input to the dead-letter handler. Any other error ends the run.
-    fn apply(&mut self, record: I, emit: &mut Vec<O>) -> Result<(), Cause>;
-}
-
-impl<I, O, F> Transform<I, O> for F
-where
-    F: FnMut(I, &mut Vec<O>) -> Result<(), Cause> + Send + 'static,
-{
-    fn apply(&mut self, record: I, emit: &mut Vec<O>) -> Result<(), Cause> {
-        self(record, emit)
-    }
-}
 
 /// An error that ends the attempt, and the index of its input in the batch.
 #[derive(Debug)]
@@ -93,7 +74,7 @@ pub(super) struct Properties {
     pub(super) is_fallible: bool,
     /// `None` for a synchronous step.
     pub(super) concurrency: Option<usize>,
-    /// It consists of several steps. The first of a named job only decodes the source's records.
+    /// It consists of several steps. The first only decodes the source's records.
     pub(super) is_chain: bool,
 }
 
@@ -113,11 +94,9 @@ impl Properties {
     }
 }
 
-/// A transform that may be asynchronous, stateful, or a chain of other steps. Run it with
-/// [`Job::from_step`](super::Job::from_step). A function that returns
-/// [`Cause::invalid_record`] passes its input to the dead-letter handler. Any other error ends the run, except that
-/// [`concurrent`](Self::concurrent) retries temporary ones.
-pub struct Step<I, O> {
+/// A transform that may be asynchronous, stateful, or a chain of other steps. A function that returns
+/// [`Cause::invalid_record`] makes its input a dead letter.
+pub(super) struct Step<I, O> {
     inner: Box<dyn Apply<I, O>>,
     pub(super) properties: Properties,
 }
@@ -130,13 +109,15 @@ impl<I, O> fmt::Debug for Step<I, O> {
 
 impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
     /// Calls `transform` for each input. Variables that it captures are not checkpointed.
-    pub fn new(mut transform: impl FnMut(I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static) -> Self {
-        Self::from_transform(move |input, emit: &mut Vec<O>| transform(input, emit).map_err(Cause::new))
+    pub(super) fn new(mut transform: impl FnMut(I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static) -> Self {
+        let transform = move |input, emit: &mut Vec<O>| transform(input, emit).map_err(Cause::new);
+        let properties = Properties { is_fallible: true, ..Properties::default() };
+        Self { inner: Box::new(Each { transform, is_retried: false }), properties }
     }
 
     /// Runs up to `limit` calls at once (at least 1), and emits their outputs in input order. A call that fails
     /// [temporarily](Cause::temporary) is retried. Calls for uncommitted inputs are repeated after a restart.
-    pub fn concurrent<F, Fut, Outputs>(limit: usize, call: F) -> Self
+    pub(super) fn concurrent<F, Fut, Outputs>(limit: usize, call: F) -> Self
     where
         F: Fn(I) -> Fut + Send + 'static,
         Fut: Future<Output = Result<Outputs, BoxError>> + Send + 'static,
@@ -152,7 +133,7 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
     ///
     /// The result must depend only on the state and the input: the job may restore the state and repeat calls. An input
     /// changes the state even if it is then rejected.
-    pub fn stateful<St, F>(state: State<St>, transform: F) -> Self
+    pub(super) fn stateful<St, F>(state: State<St>, transform: F) -> Self
     where
         St: Serialize + DeserializeOwned + Default + Send + 'static,
         F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static,
@@ -160,21 +141,8 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         Self { inner: Box::new(Stateful { cell: StateCell::new(state), transform }), properties: Properties::STATEFUL }
     }
 
-    /// Like [`stateful`](Self::stateful), and calls `on_timer` between inputs: once per `period` of the wall clock, also
-    /// while the source is idle, and once at the end of the input. Its outputs and its changes to the state commit
-    /// together, exactly once. Pass [`Duration::MAX`] for the final call alone.
-    ///
-    /// If one of its outputs is rejected, a named job makes that output a dead letter. Any other job stops.
-    ///
-    /// The timer fires in these cases:
-    ///
-    /// * The wall clock passes a multiple of the period.
-    /// * The job restarts after it has missed one or more such times. The timer fires once.
-    /// * The input ends. A later run repeats that final call only after new input.
-    ///
-    /// Stopping the job does not fire the timer, and the state is kept for the next run. Each partition has its own timers,
-    /// which fire only while the job has that partition open.
-    pub fn stateful_with_timer<St, F, T>(state: State<St>, transform: F, period: Duration, on_timer: T) -> Self
+    /// Like [`stateful`](Self::stateful), and calls `on_timer` between inputs: once per `period` of the wall clock.
+    pub(super) fn stateful_with_timer<St, F, T>(state: State<St>, transform: F, period: Duration, on_timer: T) -> Self
     where
         St: Serialize + DeserializeOwned + Default + Send + 'static,
         F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static,
@@ -188,8 +156,7 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
     }
 
     /// Passes this step's outputs to `next`.
-    #[must_use]
-    pub fn then<P: Send + 'static>(self, next: Step<O, P>) -> Step<I, P> {
+    pub(super) fn then<P: Send + 'static>(self, next: Step<O, P>) -> Step<I, P> {
         let (first, second) = (self.properties, next.properties);
         let properties = Properties {
             is_chain: true,
@@ -202,20 +169,14 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
     }
 
     /// Applies this step to the `Ok` inputs, and emits each `Err` unchanged in its place.
-    #[must_use]
-    pub fn pass_errors<E: Send + 'static>(self) -> Step<Result<I, E>, Result<O, E>> {
+    pub(super) fn pass_errors<E: Send + 'static>(self) -> Step<Result<I, E>, Result<O, E>> {
         Step { properties: self.properties, inner: Box::new(PassErrors(self)) }
     }
 
     /// Maps each input with a function that has no state and no side effects. The job may call it again instead of
     /// keeping its outputs in memory.
-    pub fn pure(map: impl Fn(I) -> O + Send + 'static) -> Self {
+    pub(super) fn pure(map: impl Fn(I) -> O + Send + 'static) -> Self {
         Self { inner: Box::new(Pure(map)), properties: Properties { is_repeatable: true, ..Properties::default() } }
-    }
-
-    pub(super) fn from_transform(transform: impl Transform<I, O>) -> Self {
-        let properties = Properties { is_fallible: true, ..Properties::default() };
-        Self { inner: Box::new(Each { transform, is_retried: false }), properties }
     }
 
     /// Like `new`, for a function that may be called again after a temporary error.

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const MIN_PERIOD: Duration = Duration::from_millis(1);
 
-/// The argument of a [timer](super::Step::stateful_with_timer).
+/// The argument of a [timer](crate::job::Pipeline::stateful_with_timer).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tick {

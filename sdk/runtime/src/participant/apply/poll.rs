@@ -62,7 +62,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         loop {
             match self.poll_once(wait, &mut batches, &mut cursor).await {
                 Ok(()) => {}
-                Err(ParticipantError::Coordinator(error @ ApiError::Unanswered { .. })) => {
+                Err(ParticipantError::Coordinator(error @ ApiError::Unavailable { .. })) => {
                     tracing::warn!(participant = %self.name, %error, "coordinator request failed; retrying");
                     // The failed request may have been part of a batch, whose decisions must then be fetched again.
                     cursor = None;

@@ -203,8 +203,6 @@ impl<R: Send + 'static> TwoPhaseSink for MemorySink<R> {
         Capabilities::default().place(self.place()).destination(NAME)
     }
 
-    crate::deprecated_flags!(sink);
-
     async fn writer(&self) -> Result<MemoryWriter<R>, SinkError> {
         Ok(MemoryWriter::new(self.clone(), writer::Mode::Staged))
     }

@@ -15,7 +15,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     connector::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
     error::SinkError,
-    testkit::{HarnessError, Medium, MemoryContents, MemoryHandle, MemorySink, MemoryWriter, SinkHarness},
+    testkit::{
+        HarnessError, Medium, MemorySink, SinkHarness,
+        memory::{MemoryContents, MemoryHandle, MemoryWriter},
+    },
 };
 
 /// One way in which the sink breaks the contract.

@@ -40,12 +40,9 @@ use super::{
     log::{Log, ReadFrame, placeholder_frame},
 };
 use crate::{
-    connector::author::Version,
+    connector::{SourceHooks, author::Version},
     error::{Cause, SinkError},
-    job::{
-        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Replay, Runner, Source,
-        SourceCapabilities,
-    },
+    job::{DeadLetter, JobInput, JobSource, LagProbe, Read, Relocate, Relocation, Replay, Source, SourceCapabilities},
 };
 
 /// How long a read of the log waits for a new frame.
@@ -274,9 +271,9 @@ impl TopicReader {
     async fn try_fetch(&mut self, next: &Next) -> Result<Resume, SinkError> {
         let log = self.topic.log().clone();
         match next {
-            // `Tell` carries messages for the caller, and needs no I/O. `Read` requests the consecutive frames from a
+            // `Deliver` carries messages, and needs no I/O. `Read` requests the consecutive frames from a
             // position. `Get` requests single frames, such as the earlier frames of a transaction that has committed.
-            Next::Tell(_) => Ok(Resume::Now),
+            Next::Deliver(_) => Ok(Resume::Now),
             Next::Read(from) => self.read_frames(*from).await,
             Next::Get(positions) => {
                 let mut resume = Resume::Now;
@@ -394,7 +391,7 @@ impl Source for TopicReader {
             }
             match self.reader.next(max_records.max(1)).map_err(Cause::new)? {
                 // The state machine delivers messages.
-                Next::Tell(messages) => {
+                Next::Deliver(messages) => {
                     let Cursor { at, item, skip } = self.reader.cursor();
                     let is_between_frames = (item, skip) == (0, 0);
                     // If the cursor is inside a frame, that frame has yielded messages, so round up to the next frame.
@@ -446,20 +443,12 @@ impl Source for TopicReader {
         self.record_progress_if_due(interval).await
     }
 
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<TopicPosition>>> {
-        Some(Arc::new(TopicLag { topic: self.topic.clone(), order: self.order }))
-    }
-
     async fn relocate(
         &mut self,
         request: &Relocate,
         committed: Option<&TopicPosition>,
     ) -> Result<Option<Relocation<TopicPosition>>, Cause> {
         relocate(self.topic.log().as_ref(), self.order, request, committed).await.map_err(into_source_cause)
-    }
-
-    async fn can_replay(&mut self, from: Option<&TopicPosition>, to: &TopicPosition) -> Result<Replay, Cause> {
-        relocate::can_replay(self.topic.log().as_ref(), from, to).await.map_err(into_source_cause)
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Delivered, Cause> {
@@ -476,9 +465,23 @@ impl Source for TopicReader {
         }
         Ok(())
     }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
 }
 
 #[async_trait]
+impl SourceHooks<TopicPosition> for TopicReader {
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<TopicPosition>>> {
+        Some(Arc::new(TopicLag { topic: self.topic.clone(), order: self.order }))
+    }
+
+    async fn can_replay(&mut self, from: Option<&TopicPosition>, to: &TopicPosition) -> Result<Replay, Cause> {
+        relocate::can_replay(self.topic.log().as_ref(), from, to).await.map_err(into_source_cause)
+    }
+}
+
 impl JobSource for TopicReader {
     type Source = Self;
     type Value = Delivered;
@@ -495,7 +498,7 @@ impl JobSource for TopicReader {
         to_dead_letter(record, &reason)
     }
 
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
-        job.run(self).await
+    fn into_input(self) -> JobInput<Self::Source> {
+        JobInput::new(self)
     }
 }

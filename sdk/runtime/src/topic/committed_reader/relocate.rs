@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use ratified_protocol::Outcome;
-use ratified_topic::{Cursor, Frame, Gaps, Order, Position, frame::Item};
+use ratified_topic::{Cursor, Frame, Gaps, Item, Order, Position};
 
 use super::{TopicPosition, read_past_gaps};
 use crate::{

@@ -13,7 +13,7 @@
 #[cfg(unix)]
 pub(super) mod local;
 #[cfg(feature = "nats")]
-pub(super) mod nats;
+pub(crate) mod nats;
 
 use std::time::Duration;
 
@@ -21,10 +21,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ratified_protocol::ClientName;
 pub use ratified_topic::{Consumed, LaneName};
-use ratified_topic::{
-    Frame, Position,
-    frame::{FrameId, Item},
-};
+use ratified_topic::{Frame, FrameId, Item, Position};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -38,7 +35,7 @@ pub type ReadFrame = (Position, LaneName, Bytes);
 pub(super) fn placeholder_frame(at: Position) -> Result<ReadFrame, SinkError> {
     let lane = LaneName::Client("foreign".parse::<ClientName>().map_err(SinkError::rejected)?);
     let id = FrameId { writer: Uuid::nil(), counter: at.as_u64() };
-    Ok((at, lane, Frame { id, after: None, checkpoint: None, items: vec![Item::Plain(Vec::new())] }.encode()))
+    Ok((at, lane, Frame { id, after: None, previous_snapshot: None, items: vec![Item::Plain(Vec::new())] }.encode()))
 }
 
 /// The error for frames that are missing inside a log, from `first` to `last` inclusive.

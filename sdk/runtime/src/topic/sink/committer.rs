@@ -10,7 +10,7 @@
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
-use ratified_topic::{Frame, LaneName, LaneRequest, LaneResponse, Place, StagedAt, frame::Item};
+use ratified_topic::{Frame, Item, LaneName, LaneRequest, LaneResponse, Place, StagedAt};
 
 use super::{Staged, TopicHandle, claims::with_fence, unexpected_response};
 use crate::{

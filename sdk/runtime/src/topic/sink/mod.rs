@@ -85,8 +85,6 @@ impl TwoPhaseSink for TopicSink {
     }
 
     // Generates the trait's deprecated getters, which return parts of `capabilities`.
-    crate::deprecated_flags!(sink);
-
     async fn writer(&self) -> Result<TopicWriter, SinkError> {
         Ok(TopicWriter::new(self.topic.clone()))
     }

@@ -17,7 +17,7 @@ use ratified_topic::{Chunk, Chunks, LaneName, LaneRequest, LaneResponse, Message
 use super::{Staged, TopicHandle, unexpected_response};
 use crate::{
     connector::{
-        SinkWriter, TxnContext,
+        SinkWriter, TxnContext, WriterHooks, WriterRecordHooks,
         author::{Current, Stage, Version},
     },
     error::{Certainty, ErrorScope, SinkError},
@@ -82,21 +82,6 @@ impl SinkWriter for TopicWriter {
         self.write_borrowed(txn, handle, &mut records).await
     }
 
-    fn check_record(&mut self, message: &Message) -> Result<(), SinkError> {
-        self.topic.limits().check(message).map_err(SinkError::invalid_record)
-    }
-
-    async fn write_borrowed(
-        &mut self,
-        txn: &TxnContext,
-        _: &mut TopicHandle,
-        records: &mut Vec<Message>,
-    ) -> Result<(), SinkError> {
-        let mut open_txn = self.current.take_open(txn)?;
-        let written = self.stage(txn, &mut open_txn, records).await;
-        self.current.put(written.map_err(fail_transaction).map(|()| Stage::Open(open_txn)))
-    }
-
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut TopicHandle) -> Result<(), SinkError> {
         let prepared = match self.current.take(txn)? {
             Stage::Open(open_txn) => self.prepare(txn, open_txn).await.map_err(fail_transaction),
@@ -110,8 +95,36 @@ impl SinkWriter for TopicWriter {
         self.current.put(prepared.map(Stage::Prepared))
     }
 
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl WriterHooks for TopicWriter {
     fn staged_bytes(&self) -> u64 {
         self.staged_bytes
+    }
+}
+
+#[async_trait]
+impl WriterRecordHooks for TopicWriter {
+    fn check_record(&mut self, message: &Message) -> Result<(), SinkError> {
+        self.topic.limits().check(message).map_err(SinkError::invalid_record)
+    }
+
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        _: &mut TopicHandle,
+        records: &mut Vec<Message>,
+    ) -> Result<(), SinkError> {
+        let mut open_txn = self.current.take_open(txn)?;
+        let written = self.stage(txn, &mut open_txn, records).await;
+        self.current.put(written.map_err(fail_transaction).map(|()| Stage::Open(open_txn)))
     }
 }
 

@@ -16,7 +16,7 @@ use std::fs;
 
 use super::{recovery::*, *};
 use crate::{
-    connector::Claims,
+    connector::{Claims, SourceHooks as _},
     job::{DeadLetter, JobSource, Relocate},
 };
 

@@ -14,12 +14,14 @@ mod nats;
 pub(super) mod recovery;
 
 use ratified_protocol::{Epoch, TxnId};
+use ratified_topic::Position;
 use tempfile::TempDir;
 
 use super::*;
 use crate::{
-    connector::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
+    connector::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext, WriterRecordHooks as _},
     job::{Read, Source},
+    topic::sink::TopicHandle,
 };
 
 async fn open(dir: &TempDir) -> Topic {

@@ -3,7 +3,9 @@
 use std::{fs, path::Path, process::Command};
 
 use ratified_delta::{DeltaSink, arrow::parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder};
-use ratified_runtime::{Committed, ErrorScope, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _, UnknownFields};
+use ratified_runtime::{
+    Committed, ErrorScope, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _, author::UnknownFields,
+};
 use ratified_servers::python;
 use serde_json::{Value, json};
 

@@ -17,6 +17,7 @@ use ratified_lake::{Storage, format::TableFormat as _};
 use ratified_runtime::{
     SinkCommitter as _, TwoPhaseSink as _,
     job::{Command, CommandOptions, Job, JobBuilder, JsonLinesSource, SeekTarget},
+    spi::ProcessOptions as _,
 };
 use ratified_servers::table_tool::TableTool;
 use serde_json::json;
@@ -68,7 +69,11 @@ impl Site {
         let source = JsonLinesSource::new(self.dir.path().join("in")).follow(follows);
         let job = Job::named(self.lake.name()).source(source).sink(sink);
         let job = match &self.coordinator {
-            Some(coordinator) => job.coordinator(coordinator.base_url()).with_state_dir(self.dir.path().into(), None),
+            Some(coordinator) => {
+                let mut job = job.coordinator(coordinator.base_url());
+                job.set_state_dir(self.dir.path().into(), None);
+                job
+            }
             None => job.state_in_destination(),
         };
         job.batch_records(1).checkpoint_records(1).stop_on_signals(false).with_commands()

@@ -6,7 +6,9 @@ use ratified_delta::{
     DeltaSink,
     arrow::array::{ArrayRef, Int64Array, RecordBatch},
 };
-use ratified_runtime::{Committed, ErrorScope, SinkWriter as _, TwoPhaseSink as _, UnknownFields};
+use ratified_runtime::{
+    Committed, ErrorScope, SinkWriter as _, TwoPhaseSink as _, author::UnknownFields, spi::WriterRecordHooks as _,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ratified_runtime::{Certainty, SinkError};
+use ratified_runtime::{SinkError, spi::Certainty};
 use reqwest::{Client, RequestBuilder, Url};
 use serde::Deserialize;
 use serde_json::Value;

@@ -2,7 +2,7 @@
 //!
 //! The status is not enough: Glue reports throttling with 400, and Polaris an unknown outcome.
 
-use ratified_lake::shown::excerpt;
+use ratified_lake::excerpt;
 use serde_json::Value;
 
 /// Error types that mean passing trouble, with any status.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ratified_runtime::{Cause, Certainty, SinkError};
+use ratified_runtime::{Cause, SinkError, spi::Certainty};
 use reqwest::{
     Client, Method, RequestBuilder, Url,
     header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER},

@@ -17,7 +17,7 @@ use std::{
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ratified_lake::format::Attempt;
-use ratified_runtime::{Cause, Certainty, SinkError};
+use ratified_runtime::{Cause, SinkError, spi::Certainty};
 use reqwest::{Client, RequestBuilder, Url};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

@@ -7,7 +7,7 @@ use std::{
 
 use ratified_iceberg::IcebergTable;
 use ratified_lake::format::TableFormat as _;
-use ratified_runtime::{Certainty, ErrorScope, SinkError};
+use ratified_runtime::{ErrorScope, SinkError, spi::Certainty};
 use ratified_servers::proxy::{HttpProxy, Response};
 use serde_json::json;
 

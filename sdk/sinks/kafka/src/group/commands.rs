@@ -11,7 +11,8 @@ use std::{
 
 use ratified_runtime::{
     ApiError, Cause, ClientName, CoordinatorApi, RuntimeError,
-    job::{Command, JobError, Runner, SeekTarget, Source, Split, StopHandle},
+    job::{Command, JobError, SeekTarget, Source, StopHandle},
+    spi::{Runner, Split},
 };
 
 use super::{
@@ -214,7 +215,7 @@ pub(super) async fn check_source(api: &CoordinatorApi, name: &ClientName, settin
     let roster = match Roster::load(api, group_of(name)).await {
         Ok(roster) => roster,
         // A token that may not list these clients has not run the group either.
-        Err(ApiError::Refused(_)) => return Ok(()),
+        Err(ApiError::Rejected(_)) => return Ok(()),
         Err(error) => return Err(Cause::temporary(error)),
     };
     match group_partitions(&roster, settings, roster.last_commit(name.as_str())).is_empty() {

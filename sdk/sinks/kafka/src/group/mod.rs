@@ -24,7 +24,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause, ClientName, RuntimeError,
-    job::{DeadLetter, JobError, JobSource, Runner, Source},
+    job::{DeadLetter, JobError, JobInput, JobSource, Source},
+    spi::{JobHooks, Runner},
 };
 use serde::de::DeserializeOwned;
 
@@ -193,12 +194,6 @@ impl KafkaGroup {
         Ok(Self { template: self.template.discovery(interval)?, ..self })
     }
 
-    /// See [`KafkaSource::accept_loss_at`]. Each partition has its own position.
-    #[must_use]
-    pub fn accept_loss_at(self, position: impl Into<String>) -> Self {
-        Self { template: self.template.accept_loss_at(position), ..self }
-    }
-
     /// With a stateful transform, each partition is a separate job with its own consumer and sink connections. This
     /// limits how many of those a copy runs at once; further partitions take turns. Default: 8, or 2 if a copy with a
     /// Kafka sink has more than 8, since each then needs a producer's threads too.
@@ -347,7 +342,6 @@ fn jittered(delay: Duration) -> Duration {
     delay.mul_f64(0.5 + f64::from(uuid::Uuid::new_v4().as_fields().0) / f64::from(u32::MAX) / 2.0)
 }
 
-#[async_trait]
 impl JobSource for KafkaGroup {
     type Source = KafkaSource;
     type Value = KafkaMessage;
@@ -364,6 +358,13 @@ impl JobSource for KafkaGroup {
         KafkaSource::dead_letter(record, reason)
     }
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl JobHooks for KafkaGroup {
     async fn run(self, job: Runner<KafkaSource>) -> Result<(), JobError> {
         self.run_as(job, Arc::new(|source| source)).await
     }
@@ -373,7 +374,6 @@ impl JobSource for KafkaGroup {
     }
 }
 
-#[async_trait]
 impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T, KafkaGroup> {
     type Source = KafkaJson<T>;
     type Value = T;
@@ -390,6 +390,13 @@ impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T, KafkaGroup
         <KafkaJson<T>>::dead_letter(record, reason)
     }
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl<T: DeserializeOwned + Send + 'static> JobHooks for KafkaJson<T, KafkaGroup> {
     async fn run(self, job: Runner<KafkaJson<T>>) -> Result<(), JobError> {
         self.source.run_as(job, Arc::new(KafkaJson::new)).await
     }

@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use ratified_runtime::{
     ClientName, CoordinatorApi, RuntimeError,
-    job::{JobError, SplitPositions, StoredPosition, decode_position, encode_position},
+    job::{JobError, decode_position, encode_position},
+    spi::{SplitPositions, StoredPosition},
 };
 
 use super::{

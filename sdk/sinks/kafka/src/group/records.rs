@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use ratified_runtime::{
     Cause, ClientName,
-    job::{SharedPositions, SplitRecords},
+    spi::{SharedPositions, SplitRecords},
 };
 
 use crate::{

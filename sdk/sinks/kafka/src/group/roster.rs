@@ -5,7 +5,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ratified_runtime::{ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, TxnState, protocol::WallTime};
+use ratified_protocol::WallTime;
+use ratified_runtime::{ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, TxnState};
 
 use super::plan::{PLAN_SUFFIX, client_name};
 use crate::source::{offsets::Partition, topics::MOVED};

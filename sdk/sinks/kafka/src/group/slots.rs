@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::job::LagProbe;
+use ratified_runtime::spi::LagProbe;
 use tokio::{
     sync::{Mutex, Semaphore, SemaphorePermit},
     time::{Instant, sleep},

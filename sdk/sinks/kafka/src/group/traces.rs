@@ -8,7 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures_util::future::BoxFuture;
 use ratified_runtime::{
     Cause, ClientName, CoordinatorApi,
-    job::{JobError, PublishedPosition, Runner, SplitPositions},
+    job::JobError,
+    spi::{PublishedPosition, Runner, SplitPositions},
 };
 
 use super::{

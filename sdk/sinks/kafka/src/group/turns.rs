@@ -69,7 +69,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use ratified_runtime::{
     ClientName,
-    job::{JobError, SplitPositions, StoredPosition},
+    job::JobError,
+    spi::{SplitPositions, StoredPosition},
 };
 
 use super::{parse_client, plan::client_name};

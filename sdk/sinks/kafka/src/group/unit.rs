@@ -7,10 +7,11 @@ use std::{
     time::Duration,
 };
 
+use ratified_protocol::ShortText;
 use ratified_runtime::{
     RuntimeError,
-    job::{JobError, Runner, Source, Split, StopHandle},
-    protocol::ShortText,
+    job::{JobError, Source, StopHandle},
+    spi::{Runner, SourceHooks as _, Split},
 };
 use tokio::time::{sleep, timeout};
 

@@ -7,10 +7,10 @@ use std::{
     sync::{Arc, mpsc},
 };
 
+use ratified_protocol::ShortText;
 use ratified_runtime::{
     author::traced,
     job::{JobError, Source, StopHandle},
-    protocol::ShortText,
 };
 use tokio::task::JoinSet;
 

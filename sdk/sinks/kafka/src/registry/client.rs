@@ -12,7 +12,8 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ratified_avro::Schema;
-use ratified_runtime::{BoxError, Cause, Tls, author::http_client, protocol::Escaped};
+use ratified_protocol::Escaped;
+use ratified_runtime::{BoxError, Cause, Tls, spi::http_client};
 use reqwest::{
     Client, StatusCode, Url,
     header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue},

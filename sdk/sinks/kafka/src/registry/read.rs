@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use ratified_avro::{Problem, Schema, read_datum_with, with_length};
-use ratified_runtime::{Cause, protocol::Escaped, value::from_json};
+use ratified_protocol::Escaped;
+use ratified_runtime::{Cause, value::from_json};
 use serde::de::{DeserializeOwned, value::UnitDeserializer};
 
 use super::{AVRO, JSON, SchemaRegistry, Schemas, client::Registered};

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ratified_avro::{Adoption, NodeSet, ReadOptions, Readers, Schema};
-use ratified_runtime::{Cause, job::OwnFiles};
+use ratified_runtime::{Cause, spi::OwnFiles};
 
 use super::{SchemaRegistry, client::Registered, read::DEAD_LETTER_OPTION};
 use crate::{

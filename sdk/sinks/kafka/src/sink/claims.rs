@@ -17,8 +17,9 @@ use std::{
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    ClaimStore, ClientName, RecordChange, SinkError,
-    author::{blocking, is_commit_record},
+    ClientName, SinkError,
+    author::{ClaimStore, blocking},
+    spi::{RecordChange, is_commit_record},
 };
 use rdkafka::message::Message as _;
 

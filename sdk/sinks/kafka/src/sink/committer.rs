@@ -21,8 +21,9 @@ use std::{
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Claims, ClientName, Committed, Epoch, Outcome, RecordChange, SinkCommitter, SinkError, TxnContext, TxnId,
-    author::{blocking, lost},
+    ClientName, Committed, Epoch, Outcome, SinkCommitter, SinkError, TxnContext, TxnId,
+    author::{Claims, blocking, lost},
+    spi::RecordChange,
 };
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 

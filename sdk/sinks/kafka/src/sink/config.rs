@@ -10,10 +10,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::{
-    Cause, ClientName, Place,
-    job::{IntoSink, SinkContext},
-};
+use ratified_runtime::{Cause, ClientName, author::Place, job::IntoSink, spi::SinkContext};
 
 use super::{
     KafkaSink,
@@ -44,10 +41,10 @@ pub const DEFAULT_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 pub const MAX_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The default of [`KafkaSinkBuilder::min_retention`]: seven days.
 pub const DEFAULT_MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// The default of [`KafkaSinkBuilder::sweep_every`]: one minute.
-pub const DEFAULT_SWEEP_EVERY: Duration = Duration::from_secs(60);
+/// The default of [`KafkaTuning::sweep_every`]: one minute.
+const DEFAULT_SWEEP_EVERY: Duration = Duration::from_secs(60);
 /// The maximum sweep interval: one day.
-pub const MAX_SWEEP_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_SWEEP_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_MIN_RETENTION: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
 
 /// Where rows wait for the decision, unless a job commits directly. See [`KafkaSinkBuilder::staging`].
@@ -253,7 +250,7 @@ impl KafkaSinkBuilder {
     /// Without this call, `Job::named` writes rows once, in a Kafka transaction that stays open for the checkpoint.
     /// Engines, half messages, dead letters and later members of a `Composite` then use [`Staging::Topic`].
     ///
-    /// `Job::new` also stages, unless its sink builder has `direct_commit(true)`. A job can switch between staging and
+    /// A `JobSinkBuilder` also stages, unless it has `direct_commit(true)`. A job can switch between staging and
     /// direct commits in either direction with work pending.
     #[must_use]
     pub fn staging(mut self, staging: Staging) -> Self {
@@ -319,17 +316,6 @@ impl KafkaSinkBuilder {
         self
     }
 
-    /// Sets how often finished rows are deleted from the staging topic, up to [`MAX_SWEEP_EVERY`]; zero sweeps after
-    /// each commit. A pending sweep also runs when the Tokio runtime shuts down. Deletion stops at the oldest
-    /// unfinished transaction in the partition. Without the DELETE permission, rows stay until retention removes them.
-    ///
-    /// Default: one minute.
-    #[must_use]
-    pub fn sweep_every(mut self, time: Duration) -> Self {
-        self.settings.sweep_every = time;
-        self
-    }
-
     /// Chooses what happens if a staged record outlives its topic's `message.timestamp.before.max.ms`, as it can during
     /// an outage, and the broker rejects it after the commit decision.
     ///
@@ -383,6 +369,24 @@ impl KafkaSinkBuilder {
             }
         }
         Ok(KafkaSink::new(self.settings))
+    }
+}
+
+/// The options of a [`KafkaSinkBuilder`] that only tests need.
+pub trait KafkaTuning: Sized {
+    /// Sets how often finished rows are deleted from the staging topic, up to a day; zero sweeps after
+    /// each commit. A pending sweep also runs when the Tokio runtime shuts down. Deletion stops at the oldest
+    /// unfinished transaction in the partition. Without the DELETE permission, rows stay until retention removes them.
+    ///
+    /// Default: one minute.
+    #[must_use]
+    fn sweep_every(self, time: Duration) -> Self;
+}
+
+impl KafkaTuning for KafkaSinkBuilder {
+    fn sweep_every(mut self, time: Duration) -> Self {
+        self.settings.sweep_every = time;
+        self
     }
 }
 

@@ -5,7 +5,8 @@ use std::mem;
 
 use ratified_runtime::{
     ErrorScope, SinkError, TxnContext,
-    author::{Current, Stage, blocking},
+    author::blocking,
+    spi::{Current, Stage},
 };
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified_runtime::author::{Version, VersionUpTo};
+use ratified_runtime::{author::Version, spi::VersionUpTo};
 use serde::{Deserialize, Serialize};
 
 /// The location of a transaction's staged rows, or of its marker if it commits directly. Complete after `pre_commit`.

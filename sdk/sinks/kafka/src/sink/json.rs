@@ -1,13 +1,14 @@
-//! [`KafkaJsonSink`]: serializes typed values, and writes them to one topic through a [`KafkaSink`].
+//! [`KafkaTypedSink`]: serializes typed values, and writes them to one topic through a [`KafkaSink`].
 
 use std::{fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use ratified_runtime::{
-    Capabilities, Cause, Decider, SinkError, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities,
-    author::json_line,
-    job::{IntoSink, SinkContext},
+    Cause, SinkError, SinkWriter, TwoPhaseSink, TxnContext,
+    author::{Capabilities, json_line},
+    job::IntoSink,
+    spi::{CapabilitiesExt as _, Decider, SinkContext, WriterHooks, WriterRecordHooks},
 };
 use serde::Serialize;
 
@@ -30,17 +31,15 @@ const SCHEMA_HEADERS: [&str; 2] = ["__key_schema_id", "__value_schema_id"];
 /// A key, and where its value is in the batch's buffer.
 type Encoded = (Option<Bytes>, Option<Range<usize>>);
 
-/// Writes values to one topic as JSON. Created by [`KafkaSink::json`], with `S` as the builder until it is built.
-pub struct KafkaJsonSink<T, S = KafkaSink> {
+/// Writes typed values to one topic, in JSON or in a format of a Schema Registry. [`KafkaSink::json`] and its siblings
+/// create it, with `S` as the builder until it is built.
+pub struct KafkaTypedSink<T, S = KafkaSink> {
     pub(super) sink: S,
     pub(crate) format: Format<T>,
 }
 
-/// Writes typed values to one topic, in JSON or in a format of a Schema Registry.
-pub type KafkaTypedSink<T, S = KafkaSink> = KafkaJsonSink<T, S>;
-
-/// The writer of a [`KafkaJsonSink`].
-pub struct KafkaJsonWriter<T> {
+/// The writer of a [`KafkaTypedSink`].
+pub struct KafkaTypedWriter<T> {
     writer: KafkaWriter,
     format: Format<T>,
 }
@@ -79,27 +78,27 @@ impl<T> Format<T> {
     }
 }
 
-impl<T, S> fmt::Debug for KafkaJsonSink<T, S> {
+impl<T, S> fmt::Debug for KafkaTypedSink<T, S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KafkaJsonSink").field("topic", &self.format.topic).finish_non_exhaustive()
+        f.debug_struct("KafkaTypedSink").field("topic", &self.format.topic).finish_non_exhaustive()
     }
 }
 
-impl<T> fmt::Debug for KafkaJsonWriter<T> {
+impl<T> fmt::Debug for KafkaTypedWriter<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KafkaJsonWriter").field("topic", &self.format.topic).finish_non_exhaustive()
+        f.debug_struct("KafkaTypedWriter").field("topic", &self.format.topic).finish_non_exhaustive()
     }
 }
 
 impl KafkaSink {
     /// Configures a sink that writes each value to `topic` as JSON. A value with a NaN or an infinity is rejected.
     /// `None` with a key is a tombstone.
-    pub fn json<T: Serialize>(brokers: Brokers, topic: &str) -> KafkaJsonSink<T, KafkaSinkBuilder> {
-        KafkaJsonSink { sink: Self::builder(brokers, [topic]), format: Format::new(topic.into()) }
+    pub fn json<T: Serialize>(brokers: Brokers, topic: &str) -> KafkaTypedSink<T, KafkaSinkBuilder> {
+        KafkaTypedSink { sink: Self::builder(brokers, [topic]), format: Format::new(topic.into()) }
     }
 }
 
-impl<T> KafkaJsonSink<T, KafkaSinkBuilder> {
+impl<T> KafkaTypedSink<T, KafkaSinkBuilder> {
     /// Derives each record's key, such as a `String`, from its value. Default: no key.
     #[must_use]
     pub fn key<K: Into<Bytes>>(mut self, key: impl Fn(&T) -> K + Send + Sync + 'static) -> Self {
@@ -129,12 +128,12 @@ impl<T> KafkaJsonSink<T, KafkaSinkBuilder> {
     ///
     /// # Errors
     /// See [`KafkaSinkBuilder::build`].
-    pub fn build(self) -> Result<KafkaJsonSink<T>, KafkaError> {
-        Ok(KafkaJsonSink { sink: self.sink.build()?, format: self.format })
+    pub fn build(self) -> Result<KafkaTypedSink<T>, KafkaError> {
+        Ok(KafkaTypedSink { sink: self.sink.build()?, format: self.format })
     }
 }
 
-impl<V, K> KafkaJsonSink<KafkaEvent<V, K>, KafkaSinkBuilder> {
+impl<V, K> KafkaTypedSink<KafkaEvent<V, K>, KafkaSinkBuilder> {
     /// Writes each event with its headers and its timestamp, so that trace context passes a relay. By default a record
     /// has no headers, and the time of its publication.
     #[must_use]
@@ -148,19 +147,19 @@ impl<V, K> KafkaJsonSink<KafkaEvent<V, K>, KafkaSinkBuilder> {
     }
 }
 
-impl<T: Serialize + Send + 'static> IntoSink for KafkaJsonSink<T, KafkaSinkBuilder> {
-    type Sink = KafkaJsonSink<T>;
+impl<T: Serialize + Send + 'static> IntoSink for KafkaTypedSink<T, KafkaSinkBuilder> {
+    type Sink = KafkaTypedSink<T>;
 
     fn into_sink(self, context: &SinkContext) -> Result<Self::Sink, Cause> {
-        Ok(KafkaJsonSink { sink: self.sink.into_sink(context)?, format: self.format })
+        Ok(KafkaTypedSink { sink: self.sink.into_sink(context)?, format: self.format })
     }
 }
 
 #[async_trait]
-impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaJsonSink<T> {
+impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaTypedSink<T> {
     type Record = T;
     type Handle = KafkaHandle;
-    type Writer = KafkaJsonWriter<T>;
+    type Writer = KafkaTypedWriter<T>;
     type Committer = KafkaCommitter;
 
     fn capabilities(&self) -> Capabilities {
@@ -180,15 +179,13 @@ impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaJsonSink<T> {
         capabilities
     }
 
-    ratified_runtime::deprecated_flags!(sink);
-
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
-        Ok(KafkaJsonWriter { format: self.format.open().await?, writer: self.sink.writer().await? })
+        Ok(KafkaTypedWriter { format: self.format.open().await?, writer: self.sink.writer().await? })
     }
 
     async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
         let format = self.format.open().await?;
-        let wrap = |writer| KafkaJsonWriter { writer, format };
+        let wrap = |writer| KafkaTypedWriter { writer, format };
         Ok(self.sink.direct_writer().await?.map(|decider| decider.map(wrap)))
     }
 
@@ -197,7 +194,7 @@ impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaJsonSink<T> {
     }
 }
 
-impl<T: Serialize> KafkaJsonWriter<T> {
+impl<T: Serialize> KafkaTypedWriter<T> {
     /// The records share one buffer.
     fn encode(&self, values: &[T]) -> Result<Vec<KafkaRecord>, SinkError> {
         let (mut bytes, mut parts) = (Vec::new(), Vec::with_capacity(values.len()));
@@ -230,7 +227,7 @@ impl<T: Serialize> KafkaJsonWriter<T> {
 }
 
 #[async_trait]
-impl<T: Serialize + Send + 'static> SinkWriter for KafkaJsonWriter<T> {
+impl<T: Serialize + Send + 'static> SinkWriter for KafkaTypedWriter<T> {
     type Record = T;
     type Handle = KafkaHandle;
 
@@ -242,6 +239,25 @@ impl<T: Serialize + Send + 'static> SinkWriter for KafkaJsonWriter<T> {
         self.write_borrowed(txn, handle, &mut values).await
     }
 
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut KafkaHandle) -> Result<(), SinkError> {
+        self.writer.pre_commit(txn, handle).await
+    }
+
+    async fn decide(&mut self, txn: &TxnContext, handle: &KafkaHandle) -> Result<(), SinkError> {
+        self.writer.decide(txn, handle).await
+    }
+
+    fn hooks(&self) -> &dyn WriterHooks {
+        self.writer.hooks()
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl<T: Serialize + Send + 'static> WriterRecordHooks for KafkaTypedWriter<T> {
     async fn write_borrowed(
         &mut self,
         txn: &TxnContext,
@@ -256,25 +272,5 @@ impl<T: Serialize + Send + 'static> SinkWriter for KafkaJsonWriter<T> {
 
     fn check_record(&mut self, value: &T) -> Result<(), SinkError> {
         self.encode(std::slice::from_ref(value))?.iter().try_for_each(|record| self.writer.check_record(record))
-    }
-
-    fn capabilities(&self) -> WriterCapabilities {
-        self.writer.capabilities()
-    }
-
-    fn is_full(&self) -> bool {
-        self.writer.is_full()
-    }
-
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut KafkaHandle) -> Result<(), SinkError> {
-        self.writer.pre_commit(txn, handle).await
-    }
-
-    async fn decide(&mut self, txn: &TxnContext, handle: &KafkaHandle) -> Result<(), SinkError> {
-        self.writer.decide(txn, handle).await
-    }
-
-    fn staged_bytes(&self) -> u64 {
-        self.writer.staged_bytes()
     }
 }

@@ -14,7 +14,7 @@ mod claims;
 mod cluster;
 mod codec;
 mod committer;
-mod config;
+pub(crate) mod config;
 mod counters;
 mod delivered;
 mod direct;
@@ -62,7 +62,9 @@ use std::{
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Capabilities, CheckpointHint, ClientName, Decider, SinkCommitter as _, SinkError, TwoPhaseSink, author::blocking,
+    CheckpointHint, ClientName, SinkCommitter as _, SinkError, TwoPhaseSink,
+    author::{Capabilities, blocking},
+    spi::{CapabilitiesExt as _, Decider},
 };
 
 use self::{
@@ -76,12 +78,11 @@ use self::{
 pub use self::{
     committer::KafkaCommitter,
     config::{
-        DEFAULT_MAX_TRANSACTION_BYTES, DEFAULT_MIN_RETENTION, DEFAULT_SWEEP_EVERY, DEFAULT_TRANSACTION_TIMEOUT,
-        KafkaSinkBuilder, KafkaStep, MAX_SWEEP_EVERY, MAX_TOPICS, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_TIMEOUT,
-        Staging,
+        DEFAULT_MAX_TRANSACTION_BYTES, DEFAULT_MIN_RETENTION, DEFAULT_TRANSACTION_TIMEOUT, KafkaSinkBuilder, KafkaStep,
+        MAX_TOPICS, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_TIMEOUT, Staging,
     },
     handle::KafkaHandle,
-    json::{KafkaJsonSink, KafkaJsonWriter, KafkaTypedSink},
+    json::{KafkaTypedSink, KafkaTypedWriter},
     names::{DEFAULT_PREFIX, MAX_PREFIX_CHARS, MAX_SINK_NAME_CHARS, MAX_TOPIC_CHARS},
     proof::KEPT_COMMITS,
     publish::ORIGINAL_TIMESTAMP_HEADER,
@@ -292,8 +293,6 @@ impl TwoPhaseSink for KafkaSink {
         capabilities.local_dirs.extend(self.settings.directory().map(ToOwned::to_owned));
         capabilities
     }
-
-    ratified_runtime::deprecated_flags!(sink);
 
     /// Creates the internal topics if they are missing.
     ///

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::{RecordChange, SinkError};
+use ratified_runtime::{SinkError, spi::RecordChange};
 use rdkafka::{
     ClientContext, Statistics,
     config::RDKafkaLogLevel,

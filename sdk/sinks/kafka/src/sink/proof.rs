@@ -4,10 +4,7 @@
 
 use std::collections::VecDeque;
 
-use ratified_runtime::{
-    TxnId,
-    author::{Version, VersionUpTo},
-};
+use ratified_runtime::{TxnId, author::Version, spi::VersionUpTo};
 use serde::{Deserialize, Serialize};
 
 use super::outputs::Outputs;

@@ -13,7 +13,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_runtime::{ClaimStore as _, CommitRecord, SinkError, TxnContext, TxnId, author::blocking};
+use ratified_runtime::{
+    SinkError, TxnContext, TxnId,
+    author::{ClaimStore as _, blocking},
+    spi::CommitRecord,
+};
 use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 

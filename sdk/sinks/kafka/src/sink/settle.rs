@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use ratified_runtime::{CommitRecord, Committed, Outcome, SinkError, TxnContext, author::blocking};
+use ratified_runtime::{Committed, Outcome, SinkError, TxnContext, author::blocking, spi::CommitRecord};
 use tokio::sync::OwnedMutexGuard;
 
 use super::{

@@ -5,8 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub(super) use ratified_runtime::author::SpoolFile;
-use ratified_runtime::{TxnId, author::at};
+pub(super) use ratified_runtime::spi::SpoolFile;
+use ratified_runtime::{TxnId, spi::at};
 
 use super::{markers::Owner, reader::Stop};
 

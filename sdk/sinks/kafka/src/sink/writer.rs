@@ -6,7 +6,8 @@ use std::{fmt, mem, sync::Arc};
 use async_trait::async_trait;
 use ratified_runtime::{
     ErrorScope, SinkError, SinkWriter, TxnContext,
-    author::{Current, Stage, blocking},
+    author::blocking,
+    spi::{Current, Stage, WriterHooks, WriterRecordHooks},
 };
 
 use super::{
@@ -119,35 +120,6 @@ impl SinkWriter for KafkaWriter {
         self.write_borrowed(txn, handle, &mut records).await
     }
 
-    async fn write_borrowed(
-        &mut self,
-        txn: &TxnContext,
-        _: &mut KafkaHandle,
-        records: &mut Vec<KafkaRecord>,
-    ) -> Result<(), SinkError> {
-        if let Some(direct) = &mut self.direct {
-            return direct.write(txn, records).await;
-        }
-        let open = self.current.take_open(txn).map_err(with_sink_scope)?;
-        let written = self.stage(open, records).await.map_err(indeterminate);
-        self.current.put(written.map(Stage::Open)).map_err(with_sink_scope)
-    }
-
-    fn check_record(&mut self, record: &KafkaRecord) -> Result<(), SinkError> {
-        // An unknown topic is not the record's fault; `write` reports it.
-        let Ok((_, shared)) = find_target(&self.layout, record) else { return Ok(()) };
-        shared.check(&shared.known(), record, now_ms())
-    }
-
-    fn is_full(&self) -> bool {
-        if let Some(direct) = &self.direct {
-            return direct.is_full();
-        }
-        let with_margin = self.open_bytes.saturating_add(self.open_bytes / 4);
-        with_margin >= self.settings.max_transaction_bytes
-            || self.settings.throughput.time_for(with_margin) > self.layout.max_timeout
-    }
-
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut KafkaHandle) -> Result<(), SinkError> {
         if let Some(direct) = &mut self.direct {
             return direct.pre_commit(txn, handle).await;
@@ -169,8 +141,50 @@ impl SinkWriter for KafkaWriter {
         }
     }
 
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl WriterHooks for KafkaWriter {
+    fn is_full(&self) -> bool {
+        if let Some(direct) = &self.direct {
+            return direct.is_full();
+        }
+        let with_margin = self.open_bytes.saturating_add(self.open_bytes / 4);
+        with_margin >= self.settings.max_transaction_bytes
+            || self.settings.throughput.time_for(with_margin) > self.layout.max_timeout
+    }
+
     fn staged_bytes(&self) -> u64 {
         self.direct.as_ref().map_or(self.staged_bytes, |direct| direct.written_bytes)
+    }
+}
+
+#[async_trait]
+impl WriterRecordHooks for KafkaWriter {
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        _: &mut KafkaHandle,
+        records: &mut Vec<KafkaRecord>,
+    ) -> Result<(), SinkError> {
+        if let Some(direct) = &mut self.direct {
+            return direct.write(txn, records).await;
+        }
+        let open = self.current.take_open(txn).map_err(with_sink_scope)?;
+        let written = self.stage(open, records).await.map_err(indeterminate);
+        self.current.put(written.map(Stage::Open)).map_err(with_sink_scope)
+    }
+
+    fn check_record(&mut self, record: &KafkaRecord) -> Result<(), SinkError> {
+        // An unknown topic is not the record's fault; `write` reports it.
+        let Ok((_, shared)) = find_target(&self.layout, record) else { return Ok(()) };
+        shared.check(&shared.known(), record, now_ms())
     }
 }
 

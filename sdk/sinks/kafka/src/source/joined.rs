@@ -21,7 +21,7 @@ pub(crate) async fn join(
             let mut own = info.without_partitions();
             (own.origin.split, own.ends) = (Split::only(*number), [(*number, *ends)].into());
             let resolved = KafkaPosition::begin(from, &own).map_err(Cause::new)?;
-            let position = accept(settings, resolved, from.map(KafkaPosition::name).as_deref())?;
+            let position = accept(settings, resolved)?;
             if !position.anchors.is_empty() {
                 joined.caught_up = if joined.anchors.is_empty() {
                     position.caught_up

@@ -9,9 +9,10 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, PartitionRun, Read, Relocate, Relocation, Replay, Runner, Source,
-        SourceCapabilities, SourceProgress,
+        DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
+        SourceProgress,
     },
+    spi::{JobHooks, PartitionRun, Runner, SourceHooks, SourceRecordHooks},
 };
 use serde::de::DeserializeOwned;
 
@@ -94,20 +95,12 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         self.source.check_position(position).await
     }
 
-    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<JsonMessage<T>>, Cause> {
-        Ok(self.source.preview(committed, max_records).await?.into_iter().map(JsonMessage::new).collect())
-    }
-
     async fn read(&mut self, max_records: usize) -> Result<Read<JsonMessage<T>>, Cause> {
         Ok(match self.source.read(max_records).await? {
             Read::Records(records) => Read::Records(records.into_iter().map(JsonMessage::new).collect()),
             Read::Idle => Read::Idle,
             Read::End => Read::End,
         })
-    }
-
-    fn clear_cache(&mut self) {
-        self.source.clear_cache();
     }
 
     fn position(&self) -> KafkaPosition {
@@ -126,8 +119,6 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         self.source.capabilities()
     }
 
-    ratified_runtime::deprecated_flags!(source);
-
     fn progress(&self) -> SourceProgress {
         self.source.progress()
     }
@@ -140,24 +131,12 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         self.source.acknowledge(position).await
     }
 
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
-        self.source.lag_probe()
-    }
-
     async fn relocate(
         &mut self,
         request: &Relocate,
         committed: Option<&KafkaPosition>,
     ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
         self.source.relocate(request, committed).await
-    }
-
-    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
-        self.source.can_replay(from, to).await
-    }
-
-    fn partition_runs(&self, records: &[Self::Record]) -> Vec<PartitionRun> {
-        self.source.runs(records.iter().map(|record| &record.message))
     }
 
     /// A transform sees only the value, so this works after the original record has expired.
@@ -168,9 +147,27 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
     async fn release(&mut self, committed: Option<&KafkaPosition>) -> Result<(), Cause> {
         self.source.release(committed).await
     }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self.source.hooks()
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn SourceRecordHooks<Record = Self::Record, Position = Self::Position>> {
+        Some(self)
+    }
 }
 
 #[async_trait]
+impl<T: DeserializeOwned + Send + 'static> SourceRecordHooks for KafkaJson<T> {
+    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<JsonMessage<T>>, Cause> {
+        Ok(self.source.preview(committed, max_records).await?.into_iter().map(JsonMessage::new).collect())
+    }
+
+    fn partition_runs(&self, records: &[Self::Record]) -> Vec<PartitionRun> {
+        self.source.runs(records.iter().map(|record| &record.message))
+    }
+}
+
 impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T> {
     type Source = Self;
     type Value = T;
@@ -187,6 +184,13 @@ impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T> {
         KafkaSource::dead_letter(&record.message, reason)
     }
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl<T: DeserializeOwned + Send + 'static> JobHooks for KafkaJson<T> {
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
         job.run(Self::new(self.source.for_job(&job))).await
     }

@@ -11,10 +11,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified_runtime::{
-    Cause,
-    job::{LagProbe, SourceProgress},
-};
+use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
 use rdkafka::{
     Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer as _},

@@ -39,9 +39,10 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, PartitionRun, Read, Relocate, Relocation, Replay, Runner, Source,
-        SourceCapabilities, SourceProgress,
+        DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
+        SourceProgress,
     },
+    spi::{JobHooks, LagProbe, PartitionRun, Replay, Runner, SourceHooks, SourceRecordHooks},
 };
 use serde::de::DeserializeOwned;
 
@@ -214,8 +215,8 @@ pub(crate) struct Settings {
     /// Whether a seek repeats the order of the partitions. That is slow, and needed only if `copy_record` is not used.
     repeats_order: bool,
     pub(crate) start: Start,
+    /// Set for a preview, which reads whatever is left.
     accepts_loss: bool,
-    accepted_losses: BTreeSet<String>,
     /// Set in a consumer group, where only the member may commit offsets.
     pub(crate) group_offsets: Option<GroupOffsets>,
     shared_offsets: SharedOffsets,
@@ -304,7 +305,6 @@ impl KafkaSource {
             repeats_order: true,
             start: Start::Earliest,
             accepts_loss: false,
-            accepted_losses: BTreeSet::new(),
             group_offsets: None,
             shared_offsets: SharedOffsets::default(),
             retentions: Retentions::default(),
@@ -410,26 +410,6 @@ impl KafkaSource {
         self.continue_group()
     }
 
-    /// Continues when the position has expired or was truncated, or the topic was recreated. The affected partitions
-    /// are logged and read from their earliest offset, which repeats the surviving records of a truncated partition.
-    /// Set it for one start only, or use [`accept_loss_at`](Self::accept_loss_at).
-    #[must_use]
-    pub fn accept_loss(mut self, accepts: bool) -> Self {
-        self.settings.accepts_loss = accepts;
-        self
-    }
-
-    /// Like [`accept_loss`](Self::accept_loss), but only at the position that an error has named, so a later loss stops
-    /// the job again. Can be repeated.
-    ///
-    /// This replaces the command `accept` in a program without commands. Unlike that command, it reads a truncated
-    /// partition again from its earliest offset.
-    #[must_use]
-    pub fn accept_loss_at(mut self, position: impl Into<String>) -> Self {
-        self.settings.accepted_losses.insert(position.into());
-        self
-    }
-
     /// Reads from the next topic that has records.
     async fn read_fetched(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
         for _ in 0..self.readers.len() {
@@ -520,6 +500,131 @@ impl Source for KafkaSource {
         trial.seek(position).await
     }
 
+    async fn read(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
+        let mut steps = if mem::replace(&mut self.was_idle, true) { 0 } else { FETCH_STEPS };
+        loop {
+            match self.read_fetched(max_records).await? {
+                Read::Idle if steps > 0 && self.lag() > 0 => tokio::time::sleep(FETCH_STEP).await,
+                read => {
+                    self.is_caught_up.store(matches!(read, Read::Idle) && self.lag() == 0, Ordering::Relaxed);
+                    return Ok(read);
+                }
+            }
+            steps -= 1;
+        }
+    }
+
+    fn position(&self) -> KafkaPosition {
+        let topics = self.readers.iter().map(TopicReader::position).chain(&self.removed).cloned().collect();
+        KafkaPosition::of_topics(topics).with_sharing(self.sharing.clone())
+    }
+
+    fn copy_record(&self, record: &KafkaMessage) -> Option<KafkaMessage> {
+        Some(record.clone())
+    }
+
+    fn advance(&self, position: &KafkaPosition, record: &KafkaMessage) -> Option<KafkaPosition> {
+        position.after(record)
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        let capabilities = SourceCapabilities::default().bounded(self.settings.is_bounded).can_rewind(true);
+        let capabilities = capabilities
+            .starts_at_end(self.settings.start == Start::Latest)
+            .has_explicit_start(self.settings.start != Start::Earliest);
+        capabilities.commits_start(self.readers.iter().any(|reader| reader.commits_start))
+    }
+
+    fn progress(&self) -> SourceProgress {
+        let bytes_read = self.readers.iter().map(|reader| reader.bytes_read).sum::<u64>();
+        lag::progress(self.lag(), &self.last_timestamp).bytes_read(bytes_read)
+    }
+
+    fn describe(&self, position: &KafkaPosition) -> String {
+        position.to_string()
+    }
+
+    /// Commits the offsets to the group for lag monitoring. Fails only if another consumer has moved them ahead.
+    async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
+        for reader in &mut self.readers {
+            if let Some(position) = position.topic(&reader.topic) {
+                reader.acknowledge(position).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// [`Relocate::At`] takes offsets such as `orders:0=120,orders:1=98`; other partitions stay where they are. It also
+    /// takes `committed`, which continues after a [`KafkaGroup`](crate::KafkaGroup) of the same name.
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&KafkaPosition>,
+    ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
+        if self.handover.is_predecessor() {
+            return Ok(self.handover.hand_over(committed));
+        }
+        let mut relocation = self.plan_relocation(request, committed).await?;
+        if let Some(Relocation { position, .. }) =
+            relocation.as_mut().filter(|_| self.settings.split.is_one_partition())
+        {
+            // A new start supersedes the offsets that this client has stored for other partitions.
+            let history = committed.filter(|_| *request != Relocate::Start);
+            *position = position.take().map(|position| position.succeeding(history));
+        }
+        Ok(relocation)
+    }
+
+    /// A letter without metadata gets its key, headers and timestamp from the topic, and is invalid if those have
+    /// expired.
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
+        self.originals.restore(&self.settings, letter).await
+    }
+
+    /// Removes the group's offsets.
+    async fn release(&mut self, _: Option<&KafkaPosition>) -> Result<(), Cause> {
+        let mut settings = self.settings.clone();
+        if self.handover.clear_plan().await? {
+            settings.split = Split::default();
+        } else if settings.group_offsets.is_some() {
+            // One partition does this for the whole topic.
+            return Ok(());
+        }
+        for topic in &settings.topics {
+            Cluster::connect(&settings, topic).await?.release_offsets(true).await?;
+        }
+        Ok(())
+    }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn SourceRecordHooks<Record = Self::Record, Position = Self::Position>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl SourceHooks<KafkaPosition> for KafkaSource {
+    fn clear_cache(&mut self) {
+        self.readers.iter_mut().for_each(TopicReader::forget_start);
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
+        Some(Arc::new(lag::Probe {
+            settings: Arc::new(self.settings.clone()),
+            last_timestamp: self.last_timestamp.clone(),
+        }))
+    }
+
+    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
+        self.replay(from, to).await
+    }
+}
+
+#[async_trait]
+impl SourceRecordHooks for KafkaSource {
     /// Reads the newest committed records with another source.
     async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
         if max_records == 0 {
@@ -552,125 +657,11 @@ impl Source for KafkaSource {
         Ok(records)
     }
 
-    async fn read(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
-        let mut steps = if mem::replace(&mut self.was_idle, true) { 0 } else { FETCH_STEPS };
-        loop {
-            match self.read_fetched(max_records).await? {
-                Read::Idle if steps > 0 && self.lag() > 0 => tokio::time::sleep(FETCH_STEP).await,
-                read => {
-                    self.is_caught_up.store(matches!(read, Read::Idle) && self.lag() == 0, Ordering::Relaxed);
-                    return Ok(read);
-                }
-            }
-            steps -= 1;
-        }
-    }
-
-    fn clear_cache(&mut self) {
-        self.readers.iter_mut().for_each(TopicReader::forget_start);
-    }
-
-    fn position(&self) -> KafkaPosition {
-        let topics = self.readers.iter().map(TopicReader::position).chain(&self.removed).cloned().collect();
-        KafkaPosition::of_topics(topics).with_sharing(self.sharing.clone())
-    }
-
-    fn copy_record(&self, record: &KafkaMessage) -> Option<KafkaMessage> {
-        Some(record.clone())
-    }
-
-    fn advance(&self, position: &KafkaPosition, record: &KafkaMessage) -> Option<KafkaPosition> {
-        position.after(record)
-    }
-
-    fn capabilities(&self) -> SourceCapabilities {
-        let capabilities = SourceCapabilities::default().bounded(self.settings.is_bounded).can_rewind(true);
-        let capabilities = capabilities
-            .starts_at_end(self.settings.start == Start::Latest)
-            .has_explicit_start(self.settings.start != Start::Earliest);
-        capabilities.commits_start(self.readers.iter().any(|reader| reader.commits_start))
-    }
-
-    ratified_runtime::deprecated_flags!(source);
-
-    fn progress(&self) -> SourceProgress {
-        let bytes_read = self.readers.iter().map(|reader| reader.bytes_read).sum::<u64>();
-        lag::progress(self.lag(), &self.last_timestamp).bytes_read(bytes_read)
-    }
-
-    fn describe(&self, position: &KafkaPosition) -> String {
-        position.to_string()
-    }
-
-    /// Commits the offsets to the group for lag monitoring. Fails only if another consumer has moved them ahead.
-    async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
-        for reader in &mut self.readers {
-            if let Some(position) = position.topic(&reader.topic) {
-                reader.acknowledge(position).await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
-        Some(Arc::new(lag::Probe {
-            settings: Arc::new(self.settings.clone()),
-            last_timestamp: self.last_timestamp.clone(),
-        }))
-    }
-
-    /// [`Relocate::At`] takes offsets such as `orders:0=120,orders:1=98`; other partitions stay where they are. It also
-    /// takes `committed`, which continues after a [`KafkaGroup`](crate::KafkaGroup) of the same name.
-    async fn relocate(
-        &mut self,
-        request: &Relocate,
-        committed: Option<&KafkaPosition>,
-    ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
-        if self.handover.is_predecessor() {
-            return Ok(self.handover.hand_over(committed));
-        }
-        let mut relocation = self.plan_relocation(request, committed).await?;
-        if let Some(Relocation { position, .. }) =
-            relocation.as_mut().filter(|_| self.settings.split.is_one_partition())
-        {
-            // A new start supersedes the offsets that this client has stored for other partitions.
-            let history = committed.filter(|_| *request != Relocate::Start);
-            *position = position.take().map(|position| position.succeeding(history));
-        }
-        Ok(relocation)
-    }
-
-    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
-        self.replay(from, to).await
-    }
-
     fn partition_runs(&self, records: &[KafkaMessage]) -> Vec<PartitionRun> {
         self.runs(records.iter())
     }
-
-    /// A letter without metadata gets its key, headers and timestamp from the topic, and is invalid if those have
-    /// expired.
-    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
-        self.originals.restore(&self.settings, letter).await
-    }
-
-    /// Removes the group's offsets.
-    async fn release(&mut self, _: Option<&KafkaPosition>) -> Result<(), Cause> {
-        let mut settings = self.settings.clone();
-        if self.handover.clear_plan().await? {
-            settings.split = Split::default();
-        } else if settings.group_offsets.is_some() {
-            // One partition does this for the whole topic.
-            return Ok(());
-        }
-        for topic in &settings.topics {
-            Cluster::connect(&settings, topic).await?.release_offsets(true).await?;
-        }
-        Ok(())
-    }
 }
 
-#[async_trait]
 impl JobSource for KafkaSource {
     type Source = Self;
     type Value = KafkaMessage;
@@ -687,6 +678,13 @@ impl JobSource for KafkaSource {
         letters::letter(record, reason, None)
     }
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl JobHooks for KafkaSource {
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
         job.run(self.for_job(&job)).await
     }

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ratified_runtime::author::VersionUpTo;
+use ratified_runtime::spi::VersionUpTo;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor, readers::ReaderIds, sharing::Sharing, tombstones::CaughtUp};
@@ -261,17 +261,6 @@ impl KafkaPosition {
         other.offsets().for_each(|(partition, next)| self.restart(partition, next));
         self.anchors.extend(&other.anchors);
         self.schemas = self.schemas.take().or_else(|| other.schemas.clone());
-    }
-
-    /// Identifies this position in `accept_loss_at`.
-    pub(super) fn name(&self) -> String {
-        let mut checksum = crc32fast::Hasher::new();
-        checksum.update(self.origin.topic_id.as_deref().unwrap_or_default().as_bytes());
-        for (partition, next) in self.offsets() {
-            checksum.update(&partition.to_le_bytes());
-            checksum.update(&next.to_le_bytes());
-        }
-        format!("{}:{:08x}", self.origin.topic, checksum.finalize())
     }
 
     /// Reads a partition again from its first offset.

@@ -2,7 +2,7 @@
 
 use ratified_runtime::{
     Cause,
-    job::{PartitionRun, Replay},
+    spi::{PartitionRun, Replay},
 };
 
 use super::{KafkaMessage, KafkaPosition, KafkaSource, cluster::Cluster, position::TopicInfo};

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ratified_runtime::author::VersionUpTo;
+use ratified_runtime::spi::VersionUpTo;
 use serde::{Deserialize, Serialize};
 
 use super::{KafkaPosition, offsets::Partition, position::Origin};

@@ -83,8 +83,6 @@ pub(super) struct OldOffsets {
     /// The first newer offset of each partition that has any.
     ends: BTreeMap<i32, i64>,
     retention: Duration,
-    /// Identifies this loss in `accept_loss_at`. It stays the same while the job reads up to the gap.
-    pub(super) name: String,
 }
 
 impl OldOffsets {
@@ -110,7 +108,7 @@ impl OldOffsets {
         }
         let mut ends = Start::from(StartAt::Timestamp(oldest)).offsets(cluster, info).await.unwrap_or_default();
         ends.retain(|partition, offset| is_before(partition, *offset));
-        Self { ends, retention, name: format!("{topic}:deletes-{caught_up}") }
+        Self { ends, retention }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -18,7 +18,7 @@ use super::{
     cluster::{Cluster, LogLimiter, cannot, missing},
     message::Arena,
     offsets::{GroupOffset, foreign_ahead, other_split, other_start, report_reset, seek_command},
-    position::{Resolved, Split, TopicInfo, summarize_losses},
+    position::{Resolved, TopicInfo, summarize_losses},
     probe,
     progress::Progress,
     start::Start,
@@ -132,13 +132,9 @@ impl TopicReader {
             reject_group(settings, &self.topic, &offsets)?;
         }
         self.old_offsets = OldOffsets::find(settings, &cluster, &info, &resolved.position).await;
-        let from = stored.or(self.pinned.as_ref());
         let has_losses = !resolved.losses.is_empty();
-        let name = from.map_or_else(|| info.start().name(), |from| loss_name(settings, from, &resolved.position));
-        let mut position = accept(settings, resolved, Some(&name))?;
-        if !self.old_offsets.is_empty()
-            && (settings.accepts_loss || settings.accepted_losses.contains(&self.old_offsets.name))
-        {
+        let mut position = accept(settings, resolved)?;
+        if !self.old_offsets.is_empty() && settings.accepts_loss {
             self.old_offsets = OldOffsets::default();
             position.caught_up = CaughtUp::ACCEPTED;
         }
@@ -367,7 +363,7 @@ impl TopicReader {
     }
 
     fn grow(&mut self, info: &TopicInfo) -> Result<(), Cause> {
-        let grown = accept(&self.settings, self.progress.position().grown(info).map_err(Cause::new)?, None)?;
+        let grown = accept(&self.settings, self.progress.position().grown(info).map_err(Cause::new)?)?;
         if self.progress.grow(grown)
             && let Some(Open { cluster, started, .. }) = &mut self.open
         {
@@ -396,7 +392,6 @@ impl TopicReader {
                 accept(
                     &self.settings,
                     KafkaPosition::begin(Some(self.progress.position()), &info).map_err(Cause::new)?,
-                    None,
                 )?;
                 if self.settings.brokers.may_read_followers() {
                     // A reassigned replica starts empty. The next seek checks the leader for a truncation.
@@ -404,7 +399,7 @@ impl TopicReader {
                         "a replica of Kafka topic {topic} lacks an offset that its leader has: {why}"
                     )));
                 }
-                Err(loss(&format!("Kafka topic {topic} was truncated while the job read it: {why}"), None))
+                Err(Cause::lost(format!("Kafka topic {topic} was truncated while the job read it: {why}")))
             }
             FailureKind::Missing => {
                 discovery.next = Instant::now();
@@ -430,7 +425,7 @@ impl TopicReader {
                     lagging.remove(&partition);
                     let next = self.progress.position().offset(partition).unwrap_or_default();
                     if self.old_offsets.has_gap(partition, next, message.offset()) {
-                        return Err(loss(&self.old_offsets.describe(&self.topic), Some(&self.old_offsets.name)));
+                        return Err(Cause::lost(self.old_offsets.describe(&self.topic)));
                     }
                     let is_first = self.progress.take(partition, message.offset())
                         && batch.push(KafkaMessage::read(&message, &self.topic, &mut self.arena), epoch);
@@ -474,7 +469,7 @@ impl TopicReader {
         }
         if let Some(partition) = probe::truncated(&self.settings, &self.topic, &unchecked).await?.first() {
             unchecked.origin.clone_from(&self.progress.position().origin);
-            return Err(loss(&unchecked.truncation(*partition), None));
+            return Err(Cause::lost(unchecked.truncation(*partition)));
         }
         batch.anchors().for_each(|(partition, anchor)| self.progress.anchor(partition, anchor));
         self.bytes_read += batch.bytes as u64;
@@ -482,25 +477,17 @@ impl TopicReader {
     }
 }
 
-/// The position, unless records are lost and the user has not accepted that. Only a stored position has a name.
-pub(super) fn accept(settings: &Settings, resolved: Resolved, name: Option<&str>) -> Result<KafkaPosition, Cause> {
+/// The position, unless records are lost.
+pub(super) fn accept(settings: &Settings, resolved: Resolved) -> Result<KafkaPosition, Cause> {
     if resolved.losses.is_empty() {
         return Ok(resolved.position);
     }
     let summary = summarize_losses(&resolved.losses);
-    if !settings.accepts_loss && !name.is_some_and(|name| settings.accepted_losses.contains(name)) {
-        return Err(loss(&summary, name));
+    if !settings.accepts_loss {
+        return Err(Cause::lost(summary));
     }
     tracing::warn!("continuing because the loss was accepted: {summary}");
     Ok(resolved.position)
-}
-
-/// Each partition of a consumer group has its own name. Returns one that is not accepted, if there is any.
-fn loss_name(settings: &Settings, from: &KafkaPosition, resolved: &KafkaPosition) -> String {
-    let is_lost =
-        |(number, next): &(i32, i64)| settings.split == Split::SHARED && resolved.offset(*number) != Some(*next);
-    let names = from.offsets().filter(is_lost).map(|(number, _)| from.only(number).name());
-    names.min_by_key(|name| settings.accepted_losses.contains(name)).unwrap_or_else(|| from.name())
 }
 
 /// Connects, and finds where reading from a position continues and which records are lost.
@@ -541,11 +528,4 @@ fn reject_group(settings: &Settings, topic: &str, offsets: &BTreeMap<i32, GroupO
         store = shown(store),
         destination = shown(destination)
     )))
-}
-
-fn loss(what: &str, name: Option<&str>) -> Cause {
-    let Some(name) = name else { return Cause::lost(what) };
-    // A program with commands has `accept` instead.
-    let option = format!(". To continue without those messages, set accept_loss_at({name:?})");
-    Cause::lost(what).with_instructions(option).with_summary(what.to_owned())
 }

@@ -10,8 +10,12 @@ use bytes::Bytes;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Runner,
-        Source, SourceCapabilities, SourceProgress,
+        DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
+        SourceProgress,
+    },
+    spi::{
+        CauseExt as _, JobHooks, LagProbe, OwnFiles, PartitionRun, Replay, Runner, SourceHooks, SourceRecordHooks,
+        at_input,
     },
 };
 use serde::{Serialize, Serializer};
@@ -270,15 +274,6 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         self.source.check_position(position).await
     }
 
-    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<TypedMessage<T>>, Cause> {
-        let mut records = Vec::new();
-        for message in self.source.preview(committed, max_records).await? {
-            let Ok(value) = self.decode(&message).await else { break };
-            records.push(self.record(message, value));
-        }
-        Ok(records)
-    }
-
     /// Returns the records before one that needs an unavailable or unsuitable schema. The next read then fails.
     async fn read(&mut self, max_records: usize) -> Result<Read<TypedMessage<T>>, Cause> {
         if let Some((_, error)) = &self.blocked {
@@ -306,7 +301,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
                 }
                 Err(error) => {
                     let letter = KafkaSource::dead_letter(&message, error.to_string());
-                    let error = error.at_input(letter);
+                    let error = at_input(error, letter);
                     let (position, error) =
                         (before.after_all(records.iter().map(TypedMessage::message)), error.after_commit());
                     self.blocked = Some((position, error.clone()));
@@ -315,10 +310,6 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
             }
         }
         Ok(Read::Records(records))
-    }
-
-    fn clear_cache(&mut self) {
-        self.source.clear_cache();
     }
 
     fn position(&self) -> KafkaPosition {
@@ -338,8 +329,6 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         self.source.capabilities()
     }
 
-    ratified_runtime::deprecated_flags!(source);
-
     fn progress(&self) -> SourceProgress {
         self.source.progress()
     }
@@ -350,10 +339,6 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
 
     async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
         self.source.acknowledge(position).await
-    }
-
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
-        self.source.lag_probe()
     }
 
     async fn relocate(
@@ -372,28 +357,6 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         }))
     }
 
-    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
-        self.source.can_replay(from, to).await
-    }
-
-    fn partition_runs(&self, records: &[Self::Record]) -> Vec<PartitionRun> {
-        self.source.runs(records.iter().map(|record| &record.message))
-    }
-
-    fn exclude(&mut self, own: &OwnFiles) {
-        self.job = own.clone();
-    }
-
-    #[doc(hidden)]
-    fn restore_choices(&mut self, committed: Option<&KafkaPosition>) -> Vec<String> {
-        self.replace_schemas(self.decoder.schemas.continuing(committed.and_then(KafkaPosition::values)));
-        self.decoder.schemas.describe_values().into_iter().collect()
-    }
-
-    fn pass_unreadable(&mut self, letter: &DeadLetter) {
-        self.passed = Some(letter.position.clone());
-    }
-
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<TypedMessage<T>, Cause> {
         let message = self.source.parse_letter(letter).await?;
         let stored = letters::schemas(letter);
@@ -408,6 +371,58 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
 
     async fn release(&mut self, committed: Option<&KafkaPosition>) -> Result<(), Cause> {
         self.source.release(committed).await
+    }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn SourceRecordHooks<Record = Self::Record, Position = Self::Position>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> SourceHooks<KafkaPosition> for KafkaTyped<T> {
+    fn clear_cache(&mut self) {
+        self.source.clear_cache();
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
+        self.source.lag_probe()
+    }
+
+    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
+        self.source.can_replay(from, to).await
+    }
+
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.job = own.clone();
+    }
+
+    fn restore_choices(&mut self, committed: Option<&KafkaPosition>) -> Vec<String> {
+        self.replace_schemas(self.decoder.schemas.continuing(committed.and_then(KafkaPosition::values)));
+        self.decoder.schemas.describe_values().into_iter().collect()
+    }
+
+    fn pass_unreadable(&mut self, letter: &DeadLetter) {
+        self.passed = Some(letter.position.clone());
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> SourceRecordHooks for KafkaTyped<T> {
+    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<TypedMessage<T>>, Cause> {
+        let mut records = Vec::new();
+        for message in self.source.preview(committed, max_records).await? {
+            let Ok(value) = self.decode(&message).await else { break };
+            records.push(self.record(message, value));
+        }
+        Ok(records)
+    }
+
+    fn partition_runs(&self, records: &[Self::Record]) -> Vec<PartitionRun> {
+        self.source.runs(records.iter().map(|record| &record.message))
     }
 }
 
@@ -432,10 +447,16 @@ macro_rules! typed_values {
     };
 }
 
-#[async_trait]
 impl<T: Send + 'static> JobSource for KafkaTyped<T> {
     typed_values!();
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> JobHooks for KafkaTyped<T> {
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
         job.run(Self { source: self.source.for_job(&job), ..self }).await
     }
@@ -447,10 +468,16 @@ impl<T: Send + 'static> JobSource for KafkaTyped<T> {
     }
 }
 
-#[async_trait]
 impl<T: Send + 'static> JobSource for KafkaTyped<T, KafkaGroup> {
     typed_values!();
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> JobHooks for KafkaTyped<T, KafkaGroup> {
     async fn run(self, job: Runner<KafkaTyped<T>>) -> Result<(), JobError> {
         let (group, wrap) = self.into_parts();
         group.run_as(job, wrap).await

@@ -3,7 +3,10 @@
 use std::fs::File;
 
 use ratified::{Committed, SinkCommitter as _, SinkError, TwoPhaseSink as _};
-use ratified_kafka::{KafkaCommitter, KafkaHandle, KafkaSink};
+use ratified_kafka::{
+    KafkaSink,
+    spi::{KafkaCommitter, KafkaHandle},
+};
 
 use crate::harness::{Cluster, Observer, TIMEOUT, client, stage, txn};
 

@@ -11,7 +11,7 @@ use ratified::job::{
     Command, CommandOptions, CommandReport, DeadLetter, Job, JobBuilder, JobSource, JobState, RunError, SeekTarget,
     Source as _, StopHandle, Summary,
 };
-use ratified_kafka::{KafkaGroup, KafkaJson, KafkaJsonSink, KafkaSource};
+use ratified_kafka::{KafkaGroup, KafkaJson, KafkaSource, KafkaTypedSink};
 use tokio::task::JoinHandle;
 use tracing::instrument::WithSubscriber as _;
 
@@ -21,7 +21,7 @@ use crate::{
     source::{await_offsets, opened, reset_offsets},
 };
 
-pub(crate) type Numbers<J> = JobBuilder<J, KafkaJsonSink<u64>>;
+pub(crate) type Numbers<J> = JobBuilder<J, KafkaTypedSink<u64>>;
 
 impl Fixture {
     pub(crate) fn job<J: JobSource<Value = u64>>(&self, source: J) -> Numbers<J> {
@@ -236,7 +236,7 @@ async fn a_letter_gets_its_key_back_until_the_record_expires() {
 async fn the_lag_counts_from_the_committed_position_while_nothing_is_read() {
     let fixture = Fixture::new(3).await;
     let source = opened(fixture.source().split(0, 2).unwrap(), None).await;
-    let (committed, probe) = (source.position(), source.json::<u64>().lag_probe().unwrap());
+    let (committed, probe) = (source.position(), source.json::<u64>().hooks().lag_probe().unwrap());
     (0..3).for_each(|partition| fixture.put(partition, 0..5));
     for position in [Some(&committed), None] {
         eventually("the lag", async || probe.lag(position).await.is_ok_and(|lag| lag.lag_records == Some(10))).await;

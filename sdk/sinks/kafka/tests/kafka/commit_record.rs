@@ -10,9 +10,10 @@ use std::{
 };
 
 use ratified::{
-    Claims, CommitRecord, JobSinkBuilder, SinkCommitter as _, SinkError, SinkWriter as _, TwoPhaseSink as _, TxnContext,
+    JobSinkBuilder, SinkCommitter as _, SinkError, SinkWriter as _, TwoPhaseSink as _, TxnContext, author::Claims,
+    spi::CommitRecord,
 };
-use ratified_kafka::{KafkaRecord, KafkaSink, KafkaStep};
+use ratified_kafka::{KafkaRecord, KafkaSink, spi::KafkaStep};
 use ratified_servers::proxy::{Piece, Side};
 
 use crate::{

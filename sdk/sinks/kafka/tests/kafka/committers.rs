@@ -6,7 +6,7 @@ use std::{
 };
 
 use ratified::{Committed, SinkCommitter as _, SinkError, TwoPhaseSink as _};
-use ratified_kafka::{KafkaSink, KafkaStep};
+use ratified_kafka::{KafkaSink, spi::KafkaStep};
 use rdkafka::{
     ClientConfig,
     producer::{BaseProducer, BaseRecord, Producer as _},

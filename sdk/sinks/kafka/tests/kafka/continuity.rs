@@ -8,7 +8,7 @@ use std::{
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use ratified::job::{Command, CommandOptions, Job, SeekTarget};
-use ratified_kafka::{KafkaGroup, KafkaRecord, KafkaSink, KafkaStep, StartAt};
+use ratified_kafka::{KafkaGroup, KafkaRecord, KafkaSink, StartAt, spi::KafkaStep};
 use rdkafka::{
     ClientConfig,
     consumer::{BaseConsumer, Consumer as _},

@@ -8,7 +8,7 @@ use std::sync::{
 
 use async_trait::async_trait;
 use ratified::testkit::{BEHAVIOURS, DIRECT_CHECKS, HarnessError, Medium, SinkHarness, run_all, run_direct};
-use ratified_kafka::{KafkaRecord, KafkaSink, KafkaStep, Staging};
+use ratified_kafka::{KafkaRecord, KafkaSink, Staging, spi::KafkaStep};
 use tempfile::TempDir;
 
 use crate::harness::{Cluster, Observer};

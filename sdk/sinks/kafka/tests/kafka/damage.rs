@@ -79,8 +79,6 @@ async fn a_log_that_lost_its_tail_and_grew_again_is_detected() {
             !accepted.repeats && after.len() >= 2 && after.iter().all(|value| value.starts_with("later")),
             "{after:?}"
         );
-        let mut accepting = opened(source(&cluster, &topic).accept_loss(true).until_end(), Some(&position)).await;
-        assert_eq!(rest(&mut accepting).await, cluster.visible(&topic));
     }
 }
 

@@ -8,10 +8,14 @@ use std::{
 
 use async_trait::async_trait;
 use ratified::{
-    Cause, Committed, Outcome, Point, SinkCommitter as _, SinkError, SinkWriter as _, TwoPhaseSink as _, TxnContext,
+    Cause, Committed, Outcome, SinkCommitter as _, SinkError, SinkWriter as _, TwoPhaseSink as _, TxnContext,
     job::{CustomSource, DeadLetter, Job, JobSource, Read, Source, SourceCapabilities},
+    spi::Point,
 };
-use ratified_kafka::{KafkaHandle, KafkaRecord, KafkaSink, KafkaSinkBuilder, KafkaWriter, Staging};
+use ratified_kafka::{
+    KafkaRecord, KafkaSink, KafkaSinkBuilder, Staging,
+    spi::{KafkaHandle, KafkaWriter},
+};
 use ratified_servers::kafka::{Operation, Resource};
 use rdkafka::{Message as _, message::Headers as _};
 

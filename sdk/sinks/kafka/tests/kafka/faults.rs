@@ -9,7 +9,10 @@ use std::{
 };
 
 use ratified::{ClientName, Committed, SinkCommitter as _, SinkError, TwoPhaseSink as _, TxnContext};
-use ratified_kafka::{KafkaCommitter, KafkaSink, KafkaStep, Staging};
+use ratified_kafka::{
+    KafkaSink, Staging,
+    spi::{KafkaCommitter, KafkaStep},
+};
 use ratified_servers::{cutter::Side, tally};
 use tempfile::TempDir;
 

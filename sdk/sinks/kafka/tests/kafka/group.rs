@@ -3,12 +3,12 @@
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use ratified::{
-    ClientQuery, CoordinatorApi, JobSinkBuilder,
+    CoordinatorApi, JobSinkBuilder,
     job::{DeadLetter, Job, RunError, StopHandle, Summary},
-    protocol::ClientItem,
+    protocol::{ClientItem, ClientQuery},
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
-use ratified_kafka::{Brokers, KafkaGroup, KafkaJsonSink, KafkaMessage, KafkaRecord, KafkaSink, KafkaSource, StartAt};
+use ratified_kafka::{Brokers, KafkaGroup, KafkaMessage, KafkaRecord, KafkaSink, KafkaSource, KafkaTypedSink, StartAt};
 use ratified_servers::{
     kafka::{Operation, Resource},
     process::wait_for,
@@ -64,7 +64,7 @@ impl Fixture {
         CoordinatorApi::new(&self.url()).unwrap()
     }
 
-    pub(crate) fn sink(&self) -> KafkaJsonSink<u64> {
+    pub(crate) fn sink(&self) -> KafkaTypedSink<u64> {
         KafkaSink::json(self.cluster.connection(), &self.output).build().unwrap()
     }
 

@@ -11,9 +11,12 @@ use std::{
 };
 
 use ratified::{
-    Certainty, ClientName, Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
+    ClientName, Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId, spi::Certainty,
 };
-use ratified_kafka::{Brokers, KafkaCommitter, KafkaHandle, KafkaRecord, KafkaSink, KafkaSinkBuilder};
+use ratified_kafka::{
+    Brokers, KafkaRecord, KafkaSink, KafkaSinkBuilder,
+    spi::{KafkaCommitter, KafkaHandle},
+};
 use ratified_servers::{Kafka, process::wait_for};
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,

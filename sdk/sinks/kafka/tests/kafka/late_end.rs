@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use ratified::{JobSinkBuilder, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _};
-use ratified_kafka::{Brokers, KafkaSink, KafkaStep};
+use ratified_kafka::{Brokers, KafkaSink, spi::KafkaStep};
 use ratified_servers::kafka::LateEnd;
 
 use crate::{

@@ -9,7 +9,7 @@ use ratified::{
     JobSinkBuilder, SinkCommitter as _, SinkError, SinkWriter as _, TwoPhaseSink as _,
     job::{Job, MemorySource},
 };
-use ratified_kafka::{KafkaRecord, KafkaSink, KafkaStep, Staging};
+use ratified_kafka::{KafkaRecord, KafkaSink, Staging, spi::KafkaStep};
 use ratified_servers::Kafka;
 use rdkafka::{
     Message as _,

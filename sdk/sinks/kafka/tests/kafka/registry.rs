@@ -4,7 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use chrono::{DateTime, Utc};
 use ratified::{
-    Tls,
+    client::Tls,
     job::{Command, DeadLetter, Job, JobSource},
     sinks::file::FileSink,
 };

@@ -7,7 +7,7 @@ use std::{
 };
 
 use ratified::job::{Command, CommandOptions, Job, MemorySource};
-use ratified_kafka::{KafkaEvent, KafkaRecord, KafkaSink, KafkaStep, StartAt};
+use ratified_kafka::{KafkaEvent, KafkaRecord, KafkaSink, StartAt, spi::KafkaStep};
 use rdkafka::{
     ClientConfig, Message as _,
     message::{Header, Headers as _, OwnedHeaders},

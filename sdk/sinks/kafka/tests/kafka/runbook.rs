@@ -8,7 +8,7 @@ use std::{
 };
 
 use ratified::job::{Command, CommandOptions, Job, JobSource, SeekTarget, State};
-use ratified_kafka::{KafkaRecord, KafkaSink, KafkaSource, KafkaStep, Staging};
+use ratified_kafka::{KafkaRecord, KafkaSink, KafkaSource, Staging, spi::KafkaStep};
 use ratified_servers::{Kafka, Postgres};
 use tokio::runtime::Runtime;
 

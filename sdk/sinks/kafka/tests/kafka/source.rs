@@ -6,8 +6,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use ratified::job::{Read, Source as _};
-use ratified_kafka::{KafkaMessage, KafkaPosition, KafkaSource};
+use ratified::{
+    job::{Read, Relocate, Source as _},
+    spi::SourceRecordHooks as _,
+};
+use ratified_kafka::{KafkaMessage, KafkaSource, spi::KafkaPosition};
 use ratified_servers::{process::wait_for, tally};
 use rdkafka::{
     ClientConfig, Offset, TopicPartitionList,
@@ -226,7 +229,8 @@ async fn a_position_that_retention_has_passed_is_an_error_with_both_offsets() {
     let error = source(&cluster, &topic).seek(Some(&position)).await.unwrap_err().to_string();
     let expected = format!("{topic} [1] begins at offset 5, and the position is 2: unread records have expired");
     assert!(error.starts_with(&expected), "{error}");
-    let mut accepting = opened(source(&cluster, &topic).accept_loss(true), Some(&position)).await;
+    let accepted = source(&cluster, &topic).relocate(&Relocate::PastLoss, Some(&position)).await.unwrap().unwrap();
+    let mut accepting = opened(source(&cluster, &topic), accepted.position.as_ref()).await;
     assert_eq!(next(&mut accepting, 1).await, ["b0"]);
 }
 
@@ -283,7 +287,8 @@ async fn a_recreated_topic_stops_a_running_source_and_a_seek() {
     let error = source(&cluster, &topic).seek(Some(&position)).await.unwrap_err().to_string();
     let expected = format!("the topic {topic} was recreated after the position was stored. ");
     assert!(error.starts_with(&expected), "{error}");
-    let mut accepting = opened(source(&cluster, &topic).accept_loss(true).until_end(), Some(&position)).await;
+    let accepted = source(&cluster, &topic).relocate(&Relocate::PastLoss, Some(&position)).await.unwrap().unwrap();
+    let mut accepting = opened(source(&cluster, &topic).until_end(), accepted.position.as_ref()).await;
     assert_eq!(rest(&mut accepting).await, numbered("new", 4));
     assert!(
         source(&cluster, "no-such-topic")

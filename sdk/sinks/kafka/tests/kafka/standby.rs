@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ratified::{Point, job::Job};
+use ratified::{job::Job, spi::Point};
 use ratified_kafka::{KafkaJson, KafkaSink, StartAt};
 
 use crate::{

@@ -2,7 +2,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ratified::job::{Job, Source as _};
+use ratified::{
+    job::{Job, Relocate, Source as _},
+    spi::SourceHooks as _,
+};
 use ratified_kafka::{KafkaSource, StartAt};
 use rdkafka::{
     ClientConfig,
@@ -93,8 +96,9 @@ async fn an_accepted_loss_does_not_cover_the_next_one() {
         cluster.empty_topic(&topic, 1).await;
         let error = source.seek(Some(&position)).await.unwrap_err();
         assert!(!error.is_temporary(), "{error}");
-        source = opened(source.accept_loss_at(error.to_string().split('"').nth(1).unwrap()), Some(&position)).await;
-        assert_eq!((source.position().offset(0), source.capabilities().commits_start), (Some(offset), true));
+        let accepted = source.relocate(&Relocate::PastLoss, Some(&position)).await.unwrap().unwrap();
+        source = opened(source, accepted.position.as_ref()).await;
+        assert_eq!(source.position().offset(0), Some(offset));
     }
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use ratified::{Committed, SinkCommitter as _, SinkError, TwoPhaseSink as _};
-use ratified_kafka::{KafkaRecord, KafkaSink, KafkaSinkBuilder};
+use ratified_kafka::{KafkaRecord, KafkaSink, KafkaSinkBuilder, spi::KafkaTuning as _};
 
 use ratified_servers::process::wait_for;
 

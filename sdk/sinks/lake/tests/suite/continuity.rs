@@ -1,7 +1,7 @@
 //! Claim records, and tables that were restored, recreated or replaced by another one.
 
 use ratified_lake::format::TableFormat as _;
-use ratified_runtime::{Claims, SinkCommitter as _, TwoPhaseSink as _, author::records_of_commit};
+use ratified_runtime::{SinkCommitter as _, TwoPhaseSink as _, author::Claims, spi::records_of_commit};
 
 use super::{Fixture, Lake, append, failures::verify, new_txn, row};
 

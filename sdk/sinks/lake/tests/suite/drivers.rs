@@ -5,9 +5,8 @@ use std::io::Write as _;
 use ratified_coordinator::{Config, Coordinator};
 use ratified_lake::LakeSink;
 use ratified_runtime::{
-    Barrier, CheckpointId, CoordinatorApi, EngineSinkBuilder, Snapshot, SnapshotElement, Worker,
+    Barrier, CheckpointId, CoordinatorApi, EngineSinkBuilder, FileStore, Snapshot, SnapshotElement, Worker,
     job::{Job, JsonLinesSource, MemorySource},
-    pending::FileStore,
     sinks::composite::Composite,
 };
 

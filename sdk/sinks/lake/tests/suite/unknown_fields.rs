@@ -10,7 +10,10 @@ use ratified_lake::{
     },
     format::TableFormat as _,
 };
-use ratified_runtime::{Committed, ErrorScope, SinkError, SinkWriter as _, TwoPhaseSink as _, UnknownFields};
+use ratified_runtime::{
+    Committed, ErrorScope, SinkError, SinkWriter as _, TwoPhaseSink as _, author::UnknownFields,
+    spi::WriterRecordHooks as _,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow_schema::SchemaRef;
-use ratified_runtime::author::{BlockEncoder, BlockFormat, EncodedBlock};
+use ratified_runtime::spi::{BlockEncoder, BlockFormat, EncodedBlock};
 use serde::Serialize;
 
 use super::{BatchBuilder, conform};

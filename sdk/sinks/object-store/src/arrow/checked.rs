@@ -4,8 +4,8 @@ use std::{cell::Cell, fmt::Display};
 
 use arrow_schema::{DataType, Field, FieldRef, Schema};
 use ratified_runtime::{
-    UnknownFields,
-    value::{JsonNumber, PlainDecimal, is_rounded_float},
+    author::UnknownFields,
+    spi::{JsonNumber, PlainDecimal, is_rounded_float},
 };
 use serde::{
     Serialize, Serializer,

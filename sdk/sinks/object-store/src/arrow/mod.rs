@@ -21,15 +21,15 @@ mod checked;
 mod derive;
 pub(crate) mod dictionaries;
 pub(crate) mod exact;
-mod footer;
+pub(crate) mod footer;
 mod nested;
-mod origin;
+pub(crate) mod origin;
 pub(crate) mod parallel;
 mod probe;
 pub(crate) mod row;
-mod size;
+pub(crate) mod size;
 pub(crate) mod split;
-mod table_rules;
+pub(crate) mod table_rules;
 pub(crate) mod temporal;
 #[cfg(test)]
 mod tests;
@@ -37,7 +37,7 @@ pub(crate) mod walk;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{Field, SchemaRef};
-use ratified_runtime::{Cause, UnknownFields};
+use ratified_runtime::{Cause, author::UnknownFields};
 use serde::Serialize;
 use serde_arrow::ArrayBuilder;
 
@@ -46,20 +46,13 @@ pub use arrow_array as array;
 pub use arrow_schema as schema;
 
 use self::checked::{Column, Conversion};
-#[doc(hidden)]
-pub use self::{
-    cast::cast_batch,
-    dictionaries::dictionaries_fit,
-    footer::finish_file,
-    origin::Origin,
-    row::ArrowValue,
-    size::data_bytes,
-    table_rules::{COLUMN_DEFAULT, type_of},
-};
 pub use self::{
     cast::conform,
     derive::{schema_of, schema_with},
     row::json_rows,
+};
+pub(crate) use self::{
+    dictionaries::dictionaries_fit, origin::Origin, row::ArrowValue, size::data_bytes, table_rules::COLUMN_DEFAULT,
 };
 use crate::format::{invalid_record, misconfigured};
 
@@ -79,18 +72,7 @@ pub fn to_record_batch<T: Serialize>(schema: &SchemaRef, records: &[T]) -> Resul
     convert(schema, records, None)
 }
 
-/// Like [`to_record_batch`], with a policy for fields without a column. Under [`UnknownFields::Add`], a field for which a
-/// column can be added is an error of the sink.
-#[doc(hidden)]
-pub fn to_table_batch<T: Serialize>(
-    schema: &SchemaRef,
-    records: &[T],
-    unknown_fields: UnknownFields,
-) -> Result<RecordBatch, Cause> {
-    convert(schema, records, Some(unknown_fields))
-}
-
-fn convert<T: Serialize>(
+pub(crate) fn convert<T: Serialize>(
     schema: &SchemaRef,
     records: &[T],
     policy: Option<UnknownFields>,

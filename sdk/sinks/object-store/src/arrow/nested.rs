@@ -1,7 +1,7 @@
 //! Matches the children of a struct, list or map to their columns.
 
 use arrow_schema::{DataType, FieldRef};
-use ratified_runtime::{UnknownFields, value::Shape};
+use ratified_runtime::{author::UnknownFields, spi::Shape};
 use serde::{
     Serialize,
     ser::{Error, SerializeMap, SerializeSeq, SerializeStruct, SerializeTuple, SerializeTupleStruct},

@@ -10,7 +10,7 @@ use parquet::{
     errors::Result,
     file::{properties::WriterProperties, writer::SerializedFileWriter},
 };
-use ratified_runtime::author::cpu::{self, Task};
+use ratified_runtime::spi::cpu::{self, Task};
 
 use super::{annotated, data_bytes, dictionaries::Dictionaries, footer::for_old_readers};
 

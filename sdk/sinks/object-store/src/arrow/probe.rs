@@ -3,7 +3,7 @@
 use std::{any::type_name, cell::RefCell};
 
 use arrow_schema::DataType;
-use ratified_runtime::value::is_decimal;
+use ratified_runtime::spi::is_decimal;
 use serde::{
     Deserializer,
     de::{

@@ -6,7 +6,7 @@ use std::{
 };
 
 use arrow_schema::{DataType, Field};
-use ratified_runtime::{UnknownFields, value::Shape};
+use ratified_runtime::{author::UnknownFields, spi::Shape};
 use serde_json::Value;
 
 /// The metadata key of a column's default, as JSON. An empty value means that the sink cannot evaluate the default.

@@ -13,9 +13,9 @@ use arrow_array::{
 };
 use arrow_schema::{DataType, FieldRef, Schema};
 use ratified_runtime::{
-    UnknownFields,
+    author::UnknownFields,
     job::{BatchError, CsvRows},
-    value::PlainDecimal,
+    spi::PlainDecimal,
 };
 use serde::de::DeserializeOwned;
 

@@ -11,14 +11,15 @@ use std::sync::Arc;
 use arrow_array::{RecordBatch, RecordBatchOptions};
 use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use ratified_runtime::{
-    Cause, ErrorScope, SinkError, UnknownFields,
+    Cause, ErrorScope, SinkError,
+    author::UnknownFields,
     job::{BatchError, BatchFormat, CsvRows, CsvSource, FileSource, JsonLinesSource, parse_json_line},
 };
 use serde::Serialize;
 use serde_json::Value;
 
 pub use self::parquet::{ParquetPosition, ParquetRecord, ParquetSource};
-use crate::arrow::{UNDECLARED_UNIT, to_table_batch};
+use crate::arrow::{self, UNDECLARED_UNIT};
 
 /// Reads a [`CsvSource`] or a [`JsonLinesSource`] as Arrow batches.
 ///
@@ -164,7 +165,7 @@ fn convert_records<T: Serialize>(
     records: &[T],
     policy: UnknownFields,
 ) -> Result<RecordBatch, BatchError> {
-    let convert = |records| to_table_batch(schema, records, policy);
+    let convert = |records| arrow::convert(schema, records, Some(policy));
     convert(records).map_err(|of_all| {
         let failed = records.chunks(1).enumerate().find_map(|(index, record)| Some((index, convert(record).err()?)));
         match failed {

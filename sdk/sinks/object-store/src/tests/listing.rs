@@ -7,7 +7,7 @@ use std::{
 };
 
 use object_store::{Error, ObjectMeta};
-use ratified_runtime::author::Newest;
+use ratified_runtime::spi::Newest;
 
 use super::*;
 use crate::{

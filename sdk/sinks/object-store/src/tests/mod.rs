@@ -16,7 +16,8 @@ use std::{
 use futures_util::TryStreamExt;
 use object_store::{ObjectStore, ObjectStoreExt, memory::InMemory, path::Path};
 use ratified_runtime::{
-    Cause, CheckpointId, ClientName, Epoch, ErrorScope, SinkError, Slot, TxnContext, TxnId, author::TargetName,
+    Cause, CheckpointId, ClientName, Epoch, ErrorScope, SinkError, TxnContext, TxnId, sinks::file::TargetName,
+    spi::Slot,
 };
 use tempfile::TempDir;
 
@@ -204,6 +205,6 @@ fn sinks_with_the_same_location_report_the_same_place() {
         |builder: ObjectStoreSinkBuilder<String>, prefix| builder.prefix(prefix).build().unwrap().capabilities().places;
     assert_eq!(place(memory(), "p"), place(memory(), "p"));
     assert_ne!(place(memory(), "p"), place(memory(), "q"));
-    assert_eq!(place(local(), "p"), [ratified_runtime::Place::directory(&dir.path().join("p"))]);
+    assert_eq!(place(local(), "p"), [ratified_runtime::author::Place::directory(&dir.path().join("p"))]);
     assert_ne!(place(local(), "p"), place(memory(), "p"));
 }

@@ -8,8 +8,10 @@ use arrow_array::{
     StructArray,
 };
 use arrow_schema::Field;
+use ratified_runtime::spi::WriterRecordHooks as _;
 
 use super::*;
+use crate::spi::ParquetTuning as _;
 
 fn amounts(columns: &[(&str, Option<i64>)]) -> RecordBatch {
     let column = |value| Arc::new(Int64Array::from(vec![value])) as ArrayRef;

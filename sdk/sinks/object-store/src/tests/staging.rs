@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ratified_runtime::spi::WriterRecordHooks as _;
+
 use super::*;
 
 #[tokio::test]

@@ -6,7 +6,8 @@ use crate::support;
 use async_trait::async_trait;
 use ratified::{sinks::file::TargetName, testkit::HarnessError};
 use ratified_object_store::{
-    JsonLines, ObjectStep, ObjectStoreSink, committed_objects,
+    JsonLines, ObjectStoreSink, committed_objects,
+    spi::ObjectStep,
     store::{ObjectStore, ObjectStoreExt, local::LocalFileSystem, memory::InMemory},
 };
 use support::contract::{DiskSpace, Place, Setup, passes_the_testkit, survives_interruptions};

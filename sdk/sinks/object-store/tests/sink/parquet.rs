@@ -19,13 +19,14 @@ use ratified::{
     testkit::HarnessError,
 };
 use ratified_object_store::{
-    ObjectStep, ObjectStoreSink, Parquet, ParquetSource, Partition,
+    ObjectStoreSink, Parquet, ParquetSource,
     arrow::{
         array::{ArrayRef, RecordBatch, UInt64Array, cast::AsArray, types::UInt64Type},
         parquet::arrow::{ArrowWriter, arrow_reader::ParquetRecordBatchReaderBuilder},
         schema::{DataType, Field, Schema},
     },
     committed_objects,
+    spi::{ObjectStep, ParquetTuning as _},
     store::{
         ObjectStore, ObjectStoreExt,
         aws::{AmazonS3, AmazonS3Builder},
@@ -33,6 +34,7 @@ use ratified_object_store::{
         memory::InMemory,
     },
 };
+use ratified_runtime::author::Partition;
 use ratified_servers::SeaweedFs;
 use support::contract::{DiskSpace, Place, Setup, passes_the_testkit};
 

@@ -19,7 +19,8 @@ use ratified::{
     testkit::HarnessError,
 };
 use ratified_object_store::{
-    JsonLines, MIN_PART_BYTES, ObjectHandle, ObjectStep, ObjectStoreSink, ObjectStoreSinkBuilder, committed_objects,
+    JsonLines, MIN_PART_BYTES, ObjectStoreSink, ObjectStoreSinkBuilder, committed_objects,
+    spi::{ObjectHandle, ObjectStep},
     store::{
         BackoffConfig, Error as StoreError, ObjectStoreExt, RetryConfig,
         aws::{AmazonS3, AmazonS3Builder},

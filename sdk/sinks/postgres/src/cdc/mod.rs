@@ -23,7 +23,7 @@ mod mark;
 mod memory;
 pub(crate) mod migration;
 mod monitor;
-mod position;
+pub(crate) mod position;
 mod publication;
 mod record;
 mod repair;
@@ -42,9 +42,10 @@ mod types;
 mod watchdog;
 mod wire;
 
+pub(crate) use self::position::CdcPosition;
 pub use self::{
     envelope::Message,
-    position::{CdcPosition, Lsn},
+    position::Lsn,
     publication::Publication,
     record::{Change, Column, Operation, Row, TableSchema, Value},
     source::CdcSource,

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::{Cause, author::escaped, author::traced};
+use ratified_runtime::{Cause, author::traced, spi::escaped};
 use tokio::{sync::Notify, task::JoinHandle, time::sleep};
 use tokio_postgres::error::SqlState;
 

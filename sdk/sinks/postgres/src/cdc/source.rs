@@ -9,11 +9,11 @@ use std::{
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
-    author::escaped,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
-        SourceCapabilities, SourceProgress,
+        DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
+        SourceProgress,
     },
+    spi::{JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks, escaped},
 };
 use tokio::sync::watch;
 use tokio_postgres::error::SqlState;
@@ -61,8 +61,8 @@ enum Phase {
 ///
 /// # The slot
 /// * The slot advances with the job's commits, and also while the publication is quiet.
-/// * `Job::named` rejects a slot that it did not create, until `accept` takes it over. `Job::new` takes it over with a
-///   warning.
+/// * A job rejects a slot that it did not create, until `accept` takes it over. A source that is read outside a job
+///   takes it over with a warning.
 /// * The temporary slot of every snapshot waits for the cluster's open and prepared transactions, as the job's own slot does.
 /// * `Job::named` releases the slot after a failed attempt, and a waiting standby does not use it.
 /// * When `Job::named` starts to read, it terminates an earlier copy's connection to the slot. It recognizes that connection
@@ -451,10 +451,6 @@ impl Source for CdcSource {
         self.position.clone()
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
-        self.job = own.clone();
-    }
-
     fn at_boundary(&self) -> bool {
         match &self.phase {
             Phase::Closed | Phase::Snapshot(_) => false,
@@ -468,8 +464,6 @@ impl Source for CdcSource {
         capabilities.commits_start(matches!(self.phase, Phase::Claiming))
     }
 
-    ratified_runtime::deprecated_flags!(source);
-
     fn copy_record(&self, record: &Change) -> Option<Change> {
         Some(record.clone())
     }
@@ -482,18 +476,6 @@ impl Source for CdcSource {
         }
         self.advance_slot().await;
         Ok(())
-    }
-
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<CdcPosition>>> {
-        Some(Arc::new(WalLag::new(self.settings.clone(), self.snapshot_rows.subscribe())))
-    }
-
-    /// Only a mirror can be written again, from a new snapshot.
-    async fn can_replay(&mut self, from: Option<&CdcPosition>, to: &CdcPosition) -> Result<Replay, Cause> {
-        if from.is_none() && self.settings.feeds_mirror() {
-            return Ok(Replay::Complete);
-        }
-        Ok(Replay::Gone(format!("the changes before LSN {}", to.lsn)))
     }
 
     /// Passes the schema change, the publication change or the lost slot that stops the job. Every `seek` is an error.
@@ -511,12 +493,6 @@ impl Source for CdcSource {
             "a captured change cannot be redriven, because it would overwrite later changes of its row; update the row \
              in the source, so that the job captures it again",
         ))
-    }
-
-    /// Closes the replication connections. The monitor stays, so that the retained WAL is still reported.
-    fn disconnect(&mut self) {
-        self.phase = Phase::Closed;
-        self.memory.clear();
     }
 
     /// Drops the slot if the position shows that it is this job's.
@@ -537,9 +513,37 @@ impl Source for CdcSource {
             ),
         }
     }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
 }
 
 #[async_trait]
+impl SourceHooks<CdcPosition> for CdcSource {
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.job = own.clone();
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<CdcPosition>>> {
+        Some(Arc::new(WalLag::new(self.settings.clone(), self.snapshot_rows.subscribe())))
+    }
+
+    /// Only a mirror can be written again, from a new snapshot.
+    async fn can_replay(&mut self, from: Option<&CdcPosition>, to: &CdcPosition) -> Result<Replay, Cause> {
+        if from.is_none() && self.settings.feeds_mirror() {
+            return Ok(Replay::Complete);
+        }
+        Ok(Replay::Gone(format!("the changes before LSN {}", to.lsn)))
+    }
+
+    /// Closes the replication connections. The monitor stays, so that the retained WAL is still reported.
+    fn disconnect(&mut self) {
+        self.phase = Phase::Closed;
+        self.memory.clear();
+    }
+}
+
 impl JobSource for CdcSource {
     type Source = Self;
     type Value = Change;
@@ -557,6 +561,13 @@ impl JobSource for CdcSource {
         DeadLetter::new(format!("{} LSN {} change {}", record.table, record.commit.lsn, record.index), content, reason)
     }
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl JobHooks for CdcSource {
     async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
         self.settings.claims_slot = true;
         self.settings.job_key = Some(JobKey::of(job.name()));

@@ -2,10 +2,13 @@
 
 use std::{any::type_name, cell::Cell, fmt::Display, num::ParseFloatError, slice, str::FromStr};
 
-use ratified_runtime::value::{
-    Json, LongNumbers,
-    document::{WOULD_LOSE_QUOTES, Wrapped, is_quoted_json},
-    parse_float, visit_text, with_long_numbers,
+use ratified_runtime::{
+    spi::{
+        LongNumbers,
+        document::{WOULD_LOSE_QUOTES, Wrapped, is_quoted_json},
+        parse_float, visit_text, with_long_numbers,
+    },
+    value::Json,
 };
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, Error as _, IntoDeserializer, MapAccess, Visitor,

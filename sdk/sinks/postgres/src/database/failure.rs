@@ -10,7 +10,7 @@ use tokio_postgres::{
 
 #[cfg(feature = "cdc")]
 use ratified_runtime::Cause;
-use ratified_runtime::{Certainty, SinkError};
+use ratified_runtime::{SinkError, spi::Certainty};
 
 const READ_ONLY: &str = "the server is a standby, or default_transaction_read_only is on, as during a switchover or when \
      the disk is full. A running job continues once the server allows writes";

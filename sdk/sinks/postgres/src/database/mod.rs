@@ -18,10 +18,7 @@ use tokio_postgres::{Config, config::SslMode};
 
 use self::password::{Fetched, Origin, RotatingPassword};
 use crate::sink::SharedPool;
-use ratified_runtime::{Cause, Place};
-
-#[doc(no_inline)]
-pub use {rustls, tokio_postgres};
+use ratified_runtime::{Cause, author::Place};
 
 pub(crate) use self::{
     failure::Failure,

@@ -4,10 +4,7 @@
 //! so the server still decides what is valid.
 
 use bytes::{Bytes, BytesMut};
-use ratified_runtime::{
-    BoxError,
-    value::{PlainDecimal, PlainTime},
-};
+use ratified_runtime::{BoxError, spi::PlainDecimal, value::PlainTime};
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 use super::text;

@@ -3,7 +3,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use ratified_runtime::{ClaimStore, Claims, ClientName, SinkError};
+use ratified_runtime::{
+    ClientName, SinkError,
+    author::{ClaimStore, Claims},
+};
 use tokio_postgres::{Row, types::Type};
 
 use super::{

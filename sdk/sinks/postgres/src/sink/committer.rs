@@ -3,9 +3,8 @@
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use async_trait::async_trait;
-use ratified_runtime::{
-    Claims, ClientName, Committed, Epoch, SinkCommitter, SinkError, TxnContext, TxnId, protocol::Outcome,
-};
+use ratified_protocol::Outcome;
+use ratified_runtime::{ClientName, Committed, Epoch, SinkCommitter, SinkError, TxnContext, TxnId, author::Claims};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::{

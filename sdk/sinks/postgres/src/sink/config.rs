@@ -13,8 +13,10 @@ use std::{
 #[cfg(feature = "arrow")]
 use ratified_object_store::arrow::array::RecordBatch;
 use ratified_runtime::{
-    Cause, ClientName, Place, UnknownFields,
-    job::{IntoSink, SinkContext},
+    Cause, ClientName,
+    author::{Place, UnknownFields},
+    job::IntoSink,
+    spi::SinkContext,
 };
 use serde::Serialize;
 
@@ -22,9 +24,9 @@ use super::{PostgresSink, encode::Mapping, handle::Staging, names::SinkId, row::
 use crate::database::{Database, PostgresError, checked_name, qualified};
 
 /// The default size of the row buffer: 256 KiB.
-pub const DEFAULT_BUFFER_BYTES: usize = 256 * 1024;
+const DEFAULT_BUFFER_BYTES: usize = 256 * 1024;
 /// The maximum size of the row buffer: 64 MiB.
-pub const MAX_BUFFER_BYTES: usize = 64 * 1024 * 1024;
+const MAX_BUFFER_BYTES: usize = 64 * 1024 * 1024;
 /// The default row size limit: 4 MiB, which holds the longest default line of a file source after escaping.
 pub const DEFAULT_MAX_ROW_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum row size limit: 64 MiB.
@@ -466,14 +468,6 @@ impl<R> PostgresSinkBuilder<R> {
         self
     }
 
-    /// How many bytes of rows a writer holds in memory before it sends them, 1..=[`MAX_BUFFER_BYTES`]; it may exceed them
-    /// by one row.
-    #[must_use]
-    pub fn buffer_bytes(mut self, bytes: usize) -> Self {
-        self.settings.buffer_bytes = bytes;
-        self
-    }
-
     /// How many bytes a row may have as COPY sends it, 1..=[`MAX_ROW_BYTES`]. A longer one is rejected.
     #[must_use]
     pub fn max_row_bytes(mut self, bytes: usize) -> Self {
@@ -546,6 +540,21 @@ impl<R> PostgresSinkBuilder<R> {
             }
         }
         Ok(PostgresSink { settings: Arc::new(self.settings), mapping: Arc::new(self.mapping) })
+    }
+}
+
+/// The options of a [`PostgresSinkBuilder`] that only tests need.
+pub trait PostgresTuning: Sized {
+    /// How many bytes of rows a writer holds in memory before it sends them, 1 byte to 64 MiB; it may exceed them
+    /// by one row.
+    #[must_use]
+    fn buffer_bytes(self, bytes: usize) -> Self;
+}
+
+impl<R> PostgresTuning for PostgresSinkBuilder<R> {
+    fn buffer_bytes(mut self, bytes: usize) -> Self {
+        self.settings.buffer_bytes = bytes;
+        self
     }
 }
 

@@ -1,7 +1,8 @@
 //! Direct commit: rows and marker share an ordinary transaction, whose `COMMIT` is the job's decision.
 
 use futures_util::future::{OptionFuture, join, join3};
-use ratified_runtime::{Committed, SinkError, TxnContext, protocol::Outcome};
+use ratified_protocol::Outcome;
+use ratified_runtime::{Committed, SinkError, TxnContext};
 
 use super::{
     config::{PostgresStep, Settings},

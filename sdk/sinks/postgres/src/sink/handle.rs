@@ -1,6 +1,6 @@
 //! The handle, with which any process can commit or abort a transaction's rows, and the staging modes.
 
-use ratified_runtime::author::VersionUpTo;
+use ratified_runtime::spi::VersionUpTo;
 use serde::{Deserialize, Serialize};
 
 /// How rows are kept invisible until the commit, if the sink does not commit directly.

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use ratified_runtime::{Cause, ClientName, SinkError, TxnContext};
+use ratified_runtime::{Cause, ClientName, SinkError, TxnContext, spi::CauseExt as _};
 use tokio_postgres::{Row, types::Type};
 
 use super::{

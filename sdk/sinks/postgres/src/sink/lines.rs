@@ -2,7 +2,10 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use ratified_runtime::{Certainty, CommitRecord, ErrorScope, SinkError, TxnContext, TxnId};
+use ratified_runtime::{
+    ErrorScope, SinkError, TxnContext, TxnId,
+    spi::{Certainty, CommitRecord},
+};
 
 use super::{
     config::Settings,

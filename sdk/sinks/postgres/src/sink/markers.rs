@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_runtime::{ClientName, CommitOrder, MAX_VISIBLE, SinkError, TxnContext, TxnId, author::escaped};
+use ratified_runtime::{ClientName, CommitOrder, SinkError, TxnContext, TxnId, author::MAX_VISIBLE, spi::escaped};
 use tokio_postgres::{Row, types::Type};
 use uuid::Uuid;
 

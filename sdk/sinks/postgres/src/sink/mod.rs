@@ -7,7 +7,7 @@ mod claims;
 mod columns;
 mod commit;
 mod committer;
-mod config;
+pub(crate) mod config;
 mod connect;
 mod control;
 mod copy;
@@ -45,7 +45,11 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{config::Settings, encode::Mapping};
-use ratified_runtime::{Capabilities, CheckpointHint, ClientName, Decider, RecordSize, SinkError, TwoPhaseSink};
+use ratified_runtime::{
+    CheckpointHint, ClientName, RecordSize, SinkError, TwoPhaseSink,
+    author::Capabilities,
+    spi::{CapabilitiesExt as _, Decider, SinkRecordHooks},
+};
 
 pub use self::config::PostgresStep;
 #[cfg(feature = "cdc")]
@@ -53,8 +57,8 @@ pub use self::mirror::{Comparison, Cutover, Definition, MirrorSink, MirrorWriter
 pub use self::{
     committer::PostgresCommitter,
     config::{
-        DEFAULT_BUFFER_BYTES, DEFAULT_KEEP_MARKERS, DEFAULT_KEEP_MARKERS_FOR, DEFAULT_MAX_ROW_BYTES, DEFAULT_SCHEMA,
-        MAX_BUFFER_BYTES, MAX_ROW_BYTES, MAX_TABLES, PostgresSinkBuilder,
+        DEFAULT_KEEP_MARKERS, DEFAULT_KEEP_MARKERS_FOR, DEFAULT_MAX_ROW_BYTES, DEFAULT_SCHEMA, MAX_ROW_BYTES,
+        MAX_TABLES, PostgresSinkBuilder,
     },
     control::control_tables,
     handle::{PostgresHandle, Staging},
@@ -75,8 +79,8 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 /// Needs the feature `postgres`.
 ///
 /// # Transactions
-/// `Job::named` and `JobSink::named` commit directly. `Job::new` and `JobSinkBuilder` need `direct_commit(true)` for that, and
-/// otherwise use a [`Staging`] method. A direct checkpoint of up to 256 KiB takes two round trips, and holds its row locks
+/// `Job::named` and `JobSink::named` commit directly. A `JobSinkBuilder` needs `direct_commit(true)` for that, and
+/// otherwise uses a [`Staging`] method. A direct checkpoint of up to 256 KiB takes two round trips, and holds its row locks
 /// only for that time.
 ///
 /// In its own transactions, the sink overrides `synchronous_commit = off`, the default isolation level and
@@ -244,12 +248,6 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
         services::add(capabilities, self.settings.clone())
     }
 
-    ratified_runtime::deprecated_flags!(sink);
-
-    fn record_size(&self, record: &R) -> Option<RecordSize> {
-        self.mapping.batches.map(|(_, size)| size(record))
-    }
-
     /// # Errors
     /// [`SinkError::Rejected`] names the table that is missing, may not be written or lacks a column.
     async fn writer(&self) -> Result<PostgresWriter<R>, SinkError> {
@@ -266,5 +264,15 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     /// [`SinkError::Rejected`] names the setting of the server, or the privilege, that is missing.
     async fn committer(&self) -> Result<PostgresCommitter, SinkError> {
         PostgresCommitter::open(self.settings.clone()).await
+    }
+
+    fn record_hooks(&self) -> Option<&dyn SinkRecordHooks<Self::Record>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> SinkRecordHooks<R> for PostgresSink<R> {
+    fn record_size(&self, record: &R) -> Option<RecordSize> {
+        self.mapping.batches.map(|(_, size)| size(record))
     }
 }

@@ -1,10 +1,10 @@
-//! Adds columns for [`UnknownFields::Add`](ratified_runtime::UnknownFields::Add).
+//! Adds columns for [`UnknownFields::Add`](ratified_runtime::author::UnknownFields::Add).
 //!
 //! `ALTER TABLE` needs a lock that conflicts with the writer's own transaction, and would block readers until the commit
 //! if it ran inside it. So the writer collects a checkpoint's new fields, rolls back, adds the columns and requests a
 //! retry.
 
-use ratified_runtime::{SinkError, value::Shape};
+use ratified_runtime::{SinkError, spi::Shape};
 
 use super::{
     columns::{Column, list},

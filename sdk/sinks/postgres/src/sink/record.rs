@@ -1,7 +1,7 @@
 //! Checks and replaces a client's [`CommitRecord`] inside the transaction that carries its rows.
 
 use futures_util::future::join;
-use ratified_runtime::{CommitRecord, SinkError, TxnContext};
+use ratified_runtime::{SinkError, TxnContext, spi::CommitRecord};
 use tokio_postgres::{Row, error::SqlState, types::Type};
 
 use super::{

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use ratified_runtime::{
-    Capabilities, ClientName, SinkError, TxnId, author::sql_tables::marker_queries, direct::Marker,
+    ClientName, SinkError, TxnId,
+    author::Capabilities,
+    direct::Marker,
+    spi::{CapabilitiesExt as _, sql_tables::marker_queries},
 };
 use tokio_postgres::{Row, types::Type};
 

@@ -4,9 +4,8 @@ use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Certainty, CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext, WriterCapabilities,
-    author::escaped,
-    author::{Current, Stage},
+    CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext,
+    spi::{Certainty, Current, Stage, WriterCapabilities, WriterHooks, WriterRecordHooks, escaped},
 };
 use tokio::time::Instant;
 
@@ -88,6 +87,63 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         self.write_borrowed(txn, handle, &mut records).await
     }
 
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut PostgresHandle) -> Result<(), SinkError> {
+        handle.rows = match self.current.take(txn)? {
+            Stage::Prepared(rows) => self.store_stage(Stage::Prepared(rows), Ok(rows))?,
+            Stage::Open(open) => {
+                let mut open = self.started(open, txn, handle).await?;
+                if let Some(fields) = self.encoder.take_new_fields() {
+                    return self.add_columns(open, fields).await;
+                }
+                let prepared = open.pre_commit(txn).await;
+                self.store_stage(Stage::Prepared(open.rows), prepared)?;
+                self.settings.step(PostgresStep::Prepared);
+                self.lines.prepared(open.line, txn);
+                (self.targets, self.filled, self.is_full) = (open.targets, open.filled, false);
+                open.rows
+            }
+        };
+        Ok(())
+    }
+
+    async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {
+        match self.current.take(txn)? {
+            Stage::Prepared(_) => self.lines.decide(txn).await,
+            Stage::Open(_) => Err(direct::not_marked(txn)),
+        }
+    }
+
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl<R: Send + 'static> WriterHooks for PostgresWriter<R> {
+    fn is_full(&self) -> bool {
+        self.is_full || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+
+    fn capabilities(&self) -> WriterCapabilities {
+        // A duplicate of a prepared row waits for that row's commit by itself.
+        let is_ledger = self.settings.staging == Staging::Ledger;
+        let mut tables = self.targets.tables.iter().map(|target| &target.behaviour);
+        let reads =
+            tables.any(|table| table.has_foreign_keys || table.has_triggers || (is_ledger && table.has_unique_keys));
+        // A direct commit is visible before the next transaction begins.
+        WriterCapabilities::default().can_undo(true).reads_earlier_commits(reads && !self.settings.is_direct)
+    }
+
+    fn staged_bytes(&self) -> u64 {
+        self.staged_bytes
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> WriterRecordHooks for PostgresWriter<R> {
     async fn write_borrowed(
         &mut self,
         txn: &TxnContext,
@@ -123,7 +179,6 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         Ok(self.store_stage(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
     }
 
-    #[doc(hidden)]
     async fn try_write_except(
         &mut self,
         txn: &TxnContext,
@@ -137,56 +192,10 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         Ok(self.store_stage(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
     }
 
-    fn is_full(&self) -> bool {
-        self.is_full || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
-    }
-
     async fn undo_write(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
         let mut open = self.current.take_open(txn)?;
         open.iter_mut().for_each(|open| open.undo_write());
         self.current.put(Ok(Stage::Open(open)))
-    }
-
-    fn capabilities(&self) -> WriterCapabilities {
-        // A duplicate of a prepared row waits for that row's commit by itself.
-        let is_ledger = self.settings.staging == Staging::Ledger;
-        let mut tables = self.targets.tables.iter().map(|target| &target.behaviour);
-        let reads =
-            tables.any(|table| table.has_foreign_keys || table.has_triggers || (is_ledger && table.has_unique_keys));
-        // A direct commit is visible before the next transaction begins.
-        WriterCapabilities::default().can_undo(true).reads_earlier_commits(reads && !self.settings.is_direct)
-    }
-
-    ratified_runtime::deprecated_flags!(writer);
-
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut PostgresHandle) -> Result<(), SinkError> {
-        handle.rows = match self.current.take(txn)? {
-            Stage::Prepared(rows) => self.store_stage(Stage::Prepared(rows), Ok(rows))?,
-            Stage::Open(open) => {
-                let mut open = self.started(open, txn, handle).await?;
-                if let Some(fields) = self.encoder.take_new_fields() {
-                    return self.add_columns(open, fields).await;
-                }
-                let prepared = open.pre_commit(txn).await;
-                self.store_stage(Stage::Prepared(open.rows), prepared)?;
-                self.settings.step(PostgresStep::Prepared);
-                self.lines.prepared(open.line, txn);
-                (self.targets, self.filled, self.is_full) = (open.targets, open.filled, false);
-                open.rows
-            }
-        };
-        Ok(())
-    }
-
-    async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {
-        match self.current.take(txn)? {
-            Stage::Prepared(_) => self.lines.decide(txn).await,
-            Stage::Open(_) => Err(direct::not_marked(txn)),
-        }
-    }
-
-    fn staged_bytes(&self) -> u64 {
-        self.staged_bytes
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
 use crate::database::literal;
 
 const DOING: &str = "validate the source position";
-const REMEDY: &str = "read all rows again with `seek --to start`, or resume after that position with take_over(true)";
+const REMEDY: &str = "read all rows again with `seek --to start`, or resume after that position with `accept`";
 
 fn lost(fact: String, repair: &str) -> Trouble {
     Trouble::Lost { fact, remedy: format!("{repair}, {REMEDY}") }
@@ -20,7 +20,7 @@ fn lost(fact: String, repair: &str) -> Trouble {
 impl Scope<'_> {
     /// Whether the position names a query and tables that it must be compared with.
     pub(super) fn must_check(&self, position: &PostgresPosition) -> bool {
-        position.after.is_some() && position.origin != Origin::default() && !self.options.takes_over
+        position.after.is_some() && position.origin != Origin::default()
     }
 
     pub(super) fn check_query(&self, position: &PostgresPosition) -> Result<(), Trouble> {
@@ -68,7 +68,7 @@ impl Scope<'_> {
                 || [Type::INT2, Type::INT4, Type::INT8, Type::UUID].contains(&column.kind)
         });
         let is_same = zone == self.tables.time_zone && style == self.tables.date_style;
-        if is_stable || is_same || position.after.is_none() || self.options.takes_over {
+        if is_stable || is_same || position.after.is_none() {
             return Ok(());
         }
         let start = Key::new();
@@ -91,7 +91,7 @@ impl Scope<'_> {
         if has_null {
             return Err(self.null_position());
         }
-        if at_key > 1 && !self.options.takes_over {
+        if at_key > 1 {
             return Err(self.repeated_position(&position.values()));
         }
         let late = in_window.saturating_sub(position.window.start.rows_since);

@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ratified_runtime::{
-    Cause,
-    job::{LagProbe, SourceProgress},
-};
+use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{

@@ -25,8 +25,8 @@ use self::{
 use crate::database::{Database, Failure, PostgresError, checked_name};
 use ratified_runtime::{
     Cause,
-    author::escaped,
-    job::{DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities},
+    job::{DeadLetter, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities},
+    spi::{LagProbe, SourceHooks, escaped},
 };
 
 type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
@@ -76,7 +76,7 @@ type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 /// | `seek --to start`, `seek --to end` | At the first row, or after the last |
 /// | `seek --to 1200` | After this position. Separate the values of several columns with commas |
 /// | `seek --to 2026-03-01T00:00:00Z` | At the first row at or after this time |
-/// | `accept` | After the stored position, as with [`take_over`](Self::take_over) |
+/// | `accept` | After the stored position, despite a changed query, a replaced table or late rows |
 ///
 /// To seek to a time, the first position column must be a timestamp or a date. The preview counts the rows that are
 /// skipped or repeated.
@@ -104,7 +104,6 @@ pub struct PostgresSource<R> {
 #[derive(Debug, Clone, Copy, Default)]
 struct Options {
     follows: bool,
-    takes_over: bool,
     waits_for_writers: Option<bool>,
     lateness: Option<Duration>,
     ignores_late_rows: bool,
@@ -231,18 +230,6 @@ impl<R> PostgresSource<R> {
         self
     }
 
-    /// Resumes after the stored position despite a changed query, a replaced table or late rows. Rows at or before that
-    /// position are never read. The checks apply again after the first new row; set this for one start only. A
-    /// job's `accept` command does the same, except for a repeated position.
-    ///
-    /// This option passes a repeated value only if it is the stored position itself. For any other repeated value, change the
-    /// row or add [`then_by`](Self::then_by). Neither this option nor `accept` passes a NULL position.
-    #[must_use]
-    pub fn take_over(mut self, takes_over: bool) -> Self {
-        self.options.takes_over = takes_over;
-        self
-    }
-
     /// Reads up to `limit` rows; zero only validates the position. A failure on a reused connection is retried once.
     async fn poll(&mut self, limit: usize) -> Result<Polled, Trouble> {
         let was_open = self.connection.is_some();
@@ -261,7 +248,7 @@ impl<R> PostgresSource<R> {
         committed: &PostgresPosition,
     ) -> Result<Option<Relocation<PostgresPosition>>, Trouble> {
         let mut connection = Connection::open(&self.database).await?;
-        let options = Options { takes_over: false, ..self.options };
+        let options = self.options;
         let mut loss = None;
         if *request == Relocate::PastLoss {
             let polled = connection.poll(&self.query, options, committed.clone(), 0).await;
@@ -318,16 +305,11 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
         if records.is_empty() {
             return Ok(if self.options.follows || polled.is_waiting { Read::Idle } else { Read::End });
         }
-        self.options.takes_over = false;
         Ok(Read::Records(records))
     }
 
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities::default().bounded(!self.options.follows)
-    }
-
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<PostgresPosition>>> {
-        Some(Arc::new(RowLag::new(self.database.clone(), self.query.clone())))
     }
 
     /// [`Relocate::At`] takes the values of the position columns, separated by commas, and continues after them.
@@ -359,10 +341,19 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
             values => format!("{} = {}", self.query.columns.join(", "), values.join(", ")),
         }
     }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+impl<R: Send + 'static> SourceHooks<PostgresPosition> for PostgresSource<R> {
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<PostgresPosition>>> {
+        Some(Arc::new(RowLag::new(self.database.clone(), self.query.clone())))
+    }
 }
 
 /// A dead letter contains the decoded record in `Debug` format. An error of `decode` stops the job.
-#[async_trait]
 impl<R: fmt::Debug + Send + 'static> JobSource for PostgresSource<R> {
     type Source = Self;
     type Value = R;
@@ -379,7 +370,7 @@ impl<R: fmt::Debug + Send + 'static> JobSource for PostgresSource<R> {
         DeadLetter::new("", format!("{record:?}"), reason)
     }
 
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
-        job.run(self).await
+    fn into_input(self) -> JobInput<Self::Source> {
+        JobInput::new(self)
     }
 }

@@ -165,7 +165,7 @@ impl State {
         {
             scope.adopt(position, false);
         }
-        if scope.options.takes_over || !position.has_window() {
+        if !position.has_window() {
             position.restart_window();
         }
         Ok(key)

@@ -1,6 +1,6 @@
 //! The sink reports precisely when an administrator, a failover or a restore has changed its staged data.
 
-use ratified::{Certainty, Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink};
+use ratified::{Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, spi::Certainty};
 
 use ratified_postgres::Staging;
 use ratified_servers::Postgres;

@@ -6,15 +6,12 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ratified::{
-    Cause, SinkError, TwoPhaseSink,
-    job::Source,
-    protocol::{Check, Verdict},
-};
+use ratified::{Cause, SinkError, TwoPhaseSink, job::Source, protocol::Verdict};
 use ratified_postgres::{
     Database, DecisionRow, PostgresSource, Staging,
     tokio_postgres::{self, Client, NoTls},
 };
+use ratified_protocol::Check;
 use ratified_servers::{Authority, Postgres};
 
 use crate::{

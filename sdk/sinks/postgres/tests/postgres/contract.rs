@@ -8,7 +8,7 @@ use ratified::testkit::{
     OPTIONAL_METHOD_CHECKS, SinkHarness, run_all, run_cancellations, run_direct, run_direct_kills, run_kills,
     run_optional_methods,
 };
-use ratified_postgres::{Database, PostgresSink, PostgresSinkBuilder, Staging, Table};
+use ratified_postgres::{Database, PostgresSink, PostgresSinkBuilder, Staging, Table, spi::PostgresTuning as _};
 use ratified_servers::Postgres;
 use tokio::sync::OnceCell;
 use tokio_postgres::{Client, NoTls};

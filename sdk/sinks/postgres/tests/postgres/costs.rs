@@ -12,7 +12,7 @@ use ratified::{
     BoxError, Cause,
     job::{DeadLetter, Job, MemorySource, State, StateStore, channel},
 };
-use ratified_postgres::{Database, PostgresSink, PostgresStateStore, PostgresStep};
+use ratified_postgres::{Database, PostgresSink, PostgresStateStore, spi::PostgresStep};
 use ratified_servers::Postgres;
 
 use crate::site::{Number, Place, number, until};

@@ -10,9 +10,9 @@ use std::{
 };
 
 use ratified::{
-    CoordinatorApi, EndReason,
+    CoordinatorApi,
     half::{HalfId, HalfMessages, HalfState},
-    protocol::{Check, Verdict},
+    protocol::{EndReason, Verdict},
     sinks::file::{FileSink, read_target},
 };
 use ratified_coordinator::{Config, Coordinator};
@@ -20,6 +20,7 @@ use ratified_postgres::{
     Database, DecisionRow,
     tokio_postgres::{Client, NoTls, error::SqlState},
 };
+use ratified_protocol::Check;
 use ratified_servers::Postgres;
 
 use crate::site::txn;

@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join;
 use ratified::{Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, protocol::Outcome};
 use ratified_postgres::{
-    Database, PostgresCommitter, PostgresHandle, PostgresSink, PostgresSinkBuilder, PostgresWriter, Staging,
+    Database, PostgresSink, PostgresSinkBuilder, Staging,
+    spi::{PostgresCommitter, PostgresHandle, PostgresWriter},
 };
 use ratified_servers::{Cutter, Postgres, postgres::JOB_ROLE};
 

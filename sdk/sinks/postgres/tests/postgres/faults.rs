@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use ratified::{Certainty, Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink};
+use ratified::{Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, spi::Certainty};
 
 use ratified_postgres::{
-    Database, PostgresCommitter, PostgresSink, Staging,
+    Database, PostgresSink, Staging,
     rustls::{
         ClientConfig, RootCertStore,
         crypto::ring,
         pki_types::{CertificateDer, pem::PemObject},
     },
+    spi::{PostgresCommitter, PostgresTuning as _},
 };
 use ratified_servers::{Cutter, Postgres, SmallDisk, cutter::Side};
 
@@ -34,7 +35,7 @@ async fn abort_with_retries(committer: &impl SinkCommitter<Handle = H>, n: u32, 
     }
 }
 
-type H = ratified_postgres::PostgresHandle;
+type H = ratified_postgres::spi::PostgresHandle;
 
 /// Runs a transaction through connections that are cut once `side` has sent `bytes`. Returns whether the cut happened.
 /// `direct` has its own connection, which is not cut.

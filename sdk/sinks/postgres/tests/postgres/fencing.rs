@@ -7,7 +7,10 @@ use std::{
 
 use ratified::{Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext};
 
-use ratified_postgres::{Database, PostgresHandle, PostgresStep, PostgresWriter, Staging};
+use ratified_postgres::{
+    Database, Staging,
+    spi::{PostgresHandle, PostgresStep, PostgresTuning as _, PostgresWriter},
+};
 
 use crate::site::{Number, Place, STAGINGS, client, number, open, stage, txn};
 

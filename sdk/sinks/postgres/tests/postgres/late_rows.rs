@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified::job::{Read, Source};
+use ratified::job::{Read, Relocate, Source};
 use ratified_servers::Postgres;
 
 use crate::{
@@ -130,8 +130,12 @@ async fn a_row_that_would_be_skipped_stops_the_source_and_its_restart() {
         }
         assert_eq!(new().ignore_late_rows(true).seek(Some(&position)).await.is_ok(), expected.contains("late"));
         server.sql("DELETE FROM t WHERE id IS NULL");
-        let mut accepting = new().take_over(true);
-        accepting.seek(Some(&position)).await.unwrap();
+        let mut accepting = new();
+        let accepted = accepting.relocate(&Relocate::PastLoss, Some(&position)).await.unwrap();
+        // Without the NULL position, nothing is left to accept.
+        assert_eq!(accepted.is_none(), expected.contains("NULL"), "{change}");
+        let position = accepted.map_or(Some(position), |accepted| accepted.position);
+        accepting.seek(position.as_ref()).await.unwrap();
         assert_eq!(accepting.read(9).await.unwrap(), records(&["z"]));
         assert_eq!(accepting.read(9).await.unwrap(), Read::Idle);
     }

@@ -11,11 +11,11 @@ use std::{
 };
 
 use ratified::{
-    Barrier, CheckpointId, CoordinatorApi, EngineSink, EngineSinkBuilder, Mode, OpenReport, RuntimeError,
+    Barrier, CheckpointId, CoordinatorApi, EngineSink, EngineSinkBuilder, Mode, RuntimeError, engine::OpenReport,
     pending::FileStore,
 };
 use ratified_coordinator::{Config, Coordinator};
-use ratified_postgres::{Database, PostgresSink, PostgresStep, Staging, Table};
+use ratified_postgres::{Database, PostgresSink, Staging, Table, spi::PostgresStep};
 use ratified_servers::{Postgres, tally};
 
 use crate::site::{Number, Place, STAGINGS, number, open, stage, txn};

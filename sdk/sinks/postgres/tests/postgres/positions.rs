@@ -1,8 +1,8 @@
 //! Positions of the query source. They work for every type that has an order, and are valid only for the table and
 //! query that produced them.
 
-use ratified::job::{Read, Source, decode_position, encode_position};
-use ratified_postgres::{PostgresPosition, PostgresSource};
+use ratified::job::{Read, Relocate, Source, decode_position, encode_position};
+use ratified_postgres::{PostgresSource, spi::PostgresPosition};
 use ratified_servers::Postgres;
 
 use crate::source::{read_all, source};
@@ -178,8 +178,9 @@ async fn a_table_that_was_emptied_or_recreated_is_rejected_and_no_row_is_skipped
             assert!(error.starts_with(GONE), "{error}");
             let error = source(&server, QUERY, "id").seek(Some(&position)).await.unwrap_err().to_string();
             assert!(error.starts_with(GONE), "{error}");
-            let mut taken_over = source(&server, QUERY, "id").take_over(true);
-            taken_over.seek(Some(&position)).await.unwrap();
+            let mut taken_over = source(&server, QUERY, "id");
+            let accepted = taken_over.relocate(&Relocate::PastLoss, Some(&position)).await.unwrap().unwrap();
+            taken_over.seek(accepted.position.as_ref()).await.unwrap();
             let rest = read_all(&mut taken_over, 50).await.unwrap().len();
             assert_eq!(rest, (rows as usize).saturating_sub(10));
             server.sql(&format!("DROP {dropped}"));
@@ -221,8 +222,9 @@ async fn a_position_of_another_query_or_column_is_rejected() {
     for (query, column) in [("SELECT note, id FROM s WHERE id > 3", "id"), ("SELECT note, other AS id FROM s", "id")] {
         let error = source(&server, query, column).seek(Some(&position)).await.unwrap_err().to_string();
         assert!(error.contains("belongs to another query or position column"), "{error}");
-        let mut taken_over = source(&server, query, column).take_over(true);
-        taken_over.seek(Some(&position)).await.unwrap();
+        let mut taken_over = source(&server, query, column);
+        let accepted = taken_over.relocate(&Relocate::PastLoss, Some(&position)).await.unwrap().unwrap();
+        taken_over.seek(accepted.position.as_ref()).await.unwrap();
         assert_eq!(read_all(&mut taken_over, 5).await.unwrap(), ["new 1"]);
         let mut again = source(&server, query, column);
         again.seek(Some(&kept(&taken_over.position()))).await.unwrap();

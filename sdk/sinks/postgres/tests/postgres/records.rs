@@ -27,7 +27,9 @@ use ratified::{
     job::{DeadLetter, IntoSink, Job, JobBuilder, MemorySource, RetryPolicy},
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
-use ratified_postgres::{CopyRow, Database, PgRecord, PostgresSink, PostgresSinkBuilder, PostgresStep, Staging, Table};
+use ratified_postgres::{
+    CopyRow, Database, PgRecord, PostgresSink, PostgresSinkBuilder, Staging, Table, spi::PostgresStep,
+};
 use ratified_servers::Postgres;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;

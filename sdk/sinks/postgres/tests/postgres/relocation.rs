@@ -2,8 +2,11 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use ratified::job::{DeadLetter, Relocate, Source};
-use ratified_postgres::{PostgresPosition, PostgresSource};
+use ratified::{
+    job::{DeadLetter, Relocate, Source},
+    spi::SourceHooks as _,
+};
+use ratified_postgres::{PostgresSource, spi::PostgresPosition};
 use ratified_servers::Postgres;
 
 use crate::source::{read_all, source};

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use ratified::{CommitOrder, Committed, SinkCommitter, SinkError, TwoPhaseSink, TxnContext};
-use ratified_postgres::{Database, PostgresCommitter, PostgresHandle, PostgresSink, Staging};
+use ratified_postgres::{
+    Database, PostgresSink, Staging,
+    spi::{PostgresCommitter, PostgresHandle},
+};
 use ratified_servers::Postgres;
 
 use crate::site::{Number, Place, STAGINGS, client, loss, open, stage, txn};

@@ -8,7 +8,8 @@ use std::sync::{
 use ratified::{Cause, ClientName, Epoch, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId};
 
 use ratified_postgres::{
-    CopyRow, Database, PgRecord, PostgresHandle, PostgresSink, PostgresSinkBuilder, PostgresWriter, Staging, Table,
+    CopyRow, Database, PgRecord, PostgresSink, PostgresSinkBuilder, Staging, Table,
+    spi::{PostgresHandle, PostgresWriter},
 };
 use ratified_servers::Postgres;
 
@@ -133,7 +134,7 @@ pub(crate) fn loss<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
 /// Creates a committer and then a writer, in the same order as the runtime.
 pub(crate) async fn open(
     sink: &PostgresSink<Number>,
-) -> (ratified_postgres::PostgresCommitter, PostgresWriter<Number>) {
+) -> (ratified_postgres::spi::PostgresCommitter, PostgresWriter<Number>) {
     let committer = sink.committer().await.unwrap();
     (committer, sink.writer().await.unwrap())
 }

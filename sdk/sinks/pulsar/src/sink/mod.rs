@@ -23,7 +23,8 @@ use std::{fmt, sync::Arc, time::Duration};
 use ratified_runtime::{
     Cause,
     direct::{Direct, Spool},
-    job::{IntoSink, SinkContext},
+    job::IntoSink,
+    spi::SinkContext,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -256,12 +257,6 @@ impl<R> PulsarSink<R> {
         self
     }
 
-    /// The most messages in a batch, from 1 to 100,000. A batch also ends at 128 KiB. Default: 1,000.
-    pub fn batch_messages(mut self, count: usize) -> Self {
-        self.settings.batch_messages = count.clamp(1, 100_000);
-        self
-    }
-
     /// Gives each key its own batches, so that a Key_Shared subscription spreads the keys over its consumers. Messages of
     /// different keys then change their order. Without it, one consumer gets all keys of a partition. Default: on while the
     /// topic has such a subscription.
@@ -332,5 +327,18 @@ impl<R: Send + Sync + 'static> IntoSink for PulsarSink<R> {
 
     fn into_sink(self, _: &SinkContext) -> Result<Direct<Self>, Cause> {
         Ok(Direct::new(self))
+    }
+}
+
+/// The options of a [`PulsarSink`] that only tests need.
+pub trait PulsarTuning: Sized {
+    /// The most messages in a batch, from 1 to 100,000. A batch also ends at 128 KiB. Default: 1,000.
+    fn batch_messages(self, count: usize) -> Self;
+}
+
+impl<R> PulsarTuning for PulsarSink<R> {
+    fn batch_messages(mut self, count: usize) -> Self {
+        self.settings.batch_messages = count.clamp(1, 100_000);
+        self
     }
 }

@@ -6,8 +6,10 @@ use async_trait::async_trait;
 use futures_util::TryFutureExt as _;
 use magnetar_proto::pb::schema::Type;
 use ratified_runtime::{
-    Capabilities, CheckpointHint, ErrorScope, Outcome, SinkError,
+    CheckpointHint, ErrorScope, Outcome, SinkError,
+    author::Capabilities,
     direct::{DirectSink, Marker},
+    spi::{CapabilitiesExt as _, DirectHooks},
 };
 use tokio::time::Instant;
 
@@ -298,6 +300,24 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
         Ok(lease.release(value)?)
     }
 
+    async fn evict(&self, key: &str) -> Result<(), SinkError> {
+        // A job calls this when it starts. Its producers keep the broker from deleting the output before the first row, whose
+        // write also reports any error.
+        if let Ok(output) = self.session.output(&self.settings).await {
+            self.session.keep(&self.settings, output);
+        }
+        let Some(mut lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(()) };
+        let evicted = lease.log.evict().await;
+        Ok(lease.release(evicted)?)
+    }
+
+    fn hooks(&self) -> Option<&dyn DirectHooks<Record = Self::Record, Transaction = Self::Transaction>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl<R: Send + Sync + 'static> DirectHooks for PulsarSink<R> {
     async fn target_id_for(&self, key: &str) -> Result<Option<String>, SinkError> {
         let output = self.session.output(&self.settings).await?;
         let present = output.creation_times();
@@ -310,16 +330,5 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
         let Some(lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(()) };
         lock(&self.session.identities).remove(key);
         Ok(lease.log.remove(&self.session.client).await?)
-    }
-
-    async fn evict(&self, key: &str) -> Result<(), SinkError> {
-        // A job calls this when it starts. Its producers keep the broker from deleting the output before the first row, whose
-        // write also reports any error.
-        if let Ok(output) = self.session.output(&self.settings).await {
-            self.session.keep(&self.settings, output);
-        }
-        let Some(mut lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(()) };
-        let evicted = lease.log.evict().await;
-        Ok(lease.release(evicted)?)
     }
 }

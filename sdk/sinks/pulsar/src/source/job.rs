@@ -7,9 +7,10 @@ use futures_util::future::try_join_all;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Runner, Source,
-        SourceCapabilities, SourceProgress,
+        DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
+        SourceProgress,
     },
+    spi::{JobHooks, LagProbe, OwnFiles, Runner, SourceHooks},
 };
 
 use super::{
@@ -38,11 +39,6 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
             self.ends = Some(self.reading.ends().await?);
         }
         Ok(())
-    }
-
-    /// Closes the consumers, so that another copy can subscribe without the admin API.
-    fn disconnect(&mut self) {
-        self.reading = Reading::new(std::mem::take(&mut self.reading.cursors));
     }
 
     async fn check_position(&mut self, position: Option<&PulsarPosition>) -> Result<(), Cause> {
@@ -88,8 +84,6 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
             .has_explicit_start(self.start != PulsarStart::Earliest)
     }
 
-    ratified_runtime::deprecated_flags!(source);
-
     /// A second read would interleave the partitions differently.
     fn copy_record(&self, record: &PulsarRecord<T>) -> Option<PulsarRecord<T>> {
         Some(self.record(record.received.clone()))
@@ -117,11 +111,6 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     async fn acknowledge(&mut self, position: &PulsarPosition) -> Result<(), Cause> {
         self.reading.acknowledge(&position.partitions).await;
         Ok(())
-    }
-
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<PulsarPosition>>> {
-        let (client, topic, subscription) = (self.client.clone(), self.topic.clone(), self.subscription.clone()?);
-        Some(Arc::new(Lag { client, topic, subscription, caught_up_at: Default::default() }))
     }
 
     async fn relocate(
@@ -154,14 +143,6 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         }
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
-        self.schemas.job = own.clone();
-    }
-
-    fn pass_unreadable(&mut self, letter: &DeadLetter) {
-        self.passed = Some(letter.position.clone());
-    }
-
     async fn release(&mut self, committed: Option<&PulsarPosition>) -> Result<(), Cause> {
         if self.client.partition_count(&self.topic).await?.is_some() {
             let places = self.places_at(committed).await?;
@@ -175,14 +156,35 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         }
         Ok(())
     }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
 }
 
-#[async_trait]
+impl<T: Send + 'static> SourceHooks<PulsarPosition> for PulsarSource<T> {
+    /// Closes the consumers, so that another copy can subscribe without the admin API.
+    fn disconnect(&mut self) {
+        self.reading = Reading::new(std::mem::take(&mut self.reading.cursors));
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<PulsarPosition>>> {
+        let (client, topic, subscription) = (self.client.clone(), self.topic.clone(), self.subscription.clone()?);
+        Some(Arc::new(Lag { client, topic, subscription, caught_up_at: Default::default() }))
+    }
+
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.schemas.job = own.clone();
+    }
+
+    fn pass_unreadable(&mut self, letter: &DeadLetter) {
+        self.passed = Some(letter.position.clone());
+    }
+}
+
 impl<T: Send + 'static> JobSource for PulsarSource<T> {
     type Source = Self;
     type Value = T;
-
-    const HAS_LARGE_RECORDS: bool = true;
 
     fn value(record: PulsarRecord<T>) -> Result<T, DeadLetter> {
         record.value.map_err(|reason| record.received.dead_letter(reason))
@@ -195,6 +197,15 @@ impl<T: Send + 'static> JobSource for PulsarSource<T> {
     fn dead_letter(record: &PulsarRecord<T>, reason: String) -> DeadLetter {
         record.received.dead_letter(reason)
     }
+
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> JobHooks for PulsarSource<T> {
+    const HAS_LARGE_RECORDS: bool = true;
 
     async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
         self.guards_subscription = true;

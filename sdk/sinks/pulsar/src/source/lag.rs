@@ -7,10 +7,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified_runtime::{
-    Cause,
-    job::{LagProbe, SourceProgress},
-};
+use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
 use serde_json::Value;
 use tokio::sync::Mutex;
 

@@ -15,7 +15,10 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::try_join_all;
 use ratified_avro::Problem;
-use ratified_runtime::Cause;
+use ratified_runtime::{
+    Cause,
+    spi::{CauseExt as _, at_input},
+};
 use serde::de::DeserializeOwned;
 
 pub use self::{
@@ -207,7 +210,7 @@ impl<T> PulsarSource<T> {
     }
 
     /// Names the subscription that retains unread messages. Nothing else may use it, and it must never change. Default:
-    /// `ratified-` and the job's name. `Job::new` needs this.
+    /// `ratified-` and the job's name. A source that is read outside a job needs this.
     ///
     /// A new job does not start on a subscription that another job relies on, until the command `accept` takes it over.
     pub fn subscription(mut self, name: &str) -> Self {
@@ -363,7 +366,7 @@ impl<T> PulsarSource<T> {
             {
                 let name = std::any::type_name::<T>();
                 let why = format!("cannot read {} as {name}: {why}. Change the type", received.place());
-                return Ok(Err(Cause::new(why.clone()).at_input(received.dead_letter(why)).after_commit()));
+                return Ok(Err(at_input(Cause::new(why.clone()), received.dead_letter(why)).after_commit()));
             }
             self.bytes_read += received.message.bytes() as u64;
             let value = value.map_err(|problem| problem.to_string());

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use magnetar_proto::pb::schema::Type;
 use ratified_avro::{Adoption, Problem, ReadOptions, Readers, Schema, read_datum_with};
-use ratified_runtime::job::{OwnFiles, parse_json_line};
+use ratified_runtime::{job::parse_json_line, spi::OwnFiles};
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 
 use super::record::Received;

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use magnetar_proto::pb::{self, BaseCommand};
-use ratified_runtime::author;
+use ratified_runtime::spi;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter},
     net::TcpStream,
@@ -131,7 +131,7 @@ async fn connect(pulsar: &Pulsar, host: &str) -> Result<Box<dyn Stream>> {
     if !pulsar.is_encrypted {
         return Ok(Box::new(tcp));
     }
-    let config = author::tls_config(&pulsar.tls).map_err(|cause| Error::Permanent(cause.to_string()))?;
+    let config = spi::tls_config(&pulsar.tls).map_err(|cause| Error::Permanent(cause.to_string()))?;
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']).to_owned();
     let name = rustls::pki_types::ServerName::try_from(name).map_err(|error| Error::Permanent(error.to_string()))?;
     match tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, tcp).await {

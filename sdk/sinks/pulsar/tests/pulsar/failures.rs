@@ -16,6 +16,7 @@ use ratified::{
     prelude::*,
     testkit::{self, HarnessError, SinkHarness},
 };
+use ratified_pulsar::spi::PulsarTuning as _;
 use ratified_servers::process::wait_for;
 use serde_json::json;
 use tempfile::{TempDir, tempdir};

@@ -1,6 +1,6 @@
 //! Tokens, permissions and TLS.
 
-use ratified::{Credential, Tls, prelude::*};
+use ratified::{Credential, client::Tls, prelude::*};
 use ratified_servers::process::wait_for;
 use tempfile::tempdir;
 

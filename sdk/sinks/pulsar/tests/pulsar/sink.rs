@@ -5,6 +5,7 @@ use ratified::{
     prelude::*,
     pulsar::{Compression, Hashing},
 };
+use ratified_pulsar::spi::PulsarTuning as _;
 use ratified_servers::process::wait_for;
 use serde_json::{Value, json};
 use tempfile::tempdir;

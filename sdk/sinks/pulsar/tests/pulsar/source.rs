@@ -6,7 +6,8 @@ use ratified::{
     job::{Command, CommandOptions, JobBuilder, Read, SeekTarget, Source},
     object_store::{ObjectStateStore, store::memory::InMemory},
     prelude::*,
-    pulsar::PulsarPosition,
+    pulsar::spi::PulsarPosition,
+    spi::SourceHooks as _,
 };
 use ratified_servers::{
     cutter::{Cutter, Side},

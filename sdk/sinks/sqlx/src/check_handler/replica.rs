@@ -8,7 +8,8 @@ use std::{
 use futures_util::FutureExt as _;
 use ratified_runtime::{
     ErrorScope, SinkError,
-    direct::{CommittedPosition, DirectSink as _, Marker},
+    direct::{DirectSink as _, Marker},
+    spi::{CommittedPosition, DirectHooks as _},
 };
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;

@@ -4,7 +4,7 @@ use ratified::{
     job::{Command, CommandOptions, Page, PagedPosition, SeekTarget},
     prelude::*,
 };
-use ratified_sqlx::{CursorFuture, CursorMove};
+use ratified_sqlx::{CursorMove, spi::CursorFuture};
 
 use crate::bank::{Bank, Db, Payment, booking, payments};
 

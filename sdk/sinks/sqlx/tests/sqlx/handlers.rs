@@ -11,6 +11,7 @@ use std::{
 use ratified::{
     job::{Command, CommandOptions, SeekTarget},
     prelude::*,
+    spi::CapabilitiesExt as _,
 };
 use ratified_sqlx::Isolation;
 use sqlx::Connection as _;

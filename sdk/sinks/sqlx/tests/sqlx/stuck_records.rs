@@ -3,9 +3,9 @@
 use std::{io, time::Duration};
 
 use ratified::{
-    client::RetryDelays,
     job::{Command, CommandOptions, RetryPolicy},
     prelude::*,
+    spi::RetryDelays,
 };
 
 use crate::{

@@ -6,10 +6,7 @@
 
 use bytes::Bytes;
 use ratified_protocol::Outcome;
-use ratified_topic::{
-    Frame, Position,
-    frame::{Item, TxnMarker},
-};
+use ratified_topic::{Frame, Item, Position, TxnMarker};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Defect {
@@ -25,7 +22,7 @@ pub(crate) enum Defect {
     /// A process that commits a transaction trusts its cached state without reading the log. If the transaction was
     /// written after that state was cached, the process does not find it, and wrongly reports it as lost.
     TrustsStaleRead,
-    /// A snapshot (`Item::Checkpoint`) stores a writer's state as it was before the snapshot's frame, so it must be
+    /// A snapshot (`Item::Snapshot`) stores a writer's state as it was before the snapshot's frame, so it must be
     /// that frame's first item. Here it is the last, so it lacks the effects of the items that precede it.
     WritesSnapshotLast,
     /// A committer appends a commit marker without checking for an existing one, so the transaction can be delivered
@@ -69,7 +66,7 @@ impl Defect {
 /// Returns the frame with its snapshot, if it has one, moved to the end.
 pub(crate) fn move_snapshot_last(bytes: &Bytes) -> Bytes {
     let mut frame = Frame::decode(bytes).unwrap();
-    if matches!(frame.items[0], Item::Checkpoint(_)) {
+    if matches!(frame.items[0], Item::Snapshot(_)) {
         frame.items.rotate_left(1);
     }
     frame.encode()

@@ -10,7 +10,7 @@
 //! (`defects.rs`).
 
 use bytes::Bytes;
-use ratified_topic::{Command, Frame, LaneName, LogResponse, Position, frame::Item};
+use ratified_topic::{Command, Frame, Item, LaneName, LogResponse, Position};
 
 use super::defects::{self, Defect};
 use crate::{
@@ -31,9 +31,11 @@ pub(crate) fn execute_with_faults(
     let replica_end = log.draw_replica_end(rng, is_fault_free);
     let has_fault = !is_fault_free && rng.chance_per_mille(200);
     match command {
-        // `Look` reads the log's bounds and the lane's last frame. `Unread` reports that a read has failed.
-        Command::Look | Command::Read(_) if has_fault => LogResponse::Unread,
-        Command::Look => LogResponse::Looked { first: log.first, next: log.end(), last: log.last(lane, replica_end) },
+        // `Refresh` reads the log's bounds and the lane's last frame. `Unread` reports that a read has failed.
+        Command::Refresh | Command::Read(_) if has_fault => LogResponse::Unread,
+        Command::Refresh => {
+            LogResponse::Refreshed { first: log.first, next: log.end(), last: log.last(lane, replica_end) }
+        }
         Command::Read(from) => LogResponse::Read(log.read_lane(lane, from, replica_end)),
         Command::Append { after, mut frame } => {
             if defect == Some(Defect::WritesSnapshotLast) {

@@ -33,7 +33,7 @@ pub(crate) struct Buffers {
 /// Returns small limits, so that even a short run reaches the limit on ongoing transactions, and appends snapshots of a
 /// lane's state (one after every 15 items).
 pub(crate) fn limits() -> Limits {
-    Limits { checkpoint_items: 15, max_ongoing: 6, ..Limits::of_log(1 << 20) }
+    Limits { snapshot_items: 15, max_ongoing: 6, ..Limits::of_log(1 << 20) }
 }
 
 impl Buffers {

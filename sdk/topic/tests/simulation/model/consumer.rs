@@ -84,8 +84,8 @@ impl Consumer {
         self.saved_cursor = self.reader.cursor();
         self.saved_count = self.delivered.len();
         if self.pending_request.is_none() {
-            // `Seen` means that the consumer has read everything before this position.
-            let request = LaneRequest::Seen(self.saved_cursor.at);
+            // `RecordProgress` means that the consumer has read everything before this position.
+            let request = LaneRequest::RecordProgress(self.saved_cursor.at);
             self.pending_request = Some(self.buffers.submit(&self.lane(), request, rng));
         }
     }
@@ -111,7 +111,7 @@ impl Consumer {
         let max_messages = 1 + rng.below(4);
         match self.reader.next(max_messages).map_err(|error| error.to_string())? {
             // The reader delivers messages. Each must belong to a transaction that the coordinator has committed.
-            Next::Tell(messages) => {
+            Next::Deliver(messages) => {
                 for delivered in messages {
                     coordinator.check_committed(&delivered)?;
                     let payload = u64::from_be_bytes(delivered.message.payload[..].try_into().unwrap());

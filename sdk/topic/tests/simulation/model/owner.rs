@@ -13,8 +13,7 @@ use std::collections::BTreeMap;
 
 use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 use ratified_topic::{
-    Chunks, Frame, LaneName, LaneRequest, LaneResponse, Message, RequestId, StagedAt,
-    frame::{FrameId, Item, TxnMarker},
+    Chunks, Frame, FrameId, Item, LaneName, LaneRequest, LaneResponse, Message, RequestId, StagedAt, TxnMarker,
 };
 use uuid::Uuid;
 
@@ -211,7 +210,7 @@ impl Owner {
             }
             (
                 Purpose::Begin(_) | Purpose::Data | Purpose::Prepare(_),
-                LaneResponse::NotWritten | LaneResponse::Refused(_),
+                LaneResponse::NotWritten | LaneResponse::Rejected(_),
             ) => {
                 self.has_stopped = true;
             }
@@ -231,8 +230,8 @@ fn append_commit_marker_unchecked(log: &mut Log, lane: &LaneName, txn_id: TxnId,
         TxnMarker { txn_id, outcome: Outcome::Committed, prepared: Some(staged.prepared), first: Some(staged.first) };
     let id = FrameId { writer: Uuid::from_u128(u128::from(rng.next_u64())), counter: 0 };
     // Each frame points to the lane's previous frame (`after`), and to the newest snapshot of the lane's state
-    // (`checkpoint`). This frame adds no snapshot, so it copies that pointer from the previous frame.
-    let checkpoint = Frame::decode(&last_frame).unwrap().checkpoint;
-    let frame = Frame { id, after: Some(after), checkpoint, items: vec![Item::End(marker)] };
+    // (`previous_snapshot`). This frame adds no snapshot, so it copies that pointer from the previous frame.
+    let previous_snapshot = Frame::decode(&last_frame).unwrap().previous_snapshot;
+    let frame = Frame { id, after: Some(after), previous_snapshot, items: vec![Item::End(marker)] };
     log.append_unconditionally(lane, &frame.encode());
 }

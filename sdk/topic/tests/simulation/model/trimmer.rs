@@ -11,7 +11,7 @@
 //! It also injects the *planted defects* that concern trimming: deliberate bugs that the simulation must detect.
 
 use ratified_topic::{
-    Frame, LaneName, LaneRequest, LaneResponse, LaneState, Rejection, RequestId, Trim, TrimStep, frame::Item,
+    Frame, Item, LaneName, LaneRequest, LaneResponse, LaneState, Rejection, RequestId, Trim, TrimStep,
 };
 
 use super::{buffers::Buffers, log::Log};
@@ -44,7 +44,7 @@ impl Trimmer {
         }
         match self.trim.step() {
             // Step 1: propose the position to this lane.
-            TrimStep::Ask(lane, request) => match self.defective_response(&lane, log) {
+            TrimStep::Send(lane, request) => match self.defective_response(&lane, log) {
                 Some(response) => self.trim.handle_response(&response),
                 None => self.pending_request = Some(self.buffers.submit(&lane, request, rng)),
             },
@@ -54,17 +54,17 @@ impl Trimmer {
                 let mut frames = log.read(from, replica_end, 5);
                 if self.defect == Some(Defect::TrimsUnread) {
                     // Planted defect: hide the commit markers from the trim, so that it removes their unread messages.
-                    // `Item::Gone` is just a filler that the trim ignores.
+                    // `Item::Unregister` is just a filler that the trim ignores.
                     for (_, _, bytes) in &mut frames {
                         let frame = Frame::decode(bytes).unwrap();
-                        *bytes = Frame { items: vec![Item::Gone], ..frame }.encode();
+                        *bytes = Frame { items: vec![Item::Unregister], ..frame }.encode();
                     }
                 }
                 // `read` feeds the frames to the trim.
                 self.trim.read(&frames).map_err(|damaged| damaged.to_string())?;
             }
             // Step 3: remove the frames, by moving the start of the log.
-            TrimStep::Cut(below) => {
+            TrimStep::Done(below) => {
                 log.first = log.first.max(below);
                 return Ok(true);
             }
@@ -88,9 +88,9 @@ impl Trimmer {
                     state.apply_frame(frame.at, &Frame::decode(&frame.bytes).unwrap());
                 }
                 // `step` changes nothing, so calling it again returns the current proposal.
-                let TrimStep::Ask(_, LaneRequest::Trim(below)) = self.trim.step() else { return None };
+                let TrimStep::Send(_, LaneRequest::Trim(below)) = self.trim.step() else { return None };
                 Some(match state.needed_from() {
-                    Some(needed) if needed < below => LaneResponse::Refused(Rejection::NeededFrom(needed)),
+                    Some(needed) if needed < below => LaneResponse::Rejected(Rejection::NeededFrom(needed)),
                     _ => LaneResponse::Trimmable(last_frame),
                 })
             }

@@ -15,17 +15,20 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use ratified_core::{Answer, ClientNames, Page, Request, TxnCall, TxnFilter};
+use ratified_core::{ClientNames, MachineResponse, Page, Request, TxnCall, TxnFilter};
 use ratified_protocol::{
-    ClientItem, ClientName, Epoch, Generation, NameSet, OpenAnswer, OpenRequest, Outcome, ShortText, TxnState,
+    ClientItem, ClientName, Epoch, Generation, NameSet, OpenRequest, OpenResponse, Outcome, ShortText, TxnState,
 };
 use ratified_runtime::{
-    Lost, LostPolicy, RuntimeError, Slot,
-    runtime::decide::{
-        ClientProgress, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, OwnedClient, PreparedTxnOrigin, RecoveryInput,
-        RecoveryRules, RecoveryStep, StagedDataAction, check_restore, check_sink, clients_to_open, filter_sink_client,
-        interpret_abort, interpret_client_response, interpret_lookup, newest_known_id, plan, skippable_loss,
-        staged_data_action, unfinished_states,
+    Lost, LostPolicy, RuntimeError,
+    spi::{
+        Slot,
+        decide::{
+            ClientProgress, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, OwnedClient, PreparedTxnOrigin,
+            RecoveryInput, RecoveryRules, RecoveryStep, StagedDataAction, check_restore, check_sink, clients_to_open,
+            filter_sink_client, interpret_abort, interpret_client_response, interpret_lookup, newest_known_id, plan,
+            skippable_loss, staged_data_action, unfinished_states,
+        },
     },
 };
 
@@ -68,7 +71,7 @@ pub enum RecoveryPass {
 /// A client that this worker has opened, and therefore owns.
 struct OpenedClient {
     client: ClientName,
-    response: OpenAnswer,
+    response: OpenResponse,
 }
 
 /// Runs the five steps once.
@@ -132,12 +135,12 @@ async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failur
     let mut clients = Vec::new();
     let mut token = None;
     loop {
-        // `From` selects the names with this prefix. `visible` is the names that the caller may see.
-        let names = ClientNames::From(format!("{}.", worker.job.sink_name));
+        // `visible` is the names that the caller may see.
+        let names = ClientNames::WithPrefix(format!("{}.", worker.job.sink_name));
         let request = Request::Clients { names, visible: NameSet::all(), page: Page { size: Some(2), token } };
         let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
         let response = interpret_client_response(&worker.client, result.map_err(CallError::into_api_error))?;
-        let Answer::Clients(page) = response else { return Ok(clients) };
+        let MachineResponse::Clients(page) = response else { return Ok(clients) };
         // `filter_sink_client` keeps the clients of this sink, and extracts each one's slot.
         clients.extend(page.items.into_iter().filter_map(|item| filter_sink_client(&worker.sink_name, item)));
         token = page.next_page_token;
@@ -164,7 +167,7 @@ async fn open_client(worker: &Worker, target: ClientToOpen) -> Result<OpenedClie
     let request = Request::Open { client: client.clone(), body, by: None };
     let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
     match interpret_client_response(&client, result.map_err(CallError::into_api_error)) {
-        Ok(Answer::Open(response)) => Ok(OpenedClient { client, response: *response }),
+        Ok(MachineResponse::Open(response)) => Ok(OpenedClient { client, response: *response }),
         Ok(other) => {
             worker.world.record_violation(|| format!("open of {client} was answered {other:?}"));
             Err(RuntimeError::Contended { client }.into())
@@ -225,7 +228,7 @@ async fn list_prepared_txns(worker: &Worker) -> Result<Vec<PreparedTxnOrigin>, F
             Request::Txns { filter: filter.clone(), visible: NameSet::all(), page: Page { size: Some(2), token } };
         let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
         let response = interpret_client_response(&worker.client, result.map_err(CallError::into_api_error))?;
-        let Answer::Txns(page) = response else { return Ok(prepared) };
+        let MachineResponse::Txns(page) = response else { return Ok(prepared) };
         prepared.extend(page.items.into_iter().filter_map(|txn| PreparedTxnOrigin::of(&worker.sink_name, txn)));
         token = page.next_page_token;
         if token.is_none() {

@@ -23,7 +23,7 @@ use ratified_core::TxnCall;
 use ratified_protocol::{BeginRequest, CheckpointId, ClientName, Epoch, EpochRequest, Incarnation, Outcome, TxnId};
 use ratified_runtime::{
     Barrier, RuntimeError, SinkName, UnnamedPolicy, Worker as WorkerAssignment,
-    runtime::decide::{
+    spi::decide::{
         Barriers, CommitStep, KeepAliveResult, RUN_LABEL, RecoveryRules, SnapshotShare, UnclaimedTxnAction,
         UnfinishedCommits, interpret_ack, interpret_keep_alive, interpret_txn_response, unclaimed_txn_action,
     },

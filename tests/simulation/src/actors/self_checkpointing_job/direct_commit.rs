@@ -26,10 +26,10 @@ use std::{
 };
 
 use ratified_core::TxnCall;
-use ratified_protocol::{CommitRequest, Epoch, OpenAnswer, Outcome, Payload, TxnId, TxnState, deciding_sink};
+use ratified_protocol::{CommitRequest, Epoch, OpenResponse, Outcome, Payload, TxnId, TxnState, deciding_sink};
 use ratified_runtime::{
     RuntimeError,
-    runtime::decide::{Settlement, interpret_txn_response, settlement},
+    spi::decide::{Settlement, interpret_txn_response, settlement},
 };
 
 use super::StopReason;
@@ -218,7 +218,7 @@ async fn settle(world: &Rc<World>, destination: &Destination, id: TxnId) -> Outc
 pub(super) async fn recover(
     world: &Rc<World>,
     destination: &Destination,
-    opened: &OpenAnswer,
+    opened: &OpenResponse,
 ) -> Result<(), StopReason> {
     for txn in &opened.unfinished {
         let is_direct = txn.payload.as_ref().is_some_and(|payload| deciding_sink(payload.as_bytes()).is_some());

@@ -22,14 +22,17 @@ use std::{
     rc::Rc,
 };
 
-use ratified_core::{Answer, Request, TxnCall};
-use ratified_protocol::{ClientName, CommitRequest, Epoch, OpenAnswer, OpenRequest, Outcome, TxnId, TxnState};
+use ratified_core::{MachineResponse, Request, TxnCall};
+use ratified_protocol::{ClientName, CommitRequest, Epoch, OpenRequest, OpenResponse, Outcome, TxnId, TxnState};
 use ratified_runtime::{
-    RuntimeError, Slot,
-    runtime::decide::{
-        Acked, CommitStep, OwnedClient, Progress, RecoveryInput, RecoveryRules, RecoveryStep, check_sink,
-        interpret_abort, interpret_ack, interpret_client_response, interpret_txn_response, newest_known_id, plan,
-        unfinished_states,
+    RuntimeError,
+    spi::{
+        Slot,
+        decide::{
+            Acked, CommitStep, OwnedClient, Progress, RecoveryInput, RecoveryRules, RecoveryStep, check_sink,
+            interpret_abort, interpret_ack, interpret_client_response, interpret_txn_response, newest_known_id, plan,
+            unfinished_states,
+        },
     },
 };
 
@@ -166,7 +169,7 @@ fn committed_position(progress: &Progress) -> u64 {
 async fn finish_earlier_txns(
     world: &Rc<World>,
     job: &SelfCheckpointingJob,
-    opened: &OpenAnswer,
+    opened: &OpenResponse,
     is_first_start: bool,
 ) -> Result<(), StopReason> {
     // Collect the plan's input: the client's transactions at the coordinator, and the ids that the sink has published
@@ -251,7 +254,7 @@ fn halt_with_violation(world: &World, job: &SelfCheckpointingJob, error: &Runtim
 }
 
 /// Opens the job's client. The coordinator raises its epoch, which fences earlier instances.
-async fn open_client(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<OpenAnswer, StopReason> {
+async fn open_client(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<OpenResponse, StopReason> {
     let request = Request::Open {
         client: job.client.clone(),
         body: OpenRequest {
@@ -259,12 +262,13 @@ async fn open_client(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<Op
             owner: None,
             create: !job.has_opened.get(),
             generation: None,
+            if_epoch: None,
         },
         by: None,
     };
     let result = world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
     match interpret_client_response(&job.client, result.map_err(CallError::into_api_error)) {
-        Ok(Answer::Open(opened)) => {
+        Ok(MachineResponse::Open(opened)) => {
             job.has_opened.set(true);
             Ok(*opened)
         }
@@ -297,7 +301,7 @@ async fn begin_and_write(
     // The transaction times out after 300 ms. `false` allows a commit without a prepare.
     let request = txn_request(&job.client, id, begin(epoch, 300, false, participants));
     match world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await {
-        Ok(Answer::Txn(_, txn)) if txn.state == TxnState::Open => {}
+        Ok(MachineResponse::Txn(_, txn)) if txn.state == TxnState::Open => {}
         _ => return Err(StopReason::Restart),
     }
     let count = world.draw(|rng| rng.between(1, 4));
@@ -347,7 +351,7 @@ async fn commit_with_position(
     // position after them, so they are not read again either.
     if world.has_defect(ModelDefect::CommitNotAwaited) {
         let response = world.call_once(&txn_request(client, *id, TxnCall::Commit(commit))).await;
-        return Ok(matches!(response, Some(Answer::Txn(..))));
+        return Ok(matches!(response, Some(MachineResponse::Txn(..))));
     }
     let result = world.call_txn((client, *id), TxnCall::Commit(commit), None).await;
     match interpret_txn_response(client, *id, result) {

@@ -12,7 +12,7 @@ use std::{
     rc::Rc,
 };
 
-use ratified_coordinator::{
+use ratified_coordinator::spi::{
     Clock,
     store::codec::Meta,
     writer::{RandomIds, Sweeps, load},

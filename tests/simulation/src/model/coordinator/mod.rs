@@ -23,12 +23,12 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use ratified_coordinator::{
+use ratified_coordinator::spi::{
     Clock,
     store::{Claim, Store, codec::Meta},
     writer::{Pipeline, Release, Sweeps},
 };
-use ratified_core::{Answer, Input, Now, Request, Ticket, Uptime};
+use ratified_core::{Input, MachineResponse, Now, Request, Ticket, Uptime};
 use ratified_protocol::{Code, Problem, WallTime};
 use uuid::Uuid;
 
@@ -229,9 +229,9 @@ impl World {
 
     /// Sends an error response that does not come from the state machine.
     fn reject(&self, call_id: CallId, code: Code) {
-        let response = Answer::Problem(Box::new(Problem::new(code, "")));
+        let response = MachineResponse::Problem(Box::new(Problem::new(code, "")));
         // `loads` normally counts the coordinator's starts on this store. 0 means that the reply carries no count.
-        self.send_reply(call_id, &Reply { loads: 0, response });
+        self.send_reply(call_id, &Reply { load_count: 0, response });
     }
 
     /// Runs one turn of the writer loop, unless another turn has replaced this one.
@@ -453,7 +453,7 @@ impl World {
             drop(probes);
             self.check(result);
             self.add_to_hash(ticket.0);
-            self.send_reply(call_id, &Reply { loads: process.claim.loads, response });
+            self.send_reply(call_id, &Reply { load_count: process.claim.load_count, response });
         }
         Ok(())
     }
@@ -489,12 +489,12 @@ fn describe_input(input: &Input) -> String {
 }
 
 /// Formats a response for the trace.
-fn describe_response(response: &Answer) -> String {
+fn describe_response(response: &MachineResponse) -> String {
     match response {
-        Answer::Txn(success, txn) => {
+        MachineResponse::Txn(success, txn) => {
             format!("{success:?} {} {} replayed {} {:?}", txn.txn_id, txn.state, txn.replayed, txn.end_reason)
         }
-        Answer::Problem(problem) => format!("{} {}", problem.code, problem.detail),
+        MachineResponse::Problem(problem) => format!("{} {}", problem.code, problem.detail),
         response => format!("{response:?}"),
     }
 }

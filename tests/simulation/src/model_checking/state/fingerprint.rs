@@ -5,7 +5,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use ratified_coordinator::store::codec;
+use ratified_coordinator::spi::store::codec;
 use ratified_core::{Record, Uptime, Write};
 
 use super::State;

@@ -240,8 +240,8 @@ impl State {
         // Send each response, or hold it until its revision is synced.
         for effect in effects {
             // `observations_of` reduces the response to the facts that it reports, such as "this id is committed".
-            if let Effect::Reply { after: required_revision, answer, .. } = effect {
-                self.send_or_hold(observations_of(request, answer), required_revision);
+            if let Effect::Reply { after: required_revision, response, .. } = effect {
+                self.send_or_hold(observations_of(request, response), required_revision);
             }
         }
         // Check how each transaction has changed. One that had a state and now has none has ended.

@@ -2,7 +2,7 @@
 //!
 //! The search stores these observations instead of whole responses. Irrelevant details would multiply the states.
 
-use ratified_core::{Answer, Request};
+use ratified_core::{MachineResponse, Request};
 use ratified_protocol::{Code, Epoch, Outcome, ParticipantName, Txn, TxnId, TxnState};
 
 /// One fact that a response reports.
@@ -71,21 +71,21 @@ impl HeldResponses {
 }
 
 /// Extracts the facts from a response. `request` is `None` if a sweep produced the response.
-pub(super) fn observations_of(request: Option<&Request>, response: Answer) -> HeldResponses {
+pub(super) fn observations_of(request: Option<&Request>, response: MachineResponse) -> HeldResponses {
     let mut held = HeldResponses::default();
     match (request, response) {
-        (Some(Request::Open { body, .. }), Answer::Open(opened)) => {
+        (Some(Request::Open { body, .. }), MachineResponse::Open(opened)) => {
             held.observations.push(Observation::Opened(body.incarnation.as_uuid().as_u128(), opened.epoch));
         }
-        (_, Answer::Txn(_, txn)) => held.observations.extend(observations_of_txn(&txn)),
-        (Some(Request::Decisions { participant, .. }), Answer::Decisions(list)) => {
+        (_, MachineResponse::Txn(_, txn)) => held.observations.extend(observations_of_txn(&txn)),
+        (Some(Request::Decisions { participant, .. }), MachineResponse::Decisions(list)) => {
             for decision in list.decisions {
                 if let Some(outcome) = decision.outcome.known() {
                     held.decisions.push((participant.clone(), decision.txn_id, outcome));
                 }
             }
         }
-        (Some(Request::Txn { txn_id, .. }), Answer::Problem(problem)) => {
+        (Some(Request::Txn { txn_id, .. }), MachineResponse::Problem(problem)) => {
             if let Some(txn) = problem.txn.as_deref() {
                 held.observations.extend(observations_of_txn(txn));
             }

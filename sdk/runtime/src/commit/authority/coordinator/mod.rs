@@ -99,10 +99,10 @@ impl Authority for Coordinator {
             self.api.expect_store(store)?;
         }
         let request = OpenRequest {
-            incarnation: context.incarnation,
             owner: Some(settings.owner.clone()),
             create: may_create,
             generation: settings.generation,
+            ..context.request.clone()
         };
         let api = self.api.with_retry_limit(context.limit);
         let mut response = match &settings.opener {
@@ -227,6 +227,6 @@ impl Authority for Coordinator {
         let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
         let api = self.api.with_own_store_tracker();
         api.expect_store(&store)?;
-        Ok(matches!(client_item(&api, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Refused(_))))
+        Ok(matches!(client_item(&api, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Rejected(_))))
     }
 }

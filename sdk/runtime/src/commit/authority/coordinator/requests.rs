@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use ratified_protocol::{
-    BatchItem, BatchOp, BatchRequest, BeginRequest, ClientItem, ClientName, CommitRequest, List, OpenAnswer, Txn, TxnId,
+    BatchItem, BatchOp, BatchRequest, BeginRequest, ClientItem, ClientName, CommitRequest, List, OpenResponse, Txn,
+    TxnId,
 };
 use tokio::time::Instant;
 
@@ -56,7 +57,7 @@ pub(crate) async fn list_transactions(api: &CoordinatorApi, mut query: TxnQuery)
 pub(crate) async fn complete_unfinished(
     api: &CoordinatorApi,
     client: &ClientName,
-    opened: &mut OpenAnswer,
+    opened: &mut OpenResponse,
 ) -> Result<(), ApiError> {
     if opened.unfinished.len() >= MAX_UNFINISHED_IN_RESPONSE {
         opened.unfinished =
@@ -77,7 +78,7 @@ pub(crate) async fn commit_without_output(
     let batch = BatchRequest::new(&[item(BatchOp::Begin(begin)), item(BatchOp::Commit(commit))], true);
     let results = api.batch(client, &batch).await?.results;
     match results.into_iter().find_map(|result| result.problem) {
-        Some(problem) => Err(RuntimeError::about_txn(client, txn_id, ApiError::Refused(Box::new(problem)))),
+        Some(problem) => Err(RuntimeError::about_txn(client, txn_id, ApiError::Rejected(Box::new(problem)))),
         None => Ok(()),
     }
 }

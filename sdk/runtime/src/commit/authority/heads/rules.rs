@@ -129,7 +129,7 @@ impl Heads {
 pub(crate) struct HeadValue {
     pub(crate) version: Version<1>,
     pub(crate) owner: String,
-    /// See [`Capabilities::targets`](crate::Capabilities::targets).
+    /// See [`Capabilities::targets`](crate::author::Capabilities::targets).
     pub(crate) targets: Vec<String>,
     /// `None` before the job's first commit.
     pub(crate) commit: Option<HeadCommit>,

@@ -18,6 +18,7 @@ use crate::{
         composite::Composite,
         file::{FileSink, FileStep, read_target},
     },
+    spi::FileSinkTuning as _,
     testkit::{
         BEHAVIOURS, CANCELLATION_CHECKS, HarnessError, KILL_CHECKS, KillHarness, Medium, MemorySink, SinkHarness,
         run_all, run_cancellations, run_kills, run_optional_methods,

@@ -1,6 +1,7 @@
 //! Tests of the file sink's committer: commit, abort, their retries after a crash, and reading the committed output.
 
 use super::*;
+use crate::spi::FileSinkTuning as _;
 
 /// Returns the path of the handle's file number `index` in `dir`, which is the staging or the output directory.
 fn path_of(dir: &Path, handle: &FileHandle, index: usize) -> PathBuf {

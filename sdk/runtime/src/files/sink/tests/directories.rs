@@ -6,6 +6,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use ratified_servers::{SmallDisk, process::User};
 
 use super::*;
+use crate::spi::FileSinkTuning as _;
 
 /// Begins a transaction in a new writer. The error is the message of the sink's rejection.
 async fn begin(sink: &FileSink<&'static str>) -> Result<(), String> {

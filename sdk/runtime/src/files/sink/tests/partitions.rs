@@ -1,6 +1,7 @@
 //! Tests of the file sink with Hive partitions, and with more files than stay open or than a handle can list.
 
 use super::*;
+use crate::{author::Partition, spi::FileSinkTuning as _};
 
 /// Stages three interleaved records for each of `count` targets. Each record is the name of its target. The returned
 /// handle has been stored as JSON and read back.

@@ -8,6 +8,7 @@ use std::sync::{
 use futures_util::FutureExt as _;
 
 use super::*;
+use crate::{connector::WriterRecordHooks as _, spi::FileSinkTuning as _};
 
 #[tokio::test]
 async fn a_transaction_writes_syncs_and_renames_in_a_fixed_order() {

@@ -35,8 +35,9 @@ use super::{
     text_columns::TextColumns,
 };
 use crate::{
+    connector::{LagProbe, SourceHooks},
     error::Cause,
-    job::{JobError, JobSource, Read, Runner, Source, SourceCapabilities},
+    job::{JobHooks, JobInput, JobSource, Read, Source, SourceCapabilities},
 };
 
 /// The default size limit of a CSV record: 1 MiB.
@@ -413,11 +414,21 @@ impl<T: DeserializeOwned + Send + 'static> Source for CsvSource<T> {
         self.cursor.capabilities()
     }
 
+    cursor_methods!();
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+impl<T: DeserializeOwned + Send + 'static> SourceHooks<FilePosition> for CsvSource<T> {
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<FilePosition>>> {
+        Some(self.cursor.lag_probe())
+    }
+
     fn clear_cache(&mut self) {
         self.cursor.close();
     }
-
-    cursor_methods!();
 }
 
 impl<T: DeserializeOwned + 'static> From<CsvSource<T>> for FileSource<T> {
@@ -430,14 +441,13 @@ impl<T: DeserializeOwned + 'static> From<CsvSource<T>> for FileSource<T> {
     }
 }
 
-#[async_trait]
 impl<T: DeserializeOwned + Send + 'static> JobSource for CsvSource<T> {
     type Source = FileSource<T>;
     type Value = T;
 
     file_record_methods!();
 
-    async fn run(self, job: Runner<FileSource<T>>) -> Result<(), JobError> {
-        JobSource::run(FileSource::from(self), job).await
+    fn into_input(self) -> JobInput<Self::Source> {
+        FileSource::from(self).hooked()
     }
 }

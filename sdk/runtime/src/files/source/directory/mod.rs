@@ -47,11 +47,11 @@ use super::{
     typed::{Format, unless_unfit},
 };
 use crate::{
-    connector::{BlockFormat, BlockRead, Notices, is_durable},
-    error::Cause,
+    connector::{BlockFormat, BlockRead, Notices, SourceHooks, SourceRecordHooks, is_durable},
+    error::{Cause, CauseExt as _},
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
-        SourceCapabilities, SourceProgress,
+        DeadLetter, JobError, JobHooks, JobInput, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay,
+        Runner, Source, SourceCapabilities, SourceProgress,
     },
 };
 
@@ -127,7 +127,6 @@ pub(super) struct Settings {
     /// The pages of runs that kept their state in the destination, if this one does not.
     earlier_pages: Option<Arc<StoredPages>>,
     own: OwnFiles,
-    accepted_loss: Option<String>,
     notices: Notices,
 }
 
@@ -209,7 +208,6 @@ impl<T> DirectorySource<T> {
             pages: None,
             earlier_pages: None,
             own: OwnFiles::default(),
-            accepted_loss: None,
             notices: Notices::default(),
         };
         Self {
@@ -296,13 +294,6 @@ impl<T> DirectorySource<T> {
     pub fn index_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.settings.index_dir = Some(dir.into());
         self.has_default_index = false;
-        self
-    }
-
-    /// Continues without the rest of one removed file. Pass the position that [`FileSourceError::Removed`] names.
-    #[must_use]
-    pub fn accept_loss(mut self, position: &str) -> Self {
-        self.settings.accepted_loss = Some(position.to_owned());
         self
     }
 }
@@ -449,10 +440,6 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         Ok(())
     }
 
-    fn clear_cache(&mut self) {
-        self.reader = None;
-    }
-
     async fn check_position(&mut self, position: Option<&DirectoryPosition>) -> Result<(), Cause> {
         let sought = self.seek(position).await;
         // A reader repeats its own visits, and the running copy makes others.
@@ -460,29 +447,8 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         sought
     }
 
-    async fn preview(
-        &mut self,
-        committed: &DirectoryPosition,
-        max_records: usize,
-    ) -> Result<Vec<FileRecord<T>>, Cause> {
-        let (settings, format, position) = (self.settings.clone(), self.format.clone(), committed.clone());
-        self.thread
-            .run(move || {
-                unless_unfit(Files::new(settings, format).and_then(|files| files.preview(&position, max_records)))
-            })
-            .await
-    }
-
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
         self.read_as(max_records, None).await
-    }
-
-    async fn read_blocks(
-        &mut self,
-        max_records: usize,
-        format: &BlockFormat<FileRecord<T>>,
-    ) -> Result<BlockRead<FileRecord<T>>, Cause> {
-        self.read_as(max_records, Some(format.clone())).await.map(FileRecord::into_read)
     }
 
     fn position(&self) -> DirectoryPosition {
@@ -495,7 +461,6 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     }
 
     batching_methods!();
-    crate::deprecated_flags!(source);
 
     fn progress(&self) -> SourceProgress {
         self.reader.as_ref().map(|reader| reader.progress()).unwrap_or_default()
@@ -507,6 +472,55 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
             Some(current) => describe(Path::new(&current.name), current.at.lines),
             None => format!("{} after {} file reads", self.settings.path.display(), position.visits),
         }
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&DirectoryPosition>,
+    ) -> Result<Option<Relocation<DirectoryPosition>>, Cause> {
+        if let Relocate::At(_) | Relocate::Next = request {
+            return Err(Cause::new(
+                "a directory has no single position; seek to the start, the end or a modification time",
+            ));
+        }
+        let (settings, format, request, committed) =
+            (self.settings.clone(), self.format.clone(), request.clone(), committed.cloned());
+        if !matches!(request, Relocate::Start | Relocate::Time(_)) {
+            self.settings.fetch_pages(&committed.clone().unwrap_or_default()).await?;
+        }
+        let relocation = self.thread.run(move || relocate::relocate(&settings, &format, &request, committed)).await?;
+        self.settings.save_pages(None).await?;
+        Ok(relocation)
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
+        self.text_columns.resolve().await?;
+        let (file, line) = letter.position.rsplit_once(" line ").unwrap_or((&letter.position, ""));
+        let encoding = self.settings.tail.encoding;
+        let file =
+            letter::LetterFile { path: file.into(), encoding, proof: letter::Proof::Line(line.parse().unwrap_or(0)) };
+        letter::parse(self.format.clone(), file, letter).await
+    }
+
+    async fn acknowledge(&mut self, position: &DirectoryPosition) -> Result<(), Cause> {
+        self.reader.iter_mut().for_each(|reader| reader.acknowledge(position.visits));
+        Ok(())
+    }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn SourceRecordHooks<Record = Self::Record, Position = Self::Position>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> SourceHooks<DirectoryPosition> for DirectorySource<T> {
+    fn clear_cache(&mut self) {
+        self.reader = None;
     }
 
     fn exclude(&mut self, own: &OwnFiles) {
@@ -530,26 +544,6 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         Some(Arc::new(relocate::DirectoryLag(self.settings.clone())))
     }
 
-    async fn relocate(
-        &mut self,
-        request: &Relocate,
-        committed: Option<&DirectoryPosition>,
-    ) -> Result<Option<Relocation<DirectoryPosition>>, Cause> {
-        if let Relocate::At(_) | Relocate::Next = request {
-            return Err(Cause::new(
-                "a directory has no single position; seek to the start, the end or a modification time",
-            ));
-        }
-        let (settings, format, request, committed) =
-            (self.settings.clone(), self.format.clone(), request.clone(), committed.cloned());
-        if !matches!(request, Relocate::Start | Relocate::Time(_)) {
-            self.settings.fetch_pages(&committed.clone().unwrap_or_default()).await?;
-        }
-        let relocation = self.thread.run(move || relocate::relocate(&settings, &format, &request, committed)).await?;
-        self.settings.save_pages(None).await?;
-        Ok(relocation)
-    }
-
     async fn can_replay(&mut self, from: Option<&DirectoryPosition>, to: &DirectoryPosition) -> Result<Replay, Cause> {
         let from = from.cloned().unwrap_or_default();
         let to = to.clone();
@@ -559,19 +553,29 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         let format = self.format.clone();
         self.thread.run(move || replay::can_replay(settings, format, &from, &to)).await
     }
+}
 
-    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
-        self.text_columns.resolve().await?;
-        let (file, line) = letter.position.rsplit_once(" line ").unwrap_or((&letter.position, ""));
-        let encoding = self.settings.tail.encoding;
-        let file =
-            letter::LetterFile { path: file.into(), encoding, proof: letter::Proof::Line(line.parse().unwrap_or(0)) };
-        letter::parse(self.format.clone(), file, letter).await
+#[async_trait]
+impl<T: Send + 'static> SourceRecordHooks for DirectorySource<T> {
+    async fn preview(
+        &mut self,
+        committed: &DirectoryPosition,
+        max_records: usize,
+    ) -> Result<Vec<FileRecord<T>>, Cause> {
+        let (settings, format, position) = (self.settings.clone(), self.format.clone(), committed.clone());
+        self.thread
+            .run(move || {
+                unless_unfit(Files::new(settings, format).and_then(|files| files.preview(&position, max_records)))
+            })
+            .await
     }
 
-    async fn acknowledge(&mut self, position: &DirectoryPosition) -> Result<(), Cause> {
-        self.reader.iter_mut().for_each(|reader| reader.acknowledge(position.visits));
-        Ok(())
+    async fn read_blocks(
+        &mut self,
+        max_records: usize,
+        format: &BlockFormat<FileRecord<T>>,
+    ) -> Result<BlockRead<FileRecord<T>>, Cause> {
+        self.read_as(max_records, Some(format.clone())).await.map(FileRecord::into_read)
     }
 }
 
@@ -583,13 +587,19 @@ fn with_skip(error: Cause) -> Cause {
     }
 }
 
-#[async_trait]
 impl<T: Send + 'static> JobSource for DirectorySource<T> {
     type Source = Self;
     type Value = T;
 
     file_record_methods!();
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> JobHooks for DirectorySource<T> {
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
         let source = self.for_job(&job);
         job.run(source).await

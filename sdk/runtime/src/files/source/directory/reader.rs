@@ -414,12 +414,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
             tracing::warn!(file = current.name, "{REMOVED_UNREAD}");
             return Ok(());
         }
-        let (position, is_partial) = (format!("{}:{lines}", current.name), current.at.offset < current.length);
-        if is_partial && settings.accepted_loss.as_ref() != Some(&position) {
-            return Err(FileSourceError::Removed { path, position });
-        }
-        if is_partial {
-            tracing::warn!(path = %escaped(path.display()), lines, "a file was removed before it was read to its end");
+        if current.at.offset < current.length {
+            return Err(FileSourceError::Removed { path });
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use super::{
 /// | The same file, overwritten with other records | Stops | Read in full | Stops |
 ///
 /// Except with `ReadAgain`, the source also stops at a copy of any finished file with 100 lines or more, whatever its name. If the
-/// sink [duplicates nothing](crate::Capabilities::idempotent), it reads such a copy, and `Detect` also reads an edited file.
+/// sink [duplicates nothing](crate::author::Capabilities::idempotent), it reads such a copy, and `Detect` also reads an edited file.
 ///
 /// In a bucket, every upload is a new file, and a key stays known after its object is removed. The same content adds nothing
 /// with any setting.

@@ -114,9 +114,12 @@ async fn a_partly_read_file_that_is_removed_is_reported() {
     let all = steps(&mut following(dir.path()).await).await;
     fs::remove_file(path).unwrap();
     let after = |index: usize| encode_position(&all[index].1).ok();
-    let error = run(source(dir.path()).accept_loss("input:7"), &mut after(0)).await.unwrap_err();
-    assert!(error.contains(r#"accept_loss("input:1")"#), "{error}");
-    assert_eq!(run(source(dir.path()).accept_loss("input:1"), &mut after(0)).await.unwrap(), "x");
+    let error = run(source(dir.path()), &mut after(0)).await.unwrap_err();
+    assert!(error.contains("removed or renamed before it was read to its end"), "{error}");
+    let accepted =
+        source(dir.path()).relocate(&crate::job::Relocate::PastLoss, Some(&all[0].1)).await.unwrap().unwrap();
+    let mut position = encode_position(&accepted.position.unwrap()).ok();
+    assert_eq!(run(source(dir.path()), &mut position).await.unwrap(), "x");
     assert_eq!(run(source(dir.path()), &mut after(1)).await.unwrap(), "x");
 }
 

@@ -22,7 +22,7 @@ const BLOCKED_RETRY: Duration = Duration::from_millis(400);
 impl<C: Checkpoints> Search<'_, C> {
     /// Ends the piece before a rejected input that has no handler. Under `skip`, the piece may end with it instead.
     pub(super) async fn stop_at(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
-        let (_, rejection) = self.rejection(input, error).await?;
+        let rejection = self.rejection(input, error).await?;
         let replacement = self.rejects.transformation.lock().await.pass_rejected(&rejection);
         let end = input + usize::from(replacement.is_some());
         if let Some((outputs, group)) = replacement.zip(self.groups.get_mut(input)) {
@@ -60,7 +60,7 @@ impl<C: Checkpoints> Search<'_, C> {
     /// partition and a blocked record are examples. Succeeds if `skip` may pass that input.
     pub(super) async fn blame(&mut self, error: JobError) -> Result<(), JobError> {
         let needs_only_retry = error.blockage().is_some() && !self.rejects.locates_blockage;
-        if !self.rejects.inputs.has_letters() || !is_of_sink(&error) || needs_only_retry {
+        if !is_of_sink(&error) || needs_only_retry {
             return Err(error);
         }
         let (input, found) = match self.first_failing().await {
@@ -81,7 +81,7 @@ impl<C: Checkpoints> Search<'_, C> {
             return self.stop_at(input, found).await;
         }
         let is_letter_rejected = self.is_letter(input);
-        let Ok((_, rejection)) = self.rejection(input, found).await else { return Err(error) };
+        let Ok(rejection) = self.rejection(input, found).await else { return Err(error) };
         if let Some((cause, blamed)) = rejection.error.blockage().zip(rejection.input.clone()) {
             return Err(blocked_at(blamed.letter.position.clone(), Some(blamed), cause));
         }

@@ -289,7 +289,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
 
     async fn probe(&mut self, inputs: Range<usize>) -> Result<Option<Failure>, Interrupt> {
         // Without a dead-letter sink, later inputs may depend on what the handler has put in a rejected one's place.
-        let may_omit = self.piece.is_provisional(inputs.end) && self.rejects.inputs.has_letters();
+        let may_omit = self.piece.is_provisional(inputs.end);
         let rejected = if may_omit { self.piece.known_rejections() } else { self.piece.bisected.clone() };
         match self.pass_with_rejected(inputs, rejected).await {
             Err(Interrupt::Failed(failure)) => Ok(Some(failure)),
@@ -354,12 +354,12 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     async fn reject_bisected(&mut self, input: usize, error: RuntimeError) -> Result<(), Interrupt> {
         if self.is_divisible(input) {
             return self.divide(input, error).await;
-        } else if !self.rejects.traits.has_handler {
+        } else if !self.rejects.traits.has_letter_sink {
             return Err(Interrupt::Unhandled(input, error));
         }
         let previous = self.piece.bisected.range(..input).next_back().map(|(previous, _)| previous + 1);
         if self.piece.bisected.insert(input, error.clone()).is_some() {
-            return Err(JobError::Rejected(self.rejection(input, error).await?.1).into());
+            return Err(JobError::Rejected(self.rejection(input, error).await?).into());
         }
         let (found, end) = (self.piece.bisected.len(), input + 1);
         self.rejected.clone_from(&self.piece.bisected);
@@ -496,10 +496,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         // Rows and bytes are known only for the whole checkpoint, so its last piece reports the remainder.
         let (rows_in, bytes_in, description) = match end == self.groups.len() {
             true => (self.open.rows_in, self.open.bytes_in, self.end.description.clone()),
-            false if self.rejects.config.describes_positions => {
-                (records_in, 0, self.rejects.inputs.describe(&position).await)
-            }
-            false => (records_in, 0, String::new()),
+            false => (records_in, 0, self.rejects.inputs.describe(&position).await),
         };
         let of_outputs = self.rejected_outputs(end).map(|(_, errors)| errors.len() as u64).sum::<u64>();
         let totals = match (&self.firing, self.groups.first()) {

@@ -21,7 +21,7 @@ use crate::{
 const CONSUMED: &str = "only that output may become a dead letter, but the sink consumes its records, so the job cannot find \
     it. Implement write_borrowed for the sink, or filter such outputs in the transform";
 const NOT_SHOWN: &str = "the sink cannot show that output, so its dead letter would be empty. Call \
-    record_content on a SqlxSink, declare Capabilities::record_content for your own sink, or filter such outputs in the timer";
+    record_content on a SqlSink, declare Capabilities::record_content for your own sink, or filter such outputs in the timer";
 
 impl<C: Checkpoints> Search<'_, C> {
     pub(super) fn ordinal(&self, input: usize) -> u64 {
@@ -51,7 +51,7 @@ impl<C: Checkpoints> Search<'_, C> {
     pub(super) fn is_divisible(&self, input: usize) -> bool {
         let traits = &self.rejects.traits;
         let has_several = self.groups.get(input).is_some_and(|group| group.count > 1) || self.firing.is_some();
-        let is_diverted = traits.output_type.is_some() && traits.has_handler && has_several;
+        let is_diverted = traits.output_type.is_some() && traits.has_letter_sink && has_several;
         !self.rejected.contains_key(&input) && (is_diverted || self.is_passed_by_output(input))
     }
 
@@ -197,11 +197,11 @@ impl<C: Checkpoints> Search<'_, C> {
         index: usize,
         error: RuntimeError,
     ) -> Result<(), JobError> {
-        let (_, rejection) = self.rejection(input, error.clone()).await?;
+        let rejection = self.rejection(input, error.clone()).await?;
         let (Some(items), Some(blamed)) = (self.rejects.traits.output_type, &rejection.input) else {
             return Err(JobError::Rejected(rejection));
         };
-        let (output, is_dropped) = (outputs.take([index]), !self.rejects.traits.has_handler);
+        let (output, is_dropped) = (outputs.take([index]), !self.rejects.traits.has_letter_sink);
         let is_skipped = self.is_passed_by_output(input);
         let mut letter = match output.get(0).map(items.view) {
             Some(Ok(value)) => match self.services.content_of(value) {

@@ -147,10 +147,10 @@ impl<C: Checkpoints> Search<'_, C> {
 
     /// Makes a dead letter stand for the input from now on.
     async fn reject(&mut self, input: usize, error: RuntimeError) -> Result<(), Interrupt> {
-        if !self.rejects.traits.has_handler {
+        if !self.rejects.traits.has_letter_sink {
             return Err(Interrupt::Unhandled(input, error));
         } else if self.rejected.insert(input, error.clone()).is_some() {
-            return Err(JobError::Rejected(self.rejection(input, error).await?.1).into());
+            return Err(JobError::Rejected(self.rejection(input, error).await?).into());
         } else if self.rejected.len().is_multiple_of(LETTERS_PER_BUDGET_CHECK) {
             self.check_budget(self.reached, Load::Established)?;
         }
@@ -196,8 +196,7 @@ impl<C: Checkpoints> Search<'_, C> {
             return Ok(Tried::Staged(Vec::new()));
         }
         // The sink can leave out a record only if that is all of an input, and its replacement goes to another sink.
-        let has_letter_sink = self.rejects.traits.has_handler && self.rejects.inputs.has_letters();
-        let may_sift = has_letter_sink && sent == portions.len() && self.firing.is_none();
+        let may_sift = self.rejects.traits.has_letter_sink && sent == portions.len() && self.firing.is_none();
         let mut sifted = Vec::new();
         let mut records = self.slots.take(portions.iter().filter_map(|portion| portion.slot));
         let find_letters = self.rejects.traits.find_letters;

@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use super::Search;
 use crate::{
     commit::{RuntimeError, WriterCall},
-    connector::erased::{Batch, Portion},
+    connector::erased::Portion,
     error::{Cause, SinkError},
     job::{
         Blamed, DeadLetter, JobError, Rejection,
@@ -27,7 +27,7 @@ impl<C: Checkpoints> Search<'_, C> {
                 continue;
             }
             match self.rejected.get(&input).cloned() {
-                Some(error) => self.call_handler(input, error).await?,
+                Some(error) => self.make_letter(input, error).await?,
                 None if self.rejects.traits.step.is_stateful => {
                     let why = "try_write consumed a batch that it rejected; it must leave the records unchanged";
                     return Err(WriterCall::Write.error(SinkError::unusable(why)).into());
@@ -38,10 +38,10 @@ impl<C: Checkpoints> Search<'_, C> {
         Ok(())
     }
 
-    async fn call_handler(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
-        let (record, mut rejection) = self.rejection(input, error).await?;
+    async fn make_letter(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
+        let mut rejection = self.rejection(input, error).await?;
         self.show_only_output(input, &mut rejection);
-        let emitted = self.rejects.transformation.lock().await.handle(record, &rejection)?;
+        let emitted = self.rejects.transformation.lock().await.letter_for(&rejection)?;
         let count = emitted.len();
         let slot = self.letters.get(&input).map_or(self.groups.len() + self.letters.len(), |group| group.slot);
         let group = Group::new(slot, count);
@@ -105,11 +105,7 @@ impl<C: Checkpoints> Search<'_, C> {
         Err(JobError::ReplayDiverged { first, second, cause: self.last_error.to_string() })
     }
 
-    pub(super) async fn rejection(
-        &mut self,
-        input: usize,
-        error: RuntimeError,
-    ) -> Result<(Batch, Rejection), JobError> {
+    pub(super) async fn rejection(&mut self, input: usize, error: RuntimeError) -> Result<Rejection, JobError> {
         self.last_error = error.clone();
         if let Some(Firing { position, .. }) = &self.firing {
             let input = Some(Arc::new(Blamed::timer(DeadLetter::new(
@@ -117,18 +113,15 @@ impl<C: Checkpoints> Search<'_, C> {
                 "",
                 redacted(reason(&error), MAX_STORED_BYTES),
             ))));
-            return Ok((
-                Batch::default(),
-                Rejection { behind: String::new(), position: position.clone(), error, input },
-            ));
+            return Ok(Rejection { position: position.clone(), error, input });
         }
         let fetched = self.rejects.inputs.rejection(input, error).await;
-        let (record, mut rejection) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
+        let mut rejection = fetched.map_err(|cause| self.cannot_reread(&cause))?;
         if let Some(blamed) = rejection.input.as_mut().map(Arc::make_mut) {
             blamed.is_output = self.has_own_outputs(input);
             blamed.is_consumed_output = self.passes_outputs() && !blamed.is_output && !self.is_letter(input);
         }
-        Ok((record, rejection))
+        Ok(rejection)
     }
 
     /// The sink's error, extended by why the job cannot recover from it.

@@ -18,7 +18,7 @@ use self::{committer::Committer, writer::Writer};
 use super::items::ItemType;
 use crate::{
     connector::{
-        Capabilities, CheckpointHint, Decider, SinkWriter, TwoPhaseSink,
+        Capabilities, CheckpointHint, Decider, TwoPhaseSink, WriterRecordHooks as _,
         composite::{Composite, CompositeWriter},
         erased::{AnyBlockFormat, Batch, BatchSize, DynCommitter, DynSink, DynWriter, erase_sink},
         letter::{DeadLetter, Item},
@@ -42,7 +42,8 @@ impl JobSinks {
         let sink = Arc::new(output);
         let output = erase_sink(sink.clone());
         let measure = move |items: &Batch| {
-            BatchSize::of(items.as_slice(), |item: &Item<S::Record>| sink.record_size(item.as_ref().ok()?))
+            let hooks = sink.record_hooks();
+            BatchSize::of(items.as_slice(), |item: &Item<S::Record>| hooks?.record_size(item.as_ref().ok()?))
         };
         Self {
             output,

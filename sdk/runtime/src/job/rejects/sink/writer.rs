@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::handle::JobHandle;
 use crate::{
     connector::{
-        SinkWriter, TxnContext, WriterCapabilities,
+        SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks as _,
         composite::CompositeWriter,
         erased::{Batch, DynWriter, Handle, Rejected},
         letter::DeadLetter,
@@ -258,7 +258,7 @@ impl DynWriter for Writer {
 
     fn capabilities(&self) -> WriterCapabilities {
         let output = self.output.capabilities().can_undo(false);
-        self.letters.iter().map(SinkWriter::capabilities).fold(output, WriterCapabilities::merge)
+        self.letters.iter().map(WriterHooks::capabilities).fold(output, WriterCapabilities::merge)
     }
 
     fn has_other_parts(&self) -> bool {
@@ -268,7 +268,7 @@ impl DynWriter for Writer {
     fn is_full(&self) -> bool {
         let has_many_letters = match &self.held {
             Some(held) => held.bytes >= MAX_HELD_BYTES,
-            None => self.has_letters && self.letters.as_ref().is_some_and(SinkWriter::is_full),
+            None => self.has_letters && self.letters.as_ref().is_some_and(WriterHooks::is_full),
         };
         self.output.is_full() || has_many_letters
     }
@@ -294,6 +294,6 @@ impl DynWriter for Writer {
     }
 
     fn staged_bytes(&self) -> u64 {
-        self.output.staged_bytes() + self.letters.as_ref().map_or(0, SinkWriter::staged_bytes)
+        self.output.staged_bytes() + self.letters.as_ref().map_or(0, WriterHooks::staged_bytes)
     }
 }

@@ -27,7 +27,7 @@ pub(super) use self::{
     retry::{FIRST_RETRY, Retry},
 };
 use crate::{
-    commit::{Flags, Nonce, Role, RuntimeError, Timing},
+    commit::{Flags, Nonce, RuntimeError, Timing},
     job::{JobError, JobState},
 };
 
@@ -99,13 +99,14 @@ impl State {
         }
     }
 
-    /// Whether the copy may keep a heartbeat with this role.
-    pub(super) const fn keeps_heartbeat(&self, role: Role) -> bool {
+    /// Whether the copy may keep its heartbeat.
+    pub(super) const fn keeps_heartbeat(&self) -> bool {
         match self {
-            Self::Starting | Self::Waiting(_) | Self::Parked(_) | Self::Claiming(_) | Self::Ended => false,
-            Self::Paused => matches!(role, Role::Paused),
-            Self::Candidate(_) | Self::Preparing(_) | Self::Active => matches!(role, Role::Owner),
-            Self::Fenced(_) | Self::StartFailed { .. } | Self::Parking { .. } => matches!(role, Role::Owner),
+            Self::Starting | Self::Waiting(_) | Self::Paused | Self::Parked(_) | Self::Claiming(_) | Self::Ended => {
+                false
+            }
+            Self::Candidate(_) | Self::Preparing(_) | Self::Active => true,
+            Self::Fenced(_) | Self::StartFailed { .. } | Self::Parking { .. } => true,
         }
     }
 

@@ -83,12 +83,12 @@ impl Copy {
     fn parked(rules: Rules, earlier_stops: u32) -> Self {
         let mut copy = Self::active(rules);
         assert!(matches!(copy.see(permanent()), Action::StoreStop(_)));
-        assert!(copy.lifecycle.state().keeps_heartbeat(Role::Owner));
+        assert!(copy.lifecycle.state().keeps_heartbeat());
         let stop =
             LastStop { error: interruption(), summary: None, has_parked: true, was_ready: true, is_resolved: false };
         copy.facts.flags.stop = Some(stop);
         assert!(matches!(copy.see(Observation::StopStored { earlier_stops }), Action::StandDown));
-        assert!(!copy.lifecycle.state().keeps_heartbeat(Role::Owner));
+        assert!(!copy.lifecycle.state().keeps_heartbeat());
         copy
     }
 
@@ -120,9 +120,9 @@ fn a_pause_that_arrives_while_the_job_looks_free_prevents_the_claim() {
     copy.see(Observation::Peers(free()));
     copy.facts.flags.pause = Some(Pause::Paused(interruption()));
     assert!(matches!(copy.see(Observation::FlagsRead), Action::Sleep));
-    assert!(!copy.polls_peers() && copy.lifecycle.state().keeps_heartbeat(Role::Paused));
+    assert!(!copy.polls_peers() && !copy.lifecycle.state().keeps_heartbeat());
     copy.facts.flags.pause = Some(Pause::Resumed(None));
-    assert!(copy.polls_peers() && !copy.lifecycle.state().keeps_heartbeat(Role::Paused));
+    assert!(copy.polls_peers() && !copy.lifecycle.state().keeps_heartbeat());
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn a_candidate_withdraws_if_a_command_has_appeared() {
     for rules in [rules(), single()] {
         let mut copy = Copy::candidate(rules);
         assert!(matches!(copy.see(Observation::Peers(Peers { has_command: true, ..Peers::default() })), Action::Sleep));
-        assert!(!copy.lifecycle.state().keeps_heartbeat(Role::Owner));
+        assert!(!copy.lifecycle.state().keeps_heartbeat());
     }
 }
 

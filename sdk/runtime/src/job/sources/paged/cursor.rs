@@ -6,7 +6,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use siphasher::sip::SipHasher13;
 
-use crate::{beginning::beginning, error::Cause, redact::masked_cursor};
+use crate::{
+    beginning::beginning,
+    error::{Cause, CauseExt as _},
+    redact::masked_cursor,
+};
 
 const MAX_SHOWN_BYTES: usize = 120;
 const SHORTENED_BYTES: usize = 40;

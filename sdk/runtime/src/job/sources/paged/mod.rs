@@ -23,7 +23,8 @@ use self::{
     parts::Parts,
 };
 use crate::{
-    error::Cause,
+    connector::SourceHooks,
+    error::{Cause, CauseExt as _},
     job::{DeadLetter, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
 };
 
@@ -347,10 +348,6 @@ where
         }
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
-        self.parts.splits = own.splits_pages;
-    }
-
     fn capabilities(&self) -> SourceCapabilities {
         let capabilities = SourceCapabilities::default()
             .bounded(!self.follows)
@@ -363,20 +360,12 @@ where
         Some(record.clone())
     }
 
-    fn clear_cache(&mut self) {
-        self.kept = Kept::new();
-    }
-
     fn progress(&self) -> SourceProgress {
         SourceProgress::default().bytes_read(self.bytes_read)
     }
 
     fn describe(&self, position: &PagedPosition<C>) -> String {
         position.to_string()
-    }
-
-    fn describe_in_full(&self, position: &PagedPosition<C>) -> String {
-        cursor::unshortened(position, position.cursor())
     }
 
     async fn acknowledge(&mut self, position: &PagedPosition<C>) -> Result<(), Cause> {
@@ -394,5 +383,27 @@ where
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<PagedRecord<R>, Cause> {
         PagedRecord::of_letter(letter)
+    }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+impl<R, C> SourceHooks<PagedPosition<C>> for PagedSource<R, C>
+where
+    R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
+    C: Clone + Serialize + DeserializeOwned + PartialEq + fmt::Debug + Send + Sync + 'static,
+{
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.parts.splits = own.splits_pages;
+    }
+
+    fn clear_cache(&mut self) {
+        self.kept = Kept::new();
+    }
+
+    fn describe_in_full(&self, position: &PagedPosition<C>) -> Option<String> {
+        Some(cursor::unshortened(position, position.cursor()))
     }
 }

@@ -11,7 +11,10 @@ use super::{
     parts::Part,
     seen::{MAX_IDS, Seen},
 };
-use crate::{connector::author::VersionUpTo, error::Cause};
+use crate::{
+    connector::author::VersionUpTo,
+    error::{Cause, CauseExt as _},
+};
 
 /// One response for a [`PagedSource`](super::PagedSource), or one message for a [`StreamSource`](super::StreamSource).
 #[derive(Debug, Clone)]

@@ -11,7 +11,7 @@ use super::{
     PagedRecord,
     digest::{Identify, digest, has_digest},
 };
-use crate::error::Cause;
+use crate::error::{Cause, CauseExt as _};
 
 const CHANGED: &str = "If its records were only edited, use `accept` to continue after that many. If one was removed or \
     inserted, use `seek --to cursor:VALUE`";

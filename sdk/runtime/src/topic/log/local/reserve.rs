@@ -7,7 +7,7 @@
 
 use std::{fs::OpenOptions, io::Write as _, path::Path};
 
-use ratified_topic::{Frame, frame::Item};
+use ratified_topic::{Frame, Item};
 
 const FILE_NAME: &str = "RESERVE";
 /// The space that is freed in addition to a frame's size. It allows for block rounding and a new segment's files.
@@ -34,8 +34,7 @@ pub(super) fn fill(dir: &Path, segment_bytes: u64) {
 ///
 /// Consumer progress gets no space once half of the reserve is used, so that the rest remains for the snapshots.
 pub(super) fn release_for(dir: &Path, segment_bytes: u64, frame: &[u8]) -> bool {
-    // `Checkpoint` is a snapshot, `Seen` a consumer's progress, and `Gone` the removal of a consumer.
-    let is_control = |item: &Item| matches!(item, Item::Checkpoint(_) | Item::Seen(_) | Item::Gone);
+    let is_control = |item: &Item| matches!(item, Item::Snapshot(_) | Item::Progress(_) | Item::Unregister);
     let Some(decoded) = Frame::decode(frame).ok().filter(|frame| frame.items.iter().all(is_control)) else {
         return false;
     };

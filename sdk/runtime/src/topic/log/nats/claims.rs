@@ -14,10 +14,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
-use ratified_topic::{
-    Frame, LaneName, LaneState, Message, Position,
-    frame::{Data, FrameId, Item, TxnMarker},
-};
+use ratified_topic::{Data, Frame, FrameId, Item, LaneName, LaneState, Message, Position, TxnMarker};
 use serde_json::{Value, json};
 use uuid::{Builder, Uuid, Version};
 
@@ -188,12 +185,12 @@ fn encode_frame(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, 
     let first = Some(head.unwrap_or_default().next());
     let items = vec![
         // An empty snapshot of the lane's state, which lets the lane be loaded without its earlier frames.
-        Item::Checkpoint(LaneState::default()),
+        Item::Snapshot(LaneState::default()),
         // The transaction's message, and then its abort marker.
         Item::Data(Data { txn_id, epoch: Epoch::FIRST, index: 0, messages }),
         Item::End(TxnMarker { txn_id, outcome: Outcome::Aborted, prepared: None, first }),
     ];
-    Ok(Frame { id: FrameId { writer, counter: 0 }, after: head, checkpoint: head, items }.encode())
+    Ok(Frame { id: FrameId { writer, counter: 0 }, after: head, previous_snapshot: head, items }.encode())
 }
 
 /// Returns the frame's one topic message, whose headers are the index and whose payload is the value.

@@ -18,8 +18,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use ratified_topic::{
-    Consumed, Frame, LaneName, LaneRequest, LaneResponse, LaneState, Position, Rejection, Trim, TrimStep,
-    frame::{FrameId, Item},
+    Consumed, Frame, FrameId, Item, LaneName, LaneRequest, LaneResponse, LaneState, Position, Rejection, Trim, TrimStep,
 };
 use serde_json::json;
 use uuid::Uuid;
@@ -46,9 +45,8 @@ fn stream_changed_error() -> SinkError {
 
 /// Builds a frame with a consumer's progress. `after` and `snapshot` locate the lane's last frame and newest snapshot.
 fn progress_frame(after: Option<Position>, snapshot: Option<Position>, consumed: Consumed) -> Frame {
-    // `Seen` records a position, and `Gone` unregisters the consumer.
-    let item = if let Consumed::UpTo(position) = consumed { Item::Seen(position) } else { Item::Gone };
-    Frame { id: FrameId { writer: Uuid::new_v4(), counter: 0 }, after, checkpoint: snapshot, items: vec![item] }
+    let item = if let Consumed::UpTo(position) = consumed { Item::Progress(position) } else { Item::Unregister };
+    Frame { id: FrameId { writer: Uuid::new_v4(), counter: 0 }, after, previous_snapshot: snapshot, items: vec![item] }
 }
 
 impl NatsLog {
@@ -107,12 +105,12 @@ impl NatsLog {
                 // `Trim` proposes the cut `below` to one lane. The lane rejects it if an ongoing transaction or its
                 // consumer still needs an earlier frame, and the cut then moves back. In an ordinary trim, a lane that
                 // agrees appends a snapshot. Here the response is computed from the loaded state instead.
-                TrimStep::Ask(name, request) => {
+                TrimStep::Send(name, request) => {
                     let (Some(lane), LaneRequest::Trim(below)) = (lanes.get(&name), request) else {
                         return Err(stream_changed_error());
                     };
                     let response = match lane.state.needed_from() {
-                        Some(needed) if needed < below => LaneResponse::Refused(Rejection::NeededFrom(needed)),
+                        Some(needed) if needed < below => LaneResponse::Rejected(Rejection::NeededFrom(needed)),
                         _ => LaneResponse::Trimmable(lane.head.unwrap_or_default()),
                     };
                     trim.handle_response(&response);
@@ -126,7 +124,7 @@ impl NatsLog {
                     }
                     trim.read(&frames)?;
                 }
-                TrimStep::Cut(below) => return Ok(below),
+                TrimStep::Done(below) => return Ok(below),
             }
         }
     }
@@ -135,8 +133,8 @@ impl NatsLog {
     async fn head_and_snapshot(&self, name: &LaneName) -> Result<(Option<Position>, Option<Position>), SinkError> {
         let Some((at, bytes)) = self.last(name).await? else { return Ok((None, None)) };
         let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
-        // A frame either starts with a snapshot, or points to the newest one in its field `checkpoint`.
-        let snapshot = if frame.leading_snapshot().is_some() { Some(at) } else { frame.checkpoint };
+        // A frame either starts with a snapshot, or points to the newest one in its field `previous_snapshot`.
+        let snapshot = if frame.leading_snapshot().is_some() { Some(at) } else { frame.previous_snapshot };
         Ok((Some(at), snapshot))
     }
 
@@ -179,7 +177,7 @@ impl NatsLog {
             if let Note::Base { at, fence } = note
                 && at == position
             {
-                frame.items.insert(0, Item::Checkpoint(LaneState::after_trim(at, fence)));
+                frame.items.insert(0, Item::Snapshot(LaneState::after_trim(at, fence)));
                 *bytes = frame.encode();
             }
         }

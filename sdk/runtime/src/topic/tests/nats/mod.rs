@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use ratified_servers::{Cutter, Nats, tally};
 
 use super::*;
-use crate::topic::nats::{Durability, DurabilityError, NatsLog, NatsTopic};
+use crate::topic::log::nats::{Durability, DurabilityError, NatsLog, NatsTopic};
 
 async fn topic(nats: &Nats, name: &str, durability: Durability) -> Topic {
     let name: NatsTopic = name.parse().unwrap();

@@ -13,7 +13,7 @@ use arrow_array::{
 use arrow_cast::{CastOptions, cast_with_options};
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef};
 use arrow_select::{concat::concat, take::take};
-use ratified_runtime::{Cause, UnknownFields};
+use ratified_runtime::{Cause, author::UnknownFields};
 
 pub(crate) use self::leaves::{STORED_INTERVAL, counts, from_counts};
 use super::{COLUMN_DEFAULT, Origin, to_record_batch};
@@ -26,7 +26,6 @@ use crate::{
 ///
 /// # Errors
 /// A value that its column cannot hold is an error of the record. A type that does not convert is an error of the sink.
-#[doc(hidden)]
 pub fn cast_batch(
     batch: &RecordBatch,
     schema: &SchemaRef,

@@ -10,7 +10,7 @@ use parquet::{
     },
     errors::ParquetError,
 };
-use ratified_runtime::{RecordSize, job::RowFile};
+use ratified_runtime::{RecordSize, spi::RowFile};
 
 use super::{
     footer::{damaged, decode},

@@ -26,9 +26,10 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause, RecordSize,
     job::{
-        DeadLetter, DirectoryPosition, DirectorySource, FileRecord, JobError, JobSource, LagProbe, OnRewrite, OwnFiles,
-        Read, Relocate, Relocation, Replay, Runner, Source, SourceCapabilities, SourceProgress,
+        DeadLetter, DirectoryPosition, DirectorySource, JobError, JobInput, JobSource, OnRewrite, Read, Relocate,
+        Relocation, Source, SourceCapabilities, SourceProgress,
     },
+    spi::{DeadLetterExt as _, FileRecord, JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks},
 };
 
 use self::file::ParquetFile;
@@ -194,12 +195,6 @@ impl ParquetSource {
         Self { files: self.files.index_dir(dir), ..self }
     }
 
-    /// Continues without the rest of one removed file. See [`DirectorySource::accept_loss`].
-    #[must_use]
-    pub fn accept_loss(self, position: &str) -> Self {
-        Self { files: self.files.accept_loss(position), ..self }
-    }
-
     /// The schema of the first readable file's batches. A column that has no type there, because it has only nulls, takes
     /// its type from a later file. This blocks.
     ///
@@ -281,10 +276,6 @@ impl Source for ParquetSource {
         self.files.seek(directory.as_ref()).await
     }
 
-    fn clear_cache(&mut self) {
-        self.files.clear_cache();
-    }
-
     async fn check_position(&mut self, position: Option<&ParquetPosition>) -> Result<(), Cause> {
         let directory = self.directory(position).await?;
         self.files.check_position(directory.as_ref()).await
@@ -308,8 +299,6 @@ impl Source for ParquetSource {
     fn capabilities(&self) -> SourceCapabilities {
         self.files.capabilities()
     }
-
-    ratified_runtime::deprecated_flags!(source);
 
     fn split_records(&mut self, is_split: bool) {
         self.files.split_records(is_split);
@@ -339,14 +328,6 @@ impl Source for ParquetSource {
         self.files.acknowledge(directory).await
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
-        self.files.exclude(own);
-    }
-
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<ParquetPosition>>> {
-        Some(Arc::new(position::Lag(self.files.lag_probe()?)))
-    }
-
     async fn relocate(
         &mut self,
         request: &Relocate,
@@ -360,12 +341,6 @@ impl Source for ParquetSource {
         let mut relocation = Relocation::back(moved.position.map(ParquetPosition::of), moved.effect);
         relocation.repeats = moved.repeats;
         Ok(Some(relocation))
-    }
-
-    async fn can_replay(&mut self, from: Option<&ParquetPosition>, to: &ParquetPosition) -> Result<Replay, Cause> {
-        let from = self.directory(from).await?;
-        let to = self.directory(Some(to)).await?.unwrap_or_default();
-        self.files.can_replay(from.as_ref(), &to).await
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<ParquetRecord, Cause> {
@@ -384,9 +359,33 @@ impl Source for ParquetSource {
         let batch = letter::row(&letter.content, &schema).map_err(|error| Cause::invalid_record(error.to_string()))?;
         Ok(ParquetRecord(Rows::Redriven(batch, letter.position.clone())))
     }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
 }
 
 #[async_trait]
+impl SourceHooks<ParquetPosition> for ParquetSource {
+    fn clear_cache(&mut self) {
+        self.files.clear_cache();
+    }
+
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.files.exclude(own);
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<ParquetPosition>>> {
+        Some(Arc::new(position::Lag(self.files.lag_probe()?)))
+    }
+
+    async fn can_replay(&mut self, from: Option<&ParquetPosition>, to: &ParquetPosition) -> Result<Replay, Cause> {
+        let from = self.directory(from).await?;
+        let to = self.directory(Some(to)).await?.unwrap_or_default();
+        self.files.can_replay(from.as_ref(), &to).await
+    }
+}
+
 impl JobSource for ParquetSource {
     type Source = Self;
     type Value = RecordBatch;
@@ -414,6 +413,13 @@ impl JobSource for ParquetSource {
             .with_format(letter::format(record.batch().schema_ref()))
     }
 
+    fn into_input(self) -> JobInput<Self::Source> {
+        self.hooked()
+    }
+}
+
+#[async_trait]
+impl JobHooks for ParquetSource {
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
         let source = Self { files: self.files.for_job(&job), ..self };
         job.run(source).await

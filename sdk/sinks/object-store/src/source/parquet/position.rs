@@ -9,8 +9,8 @@ use std::{
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
-    author::VersionUpTo,
-    job::{DirectoryPosition, LagProbe, SourceProgress},
+    job::{DirectoryPosition, SourceProgress},
+    spi::{LagProbe, VersionUpTo},
 };
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,10 @@
 //! Writes the rows of an Arrow batch by the rules for serde records.
 
-use ratified_object_store::arrow::{ArrowValue, Origin, array::RecordBatch, data_bytes, schema::DataType};
-use ratified_runtime::{RecordSize, UnknownFields};
+use ratified_object_store::{
+    arrow::{array::RecordBatch, schema::DataType},
+    spi::{ArrowValue, Origin, data_bytes},
+};
+use ratified_runtime::{RecordSize, author::UnknownFields};
 
 use super::{Format, Mapping, fields::Fields, value::Problem};
 use crate::sink::columns::Kind;

@@ -1,6 +1,6 @@
 //! Serializes a struct or map as a row, matching each field to the column of the same name.
 
-use ratified_runtime::{UnknownFields, value::Shape};
+use ratified_runtime::{author::UnknownFields, spi::Shape};
 use serde::{
     Serialize, Serializer,
     ser::{Impossible, SerializeMap, SerializeStruct},

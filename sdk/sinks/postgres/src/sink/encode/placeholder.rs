@@ -1,6 +1,6 @@
 //! Debezium sends a placeholder for a large value that an update has not changed. An upsert leaves such a column as it is.
 
-use ratified_runtime::value::document::{PLACEHOLDER, QUOTED_PLACEHOLDER};
+use ratified_runtime::spi::document::{PLACEHOLDER, QUOTED_PLACEHOLDER};
 
 use crate::sink::{
     table::{Mode, Table},

@@ -12,7 +12,8 @@ use std::{
 
 use ratified_runtime::{
     author::json_line,
-    value::{JsonNumber, SharedText, document::is_json as holds_json, is_rounded_float},
+    spi::{JsonNumber, document::is_json as holds_json, is_rounded_float},
+    value::SharedText,
 };
 use serde::{
     Serialize, Serializer,

@@ -17,7 +17,11 @@ mod writer;
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use ratified_runtime::{Capabilities, Cause, CheckpointHint, Decider, SinkError, TwoPhaseSink};
+use ratified_runtime::{
+    Cause, CheckpointHint, SinkError, TwoPhaseSink,
+    author::Capabilities,
+    spi::{CapabilitiesExt as _, Decider},
+};
 
 pub(crate) use self::notes::{Notes, Request};
 pub(super) use self::target::{check_target, keep_losses};
@@ -281,8 +285,6 @@ impl TwoPhaseSink for MirrorSink {
         // An invalid name is reported when the sink opens.
         self.settings().into_iter().map(Arc::new).fold(capabilities, services::add)
     }
-
-    ratified_runtime::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<MirrorWriter, SinkError> {
         self.open_writer(false).await

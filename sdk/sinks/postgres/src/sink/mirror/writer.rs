@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use futures_util::future::{OptionFuture, join};
 use ratified_runtime::{
     SinkError, SinkWriter, TxnContext,
-    author::{Current, Stage},
+    spi::{Current, Stage, WriterHooks, WriterRecordHooks},
 };
 use tokio_postgres::error::SqlState;
 
@@ -140,19 +140,6 @@ impl SinkWriter for MirrorWriter {
         self.write_borrowed(txn, handle, &mut changes).await
     }
 
-    async fn write_borrowed(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut PostgresHandle,
-        changes: &mut Vec<Change>,
-    ) -> Result<(), SinkError> {
-        let mut connection = self.current.take_open(txn)?;
-        let written = connection.write(changes).await;
-        handle.rows += changes.len() as u64;
-        self.staged_bytes += changes.iter().map(|change| change.bytes() as u64).sum::<u64>();
-        self.store_stage(written.map(|()| Stage::Open(connection)))
-    }
-
     async fn pre_commit(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
         if let Stage::Open(mut connection) = self.current.take(txn)? {
             if let Err(error) = connection.prepare(txn, &mut self.filled).await {
@@ -171,8 +158,34 @@ impl SinkWriter for MirrorWriter {
         }
     }
 
+    fn hooks(&self) -> &dyn WriterHooks {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn WriterRecordHooks<Record = Self::Record, Handle = Self::Handle>> {
+        Some(self)
+    }
+}
+
+impl WriterHooks for MirrorWriter {
     fn staged_bytes(&self) -> u64 {
         self.staged_bytes
+    }
+}
+
+#[async_trait]
+impl WriterRecordHooks for MirrorWriter {
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut PostgresHandle,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), SinkError> {
+        let mut connection = self.current.take_open(txn)?;
+        let written = connection.write(changes).await;
+        handle.rows += changes.len() as u64;
+        self.staged_bytes += changes.iter().map(|change| change.bytes() as u64).sum::<u64>();
+        self.store_stage(written.map(|()| Stage::Open(connection)))
     }
 }
 

@@ -5,6 +5,7 @@ use std::{fs, path::Path};
 use ratified::{
     job::{Command, CommandOptions, DeadLetter, JobBuilder, Relocate, Source},
     prelude::{FileSink, Job, JobExt as _},
+    spi::SourceHooks as _,
 };
 use ratified_postgres::cdc::{CdcSource, Change};
 use ratified_servers::Postgres;

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, fmt::Debug, fs};
 
-use ratified::{Capabilities, Cause, SinkError, TwoPhaseSink, job::Job, sinks::file::FileSink, testkit::MemorySink};
+use ratified::{
+    Cause, SinkError, TwoPhaseSink, author::Capabilities, job::Job, sinks::file::FileSink, spi::CapabilitiesExt as _,
+    testkit::MemorySink,
+};
 use ratified_postgres::{Database, PostgresSink, cdc::Change};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;

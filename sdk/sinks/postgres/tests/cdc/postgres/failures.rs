@@ -1,7 +1,7 @@
 //! Failures of the slot, the server and the connection.
 
 use ratified::job::{Relocate, Source};
-use ratified_postgres::cdc::CdcPosition;
+use ratified_postgres::spi::CdcPosition;
 use ratified_servers::{Cutter, cutter::Side};
 
 use super::reader::*;

@@ -8,7 +8,8 @@ use ratified::{
 };
 use ratified_postgres::{
     Database,
-    cdc::{CdcPosition, CdcSource, Change},
+    cdc::{CdcSource, Change},
+    spi::CdcPosition,
 };
 use ratified_servers::Postgres;
 

@@ -2,7 +2,10 @@
 
 use std::{net::TcpListener, time::Duration};
 
-use ratified::job::{Job, JobBuilder, Source};
+use ratified::{
+    job::{Job, JobBuilder, Source},
+    spi::SourceHooks as _,
+};
 use ratified_postgres::{Database, MirrorSink, cdc::CdcSource};
 use ratified_servers::{Cutter, Postgres, cutter::Side};
 

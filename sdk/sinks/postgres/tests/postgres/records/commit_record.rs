@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use ratified::{JobSink, Point, RuntimeError};
+use ratified::{JobSink, RuntimeError, spi::Point};
 use ratified_servers::proxy::Relay;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use ratified::{SinkError, SinkWriter, TxnContext, sinks::composite::Composite};
-use ratified_postgres::{PostgresCommitter, PostgresHandle, PostgresWriter};
+use ratified_postgres::spi::{PostgresCommitter, PostgresHandle, PostgresTuning as _, PostgresWriter};
 
 use super::*;
 use crate::site::STAGINGS;

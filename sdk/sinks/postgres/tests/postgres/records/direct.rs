@@ -8,8 +8,8 @@ use std::sync::{
 
 use futures_util::future::join;
 use ratified::{
-    Point,
     job::{DeadLetterBudget, JobBuilder},
+    spi::Point,
 };
 use ratified_postgres::PostgresSource;
 use ratified_servers::postgres::JOB_ROLE;

@@ -7,6 +7,7 @@ use ratified::sinks::{
     composite::Composite,
     file::{FileSink, read_target},
 };
+use ratified_postgres::spi::PostgresTuning as _;
 
 use super::*;
 

@@ -1,7 +1,8 @@
 //! Upserts, deletes and inserts that ignore existing keys.
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use ratified::{SinkWriter, sinks::composite::Composite};
+use ratified::{SinkWriter, sinks::composite::Composite, spi::WriterRecordHooks as _};
+use ratified_postgres::spi::PostgresTuning as _;
 use serde_json::{Value, json};
 
 use super::*;
@@ -267,7 +268,7 @@ async fn a_change_that_a_trigger_skips_is_a_dead_letter_and_a_change_without_eff
     let by_version = "(locked,5,3) (new,1,6) (old,5,1) (old,5,2) (old,5,4)";
     let ignored = "(late,1,8) (locked,5,3) (new,1,6) (old,5,1) (old,5,2)";
     let mut shop = Shop::start().await;
-    let sink = |shop: &Shop| upserts(shop).unknown_fields(ratified::UnknownFields::Ignore);
+    let sink = |shop: &Shop| upserts(shop).unknown_fields(ratified::author::UnknownFields::Ignore);
     for (change, sink, letters, rows) in [
         ("", sink(&shop), 3, by_arrival),
         ("", sink(&shop).allow_skipped_rows(true), 0, by_arrival),

@@ -3,9 +3,9 @@
 use std::{fs, sync::Arc};
 
 use ratified::{
-    Point,
     job::{Command, CommandOptions, JobBuilder, JsonLinesSource},
     prelude::FileSink,
+    spi::Point,
 };
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Serde records for several tables in one transaction.
 
-use ratified::UnknownFields;
+use ratified::author::UnknownFields;
 use serde_json::{Value, json};
 
 use super::*;

@@ -11,7 +11,7 @@ use std::{
 
 use rand::{SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use ratified::job::DeadLetterBudget;
-use ratified_postgres::PostgresSource;
+use ratified_postgres::{PostgresSource, spi::PostgresTuning as _};
 use ratified_servers::proxy::{Meter, Piece, Relay, Side};
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Fields that the table has no column for.
 
-use ratified::UnknownFields;
+use ratified::author::UnknownFields;
 use serde_json::{Value, json};
 
 use super::*;

@@ -3,9 +3,10 @@
 use std::{fs, time::Duration};
 
 use ratified::{
-    job::{Command, IntoSink as _, Jobs, SinkContext},
+    job::{Command, IntoSink as _, Jobs},
     prelude::*,
     sinks::composite::Composite,
+    spi::SinkContext,
 };
 
 use super::site::{Kind, LEDGER, Site, Target, assert_stops, execute};

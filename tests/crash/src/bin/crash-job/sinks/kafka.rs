@@ -2,7 +2,7 @@
 
 use ratified::BoxError;
 use ratified_crash::job::{KafkaMode, Row, Workload};
-use ratified_kafka::{Brokers, KafkaJsonSink, KafkaSink};
+use ratified_kafka::{Brokers, KafkaSink, KafkaTypedSink};
 
 /// The Kafka sink sends staged rows before `pre_commit` once it holds this many bytes.
 const KAFKA_PIECE_BYTES: usize = 256 * 1024;
@@ -12,7 +12,7 @@ pub(super) fn sink(
     part: &'static str,
     brokers: &str,
     mode: KafkaMode,
-) -> Result<KafkaJsonSink<Row>, BoxError> {
+) -> Result<KafkaTypedSink<Row>, BoxError> {
     use ratified_kafka::Staging::{Directory, Topic};
     let staging = match mode {
         KafkaMode::Direct => None,

@@ -7,8 +7,8 @@
 //! Each connection passes through a [`Cutter`], a TCP proxy that injects the faults. A coordinator has one for its
 //! incoming requests (`proxy`), and one for each etcd member (`etcd_links`).
 
-use ratified::protocol::HOPS_HEADER;
 use ratified_drill::CrashTestError;
+use ratified_protocol::HOPS_HEADER;
 use ratified_servers::{Cutter, cutter::Side};
 
 use crate::model::{Cluster, Node, Prober};

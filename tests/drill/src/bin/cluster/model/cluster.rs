@@ -10,8 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::protocol::ClusterAnswer;
 use ratified_drill::{CrashTestError, SeededRng, other_error};
+use ratified_protocol::ClusterResponse;
 use ratified_servers::{Cutter, Etcd};
 use tokio::runtime::Handle;
 
@@ -149,36 +149,36 @@ fn poll_until_some<T>(
 }
 
 /// Returns whether the cluster has converged. `views` has each coordinator's response to `GET /v1/cluster`.
-fn is_converged(views: &[ClusterAnswer], urls: &[String]) -> bool {
-    let is_complete = |view: &ClusterAnswer| {
+fn is_converged(views: &[ClusterResponse], urls: &[String]) -> bool {
+    let is_complete = |view: &ClusterResponse| {
         let is_member = |url: &String| view.members.iter().any(|member| member.url == *url && !member.leaving);
         let all_owned = view.owners.iter().all(|owner| owner.url.as_ref().is_some_and(|url| urls.contains(url)));
         view.members.len() == urls.len() && urls.iter().all(is_member) && all_owned
     };
     // `loads` counts how often the partition has been taken over, like a Kafka partition's leader epoch. A coordinator
     // that has missed a takeover reports a lower count, so the views agree if they all have the same counts.
-    let load_counts = |view: &ClusterAnswer| view.owners.iter().map(|owner| owner.loads).collect::<Vec<_>>();
+    let load_counts = |view: &ClusterResponse| view.owners.iter().map(|owner| owner.load_count).collect::<Vec<_>>();
     let distinct_counts: BTreeSet<_> = views.iter().map(load_counts).collect();
     views.iter().all(is_complete) && distinct_counts.len() <= 1
 }
 
 #[cfg(test)]
 mod tests {
-    use ratified::protocol::{Member, PartitionOwner, PartitionState};
+    use ratified_protocol::{Member, PartitionOwner, PartitionState};
 
     use super::*;
 
     /// Builds a view. `members` has the coordinators' URLs. `owners` has one pair for each partition: its owner's URL
     /// (empty if it has no owner), and how often it has been taken over.
-    fn view(members: &[&str], owners: &[(&str, u64)]) -> ClusterAnswer {
+    fn view(members: &[&str], owners: &[(&str, u64)]) -> ClusterResponse {
         let member = |url: &&str| Member::new(uuid::Uuid::nil(), (*url).to_owned(), String::new());
-        let owner = |(url, loads): &(&str, u64)| {
-            // `is_converged` ignores the partition number (0) here, and the first two arguments of `ClusterAnswer`.
-            let mut owner = PartitionOwner::new(0, PartitionState::Held, *loads);
+        let owner = |(url, load_count): &(&str, u64)| {
+            // `is_converged` ignores the partition number (0) here, and the first two arguments of `ClusterResponse`.
+            let mut owner = PartitionOwner::new(0, PartitionState::Held, *load_count);
             owner.url = Some((*url).to_owned()).filter(|url| !url.is_empty());
             owner
         };
-        ClusterAnswer::new(None, 2, members.iter().map(member).collect(), owners.iter().map(owner).collect())
+        ClusterResponse::new(None, 2, members.iter().map(member).collect(), owners.iter().map(owner).collect())
     }
 
     #[test]

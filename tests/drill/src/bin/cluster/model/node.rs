@@ -15,9 +15,10 @@ use std::{
 };
 
 use clap::Args;
-use ratified::{ApiOptions, CoordinatorApi, RetryDelays, protocol::ClusterAnswer};
-use ratified_coordinator::{Coordinator, Sources};
+use ratified::{ApiOptions, CoordinatorApi, spi::RetryDelays};
+use ratified_coordinator::{Coordinator, spi::Sources};
 use ratified_drill::{CrashTestError, other_error};
+use ratified_protocol::ClusterResponse;
 use ratified_servers::{
     Cutter, Etcd,
     clock::FakeClock,
@@ -179,7 +180,7 @@ impl Node {
     }
 
     /// Returns the members and partition owners that this coordinator reports, or `None` if the request fails.
-    pub(crate) fn cluster_view(&self, runtime: &Handle) -> Option<ClusterAnswer> {
+    pub(crate) fn cluster_view(&self, runtime: &Handle) -> Option<ClusterResponse> {
         runtime.block_on(self.api.cluster()).ok()
     }
 

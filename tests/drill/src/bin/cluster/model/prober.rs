@@ -17,9 +17,10 @@ use std::{
 
 use ratified::{
     ApiError, Cause, ClientName, CoordinatorApi, TxnId,
-    protocol::{BeginRequest, CommitRequest, Epoch, Incarnation, OpenRequest},
+    protocol::{BeginRequest, CommitRequest, Epoch, OpenRequest},
 };
 use ratified_drill::{CrashTestError, other_error};
+use ratified_protocol::Incarnation;
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 use uuid::Uuid;
 
@@ -203,6 +204,6 @@ async fn open(api: &CoordinatorApi, client: &ClientName) -> Result<Epoch, ApiErr
     // The incarnation is a random id of this attempt to open, by which the coordinator recognises a retry.
     let incarnation = Incarnation::new(Uuid::new_v4());
     // `create` registers the client if the coordinator does not know it yet.
-    let request = OpenRequest { incarnation, owner: None, create: true, generation: None };
+    let request = OpenRequest { incarnation, owner: None, create: true, generation: None, if_epoch: None };
     Ok(api.open(client, &request).await?.epoch)
 }

@@ -8,12 +8,14 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use earthquakes::{Catalogue, CatalogueError, Reject, Row, job::CatalogueSource};
-use ratified::job::{DeadLetter, JobError, JobSource, Runner};
+use ratified::{
+    job::{DeadLetter, JobError, JobInput, JobSource},
+    spi::Runner,
+};
 
 /// The example's source, adapted so that a rejected line becomes a dead letter instead of an output row.
 pub(crate) struct EventSource(pub(crate) CatalogueSource);
 
-#[async_trait]
 impl JobSource for EventSource {
     type Source = CatalogueSource;
     type Value = Row;
@@ -38,9 +40,8 @@ impl JobSource for EventSource {
         DeadLetter::new("", format!("{row:?}"), reason)
     }
 
-    /// Hands the example's source to the SDK's `Runner`, which runs the job on it.
-    async fn run(self, job: Runner<CatalogueSource>) -> Result<(), JobError> {
-        job.run(self.0).await
+    fn into_input(self) -> JobInput<Self::Source> {
+        JobInput::new(self.0)
     }
 }
 

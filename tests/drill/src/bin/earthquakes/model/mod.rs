@@ -13,10 +13,7 @@ use std::{
 
 use clap::Args;
 use earthquakes::{Position, Tally, job};
-use ratified::{
-    job::Job,
-    sinks::file::{FileSink, FileStep},
-};
+use ratified::{job::Job, sinks::file::FileSink, spi::FileStep};
 use ratified_drill::CommonArgs;
 
 use self::dead_letters::EventSource;

@@ -10,7 +10,7 @@ pub(crate) mod malformed_input;
 use std::time::Duration;
 
 use ratified_drill::{Fault, InstrumentedJob, KillPoint, KillTargets};
-use ratified_postgres::PostgresStep;
+use ratified_postgres::spi::PostgresStep;
 
 // The job prepares, and later commits, first in PostgreSQL and then in the object store ("the store"). These two kill
 // points lie in between: `HALF_STAGED` during the prepare, and `HALF_VISIBLE` during the commit.

@@ -11,12 +11,14 @@
 
 use async_trait::async_trait;
 use orders::{Basket, OrderSource, Reject, SchemaName, TableRow, Unit};
-use ratified::job::{DeadLetter, JobError, JobSource, Runner};
+use ratified::{
+    job::{DeadLetter, JobError, JobInput, JobSource},
+    spi::Runner,
+};
 
 /// The example's source, adapted so that a basket's dead letter has the number of its first line.
 pub(crate) struct BasketSource(pub(crate) OrderSource);
 
-#[async_trait]
 impl JobSource for BasketSource {
     type Source = OrderSource;
     type Value = Unit;
@@ -37,9 +39,8 @@ impl JobSource for BasketSource {
         DeadLetter::new(format!("line {line}"), format!("{unit:?}"), reason).with_line(line)
     }
 
-    /// Hands the example's source to the SDK's `Runner`, which runs the job on it.
-    async fn run(self, job: Runner<OrderSource>) -> Result<(), JobError> {
-        job.run(self.0).await
+    fn into_input(self) -> JobInput<Self::Source> {
+        JobInput::new(self.0)
     }
 }
 

@@ -20,7 +20,6 @@ use crate::error::Cause;
 pub const MAX_BUCKET_OBJECTS: usize = 1_000_000;
 
 /// The requests of a directory source to a bucket. Mark an outage or throttling with [`Cause::temporary`].
-#[doc(hidden)]
 #[async_trait]
 pub trait Bucket: Send + Sync + 'static {
     /// Visits the objects at any depth below a folder, until `visit` returns `false`. Returns the keys that the client lists
@@ -47,7 +46,6 @@ pub trait Bucket: Send + Sync + 'static {
 }
 
 /// An object as a listing shows it.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct BucketObject {
     /// The whole key.

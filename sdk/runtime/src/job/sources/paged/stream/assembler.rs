@@ -10,7 +10,7 @@ use super::{
     position::{Group, StreamPosition},
 };
 use crate::{
-    error::Cause,
+    error::{Cause, CauseExt as _},
     job::sources::paged::{
         DEFAULT_PAGE_BYTES, Page, PagedRecord,
         cursor::{PageName, json, shown},

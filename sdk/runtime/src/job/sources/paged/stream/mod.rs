@@ -33,7 +33,8 @@ use super::{
     parts::Parts,
 };
 use crate::{
-    error::{BoxError, Cause},
+    connector::SourceHooks,
+    error::{BoxError, Cause, CauseExt as _},
     job::{DeadLetter, LagProbe, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
 };
 
@@ -406,10 +407,6 @@ where
         }
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
-        self.parts.splits = own.splits_pages;
-    }
-
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities::default()
             .bounded(self.assembler.is_finite)
@@ -422,33 +419,12 @@ where
         Some(record.clone())
     }
 
-    fn disconnect(&mut self) {
-        self.connection.close();
-        self.assembler.disconnect();
-    }
-
-    fn clear_cache(&mut self) {
-        self.kept = Kept::new();
-        self.error = None;
-        self.has_ended = false;
-        self.connection.forget_outage();
-        self.lag.clear();
-    }
-
     fn progress(&self) -> SourceProgress {
         self.lag.progress().bytes_read(self.bytes_read)
     }
 
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<StreamPosition<C>>>> {
-        Some(self.lag.clone())
-    }
-
     fn describe(&self, position: &StreamPosition<C>) -> String {
         position.to_string()
-    }
-
-    fn describe_in_full(&self, position: &StreamPosition<C>) -> String {
-        unshortened(position, position.cursor())
     }
 
     async fn acknowledge(&mut self, position: &StreamPosition<C>) -> Result<(), Cause> {
@@ -466,5 +442,40 @@ where
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<PagedRecord<R>, Cause> {
         PagedRecord::of_letter(letter)
+    }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+}
+
+impl<R, C> SourceHooks<StreamPosition<C>> for StreamSource<R, C>
+where
+    R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
+    C: Clone + Serialize + DeserializeOwned + PartialEq + fmt::Debug + Send + Sync + 'static,
+{
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.parts.splits = own.splits_pages;
+    }
+
+    fn disconnect(&mut self) {
+        self.connection.close();
+        self.assembler.disconnect();
+    }
+
+    fn clear_cache(&mut self) {
+        self.kept = Kept::new();
+        self.error = None;
+        self.has_ended = false;
+        self.connection.forget_outage();
+        self.lag.clear();
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<StreamPosition<C>>>> {
+        Some(self.lag.clone())
+    }
+
+    fn describe_in_full(&self, position: &StreamPosition<C>) -> Option<String> {
+        Some(unshortened(position, position.cursor()))
     }
 }

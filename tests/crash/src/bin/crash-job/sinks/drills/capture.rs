@@ -3,8 +3,9 @@
 use ratified::{BoxError, Cause, job::Job, sinks::composite::Composite};
 use ratified_crash::job::{LETTERS, OUT, PostgresMode, Workload};
 use ratified_postgres::{
-    CopyRow, Database, MirrorSink, PgRecord, PostgresSink, PostgresStep, Table,
+    CopyRow, Database, MirrorSink, PgRecord, PostgresSink, Table,
     cdc::{CdcSource, Change, Operation, Value},
+    spi::PostgresStep,
 };
 use tokio::sync::watch;
 

@@ -1,0 +1,90 @@
+//! The hooks of a sink with atomic transactions.
+
+use async_trait::async_trait;
+
+use crate::{
+    connector::direct::{CommittedPosition, DirectSink},
+    error::SinkError,
+};
+
+/// See [`DirectSink::hooks`].
+#[async_trait]
+pub trait DirectHooks: DirectSink {
+    /// Looks up facts that [`capabilities`](DirectSink::capabilities) reports from then on, such as the name under which a target was
+    /// recorded. It is called before a client is opened or inspected, and must write nothing. The default does nothing.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried.
+    async fn resolve_targets(&self) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    /// Like [`begin`](DirectSink::begin), for the transaction whose commit decides a checkpoint. The sink may add the objects of
+    /// [`StateStore::put_for_commit`](crate::job::StateStore::put_for_commit) to it. The default calls `begin`.
+    ///
+    /// # Errors
+    /// As for `begin`.
+    async fn begin_deciding(&self, key: &str) -> Result<Self::Transaction, SinkError> {
+        self.begin(key).await
+    }
+
+    /// Like [`begin_deciding`](Self::begin_deciding), on condition that the marker still has this value and the target this
+    /// [id](DirectSink::target_id). A sink that checks both while it begins saves two reads per commit.
+    ///
+    /// Return `None` if either differs, or after any error. The SDK then reads them, and calls `begin_deciding`. That is the default.
+    async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<Self::Transaction> {
+        let _ = (key, marker, target_id);
+        None
+    }
+
+    /// Reports the position from which a deciding transaction continues, before its first write. It is called only if
+    /// the sink [tracks the position](crate::spi::CapabilitiesExt::tracks_position). The default does nothing.
+    fn begins_at(&self, transaction: &mut Self::Transaction, position: &CommittedPosition) {
+        let _ = (transaction, position);
+    }
+
+    /// Like [`target_id`](DirectSink::target_id), for a sink that keeps that id with the marker of this key. It is called after
+    /// [`marker`](DirectSink::marker). The default calls `target_id`.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried.
+    async fn target_id_for(&self, key: &str) -> Result<Option<String>, SinkError> {
+        let _ = key;
+        self.target_id().await
+    }
+
+    /// Whether an earlier [`target_id`](DirectSink::target_id) is that of a table which the program no longer names. The job then
+    /// continues in the present table, instead of reporting it as recreated. Default: `false`.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried.
+    async fn is_other_target(&self, id: &str) -> Result<bool, SinkError> {
+        let _ = id;
+        Ok(false)
+    }
+
+    /// Removes a marker that the `reset` command has emptied, with whatever retains it. The default does nothing.
+    ///
+    /// # Errors
+    /// The command fails, and can be repeated.
+    async fn remove_marker(&self, key: &str) -> Result<(), SinkError> {
+        let _ = key;
+        Ok(())
+    }
+}
+
+/// Calls [`DirectHooks::begin_deciding`], or its default for a sink without hooks.
+pub(crate) async fn begin_deciding<S: DirectSink>(sink: &S, key: &str) -> Result<S::Transaction, SinkError> {
+    match sink.hooks() {
+        Some(hooks) => hooks.begin_deciding(key).await,
+        None => sink.begin(key).await,
+    }
+}
+
+/// Calls [`DirectHooks::target_id_for`], or its default for a sink without hooks.
+pub(crate) async fn target_id(sink: &impl DirectSink, key: &str) -> Result<Option<String>, SinkError> {
+    match sink.hooks() {
+        Some(hooks) => hooks.target_id_for(key).await,
+        None => sink.target_id().await,
+    }
+}
