@@ -151,9 +151,9 @@ pub mod engine {
 pub mod protocol {
     #[doc(inline)]
     pub use ratified_protocol::{
-        AbortRequest, AcceptRequest, BeginRequest, ClientItem, ClientName, Code, CommitRequest, EndReason, Epoch,
-        Generation, IdError, List, MaybeKnown, OpenRequest, OpenResponse, Outcome, ParticipantName, Payload,
-        PrepareRequest, Problem, ShortText, TimeoutMs, Txn, TxnId, TxnState, Verdict,
+        AbortRequest, AcceptRequest, BeginRequest, Check, ClientItem, ClientName, Code, CommitRequest, EndReason,
+        Epoch, Generation, IdError, Labels, List, MaybeKnown, Outcome, ParticipantName, Payload, PrepareRequest,
+        Problem, ShortText, TimeoutMs, Txn, TxnId, TxnState, Verdict,
     };
     #[doc(inline)]
     pub use ratified_runtime::{ApiError, ApiOptions, ClientQuery, CoordinatorApi, TxnQuery};

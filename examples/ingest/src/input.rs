@@ -8,9 +8,9 @@ use std::{
 
 use anyhow::{Result, anyhow, bail};
 use ratified::{
+    author::escaped,
     job::{BatchFormat, FilePosition, FileSource, FileSourceError, JobError, OnRewrite, Read, Source, TextEncoding},
     prelude::*,
-    spi::escaped,
 };
 
 use crate::{

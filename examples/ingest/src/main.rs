@@ -202,5 +202,5 @@ async fn plan<S: TwoPhaseSink>(
 
 /// Prints a line. It ignores a closed pipe, so that the load continues.
 fn report(line: &str) {
-    let _ = writeln!(std::io::stdout(), "{}", ratified::spi::escaped(line));
+    let _ = writeln!(std::io::stdout(), "{}", ratified::author::escaped(line));
 }

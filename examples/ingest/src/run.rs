@@ -137,7 +137,7 @@ impl Run<'_> {
                 shown.set_message(format!("{} records", progress.rows_in));
                 shown.set_position((progress.fraction().unwrap_or(0.0) * 1000.0) as u64);
                 if shown.is_hidden() && progress.elapsed.as_secs() >= next_line {
-                    eprintln!("{}% {}", shown.position() / 10, ratified::spi::escaped(shown.message()));
+                    eprintln!("{}% {}", shown.position() / 10, ratified::author::escaped(shown.message()));
                     next_line = progress.elapsed.as_secs() + 5;
                 }
             });

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use ratified_runtime::{ApiError, BackupError};
+use ratified_runtime::{ApiError, spi::BackupError};
 
 /// The exit codes. Scripts rely on them, and `ratify --help` lists them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -71,10 +71,7 @@ pub mod sinks {
 pub use ratified_protocol::{CheckpointId, ClientName, Epoch, Outcome, TxnId, TxnState};
 
 pub use self::{
-    api::{
-        ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, Credential, DryRun, EventQuery,
-        ParticipantQuery, StuckQuery, Tls, TxnQuery, install_tls_provider,
-    },
+    api::{ApiOptions, ClientQuery, CoordinatorApi, Credential, Tls, TxnQuery, install_tls_provider},
     client::{
         AbortedTxn, Client, ClientBuilder, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered, TxnError,
         TxnOutcome,
@@ -90,5 +87,4 @@ pub use self::{
     error::{ApiError, BoxError, Cause, ErrorScope, SinkError},
     pending::FileStore,
     sink::{EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, SinkBuilder},
-    store_identity::StoreIdentity,
 };

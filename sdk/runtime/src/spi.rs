@@ -12,8 +12,10 @@ pub use crate::topic::{
     log::{AppendError, Bounds, Consumed, LaneName, ReadFrame},
     sink::{TopicCommitter, TopicHandle, TopicWriter},
 };
+#[cfg(feature = "simulation")]
+pub use crate::{api::connection::transport, commit::decide, pending::inspect};
 pub use crate::{
-    api::Tracer,
+    api::{AuditStart, Backup, BackupError, DryRun, EventQuery, ParticipantQuery, StuckQuery, Tracer},
     backoff::RetryDelays,
     commit::{Action, EarlierDestination, EngineDriven, Interruption, Point, metrics},
     connector::{
@@ -74,8 +76,8 @@ pub use crate::{
     pending::{
         MAX_HANDLE_BYTES, MAX_PENDING_ENTRIES, MemoryStore, PendingContents, PendingError, PendingLog, PendingStore,
     },
-    redact::escaped,
     sink::SelfCheckpointing,
+    store_identity::StoreIdentity,
     value::{
         attempts::{LongNumbers, with_long_numbers},
         fixed::has_fixed_fields,
@@ -85,8 +87,6 @@ pub use crate::{
         shape::Shape,
     },
 };
-#[cfg(feature = "simulation")]
-pub use crate::{api::connection::transport, commit::decide, pending::inspect};
 #[cfg(feature = "testkit")]
 pub use crate::{
     job::builder::testing::{JobOutput, check_job_with},

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ratified::{
     ApiError, ApiOptions, ClientName, CoordinatorApi, Outcome, TxnId, TxnState,
-    protocol::{AbortRequest, BeginRequest, Code, CommitRequest, OpenRequest, Payload, PrepareRequest},
+    protocol::{AbortRequest, BeginRequest, Code, CommitRequest, Payload, PrepareRequest},
 };
-use ratified_protocol::{Incarnation, ParticipantSet};
+use ratified_protocol::{Incarnation, OpenRequest, ParticipantSet};
 use support::World;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -6,10 +6,10 @@ use crate::support;
 use ratified::{
     CheckpointId, EngineSink, Epoch, RuntimeError, SinkError, Snapshot, TxnState,
     pending::FileStore,
-    protocol::{Generation, OpenRequest, ShortText, TimeoutMs},
+    protocol::{Generation, ShortText, TimeoutMs},
     testkit::{CoordinatorProxy, NetworkFault},
 };
-use ratified_protocol::Incarnation;
+use ratified_protocol::{Incarnation, OpenRequest};
 use support::{World, api_at, checkpoint, client, completed, name, sink::TestSink};
 
 fn text(text: &str) -> ShortText {

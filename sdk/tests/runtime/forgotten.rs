@@ -5,10 +5,10 @@
 use ratified::{
     EngineSinkBuilder, JobSinkBuilder, RuntimeError,
     job::{Command, CommandOptions, SeekTarget},
-    protocol::{ClientQuery, OpenRequest},
+    protocol::ClientQuery,
     testkit::MemorySink,
 };
-use ratified_protocol::{ForgetRequest, Incarnation};
+use ratified_protocol::{ForgetRequest, Incarnation, OpenRequest};
 use uuid::Uuid;
 
 use crate::support::{World, checkpoint, client, completed, name, reason, site::Site};

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use ratified::{
     CoordinatorApi, TxnId, TxnState,
-    protocol::{BeginRequest, Code, Epoch, OpenRequest, PrepareRequest, ShortText},
+    protocol::{BeginRequest, Code, Epoch, PrepareRequest, ShortText},
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
 use ratified_protocol::{
-    ChoiceKind, ForgetRequest, Incarnation, OperatorActionKind, ReinstateRequest, Resolution, ResolveRequest,
-    RetireRequest, SubjectState, WaitsForKind,
+    ChoiceKind, ForgetRequest, Incarnation, OpenRequest, OperatorActionKind, ReinstateRequest, Resolution,
+    ResolveRequest, RetireRequest, SubjectState, WaitsForKind,
 };
-use ratified_runtime::{AuditStart, EventQuery, ParticipantQuery, StuckQuery};
+use ratified_runtime::spi::{AuditStart, EventQuery, ParticipantQuery, StuckQuery};
 use uuid::Uuid;
 
 fn reason() -> ShortText {

@@ -12,10 +12,10 @@ use ratified::{
         LostPolicy,
         participant::{Branch, Participant, ParticipantBuilder, ParticipantError},
     },
-    protocol::{BeginRequest, Code, CommitRequest, OpenRequest},
+    protocol::{BeginRequest, Code, CommitRequest},
     spi::{MAX_PENDING_ENTRIES, MemoryStore, ParticipantTuning as _},
 };
-use ratified_protocol::{EpochRequest, Incarnation};
+use ratified_protocol::{EpochRequest, Incarnation, OpenRequest};
 use support::{World, copy_dir, log_of, sink::TestSink};
 use uuid::Uuid;
 

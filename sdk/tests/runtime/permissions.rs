@@ -8,10 +8,10 @@ use std::{fs, path::PathBuf, time::Duration};
 use ratified::{
     ApiError, ApiOptions, Client, ClientName, CoordinatorApi, Credential, RuntimeError, TxnId,
     client::Tls,
-    protocol::{BeginRequest, Code, OpenRequest},
+    protocol::{BeginRequest, Code},
 };
 use ratified_coordinator::{ClientAuth, issue_token};
-use ratified_protocol::Incarnation;
+use ratified_protocol::{Incarnation, OpenRequest};
 use ratified_servers::Authority;
 use support::{World, name};
 use tempfile::TempDir;

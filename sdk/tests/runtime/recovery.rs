@@ -12,12 +12,12 @@ use ratified::{
     CheckpointId, CoordinatorApi, Epoch, Mode, Outcome, RuntimeError, SinkError, Snapshot, TxnState,
     engine::UnnamedPolicy,
     pending::FileStore,
-    protocol::{BeginRequest, Code, OpenRequest, PrepareRequest},
+    protocol::{BeginRequest, Code, PrepareRequest},
     spi::{MemoryStore, PendingStore, Point},
 };
 use ratified_protocol::{
-    BatchItem, BatchOp, BatchRequest, EpochRequest, ForgetRequest, Incarnation, ReinstateRequest, Resolution,
-    ResolveRequest, RetireRequest,
+    BatchItem, BatchOp, BatchRequest, EpochRequest, ForgetRequest, Incarnation, OpenRequest, ReinstateRequest,
+    Resolution, ResolveRequest, RetireRequest,
 };
 use support::{
     World, checkpoint, client, completed, log_of, name, one_committed_one_prepared, one_committed_one_prepared_with,

@@ -10,11 +10,11 @@ use std::sync::{
 
 use ratified::{
     ClientName, EngineSinkBuilder, JobSink, RuntimeError, SinkError, Snapshot, TxnState,
-    protocol::{BeginRequest, CommitRequest, OpenRequest, Payload, PrepareRequest},
+    protocol::{BeginRequest, CommitRequest, Payload, PrepareRequest},
     spi::Point,
     testkit::{CoordinatorProxy, NetworkFault},
 };
-use ratified_protocol::Incarnation;
+use ratified_protocol::{Incarnation, OpenRequest};
 use support::{QUICK_FAULTS, World, api_at, sink::TestSink};
 
 fn split() -> ClientName {

@@ -7,11 +7,10 @@ use std::{net::SocketAddr, time::Duration};
 
 use ratified::{
     ApiOptions, CoordinatorApi,
-    protocol::OpenRequest,
     spi::RetryDelays,
     testkit::{CoordinatorProxy, NetworkFault},
 };
-use ratified_protocol::Incarnation;
+use ratified_protocol::{Incarnation, OpenRequest};
 use ratified_servers::{Cutter, process::reserved_port};
 use support::{World, checkpoint, client, completed, name};
 use tokio::net::TcpListener;

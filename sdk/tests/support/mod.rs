@@ -145,7 +145,7 @@ impl World {
         states
     }
 
-    pub(crate) async fn client_store_id(&self) -> Option<ratified_runtime::StoreIdentity> {
+    pub(crate) async fn client_store_id(&self) -> Option<ratified_runtime::spi::StoreIdentity> {
         let api = self.api();
         api.version().await.unwrap();
         api.known_store()

@@ -10,14 +10,14 @@ use std::{fs::File, process::Stdio, time::Duration};
 
 use ratified::{
     ApiOptions, ClientName, CoordinatorApi, Epoch, Outcome, TxnId, TxnState,
-    protocol::{BeginRequest, CommitRequest, OpenRequest, ParticipantName},
+    protocol::{BeginRequest, CommitRequest, ParticipantName},
     spi::RetryDelays,
 };
 use ratified_crash::{
     check::check_exactly_once,
     job::{Api, JobSpec},
 };
-use ratified_protocol::{EpochRequest, Incarnation, RetireRequest};
+use ratified_protocol::{EpochRequest, Incarnation, OpenRequest, RetireRequest};
 use ratified_tests::{
     config::Config,
     poll,

@@ -4,7 +4,7 @@
 //! action's subject, such as a transaction.
 
 use ratified_protocol::{AuditActor, AuditItem, Escaped, Subject};
-use ratified_runtime::{AuditStart, CoordinatorApi};
+use ratified_runtime::{CoordinatorApi, spi::AuditStart};
 use tokio::time::sleep;
 
 use crate::{

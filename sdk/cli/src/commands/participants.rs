@@ -4,7 +4,7 @@
 //! it. The transaction stays unfinished until that acknowledgement arrives.
 
 use ratified_protocol::{List, ParticipantItem};
-use ratified_runtime::{CoordinatorApi, ParticipantQuery};
+use ratified_runtime::{CoordinatorApi, spi::ParticipantQuery};
 
 use crate::{
     failure::Failure,

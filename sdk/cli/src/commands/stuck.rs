@@ -11,7 +11,7 @@
 use std::{fmt::Write as _, time::Duration};
 
 use ratified_protocol::{Choice, ChoiceKind, Escaped, List, StuckItem, WaitsForKind};
-use ratified_runtime::{ClientName, CoordinatorApi, StuckQuery, TxnId};
+use ratified_runtime::{ClientName, CoordinatorApi, TxnId, spi::StuckQuery};
 
 use crate::{
     args::StuckArgs,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ratified_protocol::EventItem;
-use ratified_runtime::{CoordinatorApi, EventQuery};
+use ratified_runtime::{CoordinatorApi, spi::EventQuery};
 
 use crate::{
     failure::Failure,

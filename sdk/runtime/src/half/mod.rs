@@ -12,7 +12,7 @@
 //!
 //! ```no_run
 //! # use ratified::{CoordinatorApi, half::HalfMessages, protocol::Verdict, sinks::file::FileSink};
-//! # use ratified_protocol::Check;
+//! # use ratified::protocol::Check;
 //! # async fn charge(message: ratified::TxnId) -> Result<(), std::io::Error> { Ok(()) }
 //! # async fn was_charged(message: ratified::TxnId) -> Result<Verdict, std::io::Error> { Ok(Verdict::Unknown) }
 //! # async fn pay() -> Result<(), Box<dyn std::error::Error>> {

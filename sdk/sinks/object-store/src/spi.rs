@@ -15,7 +15,10 @@ pub use crate::{
     shown::{excerpt, listed, quoted},
     source::{ParquetPosition, ParquetRecord},
 };
-pub use crate::{backend::ObjectStep, errors::failed as store_error, handle::ObjectHandle};
+pub use crate::{
+    backend::ObjectStep, committer::ObjectCommitter, errors::failed as store_error, handle::ObjectHandle,
+    writer::ObjectWriter,
+};
 
 /// Like [`to_record_batch`](crate::arrow::to_record_batch), with a policy for fields without a column. Under `UnknownFields::Add`, a field for which a
 /// column can be added is an error of the sink.

@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    ClientName, StoreIdentity, TxnId,
-    spi::{PendingContents, PendingError, PendingLog, PendingStore},
+    ClientName, TxnId,
+    spi::{PendingContents, PendingError, PendingLog, PendingStore, StoreIdentity},
 };
 
 use super::world::{Host, World};

@@ -62,6 +62,7 @@ pub use crate::{
     },
     disk::{blocking, sync_dir},
     error::{ErrorScope, SinkError},
+    redact::escaped,
     span::{traced, traced_blocking},
 };
 

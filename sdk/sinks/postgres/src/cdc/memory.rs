@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, convert::Infallible, sync::Arc, time::Duration};
 
-use ratified_runtime::{Cause, spi::escaped};
+use ratified_runtime::{Cause, author::escaped};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::{Cause, author::traced, spi::escaped};
+use ratified_runtime::{
+    Cause,
+    author::{escaped, traced},
+};
 use tokio::{sync::Notify, task::JoinHandle, time::sleep};
 use tokio_postgres::error::SqlState;
 

@@ -2,7 +2,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use ratified_runtime::{Cause, spi::escaped};
+use ratified_runtime::{Cause, author::escaped};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::{error::SqlState, types::Type};

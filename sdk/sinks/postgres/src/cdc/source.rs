@@ -9,11 +9,12 @@ use std::{
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
+    author::escaped,
     job::{
         DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
         SourceProgress,
     },
-    spi::{JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks, escaped},
+    spi::{JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks},
 };
 use tokio::sync::watch;
 use tokio_postgres::error::SqlState;

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use ratified_runtime::{Cause, ClientName, spi::escaped};
+use ratified_runtime::{Cause, ClientName, author::escaped};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{error::SqlState, types::Type};

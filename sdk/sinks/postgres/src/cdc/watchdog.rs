@@ -9,7 +9,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use ratified_runtime::{Cause, spi::escaped};
+use ratified_runtime::{Cause, author::escaped};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},

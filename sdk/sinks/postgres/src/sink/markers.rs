@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use ratified_runtime::{ClientName, CommitOrder, SinkError, TxnContext, TxnId, author::MAX_VISIBLE, spi::escaped};
+use ratified_runtime::{
+    ClientName, CommitOrder, SinkError, TxnContext, TxnId,
+    author::{MAX_VISIBLE, escaped},
+};
 use tokio_postgres::{Row, types::Type};
 use uuid::Uuid;
 

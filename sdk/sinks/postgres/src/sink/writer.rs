@@ -5,7 +5,8 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 use ratified_runtime::{
     CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext,
-    spi::{Certainty, Current, Stage, WriterCapabilities, WriterHooks, WriterRecordHooks, escaped},
+    author::escaped,
+    spi::{Certainty, Current, Stage, WriterCapabilities, WriterHooks, WriterRecordHooks},
 };
 use tokio::time::Instant;
 

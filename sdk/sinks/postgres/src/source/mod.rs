@@ -25,8 +25,9 @@ use self::{
 use crate::database::{Database, Failure, PostgresError, checked_name};
 use ratified_runtime::{
     Cause,
+    author::escaped,
     job::{DeadLetter, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities},
-    spi::{LagProbe, SourceHooks, escaped},
+    spi::{LagProbe, SourceHooks},
 };
 
 type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;

@@ -17,10 +17,10 @@ use std::{
 
 use ratified::{
     ApiError, Cause, ClientName, CoordinatorApi, TxnId,
-    protocol::{BeginRequest, CommitRequest, Epoch, OpenRequest},
+    protocol::{BeginRequest, CommitRequest, Epoch},
 };
 use ratified_drill::{CrashTestError, other_error};
-use ratified_protocol::Incarnation;
+use ratified_protocol::{Incarnation, OpenRequest};
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 use uuid::Uuid;
 
