@@ -159,13 +159,6 @@ pub mod protocol {
     pub use ratified_runtime::{ApiError, ApiOptions, ClientQuery, CoordinatorApi, TxnQuery};
 }
 
-/// **Feature `delta` or `iceberg`.** The sink that both kinds of table share, with its options.
-#[cfg(any(feature = "delta", feature = "iceberg"))]
-pub mod lake {
-    #[doc(inline)]
-    pub use ratified_lake::{LakeSink, format::TableFormat};
-}
-
 /// **Feature `embedded`.** A coordinator that runs inside the job's process.
 #[cfg(feature = "embedded")]
 pub mod embedded {
@@ -221,8 +214,17 @@ pub mod testkit {
     };
 }
 
-/// The file and composite sinks, and the sink for your own SQL.
+/// The sinks for files, object stores, lake tables and your own SQL, and the composite sink.
 pub mod sinks {
+    #[cfg(feature = "delta")]
+    #[doc(no_inline)]
+    pub use crate::delta;
+    #[cfg(feature = "iceberg")]
+    #[doc(no_inline)]
+    pub use crate::iceberg;
+    #[cfg(feature = "object_store")]
+    #[doc(no_inline)]
+    pub use crate::object_store;
     #[doc(inline)]
     pub use ratified_runtime::sinks::{composite, file};
     /// **Feature `sql`, or that of a driver.**

@@ -13,8 +13,8 @@ use anyhow::{Result, bail};
 use clap::Parser;
 use indicatif::{HumanCount, ProgressBar, ProgressFinish};
 use ratified::{
+    delta::{LakeSink, TableFormat},
     job::{DeadLetter, JobBuilder, JobSource},
-    lake::{LakeSink, TableFormat},
     object_store::{
         JsonLines, ObjectStoreSink,
         store::aws::{AmazonS3Builder, AmazonS3ConfigKey},

@@ -7,14 +7,13 @@ use clap::Parser;
 use ratified::{
     CoordinatorApi, JobSinkBuilder,
     delta::{
-        DeltaSink,
+        DeltaSink, LakeSink, TableFormat,
         arrow::{
             array::{RecordBatch, RecordBatchReader},
             parquet::arrow::arrow_reader::ParquetRecordBatchReader,
         },
     },
     iceberg::{IcebergSink, IcebergTable},
-    lake::{LakeSink, TableFormat},
     pending::FileStore,
 };
 

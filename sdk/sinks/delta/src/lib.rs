@@ -28,8 +28,7 @@ mod sql;
 mod statistics;
 mod table;
 
-use ratified_lake::LakeSink;
-pub use ratified_lake::arrow;
+pub use ratified_lake::{LakeSink, arrow, format::TableFormat};
 
 pub use self::table::DeltaTable;
 

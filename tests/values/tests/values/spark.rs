@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use ratified::{
-    lake::{LakeSink, TableFormat},
+    delta::{LakeSink, TableFormat},
     prelude::*,
 };
 use ratified_servers::{IcebergCatalog, table_tool::spark};
