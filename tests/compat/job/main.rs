@@ -26,6 +26,7 @@
 )]
 
 mod named;
+mod paths;
 mod plain;
 mod release;
 
@@ -38,9 +39,8 @@ use std::{
 
 use plain::copy;
 use ratified::{
-    Barrier, Cause, CheckpointId, ClientName, Epoch, Point, Snapshot, TwoPhaseSink, TxnId,
+    Barrier, Cause, CheckpointId, ClientName, Epoch, Snapshot, TwoPhaseSink, TxnId,
     job::{CsvSource, LineSource},
-    participant::{Participant, ParticipantPoint},
     pending::FileStore,
     sinks::{composite::Composite, file::FileSink},
 };
@@ -50,6 +50,8 @@ use release::{
 };
 use rustix::process::{Signal, getpid, kill_process};
 use serde_json::{from_value, json};
+
+use crate::paths::{Participant, ParticipantPoint, Point};
 
 const INPUT: &str = "../input.txt";
 

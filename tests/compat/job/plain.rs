@@ -3,12 +3,12 @@
 use std::{fmt::Debug, time::Duration};
 
 use ratified::{
-    Point, TwoPhaseSink,
+    TwoPhaseSink,
     job::{CustomSource, Job, Source},
     pending::FileStore,
 };
 
-use crate::{JobSinkBuilder, batch, coordinator, is_first_start, kill_hook, name};
+use crate::{JobSinkBuilder, batch, coordinator, is_first_start, kill_hook, name, paths::Point};
 
 pub(crate) async fn copy<In: Source<Record: Debug>, S: TwoPhaseSink>(
     source: In,

@@ -4,12 +4,11 @@ use std::{fs, time::Duration};
 
 pub(crate) use ratified::{CoordinatorApi, EngineSinkBuilder, JobSinkBuilder};
 use ratified::{
-    Point,
     half::HalfMessages,
     job::{LineSource, Read, Source},
-    sinks::file::{FileSink, FileStep},
+    sinks::file::FileSink,
     topic::{
-        LocalLog, Message, Position, Topic,
+        LocalLog, Message, Topic,
         nats::{Durability, NatsLog},
     },
 };
@@ -18,7 +17,11 @@ pub(crate) use ratified_object_store::{JsonLines, ObjectStoreSink, store};
 pub(crate) use ratified_postgres::{CopyRow, Database, PgRecord, PostgresSink, PostgresSource, Staging, Table};
 use ratified_postgres::{DecisionRow, tokio_postgres};
 
-use crate::{INPUT, coordinator, copy, is_first_start, kill_hook, name, rows, variable, wait_until_finished};
+use crate::{
+    INPUT, coordinator, copy, is_first_start, kill_hook, name,
+    paths::{FileStep, Point, Position},
+    rows, variable, wait_until_finished,
+};
 
 pub(crate) async fn run(case: &str) {
     match case {

@@ -5,11 +5,14 @@ use std::{
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
-use ratified::{ApiOptions, CoordinatorApi, Point, Tracer};
+use ratified::{ApiOptions, CoordinatorApi};
 
 use rustix::process::{Signal, getpid, kill_process};
 
-use crate::variable;
+use crate::{
+    paths::{Point, Tracer},
+    variable,
+};
 
 static DIES_AT_NEXT_REQUEST: AtomicBool = AtomicBool::new(false);
 

@@ -1,0 +1,6 @@
+//! The items whose paths differ between releases.
+
+pub(crate) use ratified::{
+    Point,
+    participant::{Participant, ParticipantPoint},
+};

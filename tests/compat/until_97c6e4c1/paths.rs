@@ -1,0 +1,9 @@
+//! The items whose paths differ between releases.
+
+// The glob has `Point`, and `Tracer` in the releases that have it.
+pub(crate) use ratified::{
+    participant::{Participant, ParticipantPoint},
+    sinks::file::FileStep,
+    topic::Position,
+    *,
+};
