@@ -125,7 +125,7 @@ impl Cause {
     }
 
     /// Wraps an error that a later attempt may not meet, such as a lost connection. A job retries the call of a
-    /// transform. For a source, a supervised job reopens from its last commit.
+    /// transform. For a source, a job reopens from its last commit.
     pub fn temporary(error: impl Into<BoxError>) -> Self {
         let mut cause = Self::new(error);
         Arc::make_mut(&mut cause.0).is_temporary = true;
@@ -580,7 +580,7 @@ impl ApiError {
 /// What the built-in connectors add to a [`Cause`].
 pub trait CauseExt: Sized {
     /// Names the commands that resolve a source's error, such as "To read the new table, use `seek --to start`". A
-    /// named job appends this sentence to its error.
+    /// job appends this sentence to its error.
     #[must_use]
     fn with_remedy(self, remedy: &'static str) -> Self;
 
@@ -589,7 +589,7 @@ pub trait CauseExt: Sized {
     #[must_use]
     fn after_commit(self) -> Self;
 
-    /// Sets a version of the message without transaction ids or options, which a named job prints beside its commands.
+    /// Sets a version of the message without transaction ids or options, which a job prints beside its commands.
     #[must_use]
     fn with_summary(self, summary: String) -> Self;
 }

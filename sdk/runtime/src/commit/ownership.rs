@@ -1,4 +1,4 @@
-//! How a named job or sink opens its client: it creates the client only on proof of a first start, and reopens it only
+//! How a job or a `JobSink::named` opens its client: it creates the client only on proof of a first start, and reopens it only
 //! while it still holds the epoch.
 
 use std::sync::{

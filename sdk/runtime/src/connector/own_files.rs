@@ -33,7 +33,7 @@ pub struct OwnFiles {
     pub(crate) has_steps: bool,
     /// Set for a job that keeps its state in the destination.
     pub(crate) index: Option<IndexStorage>,
-    /// Set for any other named job, in case it once did.
+    /// Set for any other job, in case it once did.
     pub(crate) earlier_index: Option<IndexStorage>,
 }
 

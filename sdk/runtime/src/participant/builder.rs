@@ -113,6 +113,13 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
         self
     }
 
+    /// Sets a test hook, called synchronously at each [`ParticipantPoint`].
+    #[must_use]
+    pub fn on_point(mut self, hook: impl Fn(ParticipantPoint) + Send + Sync + 'static) -> Self {
+        self.observer = Arc::new(hook);
+        self
+    }
+
     /// Applies outstanding decisions for up to [`Self::open_timeout`], then starts polling for new ones.
     ///
     /// # Errors
@@ -160,20 +167,11 @@ pub trait ParticipantTuning: Sized {
     /// Sets the long-poll duration for decisions. The default and maximum is 30 seconds.
     #[must_use]
     fn poll_wait(self, wait: Duration) -> Self;
-
-    /// Sets a test hook, called synchronously at each [`ParticipantPoint`].
-    #[must_use]
-    fn on_point(self, hook: impl Fn(ParticipantPoint) + Send + Sync + 'static) -> Self;
 }
 
 impl<S: TwoPhaseSink> ParticipantTuning for ParticipantBuilder<S> {
     fn poll_wait(mut self, wait: Duration) -> Self {
         self.poll_wait = wait;
-        self
-    }
-
-    fn on_point(mut self, hook: impl Fn(ParticipantPoint) + Send + Sync + 'static) -> Self {
-        self.observer = Arc::new(hook);
         self
     }
 }

@@ -1,4 +1,4 @@
-//! What a named job remembers besides its position. Each commit passes it on to the next.
+//! What a job remembers besides its position. Each commit passes it on to the next.
 
 use ratified_protocol::{ClientName, TxnId};
 use serde::{Deserialize, Serialize};

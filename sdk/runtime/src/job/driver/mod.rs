@@ -64,7 +64,7 @@ pub(super) struct Driver {
     pub(super) witness: Option<Arc<Witness>>,
     /// Set for a job that has no other splits.
     pub(super) is_whole_job: bool,
-    /// Set for a supervised job.
+    /// `None` while the command `skip` runs the driver.
     pub(super) retry: Option<RetryPolicy>,
     pub(super) config: JobConfig,
     /// The newest position whose output is visible.

@@ -89,7 +89,7 @@ impl Transformation {
         Ok(outputs)
     }
 
-    /// Transforms the inputs from `first` on. The handler's outputs stand in for those that a step rejects.
+    /// Transforms the inputs from `first` on. Dead letters stand in for those that a step rejects.
     pub(in crate::job) async fn apply(
         &mut self,
         mut records: Batch,
