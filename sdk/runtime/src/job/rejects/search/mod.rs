@@ -288,7 +288,6 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     }
 
     async fn probe(&mut self, inputs: Range<usize>) -> Result<Option<Failure>, Interrupt> {
-        // Without a dead-letter sink, later inputs may depend on what the handler has put in a rejected one's place.
         let may_omit = self.piece.is_provisional(inputs.end);
         let rejected = if may_omit { self.piece.known_rejections() } else { self.piece.bisected.clone() };
         match self.pass_with_rejected(inputs, rejected).await {
