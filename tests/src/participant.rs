@@ -21,6 +21,7 @@ use ratified::{
     engine::participant::{Participant, ParticipantError},
     pending::FileStore,
     sinks::file::FileSink,
+    spi::ParticipantTuning as _,
 };
 use ratified_crash::{
     Control,

@@ -18,7 +18,6 @@ use ratified::{
     testkit::{CoordinatorProxy, NetworkFault},
 };
 use ratified_protocol::ForgetRequest;
-use ratified_servers::proxy::HttpProxy;
 use tokio::task::JoinHandle;
 
 use crate::support::{World, api_at, client, completed, name, one_committed_one_prepared, reason, sink::TestSink};

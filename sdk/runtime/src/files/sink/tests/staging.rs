@@ -85,7 +85,7 @@ async fn bytes_are_written_once_the_buffer_is_full_and_not_before() {
     writer.write(&txn(1), &mut handle, vec!["o", "o4567", "r"]).await.unwrap();
     writer.pre_commit(&txn(1), &mut handle).await.unwrap();
     assert_eq!(fixture.take_steps()[..2], ["write o", "write r"]);
-    assert_eq!(writer.staged_bytes(), 11);
+    assert_eq!(writer.hooks().staged_bytes(), 11);
     assert_eq!(commit(&sink, &txn(1), &handle).await.unwrap(), Committed::Now);
     assert_eq!((fixture.read("o"), fixture.read("r")), ("o12oo4567".to_owned(), "rr".to_owned()));
 }

@@ -7,6 +7,7 @@ use ratified_crash::job::{LETTERS, OUT, PostgresMode, Row, Workload};
 use ratified_postgres::{
     CopyRow, Database, MirrorSink, PgRecord, PostgresSink, Staging, Table,
     cdc::{CdcSource, Change, Value},
+    spi::PostgresTuning as _,
 };
 
 /// More keys than a transaction has rows, so that each upsert reaches the table.

@@ -3,7 +3,7 @@
 use ratified::{
     BoxError,
     direct::{Direct, Spool},
-    pulsar::{Pulsar, PulsarSink},
+    pulsar::{Pulsar, PulsarSink, spi::PulsarTuning as _},
 };
 use ratified_crash::job::{Row, Workload};
 

@@ -6,12 +6,8 @@
 
 use std::path::Path;
 
-use async_trait::async_trait;
 use earthquakes::{Catalogue, CatalogueError, Reject, Row, job::CatalogueSource};
-use ratified::{
-    job::{DeadLetter, JobError, JobInput, JobSource},
-    spi::Runner,
-};
+use ratified::job::{DeadLetter, JobInput, JobSource};
 
 /// The example's source, adapted so that a rejected line becomes a dead letter instead of an output row.
 pub(crate) struct EventSource(pub(crate) CatalogueSource);
