@@ -7,8 +7,7 @@ use std::{
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use ratified::{
-    Committed, ErrorScope, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _, job::Source as _,
-    spi::WriterRecordHooks as _,
+    Committed, ErrorScope, SinkCommitter as _, TwoPhaseSink as _, job::Source as _, spi::WriterRecordHooks as _,
 };
 use ratified_kafka::{Brokers, KafkaRecord, KafkaSink, KafkaSource, OAuthToken};
 use ratified_servers::{
