@@ -2,5 +2,5 @@
 
 pub(crate) use ratified::{
     engine::participant::Participant,
-    spi::{FileStep, ParticipantPoint, Point, Position, Tracer},
+    spi::{CauseExt, FileStep, ParticipantPoint, Point, Position, Tracer},
 };

@@ -7,3 +7,6 @@ pub(crate) use ratified::{
     topic::Position,
     *,
 };
+
+/// These releases have its methods on `Cause` itself.
+pub(crate) trait CauseExt {}

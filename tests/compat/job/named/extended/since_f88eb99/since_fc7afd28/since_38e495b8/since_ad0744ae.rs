@@ -21,6 +21,7 @@ use crate::{
         extended::{launch, since_f88eb99::without_disk},
         finish, identifier, is_diskless, lines, rows_of, schedule,
     },
+    paths::CauseExt as _,
     rows, variable,
 };
 
