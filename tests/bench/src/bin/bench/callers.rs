@@ -7,7 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::{ApiOptions, ClientName, CoordinatorApi, Epoch, TxnId, protocol};
+use ratified::{ApiOptions, ClientName, CoordinatorApi, Epoch, TxnId};
+use ratified_protocol as protocol;
 use uuid::Uuid;
 
 /// The number of callers that [`open_callers`] creates.

@@ -9,12 +9,8 @@
 //! One record of the source is a `Unit`: at most one basket, and any malformed CSV rows that were read with it. The job
 //! writes those rows to the table of rejects too, but as ordinary output and not as dead letters.
 
-use async_trait::async_trait;
 use orders::{Basket, OrderSource, Reject, SchemaName, TableRow, Unit};
-use ratified::{
-    job::{DeadLetter, JobError, JobInput, JobSource},
-    spi::Runner,
-};
+use ratified::job::{DeadLetter, JobInput, JobSource};
 
 /// The example's source, adapted so that a basket's dead letter has the number of its first line.
 pub(crate) struct BasketSource(pub(crate) OrderSource);
