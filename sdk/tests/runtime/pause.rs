@@ -39,8 +39,11 @@ async fn a_pause_outlasts_a_deploy_and_the_loss_of_its_record() {
         let health = new.health();
         let new = Running::start(new);
         health.wait_for(|state| matches!(state, JobState::Paused(_))).await;
-        fs::remove_file(service.site.path("out/.claims/load.standby/_pause")).unwrap();
-        service.wait_for_beats(3).await;
+        let record = service.site.path("out/.claims/load.standby/_pause");
+        for _ in 0..3 {
+            fs::remove_file(&record).unwrap();
+            until(async || record.exists()).await;
+        }
         let status = service.full_status().await;
         assert!(status.to_string().contains("by operator: a\\nmigration"), "{status}");
         assert_eq!((status.active, service.site.rows("out")), (Some(vec![]), vec![0]));

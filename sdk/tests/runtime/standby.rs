@@ -85,7 +85,7 @@ impl Service {
     }
 
     /// Waits for this many changes of the heartbeats. Three make a timeout.
-    pub(crate) async fn wait_for_beats(&self, count: usize) {
+    async fn wait_for_beats(&self, count: usize) {
         for _ in 0..count {
             let before = self.heartbeats();
             until(async || self.heartbeats() != before && !self.heartbeats().contains(&Vec::new())).await;

@@ -78,9 +78,7 @@ async fn the_built_in_wrapper_keeps_everything() {
 #[tokio::test]
 async fn a_composite_forwards_every_method() {
     let wrap = |probe| Composite::builder().member("only", probe, |n: &u64, routed| routed.push(*n)).build().unwrap();
-    let failure = wrapper_keeps_optional_methods(wrap, || 1_u64).await.unwrap_err();
-    // Its own records have no size, because they are not those of a member.
-    assert_eq!(failure.seen, "the wrapper drops record_size; forward them, or use author::Wrapped");
+    assert_eq!(wrapper_keeps_optional_methods(wrap, || 1_u64).await.unwrap(), Verdict::Held);
 }
 
 #[tokio::test]
@@ -88,9 +86,8 @@ async fn a_wrapper_of_the_required_methods_drops_everything_else() {
     let failure = wrapper_keeps_optional_methods(RequiredOnly, || 1_u64).await.unwrap_err();
     assert_eq!(
         failure.seen,
-        "the wrapper drops places, destinations, is_ordered, checkpoint_hint, record_size, claims, list_visible, fence, \
-         forget_epoch, forget_commits, can_undo, reads_earlier_commits, check_record, write_borrowed, try_write, \
-         undo_write, is_full, staged_bytes, verify_committed, direct_writer, decide, settle; forward them, or use \
+        "the wrapper drops places, destinations, is_ordered, checkpoint_hint, claims, list_visible, fence, \
+         forget_epoch, forget_commits, hooks, verify_committed, direct_writer, decide, settle; forward them, or use \
          author::Wrapped"
     );
 }
