@@ -54,9 +54,6 @@ const RUNTIME: &[&str] = &[
 const JOB_ORDER: &[&str] =
     &["state", "step", "sources", "rejects", "driver", "definition", "advice", "checks", "run", "commands", "builder"];
 
-/// A macro, which Rust exports at the crate's root.
-const ROOT_MACRO: &str = "deprecated_flags";
-
 fn in_workspace(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
@@ -102,7 +99,7 @@ fn used_modules<'a>(code: &'a str, root: &str) -> Vec<&'a str> {
             }
         }
     }
-    modules.retain(|module| !module.is_empty() && *module != ROOT_MACRO);
+    modules.retain(|module| !module.is_empty());
     modules
 }
 
@@ -114,10 +111,6 @@ fn upward_imports(source_dir: &str, order: &[&str]) -> Vec<String> {
     for path in sources(&root) {
         let relative = path.strip_prefix(&root).unwrap().to_str().unwrap();
         let own = rank(first_word(relative)).unwrap_or_else(|| panic!("add {source_dir}/{relative} to its list"));
-        // Aliases are defined in terms of the public paths.
-        if relative == "deprecated.rs" {
-            continue;
-        }
         let code = code(&path);
         let mut used = used_modules(&code, "crate::");
         let depth = relative.trim_end_matches("/mod.rs").split('/').count();
