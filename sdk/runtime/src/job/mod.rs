@@ -110,7 +110,6 @@ pub use crate::connector::{
 pub(crate) use crate::connector::{LagProbe, LineSample, OwnFiles, Replay};
 
 // The file sources have their public path here. The job itself does not use them.
-pub(crate) use crate::files::source::FileRecord;
 #[cfg(feature = "csv")]
 pub use crate::files::source::csv::{
     BadRow, CsvRows, CsvSource, DEFAULT_MAX_RECORD_BYTES, DEFAULT_MAX_RECORD_LINES, Row, RowFault,

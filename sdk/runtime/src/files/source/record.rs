@@ -162,15 +162,20 @@ pub(super) fn describe(path: &Path, line: u64) -> String {
 macro_rules! file_record_methods {
     () => {
         #[inline]
-        fn value(record: $crate::job::FileRecord<Self::Value>) -> Result<Self::Value, $crate::job::DeadLetter> {
+        fn value(
+            record: $crate::files::source::FileRecord<Self::Value>,
+        ) -> Result<Self::Value, $crate::job::DeadLetter> {
             record.into_value()
         }
 
-        fn value_ref(record: &$crate::job::FileRecord<Self::Value>) -> Option<&Self::Value> {
+        fn value_ref(record: &$crate::files::source::FileRecord<Self::Value>) -> Option<&Self::Value> {
             record.value()
         }
 
-        fn dead_letter(record: &$crate::job::FileRecord<Self::Value>, reason: String) -> $crate::job::DeadLetter {
+        fn dead_letter(
+            record: &$crate::files::source::FileRecord<Self::Value>,
+            reason: String,
+        ) -> $crate::job::DeadLetter {
             record.dead_letter(reason)
         }
     };
