@@ -14,7 +14,8 @@
 //! let topic = Topic::new(LocalLog::open(dir.path().join("orders")).await?)?;
 //!
 //! let orders = Job::named("orders").source(MemorySource::new(["order 1", "order 2"]));
-//! orders.map(Message::new).sink(topic.sink()).coordinator(coordinator.base_url()).run().await?;
+//! let job = orders.map(Message::new).sink(topic.sink());
+//! job.coordinator(coordinator.base_url()).first_start(true).run().await?;
 //!
 //! let mut reader = topic.reader().until_end();
 //! # let failed = |cause: Cause| cause.to_string();

@@ -61,7 +61,7 @@ const MIN_BATCH_WRITE_TIME: Duration = Duration::from_millis(125);
 ///
 /// The handler may run several times for a record, but only one run commits. It must therefore **read and write only
 /// through `db`**, never through the pool. Clear its caches in [`on_invalidate`](Self::on_invalidate), notify others in
-/// [`after_commit`](Self::after_commit), and test it with [`check_handler`](fn@crate::check_handler).
+/// [`after_commit`](Self::after_commit), and test it with [`check_handler`](crate::spi::check_handler).
 ///
 /// | Your function takes | The handler runs |
 /// |---|---|

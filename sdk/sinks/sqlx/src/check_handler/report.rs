@@ -9,7 +9,7 @@ use super::plan::Run;
 /// The characters of a long value that are shown on each side of its first difference.
 const CONTEXT: usize = 300;
 
-/// A failure of [`check_handler`](fn@crate::check_handler). `Debug` prints the same lines as `Display`, for `unwrap`.
+/// A failure of [`check_handler`](crate::spi::check_handler). `Debug` prints the same lines as `Display`, for `unwrap`.
 pub struct HandlerMistake(String);
 
 impl fmt::Display for HandlerMistake {
