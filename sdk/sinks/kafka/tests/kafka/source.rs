@@ -285,8 +285,7 @@ async fn a_recreated_topic_stops_a_running_source_and_a_seek() {
         assert!(error.starts_with(&format!("Kafka topic {topic} was recreated with id ")), "{error}");
     }
     let error = source(&cluster, &topic).seek(Some(&position)).await.unwrap_err().to_string();
-    let expected = format!("the topic {topic} was recreated after the position was stored. ");
-    assert!(error.starts_with(&expected), "{error}");
+    assert_eq!(error, format!("the topic {topic} was recreated after the position was stored"));
     let accepted = source(&cluster, &topic).relocate(&Relocate::PastLoss, Some(&position)).await.unwrap().unwrap();
     let mut accepting = opened(source(&cluster, &topic).until_end(), accepted.position.as_ref()).await;
     assert_eq!(rest(&mut accepting).await, numbered("new", 4));

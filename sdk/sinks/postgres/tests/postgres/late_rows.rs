@@ -129,11 +129,13 @@ async fn a_row_that_would_be_skipped_stops_the_source_and_its_restart() {
             assert!(error.to_string().contains(expected), "{change}: {error}");
         }
         assert_eq!(new().ignore_late_rows(true).seek(Some(&position)).await.is_ok(), expected.contains("late"));
-        server.sql("DELETE FROM t WHERE id IS NULL");
+        // `accept` passes neither a repeated position nor a NULL, so those rows must be corrected.
+        let must_correct = expected.contains("two rows") || expected.contains("NULL");
         let mut accepting = new();
+        assert_eq!(accepting.relocate(&Relocate::PastLoss, Some(&position)).await.is_err(), must_correct, "{change}");
+        server.sql("DELETE FROM t WHERE id IS NULL OR (id = 5000 AND note = 'y')");
         let accepted = accepting.relocate(&Relocate::PastLoss, Some(&position)).await.unwrap();
-        // Without the NULL position, nothing is left to accept.
-        assert_eq!(accepted.is_none(), expected.contains("NULL"), "{change}");
+        assert_eq!(accepted.is_none(), must_correct, "{change}");
         let position = accepted.map_or(Some(position), |accepted| accepted.position);
         accepting.seek(position.as_ref()).await.unwrap();
         assert_eq!(accepting.read(9).await.unwrap(), records(&["z"]));
