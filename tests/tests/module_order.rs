@@ -40,7 +40,7 @@ const RUNTIME: &[&str] = &[
     // The commit protocol.
     "commit",
     // `JobSink`, `EngineSink`, `Client`, and the other ways into a transaction.
-    "sink", "client", "participant", "half",
+    "caller_loop", "client", "participant", "half",
     "testkit",
     // The driver, its steps and its commands.
     "job",

@@ -6,7 +6,7 @@
 
 // The path of one commit:
 //
-// 1. Open. A job (`job/`), a stream engine (`sink/`) or a program with a `Client` (`client/`) opens its client: a
+// 1. Open. A job (`job/`), a stream engine (`caller_loop/`) or a program with a `Client` (`client/`) opens its client: a
 //    stable name, like Kafka's `transactional.id`. The coordinator grants a new epoch, which fences earlier processes.
 // 2. Begin. The SDK generates a transaction id, and records it locally (`pending/`) before it sends it to the
 //    coordinator. With a pending directory, the id is synced to disk (`pending/synced_file.rs`).
@@ -27,7 +27,7 @@
 //   half/                       Half messages: published only if a local database transaction commits
 //   participant/                A sink that takes part in another client's transactions
 //   client/                     `Client`, for a program that stages and publishes its work itself
-//   sink/                       `JobSink` and `EngineSink`
+//   caller_loop/                `JobSink` and `EngineSink`, for a program or an engine that runs the loop itself
 //   commit/                     The commit protocol and its recovery
 //   connector/                  The traits of sources and sinks
 //   api/                        The coordinator's HTTP API, with retries, failover and batching
@@ -38,6 +38,7 @@ mod api;
 mod backoff;
 mod beginning;
 mod boxed;
+mod caller_loop;
 mod client;
 mod commit;
 mod connector;
@@ -52,7 +53,6 @@ pub mod participant;
 mod pending;
 mod plural;
 mod redact;
-mod sink;
 mod span;
 pub mod spi;
 mod store_identity;
@@ -72,6 +72,7 @@ pub use ratified_protocol::{CheckpointId, ClientName, Epoch, Outcome, TxnId, Txn
 
 pub use self::{
     api::{ApiOptions, ClientQuery, CoordinatorApi, Credential, Tls, TxnQuery, install_tls_provider},
+    caller_loop::{EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, SinkBuilder},
     client::{
         AbortedTxn, Client, ClientBuilder, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered, TxnError,
         TxnOutcome,
@@ -86,5 +87,4 @@ pub use self::{
     },
     error::{ApiError, BoxError, Cause, ErrorScope, SinkError},
     pending::FileStore,
-    sink::{EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, SinkBuilder},
 };

@@ -17,6 +17,7 @@ pub use crate::{api::connection::transport, commit::decide, pending::inspect};
 pub use crate::{
     api::{AuditStart, Backup, BackupError, DryRun, EventQuery, ParticipantQuery, StuckQuery, Tracer},
     backoff::RetryDelays,
+    caller_loop::SelfCheckpointing,
     commit::{Action, EarlierDestination, EngineDriven, Interruption, Point, metrics},
     connector::{
         BlockEncoder, BlockFormat, BlockRead, CapabilitiesExt, CommitRecord, Decider, DirectHooks, EncodedBlock,
@@ -76,7 +77,6 @@ pub use crate::{
     pending::{
         MAX_HANDLE_BYTES, MAX_PENDING_ENTRIES, MemoryStore, PendingContents, PendingError, PendingLog, PendingStore,
     },
-    sink::SelfCheckpointing,
     store_identity::StoreIdentity,
     value::{
         attempts::{LongNumbers, with_long_numbers},

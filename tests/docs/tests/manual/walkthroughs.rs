@@ -127,7 +127,12 @@ fn the_recipes_are_the_tested_code() {
     let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
     for (page, code, first, last) in [
         ("docs/guides/service.md", "examples/service/src/bin/charges.rs", "use std::", "run_cli()"),
-        ("docs/connectors/kafka.md", "sdk/sinks/kafka/tests/kafka/debezium.rs", "struct Event", "after.or(before)"),
+        (
+            "docs/connectors/kafka.md",
+            "sdk/connectors/kafka/tests/kafka/debezium.rs",
+            "struct Event",
+            "after.or(before)",
+        ),
     ] {
         let code = read(code);
         assert!(read(page).contains(&code[code.find(first).unwrap()..code.find(last).unwrap()]), "{page}");

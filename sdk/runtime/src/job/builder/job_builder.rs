@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     api::CoordinatorApi,
+    caller_loop::JobSinkBuilder,
     connector::{SinkRecordHooks, TwoPhaseSink, composite::Composite},
     job::{
         DeadLetter, DeadLetterBudget, Progress, Readiness, RetryPolicy, StateStore, StopHandle,
@@ -26,7 +27,6 @@ use crate::{
         },
         step::DynStep,
     },
-    sink::JobSinkBuilder,
 };
 
 /// A job with a source and a sink. It also needs a place for its state: a `state_dir` from `ratified::prelude::JobExt`,

@@ -8,6 +8,7 @@ use ratified_protocol::ClientName;
 use super::connectors::{IntoSink, SinkContext};
 use crate::{
     api::CoordinatorApi,
+    caller_loop::{JobSink, JobSinkBuilder, OwnLoop, Start},
     commit::{DynSinkBuilder, Ownership, RuntimeError, Timing},
     connector::{
         TwoPhaseSink,
@@ -18,7 +19,6 @@ use crate::{
         checks::diskless::{check_directories, check_standby},
         run::launch::{EmbeddedLauncher, Process, ProcessOptions, Service, connect},
     },
-    sink::{JobSink, JobSinkBuilder, OwnLoop, Start},
 };
 
 type Configured = Result<(ClientName, Arc<dyn DynSink>), Cause>;

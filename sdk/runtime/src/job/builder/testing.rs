@@ -11,13 +11,13 @@ use tempfile::TempDir;
 use super::named::DynJob;
 use crate::{
     api::CoordinatorApi,
+    caller_loop::EmbeddedCoordinator,
     commit::Point,
     error::SinkError,
     job::{
         DeadLetter, DeadLetterBudget, JobBuilder, JobSource, RunError, StateDirectory, StopHandle, Summary,
         run::launch::{EmbeddedLauncher, Process},
     },
-    sink::EmbeddedCoordinator,
     testkit::{MemoryHooks, MemorySink, SinkCall},
 };
 

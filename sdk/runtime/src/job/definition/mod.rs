@@ -22,13 +22,13 @@ use super::{
 };
 use crate::{
     boxed::boxed,
+    caller_loop::JobSinkBuilder,
     commit::{DynSinkBuilder, Replicas, RuntimeError},
     connector::{
         IndexStorage, Rows,
         erased::{DynSink as _, Position, PositionDecoder},
     },
     pending::MemoryStore,
-    sink::JobSinkBuilder,
 };
 
 /// Creates the transform, once per split.

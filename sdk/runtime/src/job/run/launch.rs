@@ -15,13 +15,13 @@ use super::{
 };
 use crate::{
     api::{ApiOptions, CoordinatorApi, Credential},
+    caller_loop::{EmbeddedCoordinator, JobSinkBuilder},
     commit::{Authority, Coordinator, HeadRecords, Settings},
     connector::author::check_local,
     error::Cause,
     job::{Health, Readiness, StopHandle},
     pending::{FileStore, MemoryStore},
     redact::escaped,
-    sink::{EmbeddedCoordinator, JobSinkBuilder},
 };
 
 /// Runs beside a job. Its error ends the job.
