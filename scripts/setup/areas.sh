@@ -2,11 +2,12 @@
 # The packages and tests of the core, of the rest and of each area. Sourced by scripts/test.
 
 CORE_PACKAGES=(ratified-protocol ratified-core ratified-cluster ratified-coordinator ratified-cli ratified-etcd-model
-  ratified-runtime ratified-topic ratified ratified-postgres ratified-postgres-connect ratified-tests quickstart)
+  ratified-runtime ratified-files ratified-topic ratified-topic-core ratified ratified-postgres ratified-postgres-connect
+  ratified-tests quickstart)
 
 # The tests that a plain `scripts/test` runs, as a nextest filter.
 CORE_TESTS='(
-    package(/^(ratified(-(protocol|core|cluster|coordinator|cli|runtime|postgres|postgres-connect))?|quickstart)$/)
+    package(/^(ratified(-(protocol|core|cluster|coordinator|cli|runtime|files|topic|postgres|postgres-connect))?|quickstart)$/)
     | (package(ratified-tests) & (binary(module_order) | binary(wire) | binary(retries) | test(/^retry_faults::/)))
     | (package(ratified-crash) & test(/^main_points::(files::|postgres::(direct|prepared|ledger)$)/))
     | (package(ratified-crash) & test(/^diskless::(files::jobs_and_own_loops|postgres::direct_commits)/))
@@ -47,12 +48,10 @@ select_area() {
   case "$1" in
     driver)
       PACKAGES=(ratified-runtime ratified)
-      ONLY='not test(/^(files|topic)::/)'
       FEATURES=(ratified/topic) IS_CORE=true
       ;;
     files)
-      PACKAGES=(ratified-runtime ingest earthquakes)
-      ONLY='not package(ratified-runtime) | test(/^files::/)'
+      PACKAGES=(ratified-files ingest earthquakes)
       KILLS='files|columnar' FEATURES=(ingest/parquet ingest/s3 ratified-crash/parquet) NEEDS=(servers)
       ;;
     postgres)
@@ -78,8 +77,7 @@ select_area() {
     delta) PACKAGES=(ratified-lake ratified-delta) KILLS=delta FEATURES=(ratified-crash/delta) NEEDS=(servers) ;;
     iceberg) PACKAGES=(ratified-lake ratified-iceberg) KILLS=iceberg FEATURES=(ratified-crash/iceberg) NEEDS=(servers iceberg) ;;
     topics)
-      PACKAGES=(ratified-topic ratified-runtime relay)
-      ONLY='not package(ratified-runtime) | test(/^topic::/)'
+      PACKAGES=(ratified-topic-core ratified-topic relay)
       KILLS='^topics|main_points::topic' FEATURES=(relay/nats ratified-crash/topics) IS_CORE=true NEEDS=(servers)
       ;;
     coordinator)

@@ -59,6 +59,7 @@
 
 #[cfg(all(feature = "embedded", feature = "testkit"))]
 mod check_job;
+pub mod job;
 mod job_ext;
 pub mod prelude;
 #[cfg(feature = "prometheus")]
@@ -92,17 +93,15 @@ pub use ratified_postgres as postgres;
 #[cfg(feature = "pulsar")]
 #[doc(inline)]
 pub use ratified_pulsar as pulsar;
+#[doc(inline)]
+pub use ratified_runtime::{
+    BoxError, Cause, Client, EngineSink, JobSink, RuntimeError, author, half, install_tls_provider, value,
+};
 /// What our own connectors and tests need besides the public API. Nothing there is promised.
-#[doc(no_inline)]
-pub use ratified_runtime::spi;
 /// **Feature `topic`.**
 #[cfg(feature = "topic")]
 #[doc(inline)]
-pub use ratified_runtime::topic;
-#[doc(inline)]
-pub use ratified_runtime::{
-    BoxError, Cause, Client, EngineSink, JobSink, RuntimeError, author, half, install_tls_provider, job, value,
-};
+pub use ratified_topic as topic;
 
 // Short paths for the most common imports.
 #[doc(no_inline)]
@@ -226,9 +225,22 @@ pub mod sinks {
     #[doc(no_inline)]
     pub use crate::object_store;
     #[doc(inline)]
-    pub use ratified_runtime::sinks::{composite, file};
+    pub use ratified_files::sink as file;
+    #[doc(inline)]
+    pub use ratified_runtime::composite;
     /// **Feature `sql`, or that of a driver.**
     #[cfg(feature = "sql")]
     #[doc(inline)]
     pub use ratified_sqlx as sql;
+}
+
+/// What the connectors of this project and its tests need besides the public API. **Nothing here is promised.**
+pub mod spi {
+    #[doc(no_inline)]
+    pub use ratified_files::spi::*;
+    #[doc(no_inline)]
+    pub use ratified_runtime::spi::*;
+    #[cfg(feature = "topic")]
+    #[doc(no_inline)]
+    pub use ratified_topic::spi::*;
 }

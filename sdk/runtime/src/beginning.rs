@@ -1,7 +1,7 @@
 //! The beginning of a text that may be long.
 
 /// Returns the longest prefix of `text` that fits in `max_bytes` and ends between two characters.
-pub(crate) fn beginning(text: &str, max_bytes: usize) -> &str {
+pub fn beginning(text: &str, max_bytes: usize) -> &str {
     let end = (0..=max_bytes.min(text.len())).rev().find(|&at| text.is_char_boundary(at)).unwrap_or_default();
     text.get(..end).unwrap_or_default()
 }

@@ -99,7 +99,7 @@ pub(crate) fn remedy(error: &io::Error) -> &'static str {
 ///
 /// # Errors
 /// The path contains `://`. The error's kind is `InvalidInput`.
-pub(crate) fn check_local(dir: &Path) -> io::Result<()> {
+pub fn check_local(dir: &Path) -> io::Result<()> {
     if dir.to_string_lossy().contains("://") {
         let why =
             "it is a URL, not a local directory. Pass a path, or use the object store connector for an s3:// bucket";
@@ -280,7 +280,8 @@ fn compare_io(path: &Path, bytes: u64, crc32: u32) -> io::Result<Found> {
     Ok(Found::Different(format!("its checksum is {found:08x}, not {crc32:08x}")))
 }
 
-pub(crate) fn checksum(path: &Path) -> io::Result<u32> {
+/// The CRC-32 of a file. Blocks.
+pub fn checksum(path: &Path) -> io::Result<u32> {
     let mut file = File::open(path)?;
     let mut hasher = crc32fast::Hasher::new();
     let mut buffer = vec![0; READ_BYTES];

@@ -1,4 +1,4 @@
-//! Sink traits, job runtime, coordinator client and file connectors of Ratified.
+//! Sink traits, job runtime and coordinator client of Ratified.
 //!
 //! Jobs depend on the `ratified` crate, which re-exports these items and adds a feature per connector. The examples in
 //! this crate use its paths. Connector crates depend on this crate directly, and also use [`spi`].
@@ -21,7 +21,6 @@
 // A module imports only from the rows below its own. `tests/tests/module_order.rs` has the exact order, and checks it.
 //
 //   spi.rs                      What our own connectors need besides the public API
-//   files/, topic/              The built-in sources and sinks
 //   job/                        Jobs that take their own checkpoints
 //   testkit/                    Tests for sinks
 //   half/                       Half messages: published only if a local database transaction commits
@@ -45,7 +44,6 @@ mod connector;
 mod disk;
 mod drill;
 mod error;
-mod files;
 pub mod half;
 mod ids;
 pub mod job;
@@ -58,15 +56,8 @@ pub mod spi;
 mod store_identity;
 #[cfg(feature = "testkit")]
 pub mod testkit;
-#[cfg(feature = "topic")]
-pub mod topic;
 pub mod value;
 mod warnings;
-
-/// The file and composite sinks. Sinks that need a driver are separate crates, such as `ratified-postgres`.
-pub mod sinks {
-    pub use crate::{connector::composite, files::sink as file};
-}
 
 pub use ratified_protocol::{CheckpointId, ClientName, Epoch, Outcome, TxnId, TxnState};
 
@@ -83,7 +74,7 @@ pub use self::{
     },
     connector::{
         CheckpointHint, CommitOrder, Committed, RecordSize, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
-        author, direct,
+        author, composite, direct,
     },
     error::{ApiError, BoxError, Cause, ErrorScope, SinkError},
     pending::FileStore,

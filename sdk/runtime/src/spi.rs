@@ -5,28 +5,25 @@
 
 #[cfg(feature = "cli")]
 pub use crate::job::commands::ChangeFlags;
-#[cfg(feature = "nats")]
-pub use crate::topic::log::nats::{DurabilityError, NatsTopic, NatsTopicError};
-#[cfg(feature = "topic")]
-pub use crate::topic::{
-    log::{AppendError, Bounds, Consumed, LaneName, ReadFrame},
-    sink::{TopicCommitter, TopicHandle, TopicWriter},
-};
 #[cfg(feature = "simulation")]
 pub use crate::{api::connection::transport, commit::decide, pending::inspect};
 pub use crate::{
-    api::{AuditStart, Backup, BackupError, DryRun, EventQuery, ParticipantQuery, StuckQuery, Tracer},
+    api::{
+        AuditStart, Backup, BackupError, DryRun, EventQuery, ParticipantQuery, StuckQuery, Tracer,
+        connection::tls::crypto_provider,
+    },
     backoff::RetryDelays,
+    beginning::beginning,
     caller_loop::SelfCheckpointing,
     commit::{Action, EarlierDestination, EngineDriven, Interruption, Point, metrics},
     connector::{
-        BlockEncoder, BlockFormat, BlockRead, CapabilitiesExt, CommitRecord, Decider, DirectHooks, EncodedBlock,
-        JobContext, LagProbe, LineSample, Notices, OwnFiles, PartitionRun, RecordChange, Replay, SinkRecordHooks, Slot,
-        SourceHooks, SourceRecordHooks, WrappedCommitter, WrappedWriter, WriterCapabilities, WriterHooks,
-        WriterRecordHooks,
+        BlockEncoder, BlockFormat, BlockRead, CapabilitiesExt, ChangedInput, CommitRecord, Decider, DirectHooks,
+        EncodedBlock, IndexStorage, JobContext, LagProbe, LineSample, Notices, OwnFiles, PartitionRun, RecordChange,
+        Replacement, Replay, SinkRecordHooks, Slot, SourceHooks, SourceRecordHooks, WrappedCommitter, WrappedWriter,
+        WriterCapabilities, WriterHooks, WriterRecordHooks,
         author::{
             current::{Current, Stage},
-            names::{Extension, client_checksum},
+            names::{Extension, MAX_EXTENSION_CHARS, MAX_TARGET_CHARS, TargetName, client_checksum, default_target},
             newest::Newest,
             spool::SpoolFile,
             version::VersionUpTo,
@@ -43,23 +40,16 @@ pub use crate::{
         },
         document,
         hooks::{check_record, try_write, undo_write, write_borrowed},
+        is_durable,
         letter::DeadLetterExt,
         position::PositionError,
         sql_tables,
     },
     disk::{
-        FailedSync, FileError, Found, at, compare_file, create_private_dir, not_as_staged, other_name, try_to_move,
+        FailedSync, FileError, Found, at, check_local, checksum, compare_file, create_private_dir, not_as_staged,
+        other_name, try_to_move,
     },
     error::{CauseExt, Certainty},
-    files::{
-        sink::{
-            committer::FileCommitter, config::FileSinkTuning, disk::FileStep, handle::FileHandle, writer::FileWriter,
-        },
-        source::{
-            BadLine, Bucket, BucketObject, FileRecord, FolderColumn, Line, LineFault, RowFile, RowLayout, RowSummary,
-            UnknownEncoding, folder_columns,
-        },
-    },
     half::builder::HalfReport,
     job::{
         builder::{JobHooks, RecordOf, Runner, SinkContext},
@@ -82,9 +72,10 @@ pub use crate::{
         attempts::{LongNumbers, with_long_numbers},
         fixed::has_fixed_fields,
         json_number::JsonNumber,
-        number::{is_decimal, is_rounded_float, parse_float, visit_text},
+        number::{Digits, is_decimal, is_float, is_rounded_float, parse_float, visit_text},
         plain::PlainDecimal,
         shape::Shape,
+        shared_text::share_text,
     },
 };
 #[cfg(feature = "testkit")]
@@ -96,8 +87,6 @@ pub use crate::{
         report::Verdict,
     },
 };
-#[cfg(feature = "topic")]
-pub use ratified_topic::Position;
 
 /// An HTTP client with these TLS settings, which follows no redirect and uses no proxy.
 ///

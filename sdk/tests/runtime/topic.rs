@@ -20,7 +20,7 @@ use ratified::{
     topic::{LocalLog, Log as _, Message, Topic},
 };
 use ratified_servers::tally;
-use ratified_topic::{Frame, Invariants};
+use ratified_topic_core::{Frame, Invariants};
 use tempfile::TempDir;
 
 const DIR: &str = "TOPIC_DIR";

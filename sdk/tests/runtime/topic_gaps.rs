@@ -20,7 +20,7 @@ use ratified::{
     },
 };
 use ratified_servers::Nats;
-use ratified_topic::LaneName;
+use ratified_topic_core::LaneName;
 
 use crate::support::site::Site;
 

@@ -5,7 +5,8 @@
 
 use std::{cell::RefCell, fs, path::Path};
 
-use ratified_runtime::job::{BadRow, CsvSource, FilePosition, LineReader, Read, Row, Source};
+use ratified_files::{BadRow, CsvSource, FilePosition, LineReader, Row};
+use ratified_runtime::job::{Read, Source};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 

@@ -9,11 +9,11 @@ use object_store::{
     aws::{AmazonS3, AmazonS3Builder},
     path::{Path, PathPart},
 };
-use ratified_runtime::{
-    Cause,
-    job::DirectorySource,
+use ratified_files::{
+    DirectorySource,
     spi::{Bucket, BucketObject},
 };
+use ratified_runtime::Cause;
 use tokio::sync::OnceCell;
 
 use super::{
@@ -34,7 +34,7 @@ const PROGRESS_BYTES: u64 = 1 << 30;
 /// ```
 ///
 /// The URL names a glob, a folder or one object. Keys are literal, without percent-encoding. Every key below the folder that
-/// precedes the first wildcard is listed, and up to [`MAX_BUCKET_OBJECTS`](ratified_runtime::job::MAX_BUCKET_OBJECTS) may
+/// precedes the first wildcard is listed, and up to [`MAX_BUCKET_OBJECTS`](ratified_files::MAX_BUCKET_OBJECTS) may
 /// match. Their keys are kept in memory.
 ///
 /// Each object is downloaded to the temporary directory, which needs space for the largest one and 64 MiB more.

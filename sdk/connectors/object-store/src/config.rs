@@ -3,6 +3,12 @@
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use object_store::{ObjectStore, multipart::MultipartStore};
+use ratified_runtime::{
+    Cause,
+    author::{NameError, Partition},
+    job::IntoSink,
+    spi::{Extension, SinkContext, TargetName},
+};
 use thiserror::Error;
 
 use super::{
@@ -13,13 +19,6 @@ use super::{
     multipart::Multipart,
     names::Layout,
     route::Route,
-};
-use ratified_runtime::{
-    Cause,
-    author::{NameError, Partition},
-    job::IntoSink,
-    sinks::file::TargetName,
-    spi::{Extension, SinkContext},
 };
 
 /// The default part size: 8 MiB.

@@ -2,13 +2,12 @@
 
 use std::marker::PhantomData;
 
-use serde::Serialize;
-
 use ratified_runtime::{
     Cause, CheckpointHint, ErrorScope, RecordSize, SinkError,
     author::json_line,
     spi::{BlockFormat, EncodedBlock},
 };
+use serde::Serialize;
 
 /// The default size limit of a [`JsonLines`] record: 1 MiB.
 pub const DEFAULT_MAX_RECORD_BYTES: usize = 1024 * 1024;
@@ -221,7 +220,7 @@ impl<R: Serialize> Encoder<R> for JsonEncoder {
 
 #[cfg(test)]
 mod tests {
-    use ratified_runtime::job::MAX_BAD_BYTES;
+    use ratified_files::MAX_BAD_BYTES;
 
     use super::*;
 

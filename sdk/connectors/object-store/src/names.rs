@@ -6,8 +6,7 @@ use object_store::path::Path;
 use ratified_runtime::{
     ClientName, TxnContext, TxnId,
     author::Partition,
-    sinks::file::TargetName,
-    spi::{Extension, Slot, client_checksum},
+    spi::{Extension, Slot, TargetName, client_checksum},
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -310,7 +309,7 @@ mod tests {
 
     #[test]
     fn the_longest_key_fits_s3_and_a_file_system() {
-        let target = "t".repeat(ratified_runtime::sinks::file::MAX_TARGET_CHARS);
+        let target = "t".repeat(ratified_runtime::spi::MAX_TARGET_CHARS);
         let key = key(&"p".repeat(MAX_PREFIX_BYTES), &"c".repeat(200), u32::MAX, &target, u32::MAX).to_string();
         assert!(key.len() <= 1024, "{}", key.len());
         assert!(key.split('/').skip(1).all(|segment| segment.len() <= 255), "{key}");

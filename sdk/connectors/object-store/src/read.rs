@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use object_store::{Error, ObjectStore, path::Path};
-use ratified_runtime::{TxnId, sinks::file::TargetName, spi::Slot};
+use ratified_runtime::{
+    TxnId,
+    spi::{Slot, TargetName},
+};
 
 use super::{
     listing::visit_folder,

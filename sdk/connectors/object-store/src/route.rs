@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ratified_runtime::{SinkError, author::Partition, sinks::file::TargetName};
+use ratified_runtime::{SinkError, author::Partition, spi::TargetName};
 
 use super::names::Folder;
 

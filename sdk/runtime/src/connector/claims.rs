@@ -127,9 +127,17 @@ pub trait ClaimsExt: Sized {
     /// checked the records before its decision then publishes without listing them again.
     #[must_use]
     fn checked_by_commit(self) -> Self;
+
+    /// Replaces the store with one that wraps it.
+    #[must_use]
+    fn map_store<S: ClaimStore>(self, wrap: impl FnOnce(Arc<dyn ClaimStore>) -> S) -> Self;
 }
 
 impl ClaimsExt for Claims {
+    fn map_store<S: ClaimStore>(self, wrap: impl FnOnce(Arc<dyn ClaimStore>) -> S) -> Self {
+        Self::new(self.place, wrap(self.store))
+    }
+
     fn checked_by_commit(self) -> Self {
         Self { is_checked_by_commit: true, ..self }
     }

@@ -198,17 +198,6 @@ impl DeadLetter {
         self.details.id = format!("{:016x}", hasher.finish());
     }
 
-    /// The letter as this commit writes it. Everything is in the three columns of existing destinations.
-    pub(crate) fn stored(&self, commit: TxnId) -> Self {
-        let mut stored = self.clone();
-        stored.identify();
-        (stored.details.commit, stored.details.cause_bytes) = (Some(commit), stored.reason.len());
-        if let Some(json) = stored.metadata.take() {
-            stored.reason.extend([METADATA_SEPARATOR, &json]);
-        }
-        stored
-    }
-
     /// Halves the largest part, for a sink that cannot hold the letter. Returns `false` if it is already short.
     pub(crate) fn shorten(&mut self) -> bool {
         let metadata = self.metadata.as_ref().map_or(0, String::len);
@@ -264,7 +253,19 @@ pub trait DeadLetterExt: Sized {
     #[must_use]
     fn with_format(self, format: Option<serde_json::Value>) -> Self;
 
-    /// That format, also of a letter that was read back from a sink.
+    /// Distinguishes the files that have had one name, so that their letters get different ids.
+    #[must_use]
+    fn with_origin(self, origin: u32) -> Self;
+
+    /// Declares that the source has cut the content.
+    #[must_use]
+    fn with_shortened(self, is_shortened: bool) -> Self;
+
+    /// The letter as this commit writes it. Everything is in the three columns of existing destinations.
+    #[must_use]
+    fn stored(&self, commit: TxnId) -> Self;
+
+    /// The format, also of a letter that was read back from a sink.
     fn format(&self) -> Option<serde_json::Value>;
 }
 
@@ -272,6 +273,26 @@ impl DeadLetterExt for DeadLetter {
     fn with_format(mut self, format: Option<serde_json::Value>) -> Self {
         self.details.format = format;
         self
+    }
+
+    fn with_origin(mut self, origin: u32) -> Self {
+        self.details.origin = origin;
+        self
+    }
+
+    fn with_shortened(mut self, is_shortened: bool) -> Self {
+        self.details.shortened = is_shortened;
+        self
+    }
+
+    fn stored(&self, commit: TxnId) -> Self {
+        let mut stored = self.clone();
+        stored.identify();
+        (stored.details.commit, stored.details.cause_bytes) = (Some(commit), stored.reason.len());
+        if let Some(json) = stored.metadata.take() {
+            stored.reason.extend([METADATA_SEPARATOR, &json]);
+        }
+        stored
     }
 
     fn format(&self) -> Option<serde_json::Value> {

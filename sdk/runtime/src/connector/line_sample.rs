@@ -14,35 +14,35 @@ const MAX_EARLIER_FILES: usize = 31;
 pub struct LineSample {
     /// Line numbers with the checksums of their text, ascending: the first record, the first and the latest powers of
     /// two, and the last record.
-    pub(crate) lines: Vec<(u64, u32)>,
+    pub lines: Vec<(u64, u32)>,
     /// The first of those lines in more detail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sketches: Vec<(u64, LineSketch)>,
     /// The checksum of the CSV columns that were read last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) header: Option<u32>,
+    pub header: Option<u32>,
     /// Whether earlier files under this name had other columns.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_other_headers: bool,
     /// The length of the file's text when it was last read, without blank lines at its end.
-    pub(crate) length: u64,
+    pub length: u64,
     /// The lines are those of a new file, of which nothing is committed yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_unread: bool,
+    pub is_unread: bool,
     /// Whether other files were read under this name before they were replaced or rotated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_earlier_files: bool,
+    pub has_earlier_files: bool,
     /// The length and the checksum of the part that was read of each of the latest replaced files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     earlier_reads: Vec<(u64, u32)>,
     /// The last seek has returned to a half-written line, whose dead letter is now outdated.
     #[serde(skip)]
-    pub(crate) repeats_letter: bool,
+    pub repeats_letter: bool,
 }
 
 impl LineSample {
     /// Ignores quotes, spaces and the kind of separator, which may differ in another export of the same records.
-    pub(crate) fn checksum(line: &[u8]) -> u32 {
+    pub fn checksum(line: &[u8]) -> u32 {
         let normal = line.iter().filter_map(|byte| match byte {
             b'"' | b' ' | b'\r' | b'\n' => None,
             b';' | b'\t' | b'|' => Some(b','),
@@ -54,7 +54,7 @@ impl LineSample {
     }
 
     /// Notes how far the sampled file was read, after another has taken its place.
-    pub(crate) fn note_replaced(&mut self, length: u64, checksum: u32) {
+    pub fn note_replaced(&mut self, length: u64, checksum: u32) {
         if !self.is_unread && length > 0 && !self.lines.is_empty() && !self.is_earlier(length, checksum) {
             self.earlier_reads.push((length, checksum));
             self.earlier_reads.drain(..self.earlier_reads.len().saturating_sub(MAX_EARLIER_FILES));
@@ -62,39 +62,40 @@ impl LineSample {
     }
 
     /// Whether this start of a file was read from a file that has since been replaced.
-    pub(crate) fn is_earlier(&self, length: u64, checksum: u32) -> bool {
+    pub fn is_earlier(&self, length: u64, checksum: u32) -> bool {
         self.earlier_reads.contains(&(length, checksum))
     }
 
     /// Forgets the lines, to start over.
-    pub(crate) fn leave(&mut self) {
+    pub fn leave(&mut self) {
         self.truncate(0);
         self.length = 0;
         self.is_unread = false;
     }
 
-    pub(crate) fn note_header(&mut self, checksum: u32) {
+    /// Notes the checksum of the CSV columns that were read last.
+    pub fn note_header(&mut self, checksum: u32) {
         self.has_other_headers |= self.header.replace(checksum).is_some_and(|earlier| earlier != checksum);
     }
 
     /// Whether all records that were read under this name had these columns, as far as is known.
-    pub(crate) fn is_only_header(&self, checksum: u32) -> bool {
+    pub fn is_only_header(&self, checksum: u32) -> bool {
         !self.has_other_headers && self.header.is_none_or(|known| known == checksum)
     }
 
     /// Whether this line of another file may be the sampled line of the same number in another export.
-    pub(crate) fn resembles(&self, number: u64, text: &[u8]) -> bool {
+    pub fn resembles(&self, number: u64, text: &[u8]) -> bool {
         let others = self.sketches.iter().filter(move |(other, _)| *other != number).map(|(_, sketch)| sketch);
         self.sketches.iter().any(|(own, sketch)| *own == number && sketch.resembles(text, others.clone()))
     }
 
     /// Whether this number of similar lines makes a file another export of the sampled one.
-    pub(crate) fn is_export(&self, similar: usize) -> bool {
+    pub fn is_export(&self, similar: usize) -> bool {
         similar >= 2 && 4 * similar >= 3 * self.sketches.len()
     }
 
     /// Adds the line that was read last. A lower number than the previous one means a rewind or a rotation.
-    pub(crate) fn push(&mut self, number: u64, text: &[u8]) {
+    pub fn push(&mut self, number: u64, text: &[u8]) {
         self.truncate(number.saturating_sub(1));
         if self.lines.len() > 1 {
             self.lines.pop_if(|(last, _)| !last.is_power_of_two());
@@ -109,7 +110,7 @@ impl LineSample {
     }
 
     /// Forgets the lines after this one.
-    pub(crate) fn truncate(&mut self, last: u64) {
+    pub fn truncate(&mut self, last: u64) {
         self.lines.retain(|(number, _)| *number <= last);
         self.sketches.retain(|(number, _)| *number <= last);
     }

@@ -42,8 +42,8 @@ pub use self::{
     letter::DeadLetter,
     line_sample::LineSample,
     notices::Notices,
-    own_files::OwnFiles,
-    relocation::{LagProbe, Relocate, Relocation, Replay},
+    own_files::{IndexStorage, OwnFiles, is_durable},
+    relocation::{ChangedInput, LagProbe, Relocate, Relocation, Replacement, Replay},
     sink::{
         CommitOrder, Committed, Decider, MAX_VISIBLE, Place, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext,
     },
@@ -54,8 +54,7 @@ pub use self::{
     wrapper::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper},
 };
 pub(crate) use self::{
-    own_files::{IndexStorage, is_durable},
     record_keys::{Claim, Head, Key},
-    relocation::{InputName, Replacement},
+    relocation::InputName,
     services::{Rows, Services},
 };

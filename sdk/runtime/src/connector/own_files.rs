@@ -28,26 +28,28 @@ pub struct OwnFiles {
     state: Vec<PathBuf>,
     sink: Services,
     /// See [`CheckpointHint::splits_pages`](super::CheckpointHint::splits_pages).
-    pub(crate) splits_pages: bool,
+    pub splits_pages: bool,
     /// Whether a transform stands between the source and the sink.
-    pub(crate) has_steps: bool,
+    pub has_steps: bool,
     /// Set for a job that keeps its state in the destination.
-    pub(crate) index: Option<IndexStorage>,
+    pub index: Option<IndexStorage>,
     /// Set for any other job, in case it once did.
-    pub(crate) earlier_index: Option<IndexStorage>,
+    pub earlier_index: Option<IndexStorage>,
 }
 
 /// Where a job without a state directory can keep its index of finished files.
 #[derive(Clone)]
-pub(crate) struct IndexStorage {
-    pub(crate) store: Option<Arc<dyn StateStore>>,
+pub struct IndexStorage {
+    /// The destination's state store, if it has one.
+    pub store: Option<Arc<dyn StateStore>>,
     /// The start of the names of the job's objects.
-    pub(crate) prefix: String,
-    pub(crate) durable_dirs: Vec<PathBuf>,
+    pub prefix: String,
+    /// The directories that outlive the machine.
+    pub durable_dirs: Vec<PathBuf>,
 }
 
 /// Whether a directory lies in one that the program has declared durable.
-pub(crate) fn is_durable(dir: &Path, durable: &[PathBuf]) -> bool {
+pub fn is_durable(dir: &Path, durable: &[PathBuf]) -> bool {
     resolved(dir).is_some_and(|dir| durable.iter().filter_map(|root| resolved(root)).any(|root| dir.starts_with(root)))
 }
 
@@ -95,7 +97,7 @@ impl OwnFiles {
     }
 
     /// See [`Capabilities::text_columns`]. A sink that cannot tell has none, and reports its own error later.
-    pub(crate) async fn sink_text_columns(&self) -> Result<Vec<String>, Cause> {
+    pub async fn sink_text_columns(&self) -> Result<Vec<String>, Cause> {
         match self.sink.text_columns().await {
             Err(SinkError::Retry { cause, .. }) => Err(Cause::temporary(cause)),
             found => Ok(found.unwrap_or_default()),
@@ -103,7 +105,7 @@ impl OwnFiles {
     }
 
     /// See [`Capabilities::idempotent`].
-    pub(crate) const fn is_sink_idempotent(&self) -> bool {
+    pub const fn is_sink_idempotent(&self) -> bool {
         self.sink.is_idempotent
     }
 
@@ -138,7 +140,7 @@ impl OwnFiles {
     }
 
     /// Whether the job has written the object with this name below the URL of a folder.
-    pub(crate) fn contains_object(&self, folder: &str, name: &str) -> bool {
+    pub fn contains_object(&self, folder: &str, name: &str) -> bool {
         let in_table = |table: &String| {
             let below = table.strip_prefix(folder).and_then(|rest| rest.strip_prefix('/'));
             below.is_some_and(|below| !below.is_empty() && name.starts_with(below))
@@ -156,7 +158,7 @@ impl OwnFiles {
     }
 
     /// Like [`is_in_output`](Self::is_in_output), for a path that may not exist yet.
-    pub(crate) fn would_be_in_output(&self, path: &Path) -> bool {
+    pub fn would_be_in_output(&self, path: &Path) -> bool {
         is_durable(path, &self.output)
     }
 

@@ -42,7 +42,7 @@ pub enum Replay {
 
 /// How a file relates to the one that was read under its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Replacement {
+pub enum Replacement {
     /// It has none of the earlier records.
     New,
     /// It is new, but the earlier file was not read to its end.
@@ -61,11 +61,28 @@ pub(super) struct Immovable;
 /// The name of the input that an error is about.
 pub(crate) struct InputName(pub(crate) String);
 
-impl Cause {
-    pub(crate) fn with_replacement(self, replacement: Replacement) -> Self {
-        self.attach(replacement)
+/// The facts from which a job chooses the remedy for an input that has changed.
+pub trait ChangedInput: Sized {
+    /// Names the input.
+    #[must_use]
+    fn with_input_name(self, name: String) -> Self;
+
+    /// Says what has taken the place of the input that was read.
+    #[must_use]
+    fn with_replacement(self, replacement: Replacement) -> Self;
+}
+
+impl ChangedInput for Cause {
+    fn with_input_name(self, name: String) -> Self {
+        self.attach(InputName(name))
     }
 
+    fn with_replacement(self, replacement: Replacement) -> Self {
+        self.attach(replacement)
+    }
+}
+
+impl Cause {
     /// What has taken the place of the input that was read.
     pub(crate) fn replacement(&self) -> Option<Replacement> {
         self.attached().copied()

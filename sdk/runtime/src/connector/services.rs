@@ -52,7 +52,7 @@ pub(crate) struct Services {
     pub(super) other_records: Vec<Describe<(String, Vec<u8>)>>,
     pub(super) output_probes: Vec<Probe>,
     /// Like the output probes, for a directory. Jobs share directories, so its files do not hinder a first start.
-    pub(crate) file_probes: Vec<Probe>,
+    pub(super) file_probes: Vec<Probe>,
     pub(super) contents: Vec<Content>,
     /// A member of a composite sink has no output probe.
     lacks_output_probe: bool,

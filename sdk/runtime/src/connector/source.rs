@@ -115,7 +115,7 @@ impl PartitionRun {
     }
 }
 
-/// A replayable source, such as [`LineSource`](crate::job::LineSource). Only `seek`, `read` and `position` are required.
+/// A replayable source, such as `LineSource`. Only `seek`, `read` and `position` are required.
 ///
 /// * The same position yields the same records in the same order, also after a restart. Otherwise `seek` must fail.
 ///   Only `seek(None)` may yield a newer snapshot, since nothing has been committed then.

@@ -1,25 +1,4 @@
-//! Self-checkpointing jobs: a source, a transform and a sink.
-//!
-//! Each checkpoint commits the output together with the source position. A restarted job resumes from that position.
-//!
-//! Start with [`Job::named`]. [`Pipeline`] has the transforms, and [`JobBuilder`] has the options.
-//!
-//! # Compiler errors
-//!
-//! * `Serialize` or `Deserialize` is not implemented for your type: the sink or the source needs it. Add the `derive`.
-//! * The same message for an error type: a function in `map` returns a `Result`. Use `try_map(|x| Ok(f(x)?))`.
-//! * The same message for an `async` block: a function in `map` is async. Use `map_async`.
-//! * Type annotations needed at a source: name the record type, as in `CsvSource::<Order>::new(path)`.
-//! * Type annotations needed in `partition_by`: name the closure's argument type, as in `|order: &Order|`.
-//! * Type mismatch resolving `Record`: the sink expects another type than the last step emits. Change the step, or the argument
-//!   of `partition_by`.
-//! * No method `parse`: another step precedes it. Move it first, or reject the input in `try_map`.
-//! * No method `state_dir` or `dead_letters`: the call precedes `sink`. Move it after `sink`.
-//! * Expected `Box<dyn Error>`, found `Error` of anyhow: call `.errors::<anyhow::Error>()` before the step.
-//! * Lifetime may not live long enough, in `parse`: that step borrows its input. Clone the value, or use `try_map`.
-//! * `&str` is not a sink: `dead_letters` needs a sink, such as `FileSink::json("rejects")`.
-//! * `FileSource<_>: From<&str>` is not satisfied: `DirectorySource` needs a format. Write
-//!   `DirectorySource::new(CsvSource::<Order>::new("inbox/*.csv"))`.
+//! Self-checkpointing jobs. The module `ratified::job` has these items, and their introduction.
 
 // The path of one record:
 //
@@ -73,15 +52,9 @@ pub(crate) mod state;
 mod step;
 mod stop;
 
-pub(crate) use self::builder::JobHooks;
 #[cfg(feature = "cli")]
 pub use self::commands::JobCommand;
 use self::rejection::Blamed;
-pub(crate) use self::{
-    builder::Runner, commands::SharedPositions, definition::split::Split, run::positions::SplitPositions,
-    sources::PagedRecord,
-};
-pub(crate) use self::{builder::SinkContext, rejection::Rejection};
 pub use self::{
     builder::{CustomSource, IntoSink, Job, JobBuilder, JobInput, JobSource, Jobs, NamedSink, Pipeline},
     commands::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget},
@@ -102,20 +75,14 @@ pub use self::{
     step::Tick,
     stop::StopHandle,
 };
-pub(crate) use crate::connector::position::PositionError;
+pub(crate) use self::{
+    commands::SharedPositions, definition::split::Split, rejection::Rejection, run::positions::SplitPositions,
+    sources::PagedRecord,
+};
 pub use crate::connector::{
     DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress, StateStore,
     position::{decode_position, encode_position},
 };
-pub(crate) use crate::connector::{LagProbe, LineSample, OwnFiles, Replay};
+pub(crate) use crate::connector::{LagProbe, OwnFiles, position::PositionError};
 
 // The file sources have their public path here. The job itself does not use them.
-#[cfg(feature = "csv")]
-pub use crate::files::source::csv::{
-    BadRow, CsvRows, CsvSource, DEFAULT_MAX_RECORD_BYTES, DEFAULT_MAX_RECORD_LINES, Row, RowFault,
-};
-pub use crate::files::source::{
-    BatchError, BatchFormat, DEFAULT_MAX_LINE_BYTES, DirectoryPosition, DirectorySource, FilePosition, FileSource,
-    FileSourceError, JsonLinesSource, LineReader, LineSource, MAX_BAD_BYTES, MAX_BUCKET_OBJECTS, OnRewrite, RawLine,
-    Survey, TextEncoding, parse_json_line,
-};

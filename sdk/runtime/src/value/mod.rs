@@ -11,12 +11,10 @@ pub(crate) mod number;
 pub(crate) mod plain;
 mod scan;
 pub(crate) mod shape;
-mod shared_text;
+pub(crate) mod shared_text;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "csv")]
-pub(crate) use self::number::{Digits, is_float};
 pub(crate) use self::{
     attempts::{LongNumbers, with_long_numbers},
     json_number::JsonNumber,

@@ -16,7 +16,7 @@ const RUST_DECIMAL_SCALE: i64 = 28;
 
 /// A number in decimal notation, without leading and trailing zeros. Equal numbers have equal digits.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Digits {
+pub struct Digits {
     significant: String,
     /// The number of decimal places; negative for a multiple of ten.
     scale: i64,
@@ -24,7 +24,7 @@ pub(crate) struct Digits {
 
 impl Digits {
     /// Ignores the sign. `None` if the text is not a number.
-    pub(crate) fn of(text: &str) -> Option<Self> {
+    pub fn of(text: &str) -> Option<Self> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -52,7 +52,7 @@ impl Digits {
 
 /// Whether a number is the same after it has been an `f64`, or is one that was printed with surplus digits, such as
 /// 0.10000000000000001.
-pub(crate) fn is_float(text: &str) -> bool {
+pub fn is_float(text: &str) -> bool {
     if text.len() <= F64_DIGITS && !text.contains(['e', 'E']) {
         return true;
     }

@@ -43,19 +43,19 @@ pub struct SharedText {
     range: Range<usize>,
 }
 
+/// Lets the [`SharedText`] values that `parse` deserializes from parts of `buffer` refer to it.
+pub fn share_text<T>(buffer: &Arc<str>, parse: impl FnOnce() -> T) -> T {
+    let outer = BUFFER.replace(Some(buffer.clone()));
+    let parsed = parse();
+    BUFFER.set(outer);
+    parsed
+}
+
 impl SharedText {
     /// The text.
     #[inline]
     pub fn as_str(&self) -> &str {
         self.buffer.get(self.range.clone()).unwrap_or_default()
-    }
-
-    /// Lets the values that `parse` deserializes from parts of `buffer` refer to it.
-    pub(crate) fn sharing<T>(buffer: &Arc<str>, parse: impl FnOnce() -> T) -> T {
-        let outer = BUFFER.replace(Some(buffer.clone()));
-        let parsed = parse();
-        BUFFER.set(outer);
-        parsed
     }
 
     #[inline]
@@ -180,7 +180,7 @@ mod tests {
     fn only_text_inside_the_buffer_refers_to_it() {
         let buffer: Arc<str> = r#"["né", "a\"b", ""]"#.into();
         let parse = |json| serde_json::from_str::<Vec<SharedText>>(json).unwrap();
-        let (inside, outside) = SharedText::sharing(&buffer, || (parse(&buffer), parse(r#"["né"]"#)));
+        let (inside, outside) = share_text(&buffer, || (parse(&buffer), parse(r#"["né"]"#)));
         assert_eq!(inside, ["né", "a\"b", ""]);
         let is_shared = |text: &SharedText| Arc::ptr_eq(&text.buffer, &buffer);
         assert_eq!(inside.iter().map(is_shared).collect::<Vec<_>>(), [true, false, true]);

@@ -6,11 +6,11 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use ratified_protocol::{ShortText, TimeoutMs};
 use ratified_runtime::{
     ApiOptions, BoxError, Cause, CoordinatorApi, JobSinkBuilder, TwoPhaseSink,
+    composite::Composite,
     job::{
         Command, CommandOptions, CommandReport, CustomSource, DeadLetter, DeadLetterBudget, Ended, Job, JobBuilder,
         JobError, JobSource, JobState, Pipeline, RunError, State, StopHandle, Summary, Tick,
     },
-    sinks::composite::Composite,
     spi::Point,
 };
 use serde::{Deserialize, Serialize};

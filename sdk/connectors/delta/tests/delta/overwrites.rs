@@ -13,10 +13,11 @@ use std::{
 use object_store::{ObjectStoreExt as _, path::Path};
 use ratified_coordinator::{Config, Coordinator, Handle};
 use ratified_delta::DeltaSink;
+use ratified_files::JsonLinesSource;
 use ratified_lake::{Storage, format::TableFormat as _};
 use ratified_runtime::{
     SinkCommitter as _, TwoPhaseSink as _,
-    job::{Command, CommandOptions, Job, JobBuilder, JsonLinesSource, SeekTarget},
+    job::{Command, CommandOptions, Job, JobBuilder, SeekTarget},
     spi::ProcessOptions as _,
 };
 use ratified_servers::table_tool::TableTool;

@@ -2,9 +2,10 @@
 
 use std::{collections::HashMap, fs};
 
+use ratified_files::{DirectorySource, JsonLinesSource};
 use ratified_runtime::{
     BoxError,
-    job::{DirectorySource, Job, JsonLinesSource, State},
+    job::{Job, State},
 };
 use ratified_servers::IcebergCatalog;
 

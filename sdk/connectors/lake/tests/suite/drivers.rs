@@ -3,11 +3,12 @@
 use std::io::Write as _;
 
 use ratified_coordinator::{Config, Coordinator};
+use ratified_files::JsonLinesSource;
 use ratified_lake::LakeSink;
 use ratified_runtime::{
     Barrier, CheckpointId, CoordinatorApi, EngineSinkBuilder, FileStore, Snapshot, SnapshotElement, Worker,
-    job::{Job, JsonLinesSource, MemorySource},
-    sinks::composite::Composite,
+    composite::Composite,
+    job::{Job, MemorySource},
 };
 
 use super::{Fixture, Lake, Row, row};

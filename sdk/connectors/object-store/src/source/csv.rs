@@ -12,11 +12,8 @@ use arrow_array::{
     },
 };
 use arrow_schema::{DataType, FieldRef, Schema};
-use ratified_runtime::{
-    author::UnknownFields,
-    job::{BatchError, CsvRows},
-    spi::PlainDecimal,
-};
+use ratified_files::{BatchError, CsvRows};
+use ratified_runtime::{author::UnknownFields, spi::PlainDecimal};
 use serde::de::DeserializeOwned;
 
 use super::{ArrowFormat, convert_records};

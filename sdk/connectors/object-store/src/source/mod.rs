@@ -10,11 +10,8 @@ use std::sync::Arc;
 
 use arrow_array::{RecordBatch, RecordBatchOptions};
 use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
-use ratified_runtime::{
-    Cause, ErrorScope, SinkError,
-    author::UnknownFields,
-    job::{BatchError, BatchFormat, CsvRows, CsvSource, FileSource, JsonLinesSource, parse_json_line},
-};
+use ratified_files::{BatchError, BatchFormat, CsvRows, CsvSource, FileSource, JsonLinesSource, parse_json_line};
+use ratified_runtime::{Cause, ErrorScope, SinkError, author::UnknownFields};
 use serde::Serialize;
 use serde_json::Value;
 

@@ -16,8 +16,8 @@ use std::{
 use futures_util::TryStreamExt;
 use object_store::{ObjectStore, ObjectStoreExt, memory::InMemory, path::Path};
 use ratified_runtime::{
-    Cause, CheckpointId, ClientName, Epoch, ErrorScope, SinkError, TxnContext, TxnId, sinks::file::TargetName,
-    spi::Slot,
+    Cause, CheckpointId, ClientName, Epoch, ErrorScope, SinkError, TxnContext, TxnId,
+    spi::{Slot, TargetName},
 };
 use tempfile::TempDir;
 

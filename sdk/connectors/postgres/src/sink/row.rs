@@ -112,7 +112,7 @@ impl fmt::Write for Escaped<'_, '_> {
 
 #[cfg(test)]
 mod tests {
-    use ratified_runtime::job::{DEFAULT_MAX_LINE_BYTES, MAX_BAD_BYTES};
+    use ratified_files::{DEFAULT_MAX_LINE_BYTES, MAX_BAD_BYTES};
 
     use super::*;
     use crate::DEFAULT_MAX_ROW_BYTES;

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use magnetar_proto::pb::schema::Type;
 use ratified_avro::{Adoption, Problem, ReadOptions, Readers, Schema, read_datum_with};
-use ratified_runtime::{job::parse_json_line, spi::OwnFiles};
+use ratified_files::parse_json_line;
+use ratified_runtime::spi::OwnFiles;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 
 use super::record::Received;

@@ -101,7 +101,8 @@ impl<'de> Deserializer<'de> for Placeholder {
 
 #[cfg(test)]
 mod tests {
-    use ratified_runtime::job::{FilePosition, PagedPosition, StreamPosition};
+    use ratified_files::FilePosition;
+    use ratified_runtime::job::{PagedPosition, StreamPosition};
     use serde::Deserialize as _;
 
     use super::*;

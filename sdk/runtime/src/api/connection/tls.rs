@@ -28,7 +28,7 @@ use crate::error::Cause;
 /// rustls 0.23.48 deprecates it for lacking post-quantum key exchange. The replacement, aws-lc-rs, is not a drop-in:
 /// with both features enabled, `ClientConfig::builder()` panics in programs that rely on ring being the only one.
 #[allow(deprecated, reason = "rustls offers no other constructor for ring")]
-pub(crate) fn crypto_provider() -> CryptoProvider {
+pub fn crypto_provider() -> CryptoProvider {
     ring::default_provider()
 }
 

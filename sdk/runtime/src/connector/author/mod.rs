@@ -36,7 +36,6 @@ pub(crate) mod version;
 
 use std::fmt::Display;
 
-pub(crate) use self::spool::{FrameWriter, SpoolName};
 pub use self::{
     claim_directory::claims_in_directory,
     json::{json_content, json_line},
@@ -46,15 +45,12 @@ pub use self::{
 };
 pub(crate) use self::{
     current::{Current, Stage},
-    names::{Extension, TargetName, client_checksum},
+    names::client_checksum,
     newest::Newest,
-    spool::Spool,
+    spool::{FrameWriter, Spool, SpoolName},
     version::VersionUpTo,
 };
-pub(crate) use crate::disk::{
-    FailedSync, FileError, Found, at, check_local, compare_file, create_private_dir, try_to_move,
-};
-pub(crate) use crate::disk::{checksum, of_writer};
+pub(crate) use crate::disk::{FileError, at, check_local, create_private_dir, of_writer};
 pub use crate::{
     connector::{
         Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, Committed, MAX_VISIBLE, Place, RecordSize,

@@ -8,7 +8,7 @@ use thiserror::Error;
 /// The maximum length of a target name. It keeps file names below 255 bytes.
 pub const MAX_TARGET_CHARS: usize = 128;
 /// The maximum length of a file extension.
-pub(crate) const MAX_EXTENSION_CHARS: usize = 16;
+pub const MAX_EXTENSION_CHARS: usize = 16;
 
 /// An invalid name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -27,12 +27,12 @@ pub enum NameError {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TargetName(Arc<str>);
 
-impl TargetName {
-    /// The target of a sink that was not given one.
-    pub(crate) fn part() -> Self {
-        Self(Arc::from("part"))
-    }
+/// The target of a sink that was not given one.
+pub fn default_target() -> TargetName {
+    TargetName(Arc::from("part"))
+}
 
+impl TargetName {
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -48,6 +48,12 @@ pub trait CapabilitiesExt: Sized {
     where
         F: Future<Output = Result<bool, SinkError>> + Send + 'static;
 
+    /// Reports whether the sink's directory has published files.
+    #[must_use]
+    fn has_files<F>(self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<bool, SinkError>> + Send + 'static;
+
     /// Like [`has_output`](Capabilities::has_output), for the records of an [ordered](Capabilities::is_ordered) sink that a run from the
     /// start would not duplicate. Without this probe, such a sink is assumed to have some.
     #[must_use]
@@ -167,6 +173,14 @@ impl CapabilitiesExt for Capabilities {
         F: Future<Output = Result<bool, SinkError>> + Send + 'static,
     {
         self.services.position_probes.push(Arc::new(move || Box::pin(probe())));
+        self
+    }
+
+    fn has_files<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<bool, SinkError>> + Send + 'static,
+    {
+        self.services.file_probes.push(Arc::new(move || Box::pin(probe())));
         self
     }
 

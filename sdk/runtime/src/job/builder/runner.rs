@@ -113,7 +113,7 @@ impl<Src> Runner<Src> {
 
     /// Makes a job without a disk note its commits, for a source that cannot notice missing input. It uses the first of
     /// these directories that a restore of the output would not take back too.
-    pub(crate) fn note_commits_in(&self, dirs: impl IntoIterator<Item = PathBuf>) {
+    pub fn note_commits_in(&self, dirs: impl IntoIterator<Item = PathBuf>) {
         if self.has_coordinator() {
             return;
         }

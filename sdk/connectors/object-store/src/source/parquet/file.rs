@@ -10,7 +10,8 @@ use parquet::{
     },
     errors::ParquetError,
 };
-use ratified_runtime::{RecordSize, spi::RowFile};
+use ratified_files::spi::RowFile;
+use ratified_runtime::RecordSize;
 
 use super::{
     footer::{damaged, decode},

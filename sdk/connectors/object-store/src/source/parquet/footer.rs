@@ -10,7 +10,7 @@ use parquet::{
     arrow::{ProjectionMask, arrow_reader::ParquetRecordBatchReaderBuilder},
     file::metadata::ParquetMetaDataReader,
 };
-use ratified_runtime::spi::{RowLayout, RowSummary};
+use ratified_files::spi::{RowLayout, RowSummary};
 
 use super::limits::{self, DEFAULT_MAX_PAGE_BYTES};
 use crate::{arrow::row::json_rows, shown::excerpt};

@@ -23,13 +23,14 @@ use std::{
 use arrow_array::RecordBatch;
 use arrow_schema::{FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;
+use ratified_files::{DirectoryPosition, DirectorySource, OnRewrite, spi::FileRecord};
 use ratified_runtime::{
     Cause, RecordSize,
     job::{
-        DeadLetter, DirectoryPosition, DirectorySource, JobError, JobInput, JobSource, OnRewrite, Read, Relocate,
-        Relocation, Source, SourceCapabilities, SourceProgress,
+        DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
+        SourceProgress,
     },
-    spi::{DeadLetterExt as _, FileRecord, JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks},
+    spi::{DeadLetterExt as _, JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks},
 };
 
 use self::file::ParquetFile;

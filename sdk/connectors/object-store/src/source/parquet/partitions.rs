@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use arrow_schema::{DataType, Field};
-use ratified_runtime::spi::{FolderColumn, folder_columns};
+use ratified_files::spi::{FolderColumn, folder_columns};
 
 use crate::arrow::Origin;
 

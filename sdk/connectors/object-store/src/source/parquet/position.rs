@@ -7,9 +7,10 @@ use std::{
 };
 
 use async_trait::async_trait;
+use ratified_files::DirectoryPosition;
 use ratified_runtime::{
     Cause,
-    job::{DirectoryPosition, SourceProgress},
+    job::SourceProgress,
     spi::{LagProbe, VersionUpTo},
 };
 use serde::{Deserialize, Serialize};

@@ -12,7 +12,7 @@ use crate::{
         SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks as _,
         composite::CompositeWriter,
         erased::{Batch, DynWriter, Handle, Rejected},
-        letter::DeadLetter,
+        letter::{DeadLetter, DeadLetterExt as _},
     },
     error::{Certainty, ErrorScope, SinkError},
     job::rejects::items::{ItemType, Parts},

@@ -1,0 +1,92 @@
+//! CSV rows as batches.
+
+use std::sync::Arc;
+
+use crate::{
+    BatchError, BatchFormat, FileSourceError,
+    batches::convert_block,
+    bytes::input::Input,
+    csv::{
+        CsvSource, columns::Mismatch, reader::RowReader, row::RowFault, rows::CsvRows, shape::Shape, values::RowError,
+    },
+    records::{
+        blocks::Block,
+        decode::{Decode, Demand, Reader},
+        record::FileRecord,
+    },
+    sources::file::FileSource,
+};
+
+pub(crate) struct BatchReader<F> {
+    pub(super) rows: RowReader,
+    pub(super) format: Arc<F>,
+}
+
+impl<F: BatchFormat> Reader for BatchReader<F> {
+    fn input(&mut self) -> &mut Input {
+        self.rows.input()
+    }
+
+    fn max_lines(&self) -> usize {
+        self.rows.max_lines()
+    }
+}
+
+impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
+    fn has_header(&self) -> bool {
+        true
+    }
+
+    fn lacks_header(&self) -> bool {
+        self.rows.lacks_header()
+    }
+
+    fn decode(
+        &mut self,
+        demand: Demand<'_, F::Batch>,
+        out: &mut Vec<FileRecord<F::Batch>>,
+    ) -> Result<(), FileSourceError> {
+        let (format, decimal_comma) = (&*self.format, self.rows.decimal_comma());
+        let has_ambiguous_points = self.rows.has_ambiguous_points();
+        let is_read = self.rows.read_blocks(demand, out, |plain, block: &Block<'_>| {
+            let (columns, width) = (plain.columns(), plain.columns().len());
+            let mut cells = Vec::with_capacity(block.len() * width);
+            let count = block.lines().take_while(|line| plain.split(line, &mut cells)).count();
+            convert_block(format, block, count, demand.is_batched, |rows| {
+                let cells = cells.get(rows.start * width..rows.end * width).unwrap_or_default();
+                format.convert_csv(&CsvRows { columns, cells, decimal_comma, has_ambiguous_points })
+            })
+        })?;
+        if !is_read {
+            let record = self.rows.next_record(|columns, cells| {
+                format.convert_csv(&CsvRows { columns, cells, decimal_comma, has_ambiguous_points }).map_err(row_error)
+            })?;
+            out.extend(record.map(|record| record.sized(|batch| format.memory_bytes(batch))));
+        }
+        Ok(())
+    }
+}
+
+fn row_error(error: BatchError) -> RowError {
+    match error {
+        BatchError::Row { reason, .. } => RowError::Row(RowFault::Invalid { why: reason }),
+        BatchError::MissingColumn(name) => RowError::Header(Mismatch::Missing(name)),
+        BatchError::Unusable(why) => RowError::Header(Mismatch::Ambiguous(why)),
+    }
+}
+
+impl<T> CsvSource<T> {
+    /// Reads batches of a custom format. For Arrow batches, use `batches` from the prelude.
+    pub fn batches_of(self, format: impl BatchFormat<Batch = T>) -> FileSource<T>
+    where
+        T: Clone + 'static,
+    {
+        let (Self { cursor, settings, .. }, fields, format) = (self, format.fields(), Arc::new(format));
+        let shape = if fields.is_empty() { Shape::Map } else { Shape::Struct(fields) };
+        let open = move |input| {
+            RowReader::open(input, settings.clone(), shape.clone())
+                .map(|rows| BatchReader { rows, format: format.clone() })
+        };
+        FileSource::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(Box::new(open(input)?)))).of_batches()
+    }
+}

@@ -1,0 +1,195 @@
+//! Reads JSON objects that share a line or span lines. Each counts as one line, and positions stay offsets in the file.
+
+mod broken;
+mod frame;
+mod identity;
+mod preamble;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use std::{collections::BTreeMap, io};
+
+use self::frame::{After, Braces, Frame, frame, frame_at_limit, joined_length, line_end, may_continue};
+pub(crate) use self::identity::first_length;
+use super::{
+    input::{Input, Taken},
+    json_array::compact,
+    run::LineSpan,
+    watched::CHUNK_BYTES,
+};
+use crate::error::{FileSourceError, failed};
+
+const MAX_EARLY_FRAMES: usize = 16 * 1024;
+
+/// Broken values that were framed without the text that arrived later, by their offsets. A replay must frame them alike.
+#[derive(Debug, Default)]
+pub(crate) struct EarlyFrames(BTreeMap<u64, Frame>);
+
+impl EarlyFrames {
+    fn insert(&mut self, offset: u64, frame: Frame) {
+        self.0.insert(offset, frame);
+        if self.0.len() > MAX_EARLY_FRAMES {
+            self.0.pop_first();
+        }
+    }
+}
+
+/// Consumes an object or a line, and keeps at most `kept` bytes of it. `None` if no complete one is left.
+pub(crate) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Option<Taken>, FileSourceError> {
+    if input.position().lines == 0 {
+        check_preamble(input)?;
+    }
+    let found = loop {
+        match input.early_frames.0.get(&input.position().offset).copied() {
+            Some(Frame::Broken(length)) if input.ahead().len() <= length && input.more()? => continue,
+            Some(Frame::Broken(length)) if input.ahead().len() < length => {}
+            Some(found) => break found,
+            None => {}
+        }
+        let text = input.ahead().get(..limit.saturating_add(1)).unwrap_or(input.ahead());
+        match frame(text, false) {
+            Frame::Incomplete if text.len() > limit => {
+                if let Some(found) = frame_at_limit(text) {
+                    break found;
+                }
+                let spans_lines = line_end(text.trim_ascii()).is_some();
+                return take_oversized(input, spans_lines, kept);
+            }
+            Frame::Incomplete if input.more()? => {}
+            Frame::Incomplete => break last_frame(input)?,
+            found => break found,
+        }
+    };
+    let length = match found {
+        Frame::Line => return input.take_plain_line(kept),
+        Frame::Incomplete => return Ok(None),
+        Frame::Object(length) | Frame::Broken(length) => length,
+    };
+    let (object, rest) = input.ahead().split_at(length);
+    let (mut text, after, line) = (Vec::new(), After::of(rest), input.position().lines + 1);
+    if found == Frame::Broken(length) || line_end(object).is_none() || !compact(object, &mut text) {
+        text = object.to_vec();
+    }
+    match after {
+        After::LineEnd(blanks) => input.take_with_line_end(length + blanks)?,
+        After::Nothing => input.take_last_object(),
+        After::Object | After::Other => input.take(length),
+    }
+    input.set_lines(line);
+    let length = text.len() as u64;
+    text.truncate(kept);
+    Ok(Some(Taken { text, length, is_object: true, ..Taken::default() }))
+}
+
+/// Rejects the file before its first dead letter, because committed text cannot be removed from it.
+fn check_preamble(input: &Input) -> Result<(), FileSourceError> {
+    let start = input.ahead().get(..CHUNK_BYTES).unwrap_or(input.ahead());
+    if preamble::precedes_array(start) && input.tail.arrays.wants_elements() {
+        let why = "a comment or other text precedes the JSON array; remove the text around the array, so that the file starts with `[`";
+        return Err(failed(input.path())(io::Error::new(io::ErrorKind::InvalidData, why)));
+    }
+    Ok(())
+}
+
+/// Frames the rest of the file. An object of a file that is not JSON Lines needs no line end to be complete.
+fn last_frame(input: &mut Input) -> Result<Frame, FileSourceError> {
+    let text = input.ahead();
+    let has_line_end = line_end(text).is_some();
+    Ok(match frame(text, true) {
+        Frame::Object(length) if length == text.len() && (input.follows_object() || has_line_end) => {
+            Frame::Object(length)
+        }
+        Frame::Object(_) | Frame::Line if !has_line_end => Frame::Line,
+        _ if may_continue(text) && !input.accepts_open_line()? => Frame::Incomplete,
+        found @ Frame::Object(_) => found,
+        found => {
+            input.early_frames.insert(input.position().offset, found);
+            found
+        }
+    })
+}
+
+/// Consumes an object or a line above the limit. Only one line among others is not a [document](Taken::is_document).
+fn take_oversized(input: &mut Input, spans_lines: bool, kept: usize) -> Result<Option<Taken>, FileSourceError> {
+    let (start, follows_object, mut braces) = (input.position(), input.follows_object(), Braces::default());
+    let is_array = spans_lines && input.ahead().trim_ascii_start().starts_with(b"[");
+    let is_closed = loop {
+        let ahead = input.ahead();
+        let line_end = line_end(ahead).filter(|_| !spans_lines);
+        let (piece, _) = ahead.split_at(line_end.unwrap_or(ahead.len()));
+        let end = if is_array { braces.end_of::<b'[', b']'>(piece) } else { braces.end(piece) };
+        input.take(end.unwrap_or(piece.len()));
+        if end.is_some() || line_end.is_some() || !input.more()? {
+            break end.is_some();
+        }
+    };
+    let is_joined = is_closed && !is_array && precedes_object(input)?;
+    if is_joined || spans_lines {
+        if !is_joined {
+            input.finish_line()?;
+        }
+        input.set_lines(start.lines + 1);
+        let length = input.position().offset - start.offset;
+        return Ok(Some(Taken { length, is_document: true, ..Taken::default() }));
+    }
+    input.seek(&start)?;
+    let line = input.take_plain_line(kept)?;
+    let is_log = !input.tail.is_revisited && (input.tail.follow || input.tail.require_line_end);
+    let is_alone = start.lines == 0 && !is_log && input.text_length(&input.position()) == input.position().offset;
+    Ok(line.map(|line| Taken { is_document: follows_object || is_alone, ..line }))
+}
+
+pub(crate) fn precedes_object(input: &mut Input) -> Result<bool, FileSourceError> {
+    while After::of(input.ahead()) == After::Nothing && input.more()? {}
+    Ok(After::of(input.ahead()) == After::Object)
+}
+
+/// Buffered objects, each as one line.
+#[derive(Default)]
+pub(crate) struct BufferedObjects {
+    pub(crate) text: Vec<u8>,
+    pub(crate) spans: Vec<LineSpan>,
+    /// For each object, the length of the input up to the next.
+    pub(crate) ends: Vec<usize>,
+}
+
+impl BufferedObjects {
+    /// Stops at anything that is not an object within the limit, and leaves it to [`take`].
+    pub(crate) fn of(input: &[u8], limit: usize, max_objects: usize, max_bytes: usize) -> Self {
+        let mut objects = Self { text: Vec::with_capacity(input.len().min(max_bytes)), ..Self::default() };
+        let mut taken = 0;
+        while objects.spans.len() < max_objects && taken < max_bytes {
+            let (start, rest) = (objects.text.len(), input.split_at(taken).1);
+            let Some(length) = objects.push(rest.get(..limit.saturating_add(1)).unwrap_or(rest)) else { break };
+            taken += length;
+            objects.spans.push(LineSpan { start, end: objects.text.len(), next: objects.text.len() });
+            objects.ends.push(taken);
+        }
+        objects
+    }
+
+    /// Returns the length of the input that belongs to the object.
+    #[inline]
+    fn push(&mut self, input: &[u8]) -> Option<usize> {
+        (After::of(input) == After::Object).then_some(())?;
+        if let Some(length) = joined_length(input) {
+            self.text.extend_from_slice(input.split_at(length).0);
+            return Some(length);
+        }
+        let (object, rest) = input.split_at(Braces::default().end(input)?);
+        let (blanks, line_end_bytes) = match After::of(rest) {
+            After::Object => (0, 0),
+            After::LineEnd(blanks) => match rest.split_at(blanks).1 {
+                [b'\r'] => return None,
+                end => (blanks, 1 + usize::from(end.starts_with(b"\r\n"))),
+            },
+            After::Other | After::Nothing => return None,
+        };
+        match line_end(object) {
+            Some(_) => compact(object, &mut self.text).then_some(())?,
+            None => self.text.extend_from_slice(input.split_at(object.len() + blanks).0),
+        }
+        Some(object.len() + blanks + line_end_bytes)
+    }
+}

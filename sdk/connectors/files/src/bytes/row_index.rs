@@ -1,0 +1,115 @@
+//! Presents a binary file of rows as a text with one line per row, so that positions work as they do for text files.
+//!
+//! The first line starts with the checksum of the file's metadata, and the last line ends with that of all its bytes. All
+//! other lines are empty. A position inside the file therefore survives the repair of a damaged page, and the position at
+//! its end identifies the whole content.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufRead as _, BufReader},
+    path::{Path, PathBuf},
+};
+
+use ratified_runtime::author::escaped;
+
+use super::{
+    row_layout::{RowLayout, RowSummary},
+    watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
+};
+
+/// A checksum in hexadecimal digits.
+const MARK_BYTES: u64 = 8;
+
+#[derive(Debug)]
+pub(crate) struct RowIndex {
+    path: PathBuf,
+    pub(crate) file: File,
+    pub(crate) stamp: Stamp,
+    layout: &'static RowLayout,
+    /// `None` while the file is incomplete.
+    summary: Option<RowSummary>,
+    content_checksum: Option<u32>,
+}
+
+impl RowIndex {
+    pub(crate) fn open(path: &Path, layout: &'static RowLayout, may_be_incomplete: bool) -> io::Result<Self> {
+        let file = File::open(path)?;
+        let stamp = Stamp::of(&file.metadata()?);
+        let summary = (layout.summarize)(&file, may_be_incomplete)?;
+        Ok(Self { path: path.to_owned(), file, stamp, layout, summary, content_checksum: None })
+    }
+
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.summary.is_none()
+    }
+
+    pub(crate) fn rows(&self) -> u64 {
+        self.summary.map_or(0, |summary| summary.rows)
+    }
+
+    /// The offset after this many rows.
+    pub(crate) fn offset(&self, rows: u64) -> u64 {
+        match rows {
+            0 => 0,
+            _ if rows < self.rows() => MARK_BYTES + rows,
+            _ => rows.saturating_add(2 * MARK_BYTES),
+        }
+    }
+
+    pub(crate) fn rows_before(&self, offset: u64) -> u64 {
+        offset.saturating_sub(MARK_BYTES).min(self.rows())
+    }
+
+    pub(crate) fn length(&self) -> u64 {
+        self.offset(self.rows())
+    }
+
+    /// See [`RowLayout::first_row`].
+    pub(crate) fn first_row(&self) -> Option<Vec<u32>> {
+        (self.rows() > 0).then(|| (self.layout.first_row)(&self.file))?
+    }
+
+    /// Whether the path still has the file that was opened, unmodified.
+    pub(crate) fn is_intact(&self) -> io::Result<bool> {
+        let now = Stamp::of(&fs::metadata(&self.path)?);
+        Ok(now.inode() == self.stamp.inode() && now.length == self.stamp.length && now.modified == self.stamp.modified)
+    }
+
+    /// Appends up to `length` bytes of the text.
+    pub(crate) fn read(&mut self, offset: u64, length: usize, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        let Some(summary) = self.summary else { return Ok(0) };
+        let end = self.length().min(offset.saturating_add(length as u64)).max(offset);
+        let start = buffer.len();
+        buffer.resize(start + (end - offset) as usize, b'\n');
+        let mut put = |at: u64, checksum: u32| {
+            for (at, digit) in (at..).zip(format!("{checksum:08x}").bytes()).filter(|(at, _)| *at >= offset) {
+                buffer.get_mut(start + (at - offset) as usize).into_iter().for_each(|byte| *byte = digit);
+            }
+        };
+        put(0, summary.checksum);
+        let last_line = summary.rows.saturating_add(MARK_BYTES - 1);
+        if end > last_line {
+            put(last_line, self.content_checksum()?);
+        }
+        Ok((end - offset) as usize)
+    }
+
+    fn content_checksum(&mut self) -> io::Result<u32> {
+        if let Some(checksum) = self.content_checksum {
+            return Ok(checksum);
+        }
+        // The decoder's handle shares its offset with the open one.
+        let mut reader = BufReader::with_capacity(CHUNK_BYTES, File::open(&self.path)?);
+        let mut prefix = Prefix::default();
+        while let chunk @ [_, ..] = reader.fill_buf()? {
+            let length = chunk.len();
+            prefix.extend(chunk);
+            reader.consume(length);
+            if prefix.length % PROGRESS_BYTES < length as u64 {
+                let total = self.stamp.length;
+                tracing::info!(path = %escaped(self.path.display()), done = prefix.length, total, "computing the file's checksum");
+            }
+        }
+        Ok(*self.content_checksum.insert(prefix.crc32))
+    }
+}

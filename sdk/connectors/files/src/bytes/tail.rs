@@ -1,0 +1,26 @@
+//! How a file is decoded, and whether it is a log.
+
+use std::time::Duration;
+
+use crate::bytes::{encoding::TextEncoding, json_array::Arrays, row_layout::RowLayout};
+
+/// How a file is decoded, and how its end is treated.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Tail {
+    pub(crate) follow: bool,
+    pub(crate) require_line_end: bool,
+    /// How long the file must be unchanged before a last line without a line end is a record.
+    pub(crate) settle: Duration,
+    /// The file is opened again if it has grown, so an incomplete line is not an error.
+    pub(crate) is_revisited: bool,
+    pub(crate) encoding: Option<TextEncoding>,
+    pub(crate) arrays: Arrays,
+    /// Set for JSON, whose objects may share a line or span lines. It is the limit of an object's length.
+    pub(crate) objects: Option<usize>,
+    /// This line is a bad row by itself, even if it opens a quote.
+    pub(crate) passed_line: Option<u64>,
+    /// The checksum of the CSV columns with which the job has read this file so far, if it has stored that.
+    pub(crate) known_columns: Option<u32>,
+    /// Set for a binary file.
+    pub(crate) rows: Option<&'static RowLayout>,
+}

@@ -1,0 +1,189 @@
+//! Lists a bucket, and shares each listing between the readers of one source, because listings cost money. Blocks.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    path::Path,
+    sync::{Arc, Mutex, OnceLock, PoisonError, mpsc},
+    thread,
+    time::{Duration, Instant, SystemTime},
+};
+
+use ratified_runtime::{Cause, author::traced};
+use tokio::{runtime, sync::OnceCell, task::AbortHandle};
+
+use super::{
+    Bucket, BucketObject, MAX_BUCKET_OBJECTS,
+    keys::{plain_name, split_url, table_of},
+    tables,
+};
+use crate::{
+    FileSourceError,
+    directory::{finished::Found, listing::Selection, settings::Settings},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after a slow listing, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 10;
+const PROGRESS_KEYS: usize = 100_000;
+
+pub(crate) struct Client {
+    pub(super) bucket: Arc<dyn Bucket>,
+    listing: Mutex<Option<Arc<Listing>>>,
+    tables_above: Arc<Tables>,
+}
+
+/// The tables that contain the listed folder. They are looked up once, when it first has an object.
+type Tables = OnceCell<BTreeSet<String>>;
+
+pub(in super::super) struct Listing {
+    /// The selected objects, named by their whole keys.
+    pub(in super::super) objects: Vec<Found>,
+    pub(in super::super) expires: Instant,
+}
+
+/// A request that ends when it is dropped.
+pub(super) struct Request<T> {
+    result: mpsc::Receiver<Result<T, Cause>>,
+    task: AbortHandle,
+}
+
+impl<T: Send + 'static> Request<T> {
+    /// Requests have a thread of their own, so that writing a download does not stall the job, and any thread can wait.
+    pub(super) fn send(request: impl Future<Output = Result<T, Cause>> + Send + 'static) -> Result<Self, Cause> {
+        static RUNTIME: OnceLock<Result<runtime::Handle, String>> = OnceLock::new();
+        let start = || {
+            let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+            let handle = runtime.handle().clone();
+            let run = move || runtime.block_on(std::future::pending::<()>());
+            thread::Builder::new().name("ratified-bucket".to_owned()).spawn(run).map(|_| handle)
+        };
+        let started = RUNTIME.get_or_init(|| start().map_err(|error| error.to_string())).as_ref();
+        let runtime =
+            started.map_err(|error| Cause::new(format!("cannot start a thread: {error}; raise the thread limit")))?;
+        let (reply, result) = mpsc::channel();
+        let request = traced(request);
+        Ok(Self { result, task: runtime.spawn(async move { drop(reply.send(request.await)) }).abort_handle() })
+    }
+
+    pub(super) fn wait(self) -> Result<T, Cause> {
+        self.result.recv().unwrap_or_else(|_| Err(Cause::new("the store's client has panicked")))
+    }
+}
+
+impl<T> Drop for Request<T> {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+pub(super) fn failed(path: &Path) -> impl Fn(Cause) -> FileSourceError + '_ {
+    |cause| FileSourceError::Bucket {
+        path: path.to_owned(),
+        why: cause.to_string(),
+        is_temporary: cause.is_temporary(),
+    }
+}
+
+impl Client {
+    pub(crate) fn new(bucket: Arc<dyn Bucket>) -> Self {
+        Self { bucket, listing: Mutex::default(), tables_above: Arc::default() }
+    }
+
+    /// The last listing, unless it has expired more than `grace` ago.
+    pub(in super::super) fn listing(
+        &self,
+        settings: &Settings,
+        grace: Duration,
+    ) -> Result<Arc<Listing>, FileSourceError> {
+        let mut last = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|last| last.expires + grace <= Instant::now());
+        if let Some(listing) = &*last {
+            return Ok(listing.clone());
+        }
+        let request = list(self.bucket.clone(), settings.clone(), Selection::of(settings)?, self.tables_above.clone());
+        let listing = Request::send(request).and_then(Request::wait).map_err(failed(&settings.path))?;
+        Ok(last.insert(Arc::new(listing)).clone())
+    }
+
+    pub(in super::super) fn forget_listing(&self) {
+        *self.listing.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+async fn list(
+    bucket: Arc<dyn Bucket>,
+    settings: Settings,
+    selection: Selection,
+    above: Arc<Tables>,
+) -> Result<Listing, Cause> {
+    let (started, url) = (Instant::now(), selection.root.to_string_lossy());
+    let (_, folder) = split_url(&url);
+    let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
+    let (mut objects, mut keys, mut tables) = (Vec::new(), 0_usize, BTreeSet::new());
+    let mut visit = |object: BucketObject| {
+        keys += 1;
+        if keys.is_multiple_of(PROGRESS_KEYS) {
+            tracing::info!(%url, keys, "still listing the bucket");
+        }
+        // The marker of a folder is empty.
+        let Some(name) = object.key.strip_prefix(&prefix).filter(|_| object.size > 0) else { return true };
+        if settings.own.contains_object(&url, name) {
+            return true;
+        }
+        if settings.tail.rows.is_some() {
+            tables.extend(table_of(&object.key).map(str::to_owned));
+        }
+        if selection.selects(&plain_name(name), false) {
+            objects.push(Found::of_object(object.key.clone(), &object));
+        }
+        objects.len() <= MAX_BUCKET_OBJECTS
+    };
+    for key in bucket.list(folder, &mut visit).await? {
+        if !key.strip_prefix(&prefix).is_some_and(|name| selection.selects(&plain_name(name), false)) {
+            continue;
+        }
+        // An object that cannot be requested stays listed, so that the reader reports it as a bad file.
+        let found = bucket.find(&key).await?;
+        if !visit(found.unwrap_or(BucketObject { key, size: 1, modified: SystemTime::UNIX_EPOCH, etag: None })) {
+            break;
+        }
+    }
+    if objects.len() > MAX_BUCKET_OBJECTS {
+        return Err(Cause::new(format!(
+            "more than {MAX_BUCKET_OBJECTS} objects match; remove the finished ones, or give each job a narrower prefix"
+        )));
+    }
+    if folder.is_empty() {
+        separate_twins(&mut objects);
+    }
+    let may_be_object = keys == 0 && !folder.is_empty() && settings.path.as_os_str() == selection.root.as_os_str();
+    if may_be_object && let Some(object) = bucket.find(folder).await? {
+        objects.push(Found::of_object(folder.to_owned(), &object));
+    }
+    if settings.tail.rows.is_some() && !objects.is_empty() {
+        tables.extend(above.get_or_try_init(|| tables::above(&*bucket, folder)).await?.iter().cloned());
+        tables::check(&tables, objects.iter().map(|object| object.name.as_str()))?;
+    }
+    let pause = settings.poll_interval.unwrap_or(POLL_INTERVAL.max(started.elapsed() * PAUSE_FACTOR));
+    objects.shrink_to_fit();
+    Ok(Listing { objects, expires: Instant::now() + pause })
+}
+
+/// The client lists the key `/a` as `a`, before the real `a`. A copy counts once. Otherwise the first gets its slash back,
+/// because one name with two versions would look changed in every listing.
+fn separate_twins(objects: &mut Vec<Found>) {
+    objects.sort_by(|one, other| one.name.cmp(&other.name));
+    objects.dedup_by(|one, other| one.name == other.name && one.stamp == other.stamp);
+    for twins in objects.chunk_by_mut(|one, other| one.name == other.name) {
+        if let [first, _, ..] = twins {
+            first.name.insert(0, '/');
+        }
+    }
+}

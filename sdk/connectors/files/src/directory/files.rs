@@ -1,0 +1,267 @@
+//! Lists, opens and compares the files of a directory. Blocks.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    fs, io,
+    path::PathBuf,
+    time::Duration,
+};
+
+use super::{
+    bucket::Objects,
+    finished::{Finished, Found, identity, incomplete, tag},
+    listing::Selection,
+    position::{Current, DirectoryPosition, Entry, State, hash},
+    rewrite::{Content, OnRewrite},
+    settings::Settings,
+};
+use crate::{
+    FilePosition, FileSourceError,
+    bytes::{input::Input, tail::Tail},
+    error::failed,
+    records::{
+        decode::{Decoder, Demand, Format, first_records},
+        record::FileRecord,
+    },
+    rotation::names as rotated,
+};
+
+pub(crate) struct Files<T> {
+    pub(super) settings: Settings,
+    pub(super) selection: Selection,
+    format: Format<T>,
+    /// Set if the files are objects in a bucket.
+    pub(crate) objects: Option<Objects>,
+}
+
+/// The differences between a listing and the files that were read.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) changed: Vec<Found>,
+    pub(super) absent: Vec<Entry>,
+    /// Unchanged files whose last record is incomplete.
+    pub(super) incomplete: Vec<String>,
+    /// Some unchanged file needs another visit once it has settled.
+    pub(super) is_settling: bool,
+    pub(super) total_bytes: u64,
+}
+
+impl<T: Send + 'static> Files<T> {
+    pub(crate) fn new(settings: Settings, format: Format<T>) -> Result<Self, FileSourceError> {
+        let selection = Selection::of(&settings)?;
+        let objects = settings.bucket.clone().map(|client| Objects::new(client, &selection.root, settings.clone()));
+        Ok(Self { selection, settings, format, objects })
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.objects.as_ref().map_or(&self.selection.root, |objects| &objects.root).join(name)
+    }
+
+    /// Lists the selected files and those that were read. With `is_wide`, also their neighbours.
+    pub(super) fn survey(&self, finished: &Finished, is_wide: bool) -> Result<Survey, FileSourceError> {
+        if let Some(objects) = &self.objects {
+            return Ok(objects.survey(finished)?.0);
+        }
+        let (mut survey, mut seen) = (Survey::default(), HashSet::new());
+        let is_wanted = |name: &str| is_wide || finished.get(name).is_some();
+        self.selection.list(&self.settings.own, is_wanted, |name, metadata, is_selected, relative| {
+            let known = finished.get(&name);
+            let found = Found { relative, ..Found::new(name, metadata, self.settings.settle_time(), is_selected) };
+            seen.extend(known.map(|known| known.name));
+            survey.total_bytes += if is_selected || known.is_some() { found.size } else { 0 };
+            let is_settling = known.is_some_and(|known| known.stamp == incomplete(found.stamp) && found.is_fresh);
+            survey.is_settling |= is_settling;
+            match known.filter(|known| is_settling || self.settings.is_unchanged(known, found.stamp)) {
+                Some(known) => survey.incomplete.extend((known.state == State::Incomplete).then_some(found.name)),
+                None => survey.changed.push(found),
+            }
+        })?;
+        survey.absent = match self.settings.only {
+            None => finished.absent(&seen),
+            Some(_) => self.former_forms(&survey.changed, finished),
+        };
+        survey.absent.sort_unstable_by_key(|entry| (entry.traits.modified, entry.name));
+        Ok(survey)
+    }
+
+    /// The finished files that are gone, and that these may be the compressed, unpacked or rotated forms of.
+    fn former_forms(&self, files: &[Found], finished: &Finished) -> Vec<Entry> {
+        let mut names = BTreeSet::new();
+        for Found { name, .. } in files {
+            names.extend(rotated::origins(name).map(str::to_owned).chain(rotated::archives(name)));
+            names.extend(rotated::infixed_logs(name).into_iter().map(|(log, _)| log));
+        }
+        names.iter().filter_map(|name| finished.get(name).filter(|_| !self.path(name).exists())).collect()
+    }
+
+    /// `None` if there is no such file.
+    pub(super) fn stat(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
+        if let Some(objects) = &self.objects {
+            return objects.listed(name);
+        }
+        let (path, is_selected) = (self.path(name), self.selection.selects(name, false));
+        match fs::metadata(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failed(&path)(error)),
+            Ok(metadata) if !metadata.is_file() => Ok(None),
+            Ok(metadata) => Ok(Some(Found::new(name.to_owned(), &metadata, self.settings.settle_time(), is_selected))),
+        }
+    }
+
+    pub(crate) fn input(&self, name: &str, is_fresh: bool) -> Result<Input, FileSourceError> {
+        // A job that is given one binary file must not end as if it had loaded it.
+        let is_due = || self.settings.tail.rows.is_some() && !self.settings.tail.follow && self.settings.path.is_file();
+        let is_fresh = is_fresh && !is_due();
+        let tail = Tail { follow: is_fresh, settle: Duration::ZERO, is_revisited: true, ..self.settings.tail };
+        let mut input = match &self.objects {
+            Some(objects) => objects.input(name, tail)?,
+            None => Input::open(&self.path(name), tail)?,
+        };
+        // Compression marks the end of the data.
+        input.tail.follow &= !input.is_compressed() || input.is_truncated();
+        Ok(input)
+    }
+
+    /// Opens a file before its first record. A file of which nothing has been read must have the expected encoding.
+    pub(super) fn open(&self, name: &str, is_fresh: bool, is_unread: bool) -> Result<Decoder<T>, FileSourceError> {
+        let mut input = self.input(name, is_fresh)?;
+        if is_unread {
+            input.check_encoding()?;
+        }
+        (self.format)(input)
+    }
+
+    /// The first records of the newest file that was read before this position. If that lacks a column, a newer file may
+    /// show that the input has changed.
+    pub(crate) fn preview(
+        &self,
+        position: &DirectoryPosition,
+        max: usize,
+    ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+        let finished = position.finished.files.iter().map(|entry| (entry.name, entry.end));
+        let current = position.current.iter().map(|current| (hash(&current.name), current.at));
+        let ends: HashMap<_, _> = finished.chain(current).filter(|(_, end)| end.offset > 0).collect();
+        let mut listed = self.survey(&Finished::new(HashMap::new()), false)?.changed;
+        listed.sort_unstable_by_key(|file| file.traits.modified);
+        let read = listed.iter().rev().find_map(|file| Some((file, ends.get(&hash(&file.name))?)));
+        let Some(((file, end), newest)) = read.zip(listed.last()) else { return Ok(Vec::new()) };
+        self.open(&file.name, true, false).and_then(|decoder| first_records(decoder, end, max)).or_else(|_| {
+            let mut decoder = self.open(&newest.name, true, false)?;
+            let start = decoder.input().position();
+            Demand::rows(1).fill(&mut decoder, start).map(|_| Vec::new())
+        })
+    }
+
+    /// Whether a file starts with the bytes before a position.
+    pub(super) fn holds(&self, file: &Found, end: &FilePosition) -> Result<bool, FileSourceError> {
+        match self.input(&file.name, file.is_fresh).and_then(|mut input| input.seek(end)) {
+            Ok(()) | Err(FileSourceError::Grown { .. }) => Ok(true),
+            Err(error) if error.is_moved() || error.is_of_one_file() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether a file is a copy of the start of another. `None` if one has changed so that the comparison proves nothing, as
+    /// at the end of a compression.
+    pub(super) fn repeats(&self, file: &Found, original: &Found) -> Result<Option<bool>, FileSourceError> {
+        let is_disturbed = match self.end(file) {
+            Some(end) if self.holds(original, &end)? => return Ok(Some(true)),
+            Some(_) => self.has_left(original)?,
+            None => self.stat(&file.name)?.is_none_or(|now| now.stamp != file.stamp),
+        };
+        Ok((!is_disturbed).then_some(false))
+    }
+
+    /// Whether a file has been moved, replaced or truncated since it was listed.
+    pub(super) fn has_left(&self, file: &Found) -> Result<bool, FileSourceError> {
+        Ok(self.stat(&file.name)?.is_none_or(|now| !now.is(identity(file.stamp), file.traits) || now.size < file.size))
+    }
+
+    /// The end of a line that was taken as complete at this position, and has been continued since.
+    pub(super) fn end_of_grown_line(&self, name: &str, at: &FilePosition) -> Option<FilePosition> {
+        let mut input = (at.offset > 0).then(|| self.input(name, false).ok())??;
+        matches!(input.seek(at), Err(FileSourceError::Grown { .. })).then(|| input.finish_line().ok())??
+    }
+
+    /// The end of a file's text, or `None` if it is unreadable.
+    pub(super) fn end(&self, file: &Found) -> Option<FilePosition> {
+        self.input(&file.name, file.is_fresh).and_then(|mut input| input.skip_all()).ok()
+    }
+
+    /// The checksum of a file's first record.
+    pub(super) fn first_line(&self, file: &Found) -> Option<u32> {
+        self.open(&file.name, file.is_fresh, false).ok()?.input().first_line()
+    }
+
+    /// The length of a file's text, and the tag of its first record as if it had this name.
+    pub(super) fn outline(&self, file: &Found, name: &str) -> Result<(u64, u32), FileSourceError> {
+        let mut decoder = self.open(&file.name, file.is_fresh, false)?;
+        Ok((decoder.input().length(), first_record(name, decoder.input())))
+    }
+
+    /// Compares a file, which has this [outline](Self::outline), with the one that had its name.
+    pub(super) fn content(
+        &self,
+        file: &Found,
+        (length, first): (u64, u32),
+        old: &Entry,
+    ) -> Result<Content, FileSourceError> {
+        let starts_as_read = self.holds(file, &old.end)?;
+        let is_harmless = starts_as_read || self.settings.own.is_sink_idempotent();
+        let would_repeat = !is_harmless
+            && match self.has_records_of(file, first, old) {
+                // The visit reports a bad file.
+                Err(error) if error.is_moved() || error.is_of_one_file() => false,
+                found => found?,
+            };
+        Ok(Content { starts_as_read, length, first, would_repeat })
+    }
+
+    /// Whether a file has records of the one that had its name. The lines of a log recur, so only its first one counts.
+    fn has_records_of(&self, file: &Found, first: u32, old: &Entry) -> Result<bool, FileSourceError> {
+        if (first != 0 && first == old.traits.first) || self.widens(file, old.traits.first) {
+            return Ok(true);
+        } else if rotated::has_log_extension(&file.name) {
+            return Ok(false);
+        }
+        old.traits.sample.is_in(self.open(&file.name, file.is_fresh, false)?.input())
+    }
+
+    /// Fails if a file that is about to be read in full is a copy of a larger one that was read.
+    pub(super) fn check_not_copied(
+        &self,
+        file: &Found,
+        start: &Current,
+        finished: &Finished,
+    ) -> Result<(), FileSourceError> {
+        let is_harmless = self.settings.on_rewrite == OnRewrite::ReadAgain || self.settings.own.is_sink_idempotent();
+        let mut checksums = finished.checksums(start.length, start.traits.sample).peekable();
+        if is_harmless || start.at.offset > 0 || checksums.peek().is_none() {
+            return Ok(());
+        }
+        match self.end(file) {
+            Some(end) if checksums.any(|checksum| checksum == end.crc32) => {
+                Err(FileSourceError::Copied { path: self.path(&file.name), lines: end.lines })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the file's first record is the one of this tag with more columns.
+    fn widens(&self, file: &Found, first: u32) -> bool {
+        let Ok(mut decoder) = self.open(&file.name, file.is_fresh, false) else { return false };
+        decoder.input().narrower_first_lines().into_iter().any(|line| record_tag(&file.name, Some(line)) == first)
+    }
+}
+
+/// A tag that the generations of a log share if they start with the same record, and are all compressed or all not. It is
+/// 0 if there is no record yet. The input must be before its first record.
+pub(super) fn first_record(name: &str, input: &mut Input) -> u32 {
+    record_tag(name, input.first_line())
+}
+
+pub(super) fn record_tag(name: &str, first_line: Option<u32>) -> u32 {
+    let plain = rotated::uncompressed(name);
+    let log = hash(rotated::logs(name).next().or(plain).unwrap_or(name)) ^ u128::from(plain.is_some());
+    first_line.map_or(0, |line| tag([&log.to_le_bytes()[..], &line.to_le_bytes()].concat()))
+}

@@ -1,0 +1,212 @@
+//! Finds the files of a directory or glob.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    fs::{self, Metadata},
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use glob::{MatchOptions, Pattern};
+use ratified_runtime::spi::OwnFiles;
+
+use crate::{
+    FileSourceError,
+    error::{check_not_url, failed},
+    rotation::{generations, names::Kinship},
+};
+
+/// Writers rename such files when they are complete, and they would then be read twice.
+const TEMPORARY_SUFFIXES: [&str; 6] = [".tmp", ".part", ".partial", ".filepart", ".crdownload", "._COPYING_"];
+const OPTIONS: MatchOptions =
+    MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: false };
+
+/// A directory, and the files below it that are read.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    pub(super) root: PathBuf,
+    pattern: Pattern,
+    /// The pattern's components.
+    levels: Vec<Pattern>,
+    /// Every name that starts with `_` is ignored, as in the tools that write Parquet files.
+    hides_underscores: bool,
+    filter: Option<Filter>,
+    only: Option<Arc<BTreeSet<String>>>,
+}
+
+/// See [`DirectorySource::filter`](crate::DirectorySource::filter).
+#[derive(Clone)]
+pub(crate) struct Filter(pub(crate) Arc<dyn Fn(&str) -> bool + Send + Sync>);
+
+impl fmt::Debug for Filter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Filter")
+    }
+}
+
+/// The log of which a file in another directory may be a generation.
+pub(super) type Relative = Option<Box<(String, Kinship)>>;
+
+impl Selection {
+    /// An existing path is taken literally. In any other, the pattern starts at the first component with a wildcard.
+    pub(crate) fn of(settings: &super::settings::Settings) -> Result<Self, FileSourceError> {
+        let path = settings.path.as_path();
+        let is_literal =
+            |dir: &&Path| dir.is_dir() || !(dir.exists() || dir.to_string_lossy().contains(['*', '?', '[']));
+        let root = path.ancestors().find(is_literal).unwrap_or(path);
+        let root =
+            if settings.bucket.is_some() { bucket_root(path, root)? } else { check_not_url(path).map(|()| root)? };
+        let levels: Vec<_> =
+            path.strip_prefix(root).unwrap_or(path).iter().map(|level| level.to_string_lossy()).collect();
+        let text = match levels.join("/") {
+            name if path.is_file() => Pattern::escape(&name),
+            text if text.is_empty() => "**/*".to_owned(),
+            text => text,
+        };
+        let parse = |text| Pattern::new(text).map_err(|error| invalid(path, format!("{error}; correct the glob")));
+        let (pattern, levels) = (parse(&text)?, text.split('/').map(parse).collect::<Result<_, _>>()?);
+        let root = if root.as_os_str().is_empty() { ".".into() } else { root.to_owned() };
+        let (filter, only) = (settings.filter.clone(), settings.only.clone());
+        Ok(Self { root, pattern, levels, hides_underscores: settings.tail.rows.is_some(), filter, only })
+    }
+
+    /// Visits each file with its path relative to the root and whether it is selected, in no particular order. Of the
+    /// other files in the same directories, and of those that logs are rotated to, it visits those that are wanted.
+    pub(super) fn list(
+        &self,
+        own: &OwnFiles,
+        is_wanted: impl Fn(&str) -> bool,
+        mut visit: impl FnMut(String, &Metadata, bool, Relative),
+    ) -> Result<(), FileSourceError> {
+        if let Some(only) = &self.only {
+            for name in only.iter() {
+                let path = self.root.join(name);
+                match fs::metadata(&path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    metadata => visit(name.clone(), &metadata.map_err(failed(&path))?, true, None),
+                }
+            }
+            return Ok(());
+        }
+        let root = self.root.canonicalize().map_err(failed(&self.root))?;
+        let (own, mut dirs) = (own.around(&root), vec![(String::new(), root.clone())]);
+        let mut logs = Vec::new();
+        // A glob with an extension may pick input out of a sink's directory.
+        let takes_any_type = self.levels.last().is_none_or(|level| !level.as_str().contains('.'));
+        while let Some((prefix, real_dir)) = dirs.pop() {
+            let dir = if prefix.is_empty() { self.root.clone() } else { self.root.join(&prefix) };
+            let entries = match fs::read_dir(&dir) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !prefix.is_empty() => continue,
+                entries => entries.map_err(failed(&dir))?,
+            };
+            for entry in entries {
+                let entry = entry.map_err(failed(&dir))?;
+                let (path, name) = (entry.path(), format!("{prefix}{}", entry.file_name().to_string_lossy()));
+                let (as_dir, as_file) = (self.selects(&name, true), self.selects(&name, false));
+                let as_neighbour = !as_file
+                    && entry.file_name().to_str().is_some_and(|own| !self.is_ignored(own, false))
+                    && is_wanted(&name);
+                if !(as_dir || as_file || as_neighbour) {
+                    continue;
+                }
+                let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
+                if as_file && (is_link || name.ends_with(".log")) {
+                    logs.push(name.clone());
+                }
+                let metadata = match fs::metadata(&path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound || !(as_dir || as_file) => continue,
+                    metadata => metadata.map_err(failed(&path))?,
+                };
+                let is_listed =
+                    if metadata.is_dir() { as_dir } else { (as_file || as_neighbour) && metadata.is_file() };
+                let real = is_link
+                    .then(|| path.canonicalize().ok())
+                    .flatten()
+                    .unwrap_or_else(|| real_dir.join(entry.file_name()));
+                let is_own = own.contains(&real) || (takes_any_type && own.is_in_output(&real));
+                if !is_listed || is_own || (is_link && self.is_alias(&path, metadata.is_dir())) {
+                    continue;
+                }
+                if entry.file_name().to_str().is_none() {
+                    return Err(invalid(&path, "the name is not UTF-8; rename it".to_owned()));
+                }
+                if metadata.is_dir() { dirs.push((name + "/", real)) } else { visit(name, &metadata, as_file, None) }
+            }
+        }
+        for (name, log) in self.elsewhere(&root, &logs).into_iter().filter(|(name, _)| is_wanted(name)) {
+            if let Some(metadata) = fs::metadata(self.root.join(&name)).ok().filter(Metadata::is_file) {
+                visit(name, &metadata, false, log);
+            }
+        }
+        Ok(())
+    }
+
+    /// The possible generations of these logs in directories that are not listed. Outside the root, names are absolute.
+    fn elsewhere(&self, real_root: &Path, logs: &[String]) -> Vec<(String, Relative)> {
+        let paths: Vec<_> = logs.iter().map(|name| real_root.join(name)).collect();
+        let name_of = |path: &Path| Some(path.strip_prefix(real_root).unwrap_or(path).to_str()?.to_owned());
+        let is_unlisted = |dir: &Path| name_of(dir).is_some_and(|name| !name.is_empty() && !self.selects(&name, true));
+        let found = generations::elsewhere(&Vec::from_iter(paths.iter().map(PathBuf::as_path)), &is_unlisted);
+        let named = |(log, path, kinship): (usize, PathBuf, Kinship)| {
+            let name = name_of(&path).filter(|_| path.parent().is_some_and(is_unlisted))?;
+            Some((name, Some(Box::new((logs.get(log)?.clone(), kinship)))))
+        };
+        let mut found: Vec<_> = found.into_iter().filter_map(named).collect();
+        found.sort_unstable();
+        found.dedup_by(|(one, _), (other, _)| one == other);
+        found
+    }
+
+    pub(super) fn selects(&self, name: &str, is_dir: bool) -> bool {
+        if let Some(only) = &self.only {
+            return only.contains(name);
+        }
+        let depth = name.split('/').count();
+        if Path::new(name).is_absolute()
+            || (1..).zip(name.split('/')).any(|(at, level)| self.is_ignored(level, is_dir || at < depth))
+        {
+            return false;
+        }
+        if !is_dir {
+            // A key may have brackets, and only a listing shows that.
+            return (self.pattern.matches_with(name, OPTIONS) || self.pattern.as_str() == name)
+                && self.filter.as_ref().is_none_or(|filter| filter.0(name));
+        }
+        let fixed = || self.levels.iter().take_while(|level| level.as_str() != "**");
+        (depth < self.levels.len() || fixed().count() < self.levels.len())
+            && fixed().zip(name.split('/')).all(|(level, name)| level.matches(name))
+    }
+
+    /// Hidden and temporary names, and markers such as `_SUCCESS`, are ignored unless the pattern spells that out.
+    fn is_ignored(&self, name: &str, is_dir: bool) -> bool {
+        let spelled = || self.levels.iter().filter(|level| level.matches(name)).map(Pattern::as_str);
+        let starts = |prefix| name.starts_with(prefix) && !spelled().any(|level| level.starts_with(prefix));
+        let ends = |suffix| name.ends_with(suffix) && !spelled().any(|level| level.ends_with(suffix));
+        starts('.')
+            || (starts('_') && !name.contains(if is_dir || self.hides_underscores { '=' } else { '.' }))
+            || (TEMPORARY_SUFFIXES.into_iter().any(ends) && !(is_dir && name.contains('=')))
+            || (is_dir && name == "lost+found")
+    }
+
+    /// Whether a link, such as `latest.csv`, leads to something that is also read under its own name.
+    fn is_alias(&self, link: &Path, is_dir: bool) -> bool {
+        let (Ok(target), Ok(root)) = (link.canonicalize(), self.root.canonicalize()) else { return false };
+        target.strip_prefix(root).is_ok_and(|name| self.selects(&name.to_string_lossy(), is_dir))
+    }
+}
+
+/// The URL of the folder to list, without a final slash.
+fn bucket_root<'a>(url: &Path, literal: &'a Path) -> Result<&'a Path, FileSourceError> {
+    let root = literal.to_str().unwrap_or_default().trim_end_matches('/');
+    if root.split_once("://").is_none_or(|(_, bucket)| bucket.is_empty()) {
+        let why = "this is not the URL of a bucket; write it as s3://bucket/prefix/*.csv".to_owned();
+        return Err(FileSourceError::Bucket { path: url.to_owned(), why, is_temporary: false });
+    }
+    Ok(Path::new(root))
+}
+
+fn invalid(path: &Path, why: String) -> FileSourceError {
+    failed(path)(io::Error::new(io::ErrorKind::InvalidInput, why))
+}

@@ -1,0 +1,431 @@
+//! Turns a listing into the work that it implies: files to visit, and changes to the list of finished files. Blocks.
+
+use std::{
+    cell::LazyCell,
+    cmp::Reverse,
+    collections::{BTreeSet, HashMap, HashSet},
+    time::Instant,
+};
+
+use ratified_runtime::author::escaped;
+
+use super::{
+    files::{Files, Survey},
+    finished::{Finished, Found, former_name, identity},
+    position::{Entry, State, hash},
+    rewrite::{OnRewrite, Verdict},
+    successors::{Arrivals, Departed, is_compressed},
+};
+use crate::{
+    FilePosition, FileSourceError,
+    rotation::{follow::TRUNCATION_WARNING, names as rotated, names::Kinship},
+};
+
+#[derive(Default)]
+pub(super) struct Plan {
+    /// They take effect together, before any visit.
+    pub(super) entries: Vec<Entry>,
+    /// The first file last.
+    pub(super) queue: Vec<Found>,
+    /// The errors that some of those visits raise.
+    pub(super) visit_errors: HashMap<String, FileSourceError>,
+    /// The files whose last record, or all of whose content, is left for later.
+    pub(super) waiting: Vec<String>,
+    pub(super) is_settling: bool,
+    /// Files moved during the listing, so another must follow at once.
+    pub(super) is_stale: bool,
+    pub(super) total_bytes: u64,
+    /// A bucket decides when it is listed again.
+    pub(super) next_listing: Option<Instant>,
+}
+
+/// What one listing passes on to the next.
+#[derive(Default)]
+pub(super) struct Planner {
+    /// The names whose content did not start as it was read.
+    pub(super) overwritten: BTreeSet<String>,
+    /// The stamps of files that only repeat another.
+    copies: HashMap<String, u64>,
+    /// The names of incomplete files, for the warning about their removal.
+    incomplete: HashMap<u128, String>,
+}
+
+/// One listing while it is being explained.
+struct Draft<'a, T> {
+    files: &'a Files<T>,
+    finished: &'a Finished,
+    arrivals: Arrivals<'a, T>,
+    plan: Plan,
+    /// The entries of the files that take a name.
+    successors: Vec<Entry>,
+    /// The files that are not visited this time.
+    held: HashSet<&'a str>,
+}
+
+impl Planner {
+    pub(super) fn plan<T: Send + 'static>(
+        &mut self,
+        files: &Files<T>,
+        finished: &Finished,
+    ) -> Result<Plan, FileSourceError> {
+        if let Some(objects) = &files.objects {
+            let (Survey { mut changed, incomplete, total_bytes, .. }, next) = objects.survey(finished)?;
+            changed.sort_unstable_by(|one, other| other.name.cmp(&one.name));
+            return Ok(Plan {
+                queue: changed,
+                waiting: incomplete,
+                total_bytes,
+                next_listing: Some(next),
+                ..Plan::default()
+            });
+        }
+        for name in std::mem::take(&mut self.overwritten) {
+            if let Some((file, entry)) = files.stat(&name)?.zip(finished.get(&name))
+                && file.stamp != entry.stamp
+                && !files.holds(&file, &entry.end)?
+            {
+                self.overwritten.insert(name);
+            }
+        }
+        // A listing can miss a file that is being renamed, so only a second one confirms a departure.
+        let mut survey = files.survey(finished, false)?;
+        let before: HashSet<_> = self.departed(files, finished, &survey).iter().map(|old| old.entry.name).collect();
+        let mut first_listing = Vec::new();
+        if !before.is_empty() {
+            first_listing = survey.changed;
+            (survey, self.copies) = (files.survey(finished, true)?, HashMap::new());
+        }
+        let departed = self.departed(files, finished, &survey);
+        let holders: HashSet<_> = departed.iter().filter_map(|old| Some(&*old.holder?.name)).collect();
+        let is_new = |file: &&Found| holders.contains(&*file.name) || finished.get(&file.name).is_none();
+        let new: Vec<_> = survey.changed.iter().filter(is_new).collect();
+        let arrivals = Arrivals::new(files, finished, if departed.is_empty() { Vec::new() } else { new.clone() });
+        let (plan, successors, held) = Default::default();
+        let mut draft = Draft { files, finished, arrivals, plan, successors, held };
+
+        let unexplained = draft.follow(&departed)?;
+        if !self.hold_copies(&mut draft, &new, &departed.iter().map(|old| old.entry.name).collect())? {
+            return Ok(Plan { is_stale: true, ..Plan::default() });
+        }
+        let is_moving = has_successor_moved(files, &unexplained, first_listing.iter().chain(&survey.changed))?;
+        for old in unexplained {
+            if is_moving || !before.contains(&old.entry.name) {
+                draft.held.extend(old.holder.map(|file| &*file.name));
+                draft.plan.is_stale = true;
+            } else if draft.is_gone(old)? {
+                draft.retire(old, None)?;
+                if old.entry.state == State::Incomplete && !(old.is_overwritten && old.entry.end.offset == 0) {
+                    let (file, lines) = (self.incomplete.get(&old.entry.name), old.entry.end.lines);
+                    tracing::warn!(file, lines, "a file was removed before its last record was complete");
+                }
+            }
+        }
+        self.incomplete = survey.incomplete.iter().map(|name| (hash(name), name.clone())).collect();
+        draft.recognize_returns(&survey)?;
+        let (plan, is_visited) = draft.finish(&survey);
+        // A listing can be large, so it becomes the queue in place.
+        let (mut queue, mut is_visited) = (survey.changed, is_visited.into_iter());
+        queue.retain(|_| is_visited.next() == Some(true));
+        sort_last_first(&mut queue, finished);
+        Ok(Plan { queue, ..plan })
+    }
+
+    fn departed<'a, T>(&self, files: &Files<T>, finished: &Finished, survey: &'a Survey) -> Vec<Departed<'a>> {
+        let replaced = survey.changed.iter().filter_map(|file| {
+            let entry = finished.get(&file.name)?;
+            let is_same = file.is(identity(entry.stamp), entry.traits);
+            let is_overwritten = is_same && (file.is_unread_log(&entry) || self.overwritten.contains(&file.name));
+            let is_redelivered =
+                files.settings.on_rewrite == OnRewrite::ReadAgain && file.traits.modified != entry.traits.modified;
+            (!is_same || is_overwritten || is_redelivered).then_some(Departed {
+                entry,
+                holder: Some(file),
+                is_overwritten,
+            })
+        });
+        let absent = survey.absent.iter().map(|entry| Departed { entry: *entry, holder: None, is_overwritten: false });
+        absent.chain(replaced).collect()
+    }
+
+    /// Holds back the files that repeat a log or a file that is being compressed. They continue it once it is gone. A file
+    /// whose comparison was disturbed waits for the next listing.
+    ///
+    /// Returns false if an original has been truncated or has moved since the listing.
+    fn hold_copies<'a, T: Send + 'static>(
+        &mut self,
+        draft: &mut Draft<'a, T>,
+        new: &[&'a Found],
+        departed: &HashSet<u128>,
+    ) -> Result<bool, FileSourceError> {
+        let (files, known) = (draft.files, std::mem::take(&mut self.copies));
+        let new_names = LazyCell::new(|| HashSet::<&str>::from_iter(new.iter().map(|file| &*file.name)));
+        for file in new.iter().filter(|file| file.is_selected) {
+            if draft.arrivals.taken.contains(&*file.name) {
+                continue;
+            }
+            let mut is_copy = known.get(&file.name) == Some(&file.stamp);
+            let mut is_disturbed = false;
+            let infixed = rotated::infixed_logs(&file.name);
+            let infixed = infixed.iter().map(|(log, kinship)| (log.as_str(), *kinship == Kinship::Named));
+            for (origin, is_named) in rotated::origins(&file.name).map(|origin| (origin, true)).chain(infixed) {
+                let entry = draft.finished.get(origin);
+                if is_copy || !(entry.is_some() || (is_named && files.selection.selects(origin, false))) {
+                    continue;
+                }
+                let listed_in_place = entry.filter(|entry| !departed.contains(&entry.name));
+                let Some(original) = files.stat(origin)? else {
+                    // It was there when it was listed, so it has just been compressed or renamed.
+                    draft.plan.is_stale |= listed_in_place.is_some() || new_names.contains(origin);
+                    continue;
+                };
+                // It has just been rotated. With `only`, the listing may not have covered it.
+                draft.plan.is_stale |= files.settings.only.is_none()
+                    && listed_in_place.is_some_and(|entry| !original.is(identity(entry.stamp), entry.traits));
+                let may_be_copy = is_named && (is_compressed(file) || file.created >= original.created);
+                if may_be_copy && !draft.arrivals.is_spoken_for(file)? {
+                    let repeats = files.repeats(file, &original)?;
+                    is_copy = repeats == Some(true);
+                    is_disturbed |= repeats.is_none();
+                }
+                if let Some(entry) = entry.filter(|entry| !is_copy && original.is(identity(entry.stamp), entry.traits))
+                    && entry.stamp != original.stamp
+                    && !self.overwritten.contains(origin)
+                    && !files.holds(&original, &entry.end)?
+                {
+                    self.overwritten.insert(origin.to_owned());
+                    return Ok(false);
+                }
+            }
+            let is_copy = if is_copy { Some(true) } else { draft.is_being_unpacked(file, departed)? };
+            if is_disturbed || is_copy != Some(false) {
+                draft.held.insert(&file.name);
+            }
+            if is_copy == Some(true) && !file.is_fresh {
+                self.copies.insert(file.name.clone(), file.stamp);
+            }
+        }
+        Ok(!draft.plan.is_stale)
+    }
+}
+
+/// Whether a listed file that may continue a departed one has moved again. Only the next listing then shows what is gone.
+fn has_successor_moved<'a, T: Send + 'static>(
+    files: &Files<T>,
+    departed: &[&Departed<'_>],
+    listed: impl Iterator<Item = &'a Found>,
+) -> Result<bool, FileSourceError> {
+    let Some(oldest) = departed.iter().map(|old| old.entry.traits).min_by_key(|traits| traits.modified) else {
+        return Ok(false);
+    };
+    let identities: HashSet<_> = departed.iter().map(|old| identity(old.entry.stamp)).collect();
+    for file in listed {
+        let may_be_archive = is_compressed(file) && file.traits.is_as_recent_as(oldest);
+        if (may_be_archive || identities.contains(&identity(file.stamp))) && files.has_left(file)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl<'a, T: Send + 'static> Draft<'a, T> {
+    /// Whether a file repeats a finished archive that still exists. `None` if the comparison was disturbed.
+    fn is_being_unpacked(&mut self, file: &Found, departed: &HashSet<u128>) -> Result<Option<bool>, FileSourceError> {
+        for name in rotated::archives(&file.name).filter(|archive| self.finished.get(archive).is_some()) {
+            let repeats = match self.files.stat(&name)? {
+                None => departed.contains(&hash(&name)).then_some(false),
+                // Unpacking sets the archive's time only at its end.
+                Some(archive) if file.is_fresh || archive.traits.is_as_old_as(file.traits) => {
+                    let repeats = self.files.repeats(file, &archive)?;
+                    self.plan.is_settling |= repeats == Some(true) && !archive.traits.is_as_old_as(file.traits);
+                    repeats
+                }
+                Some(_) => Some(false),
+            };
+            if repeats != Some(false) {
+                return Ok(repeats);
+            }
+        }
+        Ok(Some(false))
+    }
+
+    /// Passes the position of each departed file to its successor. Returns those that have none.
+    fn follow<'d>(&mut self, departed: &'d [Departed<'a>]) -> Result<Vec<&'d Departed<'a>>, FileSourceError> {
+        let (mut copied, mut unexplained, mut followed) = (Vec::new(), Vec::new(), Vec::new());
+        for old in departed {
+            // A file that is only renamed out of the glob, such as to `a.csv.done`, is finished.
+            let is_part = |file: &&Found| file.is_selected || old.holder.is_some() || file.is_named_generation();
+            match self.arrivals.renamed(&old.entry)?.filter(is_part) {
+                Some(file) => followed.push(self.succeed(old, file, old.entry.end)),
+                None => copied.push(old),
+            }
+        }
+        for old in copied {
+            let Some((file, end)) = self.arrivals.copied(old)? else {
+                unexplained.push(old);
+                continue;
+            };
+            let is_truncated = old.is_overwritten || !is_compressed(file);
+            let may_be_backup = is_truncated || file.kinship(old.entry.name) != Kinship::Named;
+            if let Some(path) = old.holder.filter(|_| may_be_backup).map(|log| self.files.path(&log.name)) {
+                if self.files.settings.tail.is_edit(&path, &self.files.path(&file.name)) {
+                    self.held.insert(&file.name);
+                    unexplained.push(old);
+                    continue;
+                }
+                if is_truncated {
+                    tracing::warn!(path = %escaped(path.display()), "{TRUNCATION_WARNING}");
+                }
+            }
+            followed.push(self.succeed(old, file, end));
+        }
+        followed.into_iter().try_for_each(|(old, file)| self.retire(old, Some(file)))?;
+        Ok(unexplained)
+    }
+
+    fn succeed<'d>(
+        &mut self,
+        old: &'d Departed<'a>,
+        file: &'a Found,
+        end: FilePosition,
+    ) -> (&'d Departed<'a>, &'a Found) {
+        self.arrivals.taken.insert(&file.name);
+        self.successors.push(file.entry(end, old.entry.traits.first));
+        (old, file)
+    }
+
+    /// Frees a name, so that its next file is read in full.
+    fn retire(&mut self, old: &Departed<'a>, successor: Option<&Found>) -> Result<(), FileSourceError> {
+        self.plan.entries.push(Entry { state: State::Gone, ..old.entry });
+        for file in self.arrivals.unseen_generations(old, successor)? {
+            self.arrivals.taken.insert(&file.name);
+            self.successors.push(file.entry(FilePosition::default(), 0));
+        }
+        Ok(())
+    }
+
+    /// Whether a file without a successor is gone for good. Otherwise the file that now has its name continues it,
+    /// waits, or is rejected.
+    fn is_gone(&mut self, old: &Departed<'a>) -> Result<bool, FileSourceError> {
+        let is_explained = |file: &&Found| self.arrivals.taken.contains(&*file.name) || self.held.contains(&*file.name);
+        let Some(file) = old.holder.filter(|file| file.is_selected && !is_explained(file)) else { return Ok(true) };
+        let (rule, path, lines) = (self.files.settings.on_rewrite, self.files.path(&file.name), old.entry.end.lines);
+        if rule == OnRewrite::ReadAgain && file.is_fresh {
+            return Ok(false);
+        }
+        let error = match self.files.outline(file, &file.name) {
+            Ok((length, first)) => {
+                let content = self.files.content(file, (length, first), &old.entry)?;
+                match rule.classify(&old.entry, file, content) {
+                    Verdict::Continue => return Ok(false),
+                    Verdict::New => {
+                        if lines > 0 && self.arrivals.has_generations(&old.entry) {
+                            let path = path.display();
+                            tracing::warn!(path = %escaped(&path), lines, "the rotated file is gone, with any lines that were not read yet");
+                        } else {
+                            self.files.settings.report_reread(&path, lines);
+                        }
+                        return Ok(true);
+                    }
+                    Verdict::Wait => None,
+                    Verdict::Overwritten => Some(FileSourceError::Replaced { path, lines }),
+                    Verdict::Ambiguous => Some(FileSourceError::Redelivered { path, lines }),
+                }
+            }
+            Err(error) if error.is_moved() => None,
+            Err(error) => Some(error),
+        };
+        if let Some(error) = error {
+            self.plan.visit_errors.insert(file.name.clone(), error);
+        } else {
+            self.held.insert(&file.name);
+            self.plan.waiting.push(file.name.clone());
+            self.plan.is_settling = true;
+        }
+        Ok(false)
+    }
+
+    /// Continues the files that have come back with the name, the modification time and the bytes of one that was read.
+    fn recognize_returns(&mut self, survey: &Survey) -> Result<(), FileSourceError> {
+        let retired: HashSet<_> = self.plan.entries.iter().map(|entry| entry.name).collect();
+        let gone = LazyCell::new(|| self.finished.gone());
+        for file in survey.changed.iter().filter(|file| file.is_selected && file.traits.modified != 0) {
+            let is_free = |last: &Entry| last.state == State::Gone || retired.contains(&last.name);
+            let Some(last) = self.finished.last(&file.name).filter(is_free) else { continue };
+            if self.held.contains(&*file.name) || self.arrivals.taken.contains(&*file.name) {
+                continue;
+            }
+            let former = || {
+                let same_time = gone.get(&file.traits.modified).into_iter().flatten();
+                same_time.filter(|old| old.name == former_name(last.name, old.stamp)).copied().collect::<Vec<_>>()
+            };
+            for old in if last.traits.modified == file.traits.modified { vec![last] } else { former() } {
+                if old.end.offset > 0 && self.files.holds(file, &old.end)? {
+                    self.successors.push(file.entry(old.end, old.traits.first));
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Also returns, for each changed file, whether to visit it.
+    fn finish(self, survey: &Survey) -> (Plan, Vec<bool>) {
+        let Self { files, finished, arrivals, mut plan, successors, held } = self;
+        let retired: HashSet<_> = plan.entries.iter().map(|entry| entry.name).collect();
+        let mut is_visited = vec![false; survey.changed.len()];
+        for (file, is_visited) in
+            survey.changed.iter().zip(&mut is_visited).filter(|(file, _)| !held.contains(&*file.name))
+        {
+            let last = finished.last(&file.name);
+            let gone = last.filter(|last| last.state == State::Gone || retired.contains(&last.name));
+            if !(file.is_selected || arrivals.taken.contains(&*file.name) || last.is_some() != gone.is_some()) {
+                continue;
+            }
+            if files.settings.on_rewrite == OnRewrite::ReadAgain && file.is_fresh {
+                plan.waiting.push(file.name.clone());
+                plan.is_settling = true;
+                continue;
+            }
+            // The earlier file may turn up under another name.
+            if let Some(gone) = gone.filter(|gone| gone.end.offset > 0 && identity(gone.stamp) != identity(file.stamp))
+            {
+                plan.entries.push(Entry { name: former_name(gone.name, gone.stamp), state: State::Gone, ..gone });
+            }
+            // A new log and its new generations must be known even if they are rotated or compressed before their visit.
+            let is_generation =
+                || finished.get(&file.name).is_none() && file.kin().iter().any(|(log, _)| retired.contains(&hash(log)));
+            let is_in_rotation = !retired.is_empty() && (retired.contains(&hash(&file.name)) || is_generation());
+            if is_in_rotation && !arrivals.taken.contains(&*file.name) {
+                let first = files.outline(file, &file.name).map_or(0, |(_, first)| first);
+                plan.entries.push(file.entry(FilePosition::default(), first));
+            }
+            *is_visited = true;
+        }
+        plan.entries.extend(successors);
+        plan.waiting.extend(survey.incomplete.iter().cloned());
+        (
+            Plan { is_settling: plan.is_settling || survey.is_settling, total_bytes: survey.total_bytes, ..plan },
+            is_visited,
+        )
+    }
+}
+
+/// Files are read in the order of their names, but the generations of a log precede it, oldest first.
+fn sort_last_first(queue: &mut [Found], finished: &Finished) {
+    queue.sort_unstable_by(|one, other| other.name.cmp(&one.name));
+    let is_known =
+        |log: &str| queue.binary_search_by(|file| log.cmp(&file.name)).is_ok() || finished.last(log).is_some();
+    let log_of = |file: &Found| {
+        let is_rotated = |log: &str, kinship| kinship == Kinship::Named || !file.is_selected || log.ends_with(".log");
+        let (log, _) = file.kin().into_iter().find(|(log, kinship)| is_rotated(log, *kinship) && is_known(log))?;
+        Some((file.name.clone(), log))
+    };
+    let logs: HashMap<_, _> = queue.iter().filter_map(log_of).collect();
+    if !logs.is_empty() {
+        queue.sort_by_cached_key(|file| {
+            let log = logs.get(&file.name);
+            let age = log.map(|_| rotated::age_key(&file.name, file.traits.modified));
+            Reverse((log.unwrap_or(&file.name).clone(), age.is_none(), age))
+        });
+    }
+}

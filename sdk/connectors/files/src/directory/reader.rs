@@ -1,0 +1,449 @@
+//! Visits the new and changed files of a directory, one at a time. Blocks.
+
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
+
+use ratified_runtime::{
+    author::escaped,
+    job::{Read, SourceProgress},
+    spi::BlockFormat,
+};
+
+use super::{
+    bucket::Objects,
+    files::Files,
+    finished::{Finished, Found, incomplete, removed},
+    index::Index,
+    journal::{Journal, Step, Visit},
+    opening::unread,
+    plan::Planner,
+    position::{Current, DirectoryPosition, Entry, State, Traits, hash},
+    rewrite::OnRewrite,
+    settings::Settings,
+};
+use crate::{
+    FileSourceError,
+    bytes::json_array::Arrays,
+    records::{
+        decode::{Decoder, Demand, Format},
+        record::FileRecord,
+    },
+};
+
+/// A read returns after this long among files without records, so that the job can checkpoint or stop.
+const MAX_READ_TIME: Duration = Duration::from_millis(500);
+const MAX_NAMED_FILES: usize = 10;
+const REMOVED_UNREAD: &str = "a file was removed or renamed before it was read";
+
+pub(crate) struct DirectoryReader<T> {
+    files: Files<T>,
+    index: Index,
+    pub(crate) position: DirectoryPosition,
+    journal: Journal,
+    /// The finished files as of the end of the journal.
+    finished: Finished,
+    planner: Planner,
+    /// The files to visit, the first one last.
+    pub(super) queue: Vec<Found>,
+    visit_errors: HashMap<String, FileSourceError>,
+    waiting: Vec<String>,
+    is_settling: bool,
+    next_listing: Instant,
+    decoder: Option<Decoder<T>>,
+    /// A batch of the current file has failed, so its records before the error are read one by one.
+    is_stepping: bool,
+    total_bytes: u64,
+    queued_bytes: u64,
+    bytes_read: u64,
+    pub(crate) is_batched: bool,
+    /// Set during a read that may encode its records.
+    pub(crate) block_format: Option<BlockFormat<FileRecord<T>>>,
+}
+
+impl<T: Send + 'static> DirectoryReader<T> {
+    pub(crate) fn open(
+        mut settings: Settings,
+        format: Format<T>,
+        mut position: DirectoryPosition,
+    ) -> Result<Self, FileSourceError> {
+        let is_first = position == DirectoryPosition::default();
+        position.splits_arrays |= is_first && matches!(settings.tail.arrays, Arrays::ByType { .. });
+        if !position.splits_arrays {
+            settings.tail.arrays = settings.tail.arrays.if_certain();
+        }
+        let files = Files::new(settings, format)?;
+        let index = Index::of(&files.settings, &files.selection);
+        index.check_durable(&files.settings)?;
+        let finished = Finished::new(index.load(&position.finished)?);
+        let (survey, mut journal) = (files.survey(&finished, false)?, Journal::starting_at(position.visits));
+        if survey.changed.is_empty() && is_first {
+            tracing::warn!(path = %escaped(files.settings.path.display()), "no files match");
+        }
+        let others =
+            survey.changed.iter().filter(|file| position.current.as_ref().is_none_or(|own| own.name != file.name));
+        let queued_bytes = others.map(|file| file.size).sum();
+        if let Some(start) = position.current.clone() {
+            let (reached, stamp) = (start.at, start.identity.map_or(0, removed));
+            journal.push(Step::Visit(Visit {
+                start,
+                reached,
+                stamp,
+                etag: None,
+                size: 0,
+                is_fresh: false,
+                outcome: None,
+                failure: None,
+            }));
+        }
+        let (planner, queue, visit_errors, waiting, is_settling, decoder, is_stepping, bytes_read) = Default::default();
+        let (next_listing, total_bytes) = (Instant::now(), survey.total_bytes);
+        Ok(Self {
+            files,
+            index,
+            position,
+            journal,
+            finished,
+            planner,
+            queue,
+            visit_errors,
+            waiting,
+            is_settling,
+            next_listing,
+            decoder,
+            is_stepping,
+            total_bytes,
+            queued_bytes,
+            bytes_read,
+            is_batched: false,
+            block_format: None,
+        })
+    }
+
+    /// Returns false if the position lies outside the journal.
+    pub(crate) fn rewind(&mut self, to: &DirectoryPosition) -> bool {
+        let is_same_file = to.visits == self.position.visits;
+        let at = to.current.as_ref().filter(|_| is_same_file).map(|current| current.at);
+        // If this fails, the next read opens the file again and reports why.
+        self.decoder.take_if(|decoder| at.is_none_or(|at| decoder.resume(&at).is_err()));
+        self.position = DirectoryPosition { splits_arrays: self.position.splits_arrays, ..to.clone() };
+        self.journal.covers(to.visits) && (to.current.is_none() || self.visit().is_some())
+    }
+
+    pub(crate) fn acknowledge(&mut self, visits: u64) {
+        self.journal.forget_before(visits.min(self.position.visits));
+    }
+
+    pub(crate) fn progress(&self) -> SourceProgress {
+        let current = self.position.current.as_ref().zip(self.visit());
+        let unread = current.map_or(0, |(current, visit)| current.unread_share(visit.size));
+        SourceProgress::default()
+            .bytes_read(self.bytes_read)
+            .total_bytes(self.total_bytes)
+            .lag_bytes(self.queued_bytes + unread)
+            .waiting_files(self.waiting.len() as u64)
+    }
+
+    pub(crate) fn read(&mut self, max_records: usize) -> Result<Read<FileRecord<T>>, FileSourceError> {
+        let started = Instant::now();
+        while started.elapsed() < MAX_READ_TIME {
+            let Some(current) = self.next_file()? else {
+                if !self.queue.is_empty() {
+                    continue;
+                }
+                self.files.objects.iter().for_each(Objects::rest);
+                if Instant::now() < self.next_listing {
+                    break;
+                }
+                if self.list()? {
+                    continue;
+                }
+                return Ok(self.end());
+            };
+            let records = self.advance(current, max_records.max(1))?;
+            if !records.is_empty() {
+                return Ok(Read::Records(records));
+            }
+        }
+        Ok(Read::Idle)
+    }
+
+    fn is_patient(&self) -> bool {
+        self.files.settings.tail.follow || (self.is_settling && self.files.settings.settle_time.is_some())
+    }
+
+    fn end(&self) -> Read<FileRecord<T>> {
+        if self.is_patient() {
+            return Read::Idle;
+        }
+        self.files.settings.bucket.iter().for_each(|client| client.forget_listing());
+        for file in self.waiting.iter().take(MAX_NAMED_FILES) {
+            tracing::warn!(
+                file,
+                "waiting for the rest of this file; a later run reads it once it is complete{}",
+                if self.files.settings.tail.require_line_end {
+                    ""
+                } else {
+                    ", or has been unchanged for the settle time"
+                }
+            );
+        }
+        Read::End
+    }
+
+    /// Lists until no file moves meanwhile.
+    pub(super) fn list_settled(&mut self) -> Result<(), FileSourceError> {
+        while self.list()? && self.queue.is_empty() {
+            self.apply_entries()?;
+        }
+        self.apply_entries()
+    }
+
+    /// Queues the new and changed files. Returns whether there is anything to do.
+    fn list(&mut self) -> Result<bool, FileSourceError> {
+        let plan = self.planner.plan(&self.files, &self.finished)?;
+        let has_work = plan.is_stale || !plan.queue.is_empty() || !plan.entries.is_empty();
+        if !plan.entries.is_empty() {
+            plan.entries.iter().for_each(|entry| self.finished.insert(*entry));
+            self.journal.push(Step::Entries(plan.entries));
+        }
+        self.queued_bytes = plan.queue.iter().map(|file| file.size).sum();
+        (self.queue, self.visit_errors) = (plan.queue, plan.visit_errors);
+        (self.waiting, self.is_settling) = (plan.waiting, plan.is_settling);
+        if !plan.is_stale {
+            self.total_bytes = plan.total_bytes;
+            let next = plan.next_listing.unwrap_or_else(|| Instant::now() + self.files.settings.poll_interval());
+            self.next_listing = if self.is_patient() { next } else { Instant::now() };
+        }
+        Ok(has_work)
+    }
+
+    /// Reads the current and the queued files without keeping their records. Stops at a file that fails, and returns it.
+    pub(super) fn pass_queue(&mut self) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
+        loop {
+            let next = self.queue.last().map(|file| unread(file, &self.finished));
+            let (start, mut result) = match self.next_file() {
+                Ok(Some(current)) => (current, Ok(())),
+                Ok(None) if self.queue.is_empty() => return Ok(None),
+                Ok(None) => continue,
+                Err(error) => {
+                    return next
+                        .filter(|_| error.is_of_one_file())
+                        .map(|file| Some((file, error.clone())))
+                        .ok_or(error);
+                }
+            };
+            let (visits, mut current) = (self.position.visits, Some(start.clone()));
+            while let Some(file) = current.filter(|_| result.is_ok() && self.position.visits == visits) {
+                result = self.advance(file, 4096).map(drop);
+                current = self.position.current.clone();
+            }
+            if let Err(error) = result {
+                return Ok(Some((start, error)));
+            }
+        }
+    }
+
+    pub(super) fn is_bucket(&self) -> bool {
+        self.files.objects.is_some()
+    }
+
+    /// Takes the objects with these modification times as read, without a download. Returns their number, and that of the
+    /// others.
+    pub(super) fn pass_listed(&mut self, is_passed: impl Fn(u64) -> bool) -> Result<(usize, usize), FileSourceError> {
+        let is_whole = |current: &Current| current.at.offset >= current.length;
+        let current = self.position.current.clone();
+        let mut passed = 0;
+        if let Some(Current { name, at, traits, .. }) = &current {
+            self.pass(Entry { name: hash(name), stamp: 0, end: *at, traits: *traits, state: State::Read })?;
+        }
+        let listed = self.files.survey(&self.finished, false)?.changed;
+        let others = listed.iter().filter(|object| !is_passed(object.traits.modified)).count();
+        for object in listed.iter().filter(|object| is_passed(object.traits.modified)) {
+            let (end, first) =
+                self.finished.last(&object.name).map(|old| (old.end, old.traits.first)).unwrap_or_default();
+            let traits = Traits { first, ..object.traits };
+            self.pass(Entry { name: hash(&object.name), stamp: object.stamp, end, traits, state: State::Read })?;
+            passed += usize::from(current.as_ref().is_none_or(|current| current.name != object.name));
+        }
+        self.position.current = None;
+        Ok((passed + usize::from(current.is_some_and(|current| !is_whole(&current))), others))
+    }
+
+    fn pass(&mut self, entry: Entry) -> Result<(), FileSourceError> {
+        self.finished.insert(entry);
+        self.index.add(&mut self.position.finished, entry)?;
+        self.position.visits += 1;
+        (self.journal, self.decoder) = (Journal::starting_at(self.position.visits), None);
+        Ok(())
+    }
+
+    /// Whether the rest of the current file is gone.
+    pub(super) fn has_lost_current(&mut self) -> bool {
+        let current = self.position.current.clone();
+        current.is_some_and(|current| matches!(self.advance(current, 1), Err(FileSourceError::Removed { .. })))
+    }
+
+    /// Takes a file as read in its present state. Once it changes, it is read again from `file.at`. A line that was
+    /// continued after it had been read is passed instead.
+    pub(super) fn set_aside(
+        &mut self,
+        file: &Current,
+        is_lost: bool,
+        error: Option<&FileSourceError>,
+    ) -> Result<(), FileSourceError> {
+        self.apply_entries()?;
+        let (mut stamp, mut traits) = (file.identity.map_or(0, removed), file.traits);
+        let line_end = self.files.end_of_grown_line(&file.name, &file.at);
+        if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost && line_end.is_none()) {
+            let settings = &self.files.settings;
+            stamp = error.map_or(present.stamp, |error| settings.stamp_after(error, present.stamp, file.at.lines));
+            // The next delivery under this name is compared with the records that were read.
+            let read = self.finished.last(&file.name).map_or(file.traits, |old| old.traits);
+            traits = Traits { first: read.first, sample: read.sample, ..present.traits };
+        }
+        self.position.current.take_if(|current| current.name == file.name);
+        self.pass(Entry { name: hash(&file.name), stamp, end: line_end.unwrap_or(file.at), traits, state: State::Read })
+    }
+
+    fn visit(&self) -> Option<&Visit> {
+        self.journal.visit(self.position.visits)
+    }
+
+    fn apply_entries(&mut self) -> Result<(), FileSourceError> {
+        while let Some(Step::Entries(entries)) = self.journal.get(self.position.visits) {
+            entries.iter().try_for_each(|entry| self.index.add(&mut self.position.finished, *entry))?;
+            self.position.visits += 1;
+        }
+        Ok(())
+    }
+
+    /// Continues or repeats a visit, or starts the next. `None` also if the next file has moved since it was listed.
+    fn next_file(&mut self) -> Result<Option<Current>, FileSourceError> {
+        self.apply_entries()?;
+        if let Some(objects) = self.files.objects.as_ref().filter(|_| self.decoder.is_none()) {
+            objects.prefetch(self.journal.visits_from(self.position.visits), &self.queue);
+        }
+        if let Some(current) = self.position.current.clone().or_else(|| Some(self.visit()?.start.clone())) {
+            return Ok(Some(current));
+        }
+        let Some(file) = self.queue.pop() else { return Ok(None) };
+        self.queued_bytes -= file.size;
+        let visit =
+            match self.visit_errors.remove(&file.name).map_or_else(|| self.files.begin(&file, &self.finished), Err) {
+                Ok(Some((visit, decoder))) => {
+                    self.decoder = Some(decoder);
+                    visit
+                }
+                Err(error) if error.is_of_one_file() && self.files.settings.sets_aside => {
+                    self.files.failed_visit(&file, &self.finished, &error)
+                }
+                Err(error) if !error.is_moved() => return Err(error),
+                moved => {
+                    if matches!(moved, Err(FileSourceError::Changed { .. })) {
+                        self.planner.overwritten.insert(file.name);
+                    } else if self.finished.last(&file.name).is_none() && self.files.stat(&file.name)?.is_none() {
+                        tracing::warn!(file = file.name, "{REMOVED_UNREAD}");
+                    }
+                    // The rest of the listing may be out of order now.
+                    (self.queue, self.queued_bytes, self.next_listing) = (Vec::new(), 0, Instant::now());
+                    return Ok(None);
+                }
+            };
+        let current = visit.start.clone();
+        self.journal.push(Step::Visit(visit));
+        Ok(Some(current))
+    }
+
+    /// Reads a batch, or finishes the visit.
+    fn advance(&mut self, mut current: Current, max: usize) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+        loop {
+            let error = match self.read_file(&mut current, if self.is_stepping { 1 } else { max }) {
+                Ok(records) if records.is_empty() => return self.finish(current),
+                Ok(records) => {
+                    self.position.set_current(Some(current));
+                    return Ok(records);
+                }
+                Err(error) => error,
+            };
+            match self.journal.visit_mut(self.position.visits) {
+                _ if error.is_moved() => {}
+                Some(visit)
+                    if error.is_of_one_file() && self.files.settings.sets_aside && visit.reached == current.at =>
+                {
+                    if std::mem::replace(&mut self.is_stepping, true) {
+                        visit.fail(&error);
+                        visit.stamp = self.files.settings.stamp_after(&error, visit.stamp, current.at.lines);
+                    }
+                }
+                _ => return Err(error),
+            }
+        }
+    }
+
+    fn read_file(&mut self, current: &mut Current, max: usize) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+        let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };
+        // A restart after the last record leaves any changes to the next listing.
+        let is_complete = visit.size == 0 && current.at.offset >= current.length;
+        if visit.reached == current.at && (is_complete || visit.outcome.is_some() || visit.failure.is_some()) {
+            return Ok(Vec::new());
+        }
+        let decoder = self.decoder.take().map_or_else(|| self.files.find(current, visit), |open| Ok(Some(open)));
+        let Some(mut decoder) = decoder? else {
+            let has_returned_more = visit.reached != current.at;
+            return self.check_gone(current, has_returned_more).map(|()| Vec::new());
+        };
+        let demand = Demand { records: max, is_batched: self.is_batched, format: self.block_format.as_ref() };
+        let decoded = decoder.input().decoded_bytes;
+        let (records, end) = demand.fill(&mut decoder, current.at)?;
+        self.bytes_read += end.offset.saturating_sub(current.at.offset) + (decoder.input().decoded_bytes - decoded);
+        (*current, self.decoder) = (Current { at: end, ..visit.start.clone() }, Some(decoder));
+        if end.offset >= visit.reached.offset {
+            visit.reached = end;
+        }
+        Ok(records)
+    }
+
+    /// Fails if records were lost with the content of the current file.
+    fn check_gone(&self, current: &Current, has_returned_more: bool) -> Result<(), FileSourceError> {
+        let (path, lines, settings) = (self.files.path(&current.name), current.at.lines, &self.files.settings);
+        let is_same = |file: Found| file.is(current.identity.unwrap_or(0), current.traits);
+        let is_same = self.files.objects.is_none() && self.files.stat(&current.name)?.is_some_and(is_same);
+        if is_same && settings.on_rewrite != OnRewrite::ReadAgain {
+            // The next listing waits for an upload that has started again, or reports the change.
+            return if has_returned_more { Err(FileSourceError::Replaced { path, lines }) } else { Ok(()) };
+        }
+        if self.files.objects.is_none() && current.at.offset == 0 && !has_returned_more {
+            // The next listing finds its successor, as for a file that has left before its visit.
+            tracing::warn!(file = current.name, "{REMOVED_UNREAD}");
+            return Ok(());
+        }
+        if current.at.offset < current.length {
+            return Err(FileSourceError::Removed { path });
+        }
+        Ok(())
+    }
+
+    /// Returns the dead letter of a file that was set aside.
+    fn finish(&mut self, current: Current) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+        let is_whole = self.decoder.take().is_none_or(|mut decoder| decoder.input().is_exhausted());
+        let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };
+        let entry = *visit.outcome.get_or_insert_with(|| {
+            // Without records, the header of a fresh file has not been validated yet.
+            let is_final = !visit.is_fresh || (is_whole && current.at.offset > 0) || visit.failure.is_some();
+            let stamp = if is_final { visit.stamp } else { incomplete(visit.stamp) };
+            let state = if is_whole { State::Read } else { State::Incomplete };
+            let entry = Entry { name: hash(&current.name), stamp, end: current.at, traits: visit.start.traits, state };
+            self.finished.insert(entry);
+            entry
+        });
+        let letter = visit
+            .failure
+            .as_ref()
+            .map(|(line, why)| FileRecord::set_aside(&self.files.path(&current.name), *line, why));
+        self.index.add(&mut self.position.finished, entry)?;
+        (self.position.visits, self.position.current, self.is_stepping) = (self.position.visits + 1, None, false);
+        Ok(letter.into_iter().collect())
+    }
+}

@@ -1,0 +1,68 @@
+//! Finds the files that were read between two positions and are no longer there. Blocks.
+
+use std::collections::{HashMap, HashSet};
+
+use ratified_protocol::WallTime;
+use ratified_runtime::spi::Replay;
+
+use super::{
+    DirectoryPosition, OnRewrite,
+    files::Files,
+    finished::{Finished, Found},
+    index::Index,
+    position::{Entry, State, hash},
+    settings::Settings,
+};
+use crate::{FileSourceError, records::decode::Format};
+
+pub(crate) fn can_replay<T: Send + 'static>(
+    settings: Settings,
+    format: Format<T>,
+    from: &DirectoryPosition,
+    to: &DirectoryPosition,
+) -> Result<Replay, FileSourceError> {
+    let files = Files::new(settings, format)?;
+    let index = Index::of(&files.settings, &files.selection);
+    let path = files.settings.path.display();
+    let before = entries(&index, from)?;
+    let Ok(after) = entries(&index, to) else {
+        return Ok(Replay::Gone(format!("any file of {path} that was removed after it had been read")));
+    };
+    let is_new = |entry: &&Entry| before.get(&entry.name).is_none_or(|old| old.end != entry.end);
+    let read: Vec<_> = after.values().filter(is_new).filter(|entry| entry.end.offset > 0).collect();
+    let listed = files.survey(&Finished::new(HashMap::new()), true)?.changed;
+    let listed: HashMap<u128, Found> = listed.into_iter().map(|file| (hash(&file.name), file)).collect();
+    let mut present = HashSet::new();
+    for entry in read.iter().filter(|entry| entry.state != State::Gone) {
+        let Some(file) = listed.get(&entry.name) else { continue };
+        if file.stamp == entry.stamp || files.holds(file, &entry.end)? {
+            present.insert(entry.end);
+        }
+    }
+    // A renamed file has a second entry with the same end.
+    let gone: HashMap<_, _> =
+        read.iter().filter(|entry| !present.contains(&entry.end)).map(|one| (one.end, one)).collect();
+    let times = gone.values().map(|entry| WallTime::from_unix_millis(entry.traits.modified / 1_000_000));
+    if let Some((first, last)) = times.clone().min().zip(times.max()) {
+        let lines: u64 = gone.keys().map(|end| end.lines).sum();
+        return Ok(Replay::Gone(match gone.len() {
+            1 => format!("1 file of {path} with {lines} lines, modified at {first}"),
+            count => format!("{count} files of {path} with {lines} lines, modified from {first} to {last}"),
+        }));
+    }
+    // The index keeps one entry per name, so more visits may mean that a name had other content.
+    let has_one_version = files.settings.on_rewrite != OnRewrite::ReadAgain
+        && to.visits.saturating_sub(from.visits)
+            <= after.values().filter(is_new).count() as u64 + u64::from(from.current.is_some());
+    Ok(if has_one_version { Replay::Complete } else { Replay::Unknown })
+}
+
+/// The finished files and the current one.
+fn entries(index: &Index, position: &DirectoryPosition) -> Result<HashMap<u128, Entry>, FileSourceError> {
+    let mut entries = index.load(&position.finished)?;
+    if let Some(current) = &position.current {
+        let name = hash(&current.name);
+        entries.insert(name, Entry { name, stamp: 0, end: current.at, traits: current.traits, state: State::Read });
+    }
+    Ok(entries)
+}

@@ -1,0 +1,212 @@
+//! Finds where the content of a file went after it has left its name. Blocks.
+
+use std::collections::{HashMap, HashSet};
+
+use super::{
+    files::{Files, record_tag},
+    finished::{Finished, Found, identity},
+    position::{Entry, hash},
+};
+use crate::{
+    FilePosition, FileSourceError,
+    rotation::{names as rotated, names::Kinship},
+};
+
+/// A file that was read, and that its name no longer holds.
+pub(super) struct Departed<'a> {
+    pub(super) entry: Entry,
+    /// The file that has its name now.
+    pub(super) holder: Option<&'a Found>,
+    /// The holder is the same file, with other content.
+    pub(super) is_overwritten: bool,
+}
+
+/// The files that are new under their names. Each can succeed one departed file.
+pub(super) struct Arrivals<'a, T> {
+    files: &'a Files<T>,
+    finished: &'a Finished,
+    /// Oldest first.
+    all: Vec<&'a Found>,
+    /// The checksums of the first records of compressed files, as far as they were needed.
+    first_lines: HashMap<&'a str, Option<u32>>,
+    by_inode: HashMap<u32, Vec<&'a Found>>,
+    by_identity: HashMap<u32, Vec<&'a Found>>,
+    /// By the hash of each name that they may have had, oldest first.
+    by_origin: HashMap<u128, Vec<&'a Found>>,
+    /// By the hash of a finished archive that they may have been unpacked from.
+    by_archive: HashMap<u128, &'a Found>,
+    /// The compressed files by their modification time, which survives both a rename and compression.
+    by_modified: HashMap<u64, Vec<&'a Found>>,
+    /// The compressed generations of logs. Their first records are read only when needed.
+    archives: Vec<&'a Found>,
+    by_first_record: HashMap<u32, Vec<&'a Found>>,
+    pub(super) taken: HashSet<&'a str>,
+}
+
+impl<'a, T: Send + 'static> Arrivals<'a, T> {
+    pub(super) fn new(files: &'a Files<T>, finished: &'a Finished, mut found: Vec<&'a Found>) -> Self {
+        let (by_inode, by_identity, by_origin, by_archive, by_modified, archives, by_first_record, taken) =
+            Default::default();
+        found.sort_by_cached_key(|file| rotated::age_key(&file.name, file.traits.modified));
+        let mut arrivals = Self {
+            files,
+            finished,
+            all: found.clone(),
+            first_lines: HashMap::new(),
+            by_inode,
+            by_identity,
+            by_origin,
+            by_archive,
+            by_modified,
+            archives,
+            by_first_record,
+            taken,
+        };
+        for file in found {
+            arrivals.by_identity.entry(identity(file.stamp)).or_default().push(file);
+            if file.created.is_none() {
+                arrivals.by_inode.entry(file.traits.inode).or_default().push(file);
+            }
+            let logs = file.kin().into_iter().map(|(log, _)| hash(log));
+            for origin in rotated::uncompressed(&file.name).map(hash).into_iter().chain(logs) {
+                arrivals.by_origin.entry(origin).or_default().push(file);
+            }
+            for archive in rotated::archives(&file.name).filter(|archive| finished.get(archive).is_some()) {
+                arrivals.by_archive.insert(hash(archive), file);
+            }
+            if is_compressed(file) {
+                arrivals.by_modified.entry(file.traits.modified).or_default().push(file);
+            }
+            if is_compressed(file) && rotated::logs(&file.name).next().is_some() {
+                arrivals.archives.push(file);
+            }
+        }
+        arrivals
+    }
+
+    /// The same file under a new name.
+    pub(super) fn renamed(&self, old: &Entry) -> Result<Option<&'a Found>, FileSourceError> {
+        let same = self.by_identity.get(&identity(old.stamp)).into_iter().chain(self.by_inode.get(&old.traits.inode));
+        for file in same.flatten().filter(|file| hash(&file.name) != old.name && !self.taken.contains(&*file.name)) {
+            if self.files.holds(file, &old.end)? {
+                return Ok(Some(file));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The compressed or unpacked form of a file, or the copy of one that was then truncated, with the position to continue from.
+    pub(super) fn copied(&mut self, old: &Departed<'_>) -> Result<Option<(&'a Found, FilePosition)>, FileSourceError> {
+        let Entry { name, end, traits, .. } = old.entry;
+        let unrelated = self.archives_that_start_like(old)?;
+        let same_time = self.by_modified.get(&traits.modified);
+        if end.offset == 0 {
+            // Any content would match, so only the time can tell.
+            let mut archives = same_time.into_iter().flatten().filter(|file| !self.taken.contains(&*file.name));
+            return Ok(archives.find(|_| !old.is_overwritten).map(|file| (*file, end)));
+        }
+        if let Some(file) = self.by_archive.get(&name).filter(|file| file.traits.is_as_old_as(traits))
+            && self.files.holds(file, &end)?
+        {
+            return Ok(Some((file, end)));
+        }
+        let is_recent = |file: &Found| file.traits.is_as_recent_as(traits);
+        // With delayed compression, `app.log.1` becomes `app.log.2.gz`.
+        for file in self.archives.extract_if(.., |file| is_recent(file)) {
+            let plain = rotated::uncompressed(&file.name).unwrap_or_default();
+            let first = self.files.outline(file, plain).map_or(0, |(_, first)| first);
+            self.by_first_record.entry(first).or_default().push(file);
+        }
+        let alike = self.by_first_record.get(&traits.first).filter(|_| traits.first != 0);
+        for file in self.by_origin.get(&name).into_iter().chain(alike).chain(same_time).chain([&unrelated]).flatten() {
+            let is_replaced = || old.holder.map_or(Ok(false), |log| self.files.holds(log, &end).map(|holds| !holds));
+            if !is_recent(file) || self.is_spoken_for(file)? || !(is_compressed(file) || is_replaced()?) {
+                continue;
+            }
+            if self.files.holds(file, &end)? {
+                return Ok(Some((file, end)));
+            }
+            // The job may have read the lines that were written between the copy and the truncation.
+            let is_shorter = |(length, first)| length < end.offset && first == traits.first && first != 0;
+            let log = old.holder.filter(|_| old.is_overwritten);
+            if log.is_some_and(|log| self.files.outline(file, &log.name).is_ok_and(is_shorter)) {
+                return Ok(self.files.end(file).map(|end| (*file, end)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The compressed files of any name that start with the first record of a file whose name now has other content.
+    fn archives_that_start_like(&mut self, old: &Departed<'_>) -> Result<Vec<&'a Found>, FileSourceError> {
+        let Entry { end, traits, .. } = old.entry;
+        let Some(log) = old.holder.filter(|log| end.offset > 0 && !is_compressed(log)) else { return Ok(Vec::new()) };
+        let mut archives = self.all.clone();
+        archives.retain(|file| is_compressed(file) && file.traits.is_as_recent_as(traits));
+        if archives.is_empty() || self.files.holds(log, &end)? {
+            return Ok(Vec::new());
+        }
+        archives.retain(|file| {
+            let line = *self.first_lines.entry(&file.name).or_insert_with(|| self.files.first_line(file));
+            record_tag(&log.name, line) == traits.first
+        });
+        Ok(archives)
+    }
+
+    /// The generations of a log that were started and rotated after it was last read, and that the glob leaves out. The
+    /// name of its successor shows how they are named.
+    pub(super) fn unseen_generations(
+        &self,
+        old: &Departed<'_>,
+        successor: Option<&Found>,
+    ) -> Result<Vec<&'a Found>, FileSourceError> {
+        let (Entry { name, end, traits, .. }, mut unseen) = (old.entry, Vec::new());
+        let is_log = old.holder.is_some_and(|log| self.files.settings.tail.is_log(log.name.as_ref()));
+        let proven = successor.map(|file| file.kinship(name)).filter(|kinship| is_log || *kinship < Kinship::Unrelated);
+        let candidates = if proven == Some(Kinship::Unrelated) { Some(&self.all) } else { self.by_origin.get(&name) };
+        // A log that was empty when it was last read has no successor that shows the scheme.
+        let only_by_name = old.holder.filter(|_| is_log && successor.is_none() && !self.has_generations(&old.entry));
+        for file in candidates.into_iter().flatten().filter(|file| !file.is_selected) {
+            let is_put_aside = |log: &Found| is_compressed(file) || !rotated::are_siblings(&log.name, &file.name);
+            let is_newer = traits.modified > 0 && file.traits.modified >= traits.modified + u64::from(end.offset > 0);
+            let is_in_series = successor.is_some_and(|known| rotated::are_of_one_series(&known.name, &file.name));
+            let is_generation = match file.kinship(name) {
+                Kinship::Named => true,
+                Kinship::Likely if only_by_name.is_some_and(is_put_aside) => true,
+                Kinship::Unrelated if file.kin().iter().any(|(log, _)| self.files.path(log).exists()) => false,
+                kinship => is_in_series && Some(kinship) <= proven,
+            };
+            let is_being_compressed =
+                rotated::uncompressed(&file.name).is_some_and(|plain| self.files.path(plain).exists());
+            if !is_newer || !is_generation || is_being_compressed || self.is_spoken_for(file)? {
+                continue;
+            }
+            // A copy repeats the log until that is truncated.
+            if !old.holder.zip(self.files.end(file)).map_or(Ok(false), |(log, end)| self.files.holds(log, &end))? {
+                unseen.push(*file);
+            }
+        }
+        Ok(unseen)
+    }
+
+    /// Whether older generations of this name have arrived.
+    pub(super) fn has_generations(&self, old: &Entry) -> bool {
+        self.by_origin.get(&old.name).into_iter().flatten().any(|file| file.kinship(old.name) == Kinship::Named)
+    }
+
+    /// Whether a file is a successor already, or was read under another name.
+    pub(super) fn is_spoken_for(&self, file: &Found) -> Result<bool, FileSourceError> {
+        if self.taken.contains(&*file.name) {
+            return Ok(true);
+        }
+        for end in self.finished.ends(identity(file.stamp)) {
+            if self.files.holds(file, &end)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+pub(super) fn is_compressed(file: &Found) -> bool {
+    rotated::uncompressed(&file.name).is_some()
+}

@@ -1,0 +1,162 @@
+//! JSON Lines as the source of a job.
+
+pub(crate) mod columns;
+
+use std::{marker::PhantomData, path::PathBuf};
+
+use ratified_runtime::{
+    job::{JobInput, JobSource},
+    spi::{JobHooks, LongNumbers, beginning},
+    value::{Json, from_json},
+};
+use serde::de::DeserializeOwned;
+
+use self::columns::JsonColumns;
+use crate::{
+    bytes::{encoding::TextEncoding, json_array::Arrays},
+    lines::source::LineSource,
+    records::{path_columns::PathColumns, record::file_record_methods},
+    sources::file::FileSource,
+};
+
+/// serde's message may repeat a whole value.
+const MAX_REASON_BYTES: usize = 1000;
+
+/// Reads a file with one JSON value per line, each as a `T`. Blank lines are skipped, and any other line that is not a `T`
+/// is an unreadable record. To read it outside a job, convert it to a [`FileSource`].
+///
+/// # Objects without line ends
+/// Objects may also follow each other on one line, as Firehose writes them, or be indented over several. Each is a record, and
+/// counts as one line.
+///
+/// # Broken values
+/// A broken value is unreadable together with the values nested in it. Where its end is ambiguous, these rules apply:
+///
+/// * A torn line stands alone, unless the next line evidently continues it. Such a line is indented below it, starts with a
+///   key, or has a value that `,`, `]` or `}` follows.
+/// * An indented value ends at its closing bracket, or before the next value that is not indented below it.
+/// * In a value that spans lines without indentation, an object is nested wherever a JSON parser expects one, as after `[`.
+///   The dead letter of a value that is truncated there holds the next object too.
+/// * Within a line, broken text ends at the first `}` that a valid object follows, unless a `]` shows that object to be nested.
+///   The dead letter of an object that is truncated without a line end may therefore hold the next one too.
+/// * Outside broken text, a valid value that ends its line is a record, as it is for `jq`.
+/// * In a growing file, a complete record after broken text is read at once, without waiting for a later `]`.
+///
+/// # Limits
+/// Values may be nested 127 levels deep. A line above [`max_line_bytes`](Self::max_line_bytes) is an unreadable record. A
+/// longer document that is the whole file, shares its line or spans lines is a
+/// [bad file](super::FileSourceError::DocumentTooLong), which loads once the limit is raised.
+///
+/// # Arrays
+/// If a file is one JSON array of objects, its elements are the records, and each counts as a line. The array is checked to its
+/// end before its first record, in constant memory. It may be replaced by a longer one with the same start.
+///
+/// An array with an unmatched quote or bracket stops the job.
+///
+/// A file is read as lines instead in these cases:
+///
+/// * Its first line is a whole array, and more lines follow.
+/// * `T` is a sequence, such as a `Vec` or a tuple.
+/// * `T` takes any JSON, as `serde_json::Value` does, and the source is one file with `follow` or `require_line_end`.
+///
+/// In those cases, and among other records, an array is one value, even if it spans lines. Otherwise a file with a comment or
+/// other text before its indented array is rejected before its first record.
+#[derive(Debug)]
+pub struct JsonLinesSource<T> {
+    pub(crate) lines: LineSource,
+    pub(crate) columns: PathColumns,
+    value: PhantomData<fn() -> T>,
+}
+
+impl<T> JsonLinesSource<T> {
+    /// Creates the source. The file is opened when the job starts.
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        Self {
+            lines: LineSource::new(path).skip_blank_lines(true),
+            columns: PathColumns::default(),
+            value: PhantomData,
+        }
+    }
+
+    /// See [`LineSource::max_line_bytes`].
+    #[must_use]
+    pub fn max_line_bytes(self, bytes: usize) -> Self {
+        Self { lines: self.lines.max_line_bytes(bytes), ..self }
+    }
+
+    /// See [`LineSource::encoding`].
+    #[must_use]
+    pub fn encoding(self, encoding: TextEncoding) -> Self {
+        Self { lines: self.lines.encoding(encoding), ..self }
+    }
+
+    /// See [`LineSource::follow`].
+    #[must_use]
+    pub fn follow(self, follow: bool) -> Self {
+        Self { lines: self.lines.follow(follow), ..self }
+    }
+
+    /// See [`LineSource::require_line_end`].
+    #[must_use]
+    pub fn require_line_end(self, require: bool) -> Self {
+        Self { lines: self.lines.require_line_end(require), ..self }
+    }
+
+    /// Adds each folder of a file's path that is named like `day=2026-03-01` as a field, unless the object has that field.
+    ///
+    /// The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is null. It is a string, unless the struct's field or the
+    /// batch's column is a number or a boolean.
+    #[must_use]
+    pub fn partition_columns(mut self, adds: bool) -> Self {
+        self.columns.has_partitions = adds;
+        self
+    }
+
+    /// Adds the file's path or URL as a field. An object that has this field is an unreadable record.
+    #[must_use]
+    pub fn filename_column(mut self, name: impl Into<String>) -> Self {
+        self.columns.filename = Some(name.into());
+        self
+    }
+}
+
+/// Parses a line as [`JsonLinesSource`] does.
+///
+/// # Errors
+/// The reason for the line's dead letter.
+pub fn parse_json_line<T: DeserializeOwned>(line: &str) -> Result<T, String> {
+    from_json(line).map_err(|error| {
+        // Tracking the path is slow, so it is done only for a line that has failed.
+        let plain = || serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(line)).err();
+        let exact = || serde_path_to_error::deserialize::<_, T>(Json::new(line, &LongNumbers::default())).err();
+        let reason = match error.is_data().then(|| plain().or_else(exact)).flatten() {
+            Some(tracked) => at_path(tracked.path(), &error),
+            None => format!("invalid JSON: {error}"),
+        };
+        beginning(&reason, MAX_REASON_BYTES).replace(" at line 1 column ", " at column ")
+    })
+}
+
+fn at_path(path: &serde_path_to_error::Path, error: &serde_json::Error) -> String {
+    if path.iter().next().is_some() { format!("{path}: {error}") } else { error.to_string() }
+}
+
+impl<T: DeserializeOwned + 'static> From<JsonLinesSource<T>> for FileSource<T> {
+    fn from(source: JsonLinesSource<T>) -> Self {
+        source.lines.of_json(Arrays::of::<T>()).decoded(move |mut lines| {
+            let columns = JsonColumns::for_type::<T>(&source.columns.of(lines.input().facts()));
+            lines.parsed(move |line| parse_json_line(&columns.add_to(line)?))
+        })
+    }
+}
+
+impl<T: DeserializeOwned + Send + 'static> JobSource for JsonLinesSource<T> {
+    type Source = FileSource<T>;
+    type Value = T;
+
+    file_record_methods!();
+
+    fn into_input(self) -> JobInput<Self::Source> {
+        FileSource::from(self).hooked()
+    }
+}

@@ -1,0 +1,167 @@
+//! The interface of a format's decoder, and the loop that reads one batch from it.
+
+use std::sync::Arc;
+
+use ratified_runtime::{author::escaped, spi::BlockFormat};
+
+use super::record::FileRecord;
+use crate::{bytes::input::Input, error::FileSourceError, position::FilePosition};
+
+/// What one call of a decoder may return.
+pub(crate) struct Demand<'a, T> {
+    pub(crate) records: usize,
+    /// Whether a record may hold several rows.
+    pub(crate) is_batched: bool,
+    /// If set, the call may return only [encoded](FileRecord::into_read) records instead.
+    pub(crate) format: Option<&'a BlockFormat<FileRecord<T>>>,
+}
+
+impl<T> Clone for Demand<'_, T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for Demand<'_, T> {}
+
+impl<T> Demand<'_, T> {
+    pub(crate) const fn rows(records: usize) -> Self {
+        Self { records, is_batched: false, format: None }
+    }
+}
+
+impl<T: Send + 'static> Demand<'_, T> {
+    /// Reads a batch like [`fill`]. With a format it makes one call, so that all records are encoded or none is.
+    pub(crate) fn fill(
+        self,
+        decoder: &mut Decoder<T>,
+        start: FilePosition,
+    ) -> Result<(Vec<FileRecord<T>>, FilePosition), FileSourceError> {
+        match self.format {
+            Some(_) => fill(decoder, start, 1, |decoder, _, out| decoder.decode(self, out)),
+            None => fill(decoder, start, self.records, |decoder, records, out| {
+                decoder.decode(Self { records, ..self }, out)
+            }),
+        }
+    }
+}
+
+pub(crate) trait Decode<T>: Reader {
+    /// Appends at least one record and stops directly after the last. Appends none at the end of the file.
+    fn decode(&mut self, demand: Demand<'_, T>, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
+    where
+        T: Send;
+
+    /// Whether records can be read only after the start of their file, which has their names or their delimiter.
+    fn has_header(&self) -> bool {
+        false
+    }
+
+    /// Whether that start has not been written yet.
+    fn lacks_header(&self) -> bool {
+        false
+    }
+
+    /// Moves to a position. If that follows half a line that was unreadable and has since been completed, moves to the
+    /// start of that line: only a dead letter was written for it.
+    fn resume(&mut self, to: &FilePosition) -> Result<(), FileSourceError>
+    where
+        T: Send,
+    {
+        let grown = match self.input().seek(to) {
+            Err(grown @ FileSourceError::Grown { .. }) => grown,
+            result => return result,
+        };
+        let (mut at, mut unreadable) = (FilePosition::default(), None);
+        self.input().seek(&at)?;
+        let limit = self.input().end_at(Some(to.offset));
+        while let (records, end) = fill(self, at, 1, |decoder, max, out| decoder.decode(Demand::rows(max), out))?
+            && let Some(record) = records.first()
+        {
+            (unreadable, at) = (record.value().is_none().then_some(at), end);
+        }
+        self.input().end_at(limit);
+        self.input().forget_early_ends();
+        self.input().seek(&unreadable.filter(|_| at.offset == to.offset).ok_or(grown)?)
+    }
+}
+
+/// The first records of a file that has just been opened, if it holds this position and they precede it.
+pub(crate) fn first_records<T: Send + 'static>(
+    mut decoder: Decoder<T>,
+    end: &FilePosition,
+    max_records: usize,
+) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+    let start = decoder.input().position();
+    decoder.input().seek(end)?;
+    decoder.input().seek(&start)?;
+    decoder.input().end_at(Some(end.offset));
+    // Only a record shows which columns its type requires.
+    let (mut records, _) = Demand::rows(max_records.max(1)).fill(&mut decoder, start)?;
+    records.truncate(max_records);
+    Ok(records)
+}
+
+/// A preview fails only for a column that the record type requires. The job meets any other error by itself, if it lasts.
+pub(crate) fn unless_unfit<R>(preview: Result<Vec<R>, FileSourceError>) -> Result<Vec<R>, FileSourceError> {
+    preview.or_else(|error| if matches!(error, FileSourceError::Column { .. }) { Err(error) } else { Ok(Vec::new()) })
+}
+
+pub(crate) type Decoder<T> = Box<dyn Decode<T>>;
+
+pub(crate) type Format<T> = Arc<dyn Fn(Input) -> Result<Decoder<T>, FileSourceError> + Send + Sync>;
+
+impl<T: 'static> Reader for Decoder<T> {
+    fn input(&mut self) -> &mut Input {
+        (**self).input()
+    }
+
+    fn max_lines(&self) -> usize {
+        (**self).max_lines()
+    }
+}
+
+/// A batch ends early after this much input, so that long records do not multiply memory use.
+const MAX_BATCH_BYTES: u64 = 1024 * 1024;
+
+pub(crate) trait Reader: Send + 'static {
+    fn input(&mut self) -> &mut Input;
+
+    /// The most lines of one read, for a format whose records can be much larger than their text.
+    fn max_lines(&self) -> usize {
+        usize::MAX
+    }
+}
+
+/// Reads a batch, and returns the position after its last record. Each `step` appends up to the given number of records
+/// and stops directly after the last; it appends none at the end of the file.
+pub(crate) fn fill<R: Reader + ?Sized, T>(
+    reader: &mut R,
+    start: FilePosition,
+    max_records: usize,
+    step: impl Fn(&mut R, usize, &mut Vec<T>) -> Result<(), FileSourceError>,
+) -> Result<(Vec<T>, FilePosition), FileSourceError> {
+    let (mut records, mut position) = (Vec::with_capacity(max_records.min(4096)), start);
+    reader.input().poll();
+    let decoded = reader.input().decoded_bytes;
+    while records.len() < max_records
+        && position.offset.abs_diff(start.offset) + reader.input().decoded_bytes.saturating_sub(decoded)
+            < MAX_BATCH_BYTES
+    {
+        let before = records.len();
+        if before > 0 && position.lines.abs_diff(start.lines) >= reader.max_lines() as u64 {
+            break;
+        }
+        step(reader, max_records - before, &mut records)?;
+        if records.len() == before {
+            break;
+        }
+        let input = reader.input();
+        position = input.position();
+        if input.may_be_cut() {
+            let (path, line) = (input.path().display(), position.lines);
+            tracing::warn!(path = %escaped(&path), line, "the last line has no line end and is taken as complete; set require_line_end for files that are still being written");
+        }
+    }
+    Ok((records, position))
+}

@@ -1,0 +1,49 @@
+//! Measures how much of one file is unread.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read as _, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
+};
+
+use async_trait::async_trait;
+use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
+
+use crate::{
+    bytes::{encoding::to_convert, tail::Tail},
+    position::FilePosition,
+};
+
+const MAX_BLANK_BYTES: u64 = 1024;
+
+/// How gzip and zstd start. Positions in such a file count uncompressed bytes, so its size says nothing about the lag.
+const COMPRESSED: [[u8; 2]; 2] = [[0x1f, 0x8b], [0x28, 0xb5]];
+
+pub(crate) struct FileLag(pub(crate) PathBuf, pub(crate) Tail);
+
+#[async_trait]
+impl LagProbe<FilePosition> for FileLag {
+    async fn lag(&self, committed: Option<&FilePosition>) -> Result<SourceProgress, Cause> {
+        let (path, offset) = (self.0.clone(), committed.map_or(0, |committed| committed.offset));
+        let tail = self.1;
+        let lag = tokio::task::spawn_blocking(move || unread_bytes(&path, offset, tail)).await.map_err(Cause::new)?;
+        Ok(SourceProgress::default().lag_bytes(lag.map_err(|error| Cause::new(crate::error::failed(&self.0)(error)))?))
+    }
+}
+
+/// `None` for a compressed or converted file. Blank lines at the end are no lag, since a position ends with the last record.
+fn unread_bytes(path: &Path, offset: u64, tail: Tail) -> io::Result<Option<u64>> {
+    let (metadata, mut start, mut rest) = (fs::metadata(path)?, [0; 2], Vec::new());
+    if !metadata.is_file() {
+        return Ok(None);
+    }
+    let mut file = File::open(path)?;
+    let is_converted = |start: &[u8; 2]| COMPRESSED.contains(start) || to_convert(start, tail.encoding).is_some();
+    if (file.read(&mut start)? == start.len() && is_converted(&start)) || tail.arrays.splits(|| File::open(path))? {
+        return Ok(None);
+    }
+    file.seek(SeekFrom::Start(offset))?;
+    file.take(MAX_BLANK_BYTES).read_to_end(&mut rest)?;
+    let unread = metadata.len().saturating_sub(offset);
+    Ok(Some(if unread <= MAX_BLANK_BYTES && rest.trim_ascii().is_empty() { 0 } else { unread }))
+}

@@ -1,0 +1,55 @@
+//! The columns in which a dynamic CSV row must keep a number's spelling, such as the version `1.10`.
+
+use std::sync::{Arc, OnceLock};
+
+use ratified_runtime::{Cause, spi::OwnFiles};
+
+/// What happens to a cell whose number would be printed differently.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Spelling {
+    /// It becomes that number.
+    #[default]
+    Irrelevant,
+    /// It stays text.
+    Kept,
+    /// The sink stores text there, but a transform may expect a number. The job stops.
+    Undecided,
+}
+
+/// A source and its readers share this.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TextColumns {
+    names: Arc<OnceLock<(Vec<String>, Spelling)>>,
+    /// Set for a row type that may need the sink's columns.
+    job: Option<OwnFiles>,
+}
+
+impl TextColumns {
+    pub(crate) fn declared(names: Vec<String>) -> Self {
+        Self { names: Arc::new((names, Spelling::Kept).into()), job: None }
+    }
+
+    /// For the source of a dynamic row type.
+    pub(crate) fn for_any_sink(&self) -> Self {
+        Self { names: self.names.clone(), job: Some(OwnFiles::default()) }
+    }
+
+    pub(crate) fn join(&mut self, job: &OwnFiles) {
+        if let Some(own) = &mut self.job {
+            own.clone_from(job);
+        }
+    }
+
+    /// Asks the sink once, unless the program has named the columns.
+    pub(crate) async fn resolve(&self) -> Result<(), Cause> {
+        let Some(job) = self.job.as_ref().filter(|_| self.names.get().is_none()) else { return Ok(()) };
+        let names = job.sink_text_columns().await?;
+        self.names.get_or_init(|| (names, if job.has_steps { Spelling::Undecided } else { Spelling::Kept }));
+        Ok(())
+    }
+
+    pub(crate) fn spelling(&self, is_column: impl Fn(&str) -> bool) -> Spelling {
+        let found = self.names.get().filter(|(names, _)| names.iter().any(|name| is_column(name)));
+        found.map_or(Spelling::Irrelevant, |(_, spelling)| *spelling)
+    }
+}
