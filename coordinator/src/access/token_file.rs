@@ -52,17 +52,9 @@ impl fmt::Debug for Hash {
 impl<'de> Deserialize<'de> for Hash {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let is_hex = text.len() == 64 && text.bytes().all(|b| b.is_ascii_hexdigit());
-        if !is_hex {
-            let message = "must be the 64 hexadecimal digits of a token's SHA-256, never the token itself";
-            return Err(de::Error::custom(message));
-        }
-        let mut hash = [0; 32];
-        let digit_pairs = text.as_bytes().chunks_exact(2).map(|pair| std::str::from_utf8(pair).ok());
-        for (byte, pair) in hash.iter_mut().zip(digit_pairs) {
-            *byte = pair.and_then(|pair| u8::from_str_radix(pair, 16).ok()).unwrap_or_default();
-        }
-        Ok(Self(hash))
+        let invalid =
+            |_| de::Error::custom("must be the 64 hexadecimal digits of a token's SHA-256, never the token itself");
+        hex::FromHex::from_hex(text).map(Self).map_err(invalid)
     }
 }
 
@@ -285,5 +277,5 @@ impl TokenFile {
 
 /// Returns a token's hash in the form that the `sha256` field takes.
 pub(super) fn token_hash_hex(token: &str) -> String {
-    Hash::of(token.as_bytes()).0.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Hash::of(token.as_bytes()).0)
 }

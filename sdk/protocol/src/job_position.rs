@@ -197,7 +197,7 @@ impl<'a> Reader<'a> {
             }
             tag::BYTES => {
                 let bytes = self.varint_prefixed()?;
-                bytes.iter().take(MAX_TEXT_BYTES).try_for_each(|byte| write!(text, "{byte:02x}"))
+                write!(text, "{}", hex::encode(bytes.get(..MAX_TEXT_BYTES).unwrap_or(bytes)))
             }
             tag::SEQUENCE => return self.render_elements(text, ['[', ']'], [", ", ", "]),
             tag::MAP => return self.render_elements(text, ['{', '}'], [": ", ", "]),

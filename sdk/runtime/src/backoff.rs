@@ -32,11 +32,15 @@ impl Default for RetryDelays {
 impl RetryDelays {
     /// Returns the jittered delay that follows `retries` earlier retries.
     pub(crate) fn delay_after(self, retries: u32) -> Duration {
+        jittered(self.without_jitter(retries))
+    }
+
+    /// Returns the delay that follows `retries` earlier retries.
+    pub fn without_jitter(self, retries: u32) -> Duration {
         let mut backoff = self.start();
         let mut delays = std::iter::from_fn(|| backoff.next_backoff());
         // The delay has reached `longest` after 64 doublings, so there is no need to iterate further.
-        let delay = delays.nth(retries.min(64) as usize).unwrap_or(self.longest);
-        jittered(delay)
+        delays.nth(retries.min(64) as usize).unwrap_or(self.longest)
     }
 
     /// Returns the endless sequence of delays, without jitter.

@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_runtime::{SinkError, author::traced};
+use ratified_runtime::{SinkError, author::traced, spi::RetryDelays};
 use ratified_topic_core::{
     Buffer, Command, LaneName, LaneRequest, LaneResponse, Limits, LogResponse, Position, Rejection, RequestId, Resume,
 };
@@ -38,8 +38,7 @@ const READ_BYTES: usize = 1024 * 1024;
 /// How long the buffer may keep finding the same frames missing from its lane, before they count as lost. A lagging
 /// replica or a concurrent removal of old frames also makes frames appear missing, but only briefly.
 const MAX_STALL: Duration = Duration::from_secs(10);
-const MIN_BACKOFF: Duration = Duration::from_millis(5);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF: RetryDelays = RetryDelays { first: Duration::from_millis(5), longest: Duration::from_secs(1) };
 
 type Responder = oneshot::Sender<Result<LaneResponse, SinkError>>;
 
@@ -165,7 +164,7 @@ struct BufferTask {
 
 impl BufferTask {
     async fn run(mut self, mut submissions: mpsc::Receiver<Submission>) {
-        let mut backoff = MIN_BACKOFF;
+        let mut retries = 0;
         let mut stall = None;
         loop {
             while self.buffer.waiting() < MAX_QUEUED_REQUESTS
@@ -193,10 +192,10 @@ impl BufferTask {
             let resume = response.and_then(|response| self.handle_log_response(response, &mut stall));
             self.send_responses(append_error.as_ref());
             match resume {
-                Ok(Resume::Now) => backoff = MIN_BACKOFF,
+                Ok(Resume::Now) => retries = 0,
                 Ok(Resume::Later) => {
-                    sleep(backoff).await;
-                    backoff = MAX_BACKOFF.min(backoff * 2);
+                    sleep(BACKOFF.without_jitter(retries)).await;
+                    retries += 1;
                 }
                 Err(error) => return self.fail_all_requests(&error, submissions).await,
             }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use ratified_runtime::{
     ClientName, CoordinatorApi, RuntimeError,
     job::{JobError, decode_position, encode_position},
-    spi::{SplitPositions, StoredPosition},
+    spi::{RetryDelays, SplitPositions, StoredPosition},
 };
 
 use super::{
@@ -28,8 +28,7 @@ use crate::{
     },
 };
 
-const FIRST_DELAY: Duration = Duration::from_millis(250);
-const MAX_DELAY: Duration = Duration::from_secs(30);
+const DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(250), longest: Duration::from_secs(30) };
 /// Keeps a plan within a transaction's payload.
 const MAX_PINNED_PARTITIONS: usize = 3000;
 
@@ -46,14 +45,14 @@ pub(super) async fn load_or_create(
     settings: &Settings,
     predecessors: &BTreeSet<ClientName>,
 ) -> Result<Plans, JobError> {
-    let mut delay = FIRST_DELAY;
+    let mut retries = 0;
     loop {
         match attempt(api, positions, settings, predecessors).await {
             Err(JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })) => {}
             result => return result,
         }
-        tokio::time::sleep(jittered(delay)).await;
-        delay = MAX_DELAY.min(delay * 2);
+        tokio::time::sleep(jittered(DELAYS.without_jitter(retries))).await;
+        retries += 1;
     }
 }
 

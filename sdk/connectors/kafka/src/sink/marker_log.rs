@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_runtime::{SinkError, TxnId};
+use ratified_runtime::{SinkError, TxnId, spi::RetryDelays};
 use rdkafka::message::{BorrowedMessage, Message as _};
 
 use super::{
@@ -27,9 +27,8 @@ use super::{
 };
 
 /// How long a reader waits for a record before it checks for an open transaction. The time doubles up to
-/// `LONGEST_WAIT`.
-const FIRST_WAIT: Duration = Duration::from_millis(500);
-const LONGEST_WAIT: Duration = Duration::from_secs(8);
+/// the longest wait.
+const WAITS: RetryDelays = RetryDelays { first: Duration::from_millis(500), longest: Duration::from_secs(8) };
 
 /// How far markers are read.
 #[derive(Debug, Clone, Copy)]
@@ -96,7 +95,8 @@ impl MarkerLog {
     }
 
     fn scan(&mut self, settings: &Settings, reader: &Reader, until: Until, timeout: Duration) -> Result<Reached, Stop> {
-        let (began, mut wait) = (Instant::now(), FIRST_WAIT);
+        let began = Instant::now();
+        let mut timeouts = 0;
         if let Until::End(end) = until {
             let reached = self.read_to_end(settings, reader, end)?;
             self.is_undecided = reached == Reached::Undecided;
@@ -104,8 +104,8 @@ impl MarkerLog {
         }
         loop {
             if !mem::take(&mut self.was_blocked) {
-                match self.read_committed(settings, reader, until, wait) {
-                    Err(Stop::TimedOut(_)) if began.elapsed() < timeout => wait = (wait * 2).min(LONGEST_WAIT),
+                match self.read_committed(settings, reader, until, WAITS.without_jitter(timeouts)) {
+                    Err(Stop::TimedOut(_)) if began.elapsed() < timeout => timeouts += 1,
                     read => return read.map(|()| Reached::End),
                 }
             }

@@ -104,6 +104,5 @@ fn quoted(text: &mut Peekable<Chars<'_>>) -> Option<String> {
 }
 
 pub(super) fn bytea(text: &str) -> Result<Vec<u8>, &'static str> {
-    let byte = |pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
-    text.strip_prefix("\\x").and_then(|hex| hex.as_bytes().chunks(2).map(byte).collect()).ok_or("invalid bytea text")
+    text.strip_prefix("\\x").and_then(|digits| hex::decode(digits).ok()).ok_or("invalid bytea text")
 }

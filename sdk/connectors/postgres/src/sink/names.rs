@@ -97,7 +97,9 @@ pub(super) fn hash(texts: &[&str]) -> String {
         hasher.update((text.len() as u64).to_be_bytes());
         hasher.update(text.as_bytes());
     }
-    hasher.finalize().iter().take(HASH_CHARS / 2).map(|byte| format!("{byte:02x}")).collect()
+    let mut hash = hex::encode(hasher.finalize());
+    hash.truncate(HASH_CHARS);
+    hash
 }
 
 /// The application name of the sessions that write for one owner of a client: `ratified:<hash of sink and client>:<epoch>`.

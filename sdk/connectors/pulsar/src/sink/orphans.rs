@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use ratified_runtime::{Outcome, direct::Marker};
+use ratified_runtime::{Outcome, direct::Marker, spi::RetryDelays};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -68,7 +68,8 @@ impl Orphans {
 
     async fn clear(&self, partition: Topic, abandoned: &[TxnId]) -> Result<()> {
         let deadline = Instant::now() + self.buffers.client.pulsar.timeout;
-        let mut pause = Duration::from_millis(20);
+        let pauses = RetryDelays { first: Duration::from_millis(20), longest: Duration::from_secs(1) };
+        let mut retries = 0;
         while let Some(&txn) = self.buffers.open_among(&partition, abandoned).await?.first() {
             if Instant::now() >= deadline {
                 return Err(Error::Unavailable(format!(
@@ -79,8 +80,8 @@ impl Orphans {
             }
             self.coordinators.until_forgotten(txn).await?;
             self.coordinators.discard(txn, &partition).await?;
-            sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_secs(1));
+            sleep(pauses.without_jitter(retries)).await;
+            retries += 1;
         }
         Ok(())
     }

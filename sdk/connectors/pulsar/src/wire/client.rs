@@ -3,6 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use magnetar_proto::pb::{self, ServerError, command_lookup_topic_response::LookupType};
+use ratified_runtime::spi::RetryDelays;
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep},
@@ -35,8 +36,10 @@ where
     F: Future<Output = Result<T>>,
 {
     let deadline = Instant::now() + timeout;
-    let mut pause = Duration::from_millis(50);
+    let pauses = RetryDelays { first: Duration::from_millis(50), longest: Duration::from_secs(1) };
+    let mut retries = 0;
     loop {
+        let pause = pauses.without_jitter(retries);
         match attempt().await {
             Err(error @ Error::Broker { .. })
                 if error.is_temporary()
@@ -48,7 +51,7 @@ where
             result => return result,
         }
         sleep(pause).await;
-        pause = (pause * 2).min(Duration::from_secs(1));
+        retries += 1;
     }
 }
 

@@ -7,12 +7,12 @@ use tokio::time::{Instant, sleep_until};
 
 use super::overlap::without_overlap;
 use crate::{
+    backoff::RetryDelays,
     error::Cause,
     job::sources::paged::{Cursor, DEFAULT_TIMEOUT, Page, Record},
 };
 
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const PAUSES: RetryDelays = RetryDelays { first: Duration::from_millis(50), longest: Duration::from_secs(5) };
 /// So many failures without progress are an outage, which the job logs, counts and retries by its own policy.
 const OUTAGE_FAILURES: u32 = 5;
 /// A connection that lasts this long has worked, also without a page.
@@ -181,7 +181,7 @@ impl<R, C> Connection<R, C> {
             self.failures = 0;
         }
         metrics::counter!("ratified_sdk_retries_total", "call" => "source").increment(1);
-        let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.attempts)).min(LONGEST_PAUSE);
+        let pause = PAUSES.without_jitter(self.attempts);
         self.state = State::Closed { until: Some(Instant::now() + pause) };
         self.attempts = self.attempts.saturating_add(1);
         if self.attempts >= SUSPICIOUS_ATTEMPTS && self.attempts.is_power_of_two() {
