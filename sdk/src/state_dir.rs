@@ -46,7 +46,8 @@ async fn launch(dir: PathBuf, done: StopHandle) -> Result<(CoordinatorApi, Servi
 
 async fn start(dir: &Path, done: StopHandle) -> Result<(CoordinatorApi, Service), BoxError> {
     let lock = lock(dir).await?;
-    let (token, table) = (dir.join("token"), dir.join("tokens.toml"));
+    let token = dir.join("token");
+    let table = dir.join("tokens.toml");
     write_credentials(&token, &table)?;
     let mut config = Config::local(dir.join("coordinator"));
     config.token_file = Some(table);

@@ -20,7 +20,8 @@ type Response = oneshot::Receiver<Result<MachineResponse, Code>>;
 
 /// Returns a writer with one batch in flight, the job that writes it, and the channel of its only request.
 fn writer_with_batch_in_flight() -> (Writer, StoreJob, Response) {
-    let (clock, config) = (Arc::new(SystemClock::new()), Config::default());
+    let clock = Arc::new(SystemClock::new());
+    let config = Config::default();
     // The request queue holds 100 requests or 1 MiB.
     let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
     let mut store = Box::new(MemoryStore::new());

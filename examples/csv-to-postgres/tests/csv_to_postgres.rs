@@ -25,9 +25,11 @@ fn run(dir: &Path, database: &str, coordinator: &str, args: &[&str]) -> (bool, S
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_valid_row_is_loaded_once_and_invalid_rows_become_dead_letters() {
-    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start_with(&[("max_prepared_transactions", "0")]));
+    let dir = tempfile::tempdir().unwrap();
+    let server = Postgres::start_with(&[("max_prepared_transactions", "0")]);
     let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
-    let (url, database) = (coordinator.base_url(), server.url());
+    let url = coordinator.base_url();
+    let database = server.url();
     for table in TABLES {
         server.sql(table);
     }
@@ -87,7 +89,8 @@ async fn command_suggested_by_each_error_recovers_the_expected_rows() {
     // Checks that the job stops without writing, with an error that contains `fact` and suggests `command`. Then runs
     // that command and the job, and returns the ids in the table.
     let stop_and_recover = |copy, rows, fact: &str, command: &str| {
-        let (before, (is_ok, printed)) = (ids(), job(copy, rows, &[]));
+        let before = ids();
+        let (is_ok, printed) = job(copy, rows, &[]);
         assert!(!is_ok && printed.contains(fact) && printed.contains(&format!("`{command}`")), "{printed}");
         assert_eq!(ids(), before);
         succeeds(copy, rows, &[command.split(' ').collect(), vec!["--yes"]].concat());
@@ -125,7 +128,8 @@ fn wait_until_held(server: &Postgres) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_line_with_a_token_survives_a_database_crash_and_sigterm() {
-    let (dir, mut server) = (tempfile::tempdir().unwrap(), Postgres::start());
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = Postgres::start();
     let path = |name| dir.path().join(name);
     fs::write(path("tokens"), issue_token(&"orders-to-postgres".parse().unwrap(), &path("token")).unwrap()).unwrap();
     let mut config = Config::local(path("coordinator"));
@@ -146,7 +150,8 @@ async fn one_command_line_with_a_token_survives_a_database_crash_and_sigterm() {
     wait_until_held(&server);
     server.sql("DELETE FROM hold");
     let output = running.wait_with_output().unwrap();
-    let (log, summary) = (String::from_utf8_lossy(&output.stderr), String::from_utf8_lossy(&output.stdout));
+    let log = String::from_utf8_lossy(&output.stderr);
+    let summary = String::from_utf8_lossy(&output.stdout);
     // The signal came after the last row was read, so the load is complete.
     assert!(output.status.success() && log.contains("warning: temporary") && summary.contains("5000 written"), "{log}");
 

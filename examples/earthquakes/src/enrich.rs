@@ -160,7 +160,10 @@ fn region(place: &str) -> &str {
 fn rfc3339(time_ms: i64) -> String {
     let (year, month, day) = civil(time_ms.div_euclid(86_400_000));
     let ms = time_ms.rem_euclid(86_400_000);
-    let (hour, minute, second, rest) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60, ms % 1000);
+    let hour = ms / 3_600_000;
+    let minute = ms / 60_000 % 60;
+    let second = ms / 1000 % 60;
+    let rest = ms % 1000;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{rest:03}Z")
 }
 
@@ -170,7 +173,8 @@ fn rfc3339(time_ms: i64) -> String {
 /// all have the same length.
 fn civil(days: i64) -> (i64, i64, i64) {
     let from_year_0 = days + 719_468;
-    let (era, day) = (from_year_0.div_euclid(146_097), from_year_0.rem_euclid(146_097));
+    let era = from_year_0.div_euclid(146_097);
+    let day = from_year_0.rem_euclid(146_097);
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
     let day_of_year = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day_of_year + 2) / 153;

@@ -72,7 +72,8 @@ impl Written {
     /// See [`CatalogueError`].
     pub fn without_sink(input: &Path) -> Result<(Self, Tally), CatalogueError> {
         let mut catalogue = Catalogue::open(input)?;
-        let (mut written, mut rows) = (Self::default(), Vec::new());
+        let mut written = Self::default();
+        let mut rows = Vec::new();
         while let Some(row) = catalogue.next_row()? {
             rows.extend(transform(row));
             for row in rows.drain(..) {

@@ -174,7 +174,8 @@ async fn plan<S: TwoPhaseSink>(
     inputs: &[PathBuf],
     first: FirstJob<'_, impl Fn() -> Result<S>>,
 ) -> Result<Vec<Load>> {
-    let (destination, note) = (first.destination, format!("_{}-inputs", first.name));
+    let destination = first.destination;
+    let note = format!("_{}-inputs", first.name);
     // A crash can leave a new note empty.
     let stored = destination.read(&note).await?.filter(|json| !json.is_empty());
     let mut owners = match &stored {

@@ -161,7 +161,8 @@ impl Owners {
         let Some(folder) = self.folders.iter_mut().find(|folder| **folder == found && folder.root == root) else {
             return found;
         };
-        (folder.is_tree, folder.kind) = (true, kind.or(folder.kind));
+        folder.is_tree = true;
+        folder.kind = kind.or(folder.kind);
         folder.clone()
     }
 

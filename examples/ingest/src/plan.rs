@@ -189,7 +189,8 @@ impl<'a> Planner<'a> {
     }
 
     async fn add_directory(&mut self, path: &Path, is_only_input: bool) -> Result<()> {
-        let (root, glob) = (key_of_root(path), path.to_string_lossy());
+        let root = key_of_root(path);
+        let glob = path.to_string_lossy();
         // A glob with an extension selects the data files itself, so none of its matches is skipped as stray.
         let is_exact = is_glob(path) && path.extension().is_some_and(|extension| extension != "*");
         let is_shared =

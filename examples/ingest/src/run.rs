@@ -65,10 +65,13 @@ impl Run<'_> {
     /// For empty input, it returns the result that an earlier run has stored. A log is empty just after its rotation,
     /// while the rotated file may still have unread records.
     pub(crate) async fn is_json(self, load: &Load) -> Result<bool> {
-        let (Load { path, .. }, out) = (load, self.destination);
-        let (found, was_json) = (self.args.input.is_json(load).await?, out.read(IS_JSON).await?.is_some());
+        let Load { path, .. } = load;
+        let out = self.destination;
+        let found = self.args.input.is_json(load).await?;
+        let was_json = out.read(IS_JSON).await?.is_some();
         // A glob may match nothing only if it has matched before. Otherwise it is probably mistyped.
-        let (glob, last_glob) = (path.as_os_str().as_encoded_bytes(), out.read(LAST_GLOB).await?);
+        let glob = path.as_os_str().as_encoded_bytes();
+        let last_glob = out.read(LAST_GLOB).await?;
         let has_matched = last_glob.as_ref().map_or_else(|| out.path.join("_state").exists(), |last| last == glob);
         let has_other_files = matches!(&load.scope, Scope::Directory { excluded, .. } if !excluded.is_empty());
         // A bucket glob's format comes from its extension, so `found` does not prove that any object matches.

@@ -16,7 +16,9 @@ mod kafka {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn every_purchase_is_in_the_topic_and_in_the_database_once() {
-        let (dir, kafka, server) = (tempfile::tempdir().unwrap(), Kafka::start(), Postgres::start());
+        let dir = tempfile::tempdir().unwrap();
+        let kafka = Kafka::start();
+        let server = Postgres::start();
         let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
         let run = |args: &[&str]| {
             let mut job = Command::new(env!("CARGO_BIN_EXE_kafka-relay"));
@@ -57,9 +59,12 @@ mod kafka {
         struct Row {
             id: i32,
         }
-        let (dir, kafka, server) = (tempfile::tempdir().unwrap(), Kafka::shared(), Postgres::start());
+        let dir = tempfile::tempdir().unwrap();
+        let kafka = Kafka::shared();
+        let server = Postgres::start();
         let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
-        let (topic, rejects) = (format!("ids-{}", std::process::id()), dir.path().join("rejects"));
+        let topic = format!("ids-{}", std::process::id());
+        let rejects = dir.path().join("rejects");
         kafka.create_topic(&topic, 3, &[]);
         server.sql("CREATE TABLE ids (id int CHECK (id > 0))");
         let producer: BaseProducer = ClientConfig::new()

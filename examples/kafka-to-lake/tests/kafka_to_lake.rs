@@ -64,8 +64,11 @@ mod kafka {
 
     #[test]
     fn an_avro_topic_loads_into_delta() {
-        let (kafka, registry, dir) = (Kafka::shared(), Registry::start(), tempfile::tempdir().unwrap());
-        let (brokers, topic) = (kafka.brokers(), "lake-avro");
+        let kafka = Kafka::shared();
+        let registry = Registry::start();
+        let dir = tempfile::tempdir().unwrap();
+        let brokers = kafka.brokers();
+        let topic = "lake-avro";
         kafka.create_topic(topic, 1, &[]);
         let kinds = [&["long"; 5][..], &["double"; 4], &["int", "string"]].concat();
         let fields =
@@ -85,8 +88,12 @@ mod kafka {
 
     #[test]
     fn a_topic_loads_into_iceberg() {
-        let (kafka, catalog, dir) = (Kafka::shared(), IcebergCatalog::apache(), tempfile::tempdir().unwrap());
-        let (brokers, url, topic) = (kafka.brokers(), catalog.url(), "lake-purchases");
+        let kafka = Kafka::shared();
+        let catalog = IcebergCatalog::apache();
+        let dir = tempfile::tempdir().unwrap();
+        let brokers = kafka.brokers();
+        let url = catalog.url();
+        let topic = "lake-purchases";
         kafka.create_topic(topic, 2, &[]);
         let mut config = ClientConfig::new();
         let producer: BaseProducer =

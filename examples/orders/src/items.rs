@@ -95,7 +95,10 @@ pub(super) fn items_of(batch: &RecordBatch) -> Result<Vec<StoredItem>, Cause> {
     let lines: &UInt64Array = column(batch, "line")?;
     let baskets: &Int64Array = column(batch, "basket_id")?;
     let [sales, retail, coupon, matched] = AMOUNTS.map(|name| column::<Int64Array>(batch, name));
-    let (sales, retail, coupon, matched) = (sales?, retail?, coupon?, matched?);
+    let sales = sales?;
+    let retail = retail?;
+    let coupon = coupon?;
+    let matched = matched?;
     let rows =
         lines.iter().zip(baskets.iter()).zip(sales.iter().zip(retail.iter())).zip(coupon.iter().zip(matched.iter()));
     let item = |(((line, basket), (sales, retail)), (coupon, matched))| {

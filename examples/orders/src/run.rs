@@ -156,12 +156,14 @@ fn resident_kib() -> Option<u64> {
 
 impl fmt::Display for Done {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (tally, visible) = (&self.report.position.tally, &self.visible);
+        let tally = &self.report.position.tally;
+        let visible = &self.visible;
         match self.report.resumed_from {
             Some(from) => writeln!(f, "resumed after line {}", from.file.lines)?,
             None => writeln!(f, "started at the beginning")?,
         }
-        let (commits, finished) = (self.report.commits, self.report.opened.committed);
+        let commits = self.report.commits;
+        let finished = self.report.opened.committed;
         writeln!(f, "committed {commits} transactions, finished {finished} of earlier runs")?;
         writeln!(f)?;
         writeln!(f, "{:<26}{:>14}{:>16}{:>16}", "", "read", "PostgreSQL", "store")?;
@@ -181,7 +183,8 @@ impl fmt::Display for Done {
             writeln!(f, "resident, MiB: {}", samples.join(", "))?;
         }
         let rows = tally.rows - self.report.resumed_from.map_or(0, |from| from.tally.rows);
-        let (seconds, schema) = (self.took.as_secs_f64(), &self.schema);
+        let seconds = self.took.as_secs_f64();
+        let schema = &self.schema;
         let rate = rows as f64 / seconds.max(0.001);
         writeln!(f, "{rows} rows in {seconds:.1} s, {rate:.0} rows/s; the same in both places, to the cent")?;
         write!(f, "baskets: table {schema}.basket, rejected rows: {schema}.reject, items: {}", self.store)

@@ -183,7 +183,9 @@ impl Unit {
         if basket.items.len().saturating_add(self.rejects.len()) <= MAX_BASKET_ROWS {
             return Ok(());
         }
-        let (path, id, first) = (csv.path().display(), basket.id, basket.first_line());
+        let path = csv.path().display();
+        let id = basket.id;
+        let first = basket.first_line();
         Err(Cause::new(format!(
             "{path}: basket {id}, which begins in line {first}, has more than {MAX_BASKET_ROWS} rows, including \
              rejected ones; check the basket_id column"

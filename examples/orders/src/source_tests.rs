@@ -29,7 +29,8 @@ async fn read_all(
     batch: usize,
 ) -> Result<(Vec<Unit>, Vec<OrderPosition>), String> {
     source.seek(from).await.map_err(|e| e.to_string())?;
-    let (mut units, mut positions) = (Vec::new(), Vec::new());
+    let mut units = Vec::new();
+    let mut positions = Vec::new();
     while let Read::Records(read) = source.read(batch).await.map_err(|e| e.to_string())? {
         assert!((1..=batch).contains(&read.len()));
         units.extend(read);

@@ -23,7 +23,8 @@ fn amounts<'a>(printed: &'a str, name: &str) -> Vec<&'a str> {
 
 #[test]
 fn sample_reaches_both_destinations_and_a_second_run_changes_nothing() {
-    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start());
+    let dir = tempfile::tempdir().unwrap();
+    let server = Postgres::start();
     let url = server.url();
     let args = ["--postgres", &url, "--store", "store", "--data-dir", "data", "--checkpoint-baskets", "50"];
     let runs = [
@@ -52,7 +53,8 @@ fn sample_reaches_both_destinations_and_a_second_run_changes_nothing() {
 
 #[test]
 fn invalid_rows_are_rejected_with_their_line_and_the_input_may_grow() {
-    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start());
+    let dir = tempfile::tempdir().unwrap();
+    let server = Postgres::start();
     let url = server.url();
     let args = ["--input", "in.csv", "--postgres", &url, "--store", "store", "--data-dir", "data"];
     let extract = fs::read_to_string(EXTRACT).unwrap();

@@ -12,7 +12,8 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shop_does_not_wait_for_a_message_that_a_dead_instance_never_prepared() {
-    let (dir, postgres) = (tempfile::tempdir().unwrap(), Postgres::start());
+    let dir = tempfile::tempdir().unwrap();
+    let postgres = Postgres::start();
     let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
     let url = coordinator.base_url();
     let api = CoordinatorApi::new(&url).unwrap();
@@ -23,7 +24,8 @@ async fn shop_does_not_wait_for_a_message_that_a_dead_instance_never_prepared() 
     let begin = BeginRequest { epoch: Some(opened.epoch), ..BeginRequest::default() };
     api.begin(&dead, id, &begin).await.unwrap();
 
-    let (database, path) = (postgres.url(), dir.path().to_str().unwrap());
+    let database = postgres.url();
+    let path = dir.path().to_str().unwrap();
     let args = ["outbox", "--orders", "40", "--postgres", &database, "--dir", path, "--coordinator", &url];
     assert!(run(Cli::parse_from(args)).await.unwrap());
     assert_eq!(api.get(&dead, id, None).await.unwrap().state, TxnState::Open);
@@ -32,8 +34,12 @@ async fn shop_does_not_wait_for_a_message_that_a_dead_instance_never_prepared() 
 #[cfg(feature = "nats")]
 #[tokio::test(flavor = "multi_thread")]
 async fn shop_publishes_to_an_external_nats_server() {
-    let (dir, postgres, mut nats) = (tempfile::tempdir().unwrap(), Postgres::start(), Nats::start(1));
-    let (database, urls, path) = (postgres.url(), nats.urls(), dir.path().to_str().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let postgres = Postgres::start();
+    let mut nats = Nats::start(1);
+    let database = postgres.url();
+    let urls = nats.urls();
+    let path = dir.path().to_str().unwrap();
     let cli = |durability: &[&str]| {
         let args = ["outbox", "--orders", "40", "--postgres", &database, "--dir", path, "--nats", &urls];
         Cli::parse_from([&args[..], durability].concat())

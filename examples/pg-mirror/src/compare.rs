@@ -80,7 +80,8 @@ async fn cutover(sink: &MirrorSink) -> anyhow::Result<ExitCode> {
         }
     }
     if !done.is_ready() {
-        let (missing, outdated) = (done.missing.len(), done.outdated.len());
+        let missing = done.missing.len();
+        let outdated = done.outdated.len();
         comment(&format!("definitions that the target lacks: {missing}; outdated ones: {outdated}"));
         comment("review this script, run it in the target, and repeat `cutover`");
         return Ok(ExitCode::FAILURE);

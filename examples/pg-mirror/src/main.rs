@@ -109,7 +109,8 @@ async fn main() -> anyhow::Result<ExitCode> {
     let CommandLine { args, command } = parse_args();
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     let connect = |url: &str| Database::new(url)?.timeout(Duration::from_secs(args.timeout));
-    let (database, target) = (connect(&args.source).context("source")?, connect(&args.target).context("target")?);
+    let database = connect(&args.source).context("source")?;
+    let target = connect(&args.target).context("target")?;
     let new_source = || CdcSource::new(&database, &args.publication, &args.name);
     if args.retire {
         if command.is_some() {

@@ -8,8 +8,11 @@ use ratified_servers::{
 
 #[test]
 fn each_purchase_reaches_the_topic_and_the_table_once() {
-    let (pulsar, postgres) = (Pulsar::shared(), Postgres::start_with(&[("max_prepared_transactions", "0")]));
-    let (from, to, dir) = (pulsar.create_topic(2), pulsar.create_topic(0), tempfile::tempdir().unwrap());
+    let pulsar = Pulsar::shared();
+    let postgres = Postgres::start_with(&[("max_prepared_transactions", "0")]);
+    let from = pulsar.create_topic(2);
+    let to = pulsar.create_topic(0);
+    let dir = tempfile::tempdir().unwrap();
     let args = format!(
         "--url {} --admin-url {} --postgres {} --from {from} --to {to} --until-end",
         pulsar.url(),

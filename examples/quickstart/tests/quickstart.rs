@@ -33,7 +33,8 @@ async fn files_are_published_once_after_a_kill_at_each_system_call() {
     // Before each request, and at each step of the pending file, the staging and the publishing.
     for call in ["writev", "lseek", "fdatasync", "fsync", "/^rename"] {
         for nth in 1.. {
-            let (coordinator, dir) = (TestCoordinator::start().await, tempfile::tempdir().unwrap());
+            let coordinator = TestCoordinator::start().await;
+            let dir = tempfile::tempdir().unwrap();
             coordinator.inject(Operation::Commit, NetworkFault::LoseResponse);
             let run = |command: &mut Command| {
                 // strace counts the calls of each thread.
@@ -63,7 +64,8 @@ async fn files_are_published_once_after_a_kill_at_each_system_call() {
 #[tokio::test]
 async fn after_a_restore_the_program_waits_for_an_operator() {
     let [dir, home] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let (store, backup) = (home.path().join("store"), home.path().join("backup"));
+    let store = home.path().join("store");
+    let backup = home.path().join("backup");
     let coordinator = TestCoordinator::start_with(|config| config.data_dir = store.clone()).await;
     let run = |accepted: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_publish-files"));
@@ -100,7 +102,8 @@ fn the_guide_shows_that_program() {
 async fn the_curl_commands_of_the_http_page_replay_a_commit() {
     let (_, script) = include_str!("../../../docs/reference/http-api.md").split_once("```sh\n").unwrap();
     let (script, _) = script.split_once("```").unwrap();
-    let (coordinator, dir) = (TestCoordinator::start().await, tempfile::tempdir().unwrap());
+    let coordinator = TestCoordinator::start().await;
+    let dir = tempfile::tempdir().unwrap();
     for _ in 0..2 {
         let mut shell = Command::new("bash");
         let output =

@@ -45,7 +45,8 @@ async fn every_purchase_is_in_the_topic_and_in_the_database_once() {
 async fn relay_uses_topics_in_an_external_nats_server() {
     use ratified::topic::nats::{Durability, NatsLog};
 
-    let (dir, nats) = (tempfile::tempdir().unwrap(), ratified_servers::Nats::start(1));
+    let dir = tempfile::tempdir().unwrap();
+    let nats = ratified_servers::Nats::start(1);
     let printed = run(dir.path(), "", "", &["--nats", &nats.urls(), "--fill", "rows"]);
     assert!(printed.starts_with("error: --durability: NATS does not report whether "), "{printed}");
 

@@ -117,7 +117,8 @@ impl Checkpoints {
 
     /// Replaces a file atomically and durably.
     fn store<T: Serialize>(&self, name: &str, value: &T) -> Result<(), FlowError> {
-        let (path, unfinished) = (self.dir.join(name), self.dir.join(format!("{name}.unfinished")));
+        let path = self.dir.join(name);
+        let unfinished = self.dir.join(format!("{name}.unfinished"));
         let write = || -> io::Result<()> {
             let file = File::create(&unfinished)?;
             serde_json::to_writer(&file, value)?;

@@ -69,12 +69,14 @@ pub(super) fn run<S: TwoPhaseSink<Record = Row>>(
     restored: &Restored,
     failure: &Failure,
 ) -> Result<(), FlowError> {
-    let (index, peers) = (worker.index(), worker.peers());
+    let index = worker.index();
+    let peers = worker.peers();
     let last_epoch = events.last().map_or(0, |event| event.epoch);
     let is_own = |network: &str| owner_of(network) % peers as u64 == index as u64;
     let totals = restored.totals.iter().filter(|(network, _)| is_own(network));
     let totals = totals.map(|(network, total)| (network.clone(), *total)).collect();
-    let (tokio, checkpoints) = (tokio.clone(), checkpoints.clone());
+    let tokio = tokio.clone();
+    let checkpoints = checkpoints.clone();
     let writer = Rc::new(RefCell::new(Writer { tokio, runtime: sink, totals, checkpoints, index, last_epoch }));
 
     let mut input = InputHandle::new();
@@ -117,10 +119,12 @@ fn build<S: TwoPhaseSink<Record = Row>>(
     first_epoch: u64,
     failure: &Failure,
 ) {
-    let (is_completer, peers) = (worker.index() == 0, worker.peers());
+    let is_completer = worker.index() == 0;
+    let peers = worker.peers();
     worker.dataflow::<u64, _, _>(|scope| {
         let by_network = Exchange::new(|event: &Event| owner_of(&event.network));
-        let (sink, failed) = (writer.clone(), failure.clone());
+        let sink = writer.clone();
+        let failed = failure.clone();
         let prepared = input.to_stream(scope).unary_frontier(by_network, "Sink", move |capability, _| {
             let mut epochs = Epochs::new(capability, first_epoch, sink.borrow().last_epoch);
             let mut waiting: BTreeMap<u64, Vec<Event>> = BTreeMap::new();
@@ -141,7 +145,8 @@ fn build<S: TwoPhaseSink<Record = Row>>(
                 );
             }
         });
-        let (sink, failed) = (writer.clone(), failure.clone());
+        let sink = writer.clone();
+        let failed = failure.clone();
         let to_one = Exchange::new(|_: &u64| 0);
         let prepared = prepared.container::<Vec<u64>>();
         let completed = prepared.unary_frontier(to_one, "Complete", move |capability, _| {
@@ -162,7 +167,8 @@ fn build<S: TwoPhaseSink<Record = Row>>(
                 );
             }
         });
-        let (sink, failed) = (writer.clone(), failure.clone());
+        let sink = writer.clone();
+        let failed = failure.clone();
         let completed = completed.container::<Vec<u64>>().broadcast();
         let committed = completed.unary(Pipeline, "Commit", move |_, _| {
             move |input, output| {

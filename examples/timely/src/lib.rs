@@ -114,7 +114,9 @@ impl Flow {
             communication: CommunicationConfig::Process(usize::try_from(self.workers).unwrap_or(1)),
             worker: WorkerConfig::default(),
         };
-        let (workers, tokio, errors) = (self.workers, tokio.clone(), failure.clone());
+        let workers = self.workers;
+        let tokio = tokio.clone();
+        let errors = failure.clone();
         let guards = timely::execute(config, move |worker| {
             let opened = open(worker.index(), workers, &tokio, &sinks, &restored);
             let result =

@@ -63,7 +63,8 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         workers: cli.workers,
         dir: cli.dir.clone(),
     };
-    let (dir, first_start) = (cli.dir.clone(), cli.first_start);
+    let dir = cli.dir.clone();
+    let first_start = cli.first_start;
     flow.run(tokio.handle(), move |worker| {
         Ok(EngineSinkBuilder::new(sink(&dir)?, CoordinatorApi::new(&url)?)
             .worker(worker)

@@ -87,7 +87,8 @@ pub fn events_of(input: &Path, passes: u64, epoch_events: usize) -> Result<Vec<E
 /// # Errors
 /// A row cannot be encoded.
 pub fn expected_rows(events: &[Event]) -> Result<Vec<u8>, serde_json::Error> {
-    let (mut totals, mut lines) = (Totals::new(), Vec::new());
+    let mut totals = Totals::new();
+    let mut lines = Vec::new();
     for epoch in events.chunk_by(|a, b| a.epoch == b.epoch) {
         let number = epoch.first().map_or(0, |event| event.epoch);
         for row in count(&mut totals, number, epoch.to_vec()) {

@@ -101,7 +101,8 @@ fn settle_documents<T>(mut base: Fallbacks, mut reading: Reading<T>, read: Read<
         let strings = each(other.found.doubtful).filter(|field| meets_only_strings(*field, all_texts, read));
         let promoted = strings.fold(base, |base, field| base.with(field, Form::Text));
         if let Ok(other) = read(promoted) {
-            (base, reading) = (promoted, other);
+            base = promoted;
+            reading = other;
         }
     }
     let fields = reading.found.doubtful;

@@ -39,7 +39,8 @@ pub(super) fn read_with<T: DeserializeOwned>(
     let mut input = Input::new(datum, options, fallbacks);
     let node = schema.node(schema.root)?;
     let (value, errors) = errors::counting(|| T::deserialize(Datum::new(&mut input, schema, node, 0)));
-    let (value, visited) = (value?, input.visited | bit(schema.root).unwrap_or(0));
+    let value = value?;
+    let visited = input.visited | bit(schema.root).unwrap_or(0);
     match input.rest.len() {
         0 => Ok(Reading { value, visited, found: input.found, errors }),
         count => Err(Problem::invalid(format_args!("{count} bytes follow the Avro datum"))),
@@ -197,7 +198,8 @@ impl<'a, 'de> Datum<'a, 'de> {
         branches: &[usize],
         read: impl FnOnce(Datum<'_, 'de>) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
-        let (index, schema) = (*self.input.choose(branches)?, self.schema);
+        let index = *self.input.choose(branches)?;
+        let schema = self.schema;
         let has_value = |index: &&usize| !matches!(schema.node(**index), Ok(Node::Null));
         read(self.child(index)?).map_err(|problem| match problem {
             Problem::Mismatch(why) if branches.iter().filter(has_value).count() > 1 => Problem::Invalid(why),

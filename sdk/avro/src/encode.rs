@@ -270,7 +270,9 @@ impl Encoder<'_> {
         if ranked.first().is_some_and(|(rank, ..)| *rank == Rank::Named) {
             ranked.retain(|(rank, ..)| *rank == Rank::Named);
         }
-        let (is_number, mut chosen, mut first) = (matches!(tree, Tree::Integer(_) | Tree::Float(_)), None, None);
+        let is_number = matches!(tree, Tree::Integer(_) | Tree::Float(_));
+        let mut chosen = None;
+        let mut first = None;
         for (rank, number, index) in &ranked {
             if chosen.is_some_and(|best| is_number || best < *rank) {
                 break;

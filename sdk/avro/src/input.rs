@@ -62,7 +62,8 @@ pub(super) enum Form {
 impl Fallbacks {
     pub(super) fn with(self, fields: Documents, form: Form) -> Self {
         let set = |all: Documents, own| if form == own { all | fields } else { all & !fields };
-        let (texts, bytes) = (set(self.texts, Form::Text), set(self.bytes, Form::Bytes));
+        let texts = set(self.texts, Form::Text);
+        let bytes = set(self.bytes, Form::Bytes);
         Self { texts, bytes, wrapped: set(self.wrapped, Form::Wrapped), probes: set(self.probes, Form::Probe), ..self }
     }
 

@@ -152,7 +152,8 @@ impl Logical {
             Self::LocalTimestamp(count) => (count, parts(text.parse().ok()?)),
             _ => return None,
         };
-        let (nanos, step) = (i64::from(nanos), NANOS / count);
+        let nanos = i64::from(nanos);
+        let step = NANOS / count;
         (i128::from(seconds) * i128::from(count) + i128::from(nanos / step)).try_into().ok()
     }
 

@@ -313,7 +313,8 @@ impl Parser {
         let (namespace, short) = full.rsplit_once('.').unwrap_or(("", &full));
         let unqualified = |alias: String| alias.rsplit('.').next().unwrap_or_default().to_owned();
         let aliases = texts(object.get("aliases")).into_iter().map(unqualified).collect();
-        let (is_decimal, is_connect) = (full == DEBEZIUM_DECIMAL, object.contains_key("connect.name"));
+        let is_decimal = full == DEBEZIUM_DECIMAL;
+        let is_connect = object.contains_key("connect.name");
         let name = Name { full: full.clone(), short: short.to_owned(), aliases, is_decimal, is_connect };
         // A record may refer to itself.
         let index = self.add(Node::Null);

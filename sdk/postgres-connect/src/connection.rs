@@ -125,7 +125,9 @@ where
             Ok(AsyncMessage::Notice(notice))
                 if notice.parsed_severity() == Some(Severity::Warning) && !notice.code().code().starts_with("25") =>
             {
-                let (warning, detail, hint) = (notice.message(), notice.detail(), notice.hint());
+                let warning = notice.message();
+                let detail = notice.detail();
+                let hint = notice.hint();
                 tracing::warn!(warning, detail, hint, sqlstate = notice.code().code(), "the database sent a warning");
             }
             Ok(_) => {}

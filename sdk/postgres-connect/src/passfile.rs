@@ -24,7 +24,8 @@ fn find(content: &str, config: &Config) -> Option<String> {
     }
     let ports = config.get_ports();
     let port = |index: usize| ports.get(index).or(ports.first()).unwrap_or(&DEFAULT_PORT).to_string();
-    let (user, database) = (config.get_user(), config.get_dbname().or(config.get_user()));
+    let user = config.get_user();
+    let database = config.get_dbname().or(config.get_user());
     content.lines().filter(|line| !line.starts_with('#')).map(fields).find_map(|line| {
         let [for_host, for_port, for_database, for_user, password, ..] = line.as_slice() else { return None };
         let is_server = hosts.iter().enumerate().any(|(index, names)| {
@@ -53,7 +54,9 @@ impl Field {
 
 /// Splits a line at its colons. A backslash escapes the next character.
 fn fields(line: &str) -> Vec<Field> {
-    let (mut fields, mut field, mut chars) = (Vec::new(), Field::default(), line.chars());
+    let mut fields = Vec::new();
+    let mut field = Field::default();
+    let mut chars = line.chars();
     while let Some(c) = chars.next() {
         match c {
             ':' => fields.push(std::mem::take(&mut field)),

@@ -44,7 +44,8 @@ impl TlsFiles {
             .map_err(|error| error.to_string())?;
         let builder = match &self.roots {
             Some(path) => {
-                let (listed, mut roots) = (certificates("sslrootcert", path)?, RootCertStore::empty());
+                let listed = certificates("sslrootcert", path)?;
+                let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(listed.iter().cloned());
                 let verifier = RootFile { listed, roots, algorithms, skips_host_name: self.skips_host_name };
                 builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))

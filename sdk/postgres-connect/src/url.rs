@@ -250,7 +250,8 @@ fn split_pairs(mut text: &str) -> Option<Parameters> {
             return None;
         }
         let quoted = rest.strip_prefix('\'');
-        let (mut chars, mut value) = (quoted.unwrap_or(rest).chars(), String::new());
+        let mut chars = quoted.unwrap_or(rest).chars();
+        let mut value = String::new();
         loop {
             match (chars.next(), quoted) {
                 (Some('\\'), _) => value.extend(chars.next()),

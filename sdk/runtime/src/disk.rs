@@ -319,7 +319,8 @@ mod tests {
     #[test]
     fn a_failure_to_open_a_directory_is_retryable_and_a_failed_sync_is_not() {
         let dir = tempfile::tempdir().unwrap();
-        let (failed, missing) = (FailedSync::default(), dir.path().join("missing"));
+        let failed = FailedSync::default();
+        let missing = dir.path().join("missing");
         let error = failed.classify(sync_dir(&missing).unwrap_err()).unwrap_err();
         assert!(matches!(error, SinkError::Retry { .. }), "{error}");
         failed.check().unwrap();

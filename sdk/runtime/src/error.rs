@@ -265,7 +265,8 @@ impl fmt::Debug for Cause {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut text, mut source) = (self.0.error.to_string(), self.0.error.source());
+        let mut text = self.0.error.to_string();
+        let mut source = self.0.error.source();
         while let Some(error) = source {
             // Many errors already end with the text of their source.
             let suffix = format!(": {error}");

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn the_floor_is_the_greatest_of_all() {
-        let (low, high) = (id("0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f"), id("ff90f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f"));
+        let low = id("0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f");
+        let high = id("ff90f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f");
         for floors in [[low, high], [high, low]] {
             assert!(IdSource::above(floors).draw().unwrap() > high);
         }

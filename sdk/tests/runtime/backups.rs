@@ -28,7 +28,8 @@ const ENDLESS: u64 = u64::MAX;
 /// Emits each multiple of `every` with the sum of the numbers up to it.
 fn running_sums(end: u64, every: u64) -> Pipeline<CustomSource<Numbers>, String, false> {
     let add = move |(sum, padding): &mut (u64, String), number: u64, emit: &mut Vec<String>| {
-        (*sum, *padding) = (*sum + number, "x".repeat(20_000));
+        *sum = *sum + number;
+        *padding = "x".repeat(20_000);
         emit.extend(number.is_multiple_of(every).then(|| format!("{number}:{sum}")));
         Ok(())
     };
@@ -99,12 +100,14 @@ async fn accept(world: &World) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_restores_the_state_long_after_the_job_has_deleted_it() {
     let mut world = World::start().await;
-    let (file, live) = (world.dir.path().join("backup.rbk"), world.dir.path().join("snapshots"));
+    let file = world.dir.path().join("backup.rbk");
+    let live = world.dir.path().join("snapshots");
     let job = |world: &World, end, store: &Path| {
         sums(end, &world.sink).coordinator_api(world.api()).state_store(StateDirectory::new(store))
     };
     let running = job(&world, ENDLESS, &live);
-    let (stop, running) = (running.stop_handle(), tokio::spawn(running.run()));
+    let stop = running.stop_handle();
+    let running = tokio::spawn(running.run());
     until_more_rows(&world.sink, 3).await;
     let bare = JobBackup::default().write(&world.api(), &file).await.unwrap();
     assert_eq!(bare.incomplete, ["sums"]);

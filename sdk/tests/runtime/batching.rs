@@ -112,7 +112,9 @@ async fn a_fenced_call_in_a_batch_does_not_affect_the_others() {
     open(&api, &caller(5).0).await;
     let mut callers = JoinSet::new();
     for n in 0..CALLERS {
-        let (api, epoch, (name, id)) = (api.clone(), Some(epochs[n as usize]), caller(n));
+        let api = api.clone();
+        let epoch = Some(epochs[n as usize]);
+        let (name, id) = caller(n);
         callers.spawn(async move { (n, api.begin(&name, id, &BeginRequest { epoch, ..Default::default() }).await) });
     }
     while let Some(ended) = callers.join_next().await {

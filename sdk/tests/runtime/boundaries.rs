@@ -74,7 +74,8 @@ fn job(world: &World, log: &Log) -> JobBuilder<CustomSource<Log>, TestSink> {
 
 #[tokio::test]
 async fn records_after_the_last_boundary_are_not_committed_by_a_stop_or_by_the_end() {
-    let (world, script) = (World::start().await, [("a", 1), ("", 1), ("b", 10), ("c", 11)]);
+    let world = World::start().await;
+    let script = [("a", 1), ("", 1), ("b", 10), ("c", 11)];
     let source = log(&script);
     let stopped = job(&world, &source);
     source.stop.set(stopped.stop_handle()).unwrap();
@@ -87,7 +88,8 @@ async fn records_after_the_last_boundary_are_not_committed_by_a_stop_or_by_the_e
 
 #[tokio::test]
 async fn a_rejected_record_never_splits_a_source_transaction() {
-    let (world, source) = (World::start().await, log(&[("a", 1), ("b", 10)]));
+    let world = World::start().await;
+    let source = log(&[("a", 1), ("b", 10)]);
     world.sink.reject("write", "b");
     let letters = TestSink::default();
     let with_letters = |log: &Log| job(&world, log).dead_letters_with(letters.clone(), |letter| letter.content.clone());
@@ -102,7 +104,8 @@ async fn a_rejected_record_never_splits_a_source_transaction() {
 
 #[tokio::test]
 async fn an_idle_position_is_committed_and_acknowledged_again_after_a_restart() {
-    let (world, source) = (World::start().await, log(&[("", 0), ("", 20), ("", 20)]));
+    let world = World::start().await;
+    let source = log(&[("", 0), ("", 20), ("", 20)]);
     job(&world, &source).run().await.unwrap();
     assert_eq!(report_of(job(&world, &source).run().await.unwrap()).resumed_from, Some(20));
     assert_eq!(*source.acknowledged.lock().unwrap(), [20, 20]);

@@ -33,7 +33,8 @@ fn json_lines(dir: &Path) -> Vec<serde_json::Value> {
 
 #[tokio::test]
 async fn every_kind_of_step_chains_and_the_state_resumes() {
-    let (world, letters) = (World::start().await, TestSink::default());
+    let world = World::start().await;
+    let letters = TestSink::default();
     for inputs in [&["1", "x", "0", "2"][..], &["1", "x", "0", "2", "3"]] {
         let job = Job::named("sums")
             .source(MemorySource::new(inputs.to_vec()))
@@ -58,7 +59,8 @@ async fn every_kind_of_step_chains_and_the_state_resumes() {
 
 #[tokio::test]
 async fn an_error_in_a_transform_stops_the_job_and_is_no_dead_letter() {
-    let (world, letters) = (World::start().await, TestSink::default());
+    let world = World::start().await;
+    let letters = TestSink::default();
     let job = Job::named("bytes").source(MemorySource::new([300])).try_map(|n: u32| Ok(u8::try_from(n)?.to_string()));
     let job = job.sink(world.sink.clone()).dead_letters_with(letters.clone(), content).coordinator_api(world.api());
     let error = job.run().await.unwrap_err();
@@ -69,7 +71,8 @@ async fn an_error_in_a_transform_stops_the_job_and_is_no_dead_letter() {
 #[tokio::test]
 async fn unreadable_and_rejected_inputs_are_dead_letters_at_any_checkpoint_size() {
     for (size, call) in [(1, "write"), (2, "pre_commit"), (100, "write"), (100, "pre_commit")] {
-        let (world, letters) = (World::start().await, TestSink::default());
+        let world = World::start().await;
+        let letters = TestSink::default();
         world.sink.reject(call, "3");
         let job = numbers(&world, &["a", "1", "b", "03", "4", "c"]).dead_letters_with(letters.clone(), content);
         let summary = job.checkpoint_records(size as u64).batch_records(size).run().await.unwrap();
@@ -82,7 +85,8 @@ async fn unreadable_and_rejected_inputs_are_dead_letters_at_any_checkpoint_size(
 
 #[tokio::test]
 async fn a_bad_input_stops_the_job_until_a_dead_letter_sink_is_added() {
-    let (world, letters) = (World::start().await, TestSink::default());
+    let world = World::start().await;
+    let letters = TestSink::default();
     let error = numbers(&world, &["1", "x", "2"]).run().await.unwrap_err().to_string();
     assert!(error.starts_with("cannot read") && error.contains(".dead_letters(sink)"), "{error}");
     assert_eq!(world.sink.visible(), ["1"]);
@@ -93,7 +97,8 @@ async fn a_bad_input_stops_the_job_until_a_dead_letter_sink_is_added() {
 #[tokio::test]
 async fn the_default_budget_counts_unreadable_and_rejected_inputs_together() {
     for (unreadable, rejected) in [(95, 0), (88, 4)] {
-        let (world, letters) = (World::start().await, TestSink::default());
+        let world = World::start().await;
+        let letters = TestSink::default();
         world.sink.reject("write", "3");
         let inputs = [vec!["1"; 100 - unreadable - rejected], vec!["x"; unreadable], vec!["3"; rejected]].concat();
         let error = numbers(&world, &inputs).dead_letters_with(letters.clone(), content).run().await.unwrap_err();
@@ -105,7 +110,8 @@ async fn the_default_budget_counts_unreadable_and_rejected_inputs_together() {
 
 #[tokio::test]
 async fn dead_letters_commit_with_the_output_or_not_at_all() {
-    let (world, letters) = (World::start().await, TestSink::default());
+    let world = World::start().await;
+    let letters = TestSink::default();
     let job = || numbers(&world, &["1", "x"]).dead_letters_with(letters.clone(), content);
     letters.reject("pre_commit", "x");
     assert!(job().run().await.unwrap_err().to_string().contains("dead-letters"));
@@ -146,7 +152,8 @@ async fn a_csv_job_resumes_from_its_state_directory_and_notices_its_loss() {
 
 #[tokio::test]
 async fn a_running_job_locks_its_directory_requires_its_token_and_serves_metrics() {
-    let (dir, sink) = (tempfile::tempdir().unwrap(), TestSink::default());
+    let dir = tempfile::tempdir().unwrap();
+    let sink = TestSink::default();
     let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let (mut sender, source) = channel::<String, u64>(1);
     let job = Job::named("live").source(source).sink(sink.clone()).state_dir(dir.path()).checkpoint_records(1);
@@ -156,7 +163,8 @@ async fn a_running_job_locks_its_directory_requires_its_token_and_serves_metrics
 
     let second = Job::named("live").source(MemorySource::new([])).sink(sink).state_dir(dir.path());
     assert!(second.run().await.unwrap_err().to_string().contains("another job is running"));
-    let (url, all) = (fs::read_to_string(dir.path().join("url")).unwrap(), ClientQuery::default());
+    let url = fs::read_to_string(dir.path().join("url")).unwrap();
+    let all = ClientQuery::default();
     let anonymous = CoordinatorApi::new(&url).unwrap().clients(&all).await.unwrap_err();
     assert_eq!(anonymous.code(), Some(Code::Unauthenticated));
     let options = ApiOptions::default().credential(Credential::token_file(dir.path().join("token")));
@@ -171,13 +179,15 @@ async fn a_running_job_locks_its_directory_requires_its_token_and_serves_metrics
 
 #[tokio::test]
 async fn a_job_is_ready_from_its_start_until_it_is_fenced_and_healthy_throughout() {
-    let (world, dir) = (World::start().await, tempfile::tempdir().unwrap());
+    let world = World::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let status = async |path| http_get(address, path).await.split(' ').nth(1).unwrap().to_owned();
     let named = || Job::named("probed");
     let (mut sender, source) = channel::<String, u64>(1);
     let job = named().source(source).sink(world.sink.clone()).coordinator_api(world.api()).checkpoint_records(1);
-    let (stop, readiness) = (job.stop_handle(), job.readiness());
+    let stop = job.stop_handle();
+    let readiness = job.readiness();
     assert!(!readiness.is_ready());
     let running = tokio::spawn(job.idle_when_fenced(true).serve_metrics(address).run());
     sender.send(1, "a".to_owned()).await.unwrap();
@@ -211,7 +221,8 @@ async fn a_job_is_ready_from_its_start_until_it_is_fenced_and_healthy_throughout
 async fn http_get(address: std::net::SocketAddr, path: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    let (mut socket, mut response) = (tokio::net::TcpStream::connect(address).await.unwrap(), String::new());
+    let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
+    let mut response = String::new();
     socket.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
     socket.read_to_string(&mut response).await.unwrap();
     response
@@ -236,8 +247,10 @@ async fn an_invalid_configuration_is_reported_before_anything_is_created() {
 
 #[tokio::test]
 async fn a_url_never_becomes_a_local_directory() {
-    let (world, dir) = (World::start().await, tempfile::tempdir().unwrap());
-    let (url, out) = (dir.path().join("s3://lake/orders"), dir.path().join("out"));
+    let world = World::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let url = dir.path().join("s3://lake/orders");
+    let out = dir.path().join("out");
     let job = |name, out: &Path| {
         let keep = |all: &mut Vec<String>, n: u8, emit: &mut Vec<u8>| {
             all.extend((0..5000).map(|_| uuid::Uuid::new_v4().to_string()));
@@ -280,7 +293,8 @@ async fn it_finishes_and_resumes_the_work_of_a_job_sink() {
 
 #[tokio::test]
 async fn a_directory_source_skips_the_state_directory() {
-    let (input, out) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let input = tempfile::tempdir().unwrap();
+    let out = tempfile::tempdir().unwrap();
     fs::write(input.path().join("a"), "1\n").unwrap();
     let job = Job::named("lines").source(DirectorySource::new(LineSource::new(input.path())));
     job.sink(FileSink::json(out.path())).state_dir(input.path().join("state")).run().await.unwrap();

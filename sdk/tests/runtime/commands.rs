@@ -76,13 +76,16 @@ async fn seek_previews_and_records_what_it_skips_and_repeats() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_applies_only_to_the_commit_that_it_previewed() {
-    let (world, site) = (World::start().await, Arc::new(Site::new()));
-    let (api, shared) = (world.api(), site.clone());
+    let world = World::start().await;
+    let site = Arc::new(Site::new());
+    let api = world.api();
+    let shared = site.clone();
     let job = move |state| shared.job_with(state, "out", false).coordinator_api(api.clone());
     site.append(1..=1);
     job("a").run().await.unwrap();
     site.append(2..=2);
-    let (other, runtime) = (job.clone(), tokio::runtime::Handle::current());
+    let other = job.clone();
+    let runtime = tokio::runtime::Handle::current();
     let options = apply().confirm(move |_| runtime.block_on(other("a").run()).is_ok());
     let error = job("b").execute(Command::Seek(SeekTarget::Start), options).await.unwrap_err();
     assert!(error.to_string().contains("since the preview"), "{error}");
@@ -156,7 +159,8 @@ async fn without_a_dead_letter_sink_skip_drops_an_unreadable_or_rejected_input()
 async fn redrive_delivers_each_edited_letter_once() {
     let site = Site::new();
     site.load(["1", "x2", "x3", "x4", "5"]).await.unwrap();
-    let (letters, file) = (site.lines("rejects").join("\r\n"), site.path("edited.jsonl"));
+    let letters = site.lines("rejects").join("\r\n");
+    let file = site.path("edited.jsonl");
     let unedited = site.execute(Command::Redrive(site.path("rejects"))).await;
     assert_eq!(unedited.undelivered, 3, "{unedited}");
     for (edits, undelivered) in [
@@ -230,7 +234,8 @@ async fn a_restore_that_loses_only_redriven_rows_stops_the_job() {
 
 #[tokio::test]
 async fn redrive_isolates_letters_that_the_sink_still_rejects() {
-    let (world, site) = (World::start().await, Site::new());
+    let world = World::start().await;
+    let site = Site::new();
     let is_fixed = Arc::new(AtomicBool::new(false));
     let fixed = is_fixed.clone();
     let is_invalid = move |records: &[String]| records.contains(&"3".to_owned()) && !fixed.load(Ordering::SeqCst);

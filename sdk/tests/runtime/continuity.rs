@@ -65,7 +65,8 @@ async fn of_copies_that_start_together_one_writes_each_row() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_copy_that_has_lost_its_claim_decides_nothing() {
-    let (site, gate) = (Site::new(), Arc::new(Barrier::new(2)));
+    let site = Site::new();
+    let gate = Arc::new(Barrier::new(2));
     site.append(1..=3);
     let held = Mutex::new(Some(gate.clone()));
     // The file sink stages nothing before the first write.

@@ -43,7 +43,8 @@ async fn bisection_finds_every_bad_record_in_few_commits() {
     for (call, is_bad, rejected, commits) in
         [("write", edges, 5, 1), ("pre_commit", edges, 5, 1), ("write", |n| n % 5 == 1, 20, 2)]
     {
-        let (world, plan) = (rejecting(call, is_bad).await, Plan::new());
+        let world = rejecting(call, is_bad).await;
+        let plan = Plan::new();
         let counts = plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
         plan.assert_visible(&world, 100, is_bad);
         assert_eq!((counts, world.unfinished().await), (Counts { read: 100, rejected, commits }, vec![]), "{call}");
@@ -72,7 +73,8 @@ async fn a_sink_with_only_the_required_methods_receives_each_record_at_most_30_t
     let scattered: fn(u32) -> bool = |number| crc32fast::hash(&number.to_le_bytes()).is_multiple_of(100);
     let late: fn(u32) -> bool = |number| number >= 3500 && number % 12 == 0;
     for (call, is_bad) in [("write", regular), ("pre_commit", scattered), ("write", late)] {
-        let (world, sent) = (World::start().await, Arc::new(AtomicUsize::new(0)));
+        let world = World::start().await;
+        let sent = Arc::new(AtomicUsize::new(0));
         let counter = sent.clone();
         world.sink.validate(call, move |records| {
             counter.fetch_add(records.len(), SeqCst);
@@ -87,7 +89,8 @@ async fn a_sink_with_only_the_required_methods_receives_each_record_at_most_30_t
 
 #[tokio::test]
 async fn a_record_is_checked_after_all_records_before_it() {
-    let (world, plan) = (World::start().await, Plan::new());
+    let world = World::start().await;
+    let plan = Plan::new();
     // 60 conflicts with 10, and 70 refers to 20.
     world.sink.validate("pre_commit", |records| {
         let has = |number: &str| records.iter().any(|record| record == number);
@@ -120,7 +123,8 @@ async fn a_transform_with_hidden_state_runs_once_per_input_or_the_job_stops() {
 #[tokio::test]
 async fn a_full_transaction_is_split_and_no_record_is_blamed() {
     for error in [SinkError::capacity("full"), SinkError::rejected("full")] {
-        let (world, plan) = (World::start().await, Plan::new());
+        let world = World::start().await;
+        let plan = Plan::new();
         world.sink.validate("pre_commit", move |records| (records.len() > 30).then(|| error.clone()));
         let counts = plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
         plan.assert_visible(&world, 100, |_| false);
@@ -130,7 +134,9 @@ async fn a_full_transaction_is_split_and_no_record_is_blamed() {
 
 #[tokio::test]
 async fn a_wrong_index_or_a_failure_that_does_not_recur_blames_no_record() {
-    let (world, plan, error) = (World::start().await, Plan::new(), SinkError::invalid_record("unlucky").at_record(0));
+    let world = World::start().await;
+    let plan = Plan::new();
+    let error = SinkError::invalid_record("unlucky").at_record(0);
     (0..2).for_each(|_| world.sink.fail("write", error.clone()));
     reject(&world, "write", error, |number| number == 40);
     plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
@@ -139,7 +145,8 @@ async fn a_wrong_index_or_a_failure_that_does_not_recur_blames_no_record() {
 
 #[tokio::test]
 async fn a_broken_sink_stops_the_job_however_small_the_input() {
-    let (world, plan) = (World::start().await, Plan::new());
+    let world = World::start().await;
+    let plan = Plan::new();
     for (error, inputs) in [
         (SinkError::unusable("broken"), 3),
         (SinkError::rejected(SinkError::unusable("broken")), 3),
@@ -208,8 +215,10 @@ async fn a_source_that_cannot_rewind_must_copy_its_records_or_the_job_stops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_that_is_fenced_during_a_search_does_not_take_its_client_back() {
-    let (world, calls) = (rejecting("write", |number| number == 7).await, AtomicUsize::new(0));
-    let (rival, (opened, successor)) = (world.job_builder(), std::sync::mpsc::channel());
+    let world = rejecting("write", |number| number == 7).await;
+    let calls = AtomicUsize::new(0);
+    let rival = world.job_builder();
+    let (opened, successor) = std::sync::mpsc::channel();
     let plan = Plan::new().transform(move |number| {
         if calls.fetch_add(1, SeqCst) == 100 {
             let open = rival.clone().open("numbers".parse().unwrap());

@@ -122,7 +122,8 @@ async fn a_line_that_no_dead_letter_can_hold_stops_the_job_until_skip() {
 
 #[tokio::test]
 async fn only_the_dead_letter_has_the_rejected_value() {
-    let (site, (log, _guard)) = (Site::new(), Log::capture());
+    let site = Site::new();
+    let (log, _guard) = Log::capture();
     site.load(["1", "pat@example.test"]).await.unwrap();
     assert!(site.letters()[0].reason.contains("pat@example.test"));
     assert!(log.text().contains("line 3") && !log.text().contains("pat@"), "{}", log.text());
@@ -130,7 +131,8 @@ async fn only_the_dead_letter_has_the_rejected_value() {
 
 #[tokio::test]
 async fn a_value_in_an_error_cannot_forge_a_line_of_the_log() {
-    let (site, (log, _guard)) = (Site::new(), Log::capture());
+    let site = Site::new();
+    let (log, _guard) = Log::capture();
     let has_failed = std::sync::atomic::AtomicBool::new(false);
     let pages = PagedSource::new(move |cursor: Option<u64>| {
         let is_first = !has_failed.swap(true, std::sync::atomic::Ordering::Relaxed);

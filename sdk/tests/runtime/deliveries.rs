@@ -51,7 +51,8 @@ async fn a_corrected_file_is_never_loaded_a_second_time() {
         (|rows| rows.iter_mut().for_each(|id| *id = format!("\"{id}\"")), &[101, 102], "first 101 lines"),
     ];
     for (edit, added, preview) in edits {
-        let (site, mut rows) = (Site::new(), ids(1..=100));
+        let site = Site::new();
+        let mut rows = ids(1..=100);
         rows[49] = "5O".to_owned();
         site.load(rows.clone()).await.unwrap();
         edit(&mut rows);

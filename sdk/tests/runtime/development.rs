@@ -81,7 +81,8 @@ async fn an_emptied_directory_stops_a_job_without_state_and_offers_both_choices(
 async fn an_engine_without_a_snapshot_starts_over_only_in_a_new_directory() {
     let site = Site::new();
     let run = async || {
-        let (world, sink) = (World::start().await, FileSink::<u64>::json(site.path("out")).build().unwrap());
+        let world = World::start().await;
+        let sink = FileSink::<u64>::json(site.path("out")).build().unwrap();
         let mut sink = EngineSinkBuilder::new(sink, world.api()).first_start(true).open(name(), None, []).await?;
         sink.write(1).await?;
         sink.pre_commit(checkpoint(1)).await?;
@@ -144,7 +145,8 @@ async fn a_command_changes_one_job_of_a_process_and_needs_its_name() {
         #[command(subcommand)]
         command: JobCommand,
     }
-    let (a, b) = (Site::new(), Site::new());
+    let a = Site::new();
+    let b = Site::new();
     let both = async |arguments: &str| {
         let command = Args::parse_from(arguments.split(' ')).command;
         let start = |site, name| sums(site, name, "out").run_command(Some(command.clone()));

@@ -57,7 +57,8 @@ impl Shop {
 
     fn job_into<S: TwoPhaseSink<Record = u64>>(&self, end: u64, sink: S) -> JobBuilder<CustomSource<Numbers>, S> {
         let add = |(sum, padding): &mut (u64, String), number: u64, emit: &mut Vec<u64>| {
-            (*sum, *padding) = (*sum + number, "x".repeat(20_000));
+            *sum = *sum + number;
+            *padding = "x".repeat(20_000);
             emit.push(*sum);
             Ok(())
         };
@@ -136,7 +137,8 @@ async fn a_named_job_commits_directly_unless_it_opts_out() {
 #[tokio::test]
 async fn a_job_sink_commits_directly_only_on_request() {
     for is_direct in [true, false] {
-        let (world, database) = (World::start().await, Database::default());
+        let world = World::start().await;
+        let database = Database::default();
         let builder = ratified::JobSinkBuilder::new(database.sink(), world.api()).first_start(true);
         let builder = if is_direct { builder.direct_commit(true) } else { builder };
         let mut sink = builder.open("load".parse().unwrap()).await.unwrap();
@@ -198,7 +200,8 @@ async fn an_owner_that_wakes_after_its_successor_commits_nothing_more() {
 /// Without claims, only the coordinator's prepare stands between a replaced owner and its commit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn an_owner_that_is_fenced_before_it_prepares_never_commits() {
-    let (shop, gate) = (Shop::new([]).await, Arc::new(Barrier::new(2)));
+    let shop = Shop::new([]).await;
+    let gate = Arc::new(Barrier::new(2));
     shop.database.script().lacks_claims = true;
     let held = Mutex::new(Some(gate.clone()));
     let hold = move |point| {
@@ -297,8 +300,9 @@ async fn a_job_commits_nothing_onto_a_destination_that_has_lost_a_commit() {
 
 #[tokio::test]
 async fn the_first_member_that_can_decide_does_and_the_others_stage() {
-    let (shop, copy, second) =
-        (Shop::new([Fate::LosesRequest, Fate::HeldAfter]).await, TestSink::default(), Database::default());
+    let shop = Shop::new([Fate::LosesRequest, Fate::HeldAfter]).await;
+    let copy = TestSink::default();
+    let second = Database::default();
     let all = || {
         let all = Composite::builder().member("copy", copy.clone(), |row: &u64, emit| emit.push(row.to_string()));
         let all = all.member("main", shop.database.sink(), |row, emit| emit.push(*row));

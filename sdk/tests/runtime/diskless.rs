@@ -139,7 +139,8 @@ async fn a_first_start_rejects_what_a_lost_disk_would_break() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_commit_is_decided_before_its_predecessor_is_published() {
-    let (site, attempts) = (Site::new(), Arc::new(AtomicUsize::new(0)));
+    let site = Site::new();
+    let attempts = Arc::new(AtomicUsize::new(0));
     site.append(1..=3);
     let counted = attempts.clone();
     let stalled = FileSink::json_lines(site.path("out"), "rows".parse().unwrap()).on_step(move |step| match step {

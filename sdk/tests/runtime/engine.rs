@@ -212,7 +212,8 @@ async fn write_waits_while_too_many_commits_are_unfinished_and_pre_commit_never_
     world.sink.until_called("commit 0").await;
     let snapshot = runtime.pre_commit(checkpoint(2)).await.unwrap();
     assert_eq!(snapshot.elements().len(), 2, "also what is decided and not finished");
-    let (sink, coordinator) = (world.sink.clone(), world.api());
+    let sink = world.sink.clone();
+    let coordinator = world.api();
     let (written, ()) = tokio::join!(runtime.write("3".into()), async move {
         // Far more round trips than beginning a transaction takes.
         for _ in 0..50 {
@@ -353,7 +354,8 @@ async fn acknowledging_a_transaction_whose_outcome_has_expired_is_not_an_error()
     runtime.checkpoint_completed(completed(1)).unwrap();
     world.sink.until_called("commit 0").await;
     // An operator retires and reinstates the sink, so the first commit no longer waits for its acknowledgement.
-    let (coordinator, sink) = (world.api(), (&client(0)).into());
+    let coordinator = world.api();
+    let sink = (&client(0)).into();
     coordinator.retire(&sink, &RetireRequest::new(support::reason())).await.unwrap();
     coordinator.reinstate(&sink, &ReinstateRequest::default()).await.unwrap();
     runtime.write("2".into()).await.unwrap();

@@ -109,7 +109,8 @@ async fn workers_finish_a_client_in_any_order_and_its_owner_notices_their_loss()
 async fn one_suggested_id_accepts_the_losses_of_all_workers_but_no_later_one() {
     let world = World::start().await;
     let output = Numbers::new();
-    let (empty, mut sinks) = (back_up(&output), Vec::new());
+    let empty = back_up(&output);
+    let mut sinks = Vec::new();
     for index in 0..2 {
         let open = builder(&world, output.clone()).worker(worker(index, 2));
         sinks.push(open.open(name(), Some(completed(0)), []).await.unwrap());
@@ -137,7 +138,8 @@ async fn a_rewind_needs_the_output_up_to_its_checkpoint_and_ends_the_earlier_his
     let world = World::start().await;
     let output = Numbers::new();
     let mut sink = builder(&world, output.clone()).open(name(), None, []).await.unwrap();
-    let (mut snapshots, mut backups) = (vec![Snapshot::default()], vec![back_up(&output)]);
+    let mut snapshots = vec![Snapshot::default()];
+    let mut backups = vec![back_up(&output)];
     for id in 1..=5 {
         snapshots.push(commit(&mut sink, id).await.unwrap());
         backups.push(back_up(&output));

@@ -24,7 +24,8 @@ async fn forget_and_recreate_clients(world: &World) {
 
 #[tokio::test]
 async fn a_named_job_stops_and_can_continue_from_its_destination() {
-    let (world, site) = (World::start().await, Site::new());
+    let world = World::start().await;
+    let site = Site::new();
     let job = || site.job().coordinator_api(world.api());
     site.append(0..3);
     job().run().await.unwrap();

@@ -62,7 +62,8 @@ fn rollback(reason: EndReason) -> HalfState {
 async fn a_message_is_invisible_until_it_is_committed_and_a_rolled_back_one_for_ever() {
     let world = World::start().await;
     let messages = alone(&world, "a").await;
-    let (first, second) = (send(&messages, "one").await, send(&messages, "two").await);
+    let first = send(&messages, "one").await;
+    let second = send(&messages, "two").await;
     assert_eq!((world.sink.visible(), world.sink.staged()), (vec![], 2));
     assert_eq!(messages.state_of(first.id()).await.unwrap(), HalfState::Unknown);
     first.commit().await.unwrap();
@@ -129,8 +130,10 @@ async fn the_group_resolves_and_applies_the_messages_of_a_dead_instance() {
     let long = Duration::from_secs(3600);
     drop(dead);
     let dead = builder(&world, "a").takeover(long).open().await.unwrap();
-    let (kept, lost) = (send(&dead, "kept").await, send(&dead, "lost").await);
-    let (kept, lost) = (kept.id().clone(), lost.id().clone());
+    let kept = send(&dead, "kept").await;
+    let lost = send(&dead, "lost").await;
+    let kept = kept.id().clone();
+    let lost = lost.id().clone();
     drop(dead);
     let committed = kept.txn_id;
     let check_handler = move |check: Check| {
@@ -178,12 +181,15 @@ async fn a_restarted_instance_checks_its_undecided_messages_immediately_and_appl
     let long = Duration::from_secs(3600);
     let dead = alone(&world, "a").await;
     world.sink.close_gate();
-    let (decided_before, open) = (send(&dead, "decided").await, send(&dead, "open").await);
+    let decided_before = send(&dead, "decided").await;
+    let open = send(&dead, "open").await;
     decided_before.commit().await.unwrap();
     drop((decided_before, open, dead));
     world.sink.open_gate();
-    let (checked, number) = (Arc::new(Notify::new()), Arc::new(Mutex::new(None)));
-    let (notify, recorded_number) = (checked.clone(), number.clone());
+    let checked = Arc::new(Notify::new());
+    let number = Arc::new(Mutex::new(None));
+    let notify = checked.clone();
+    let recorded_number = number.clone();
     let check_handler = move |check: Check| {
         *recorded_number.lock().unwrap() = Some(check.number);
         notify.notify_one();
@@ -266,7 +272,8 @@ async fn a_commit_that_the_sink_rejects_stops_the_instance_and_is_applied_after_
 async fn settings_are_accepted_up_to_their_bounds() {
     let world = World::start().await;
     let open_error = async |builder: HalfMessagesBuilder<TestSink>| builder.open().await.unwrap_err().to_string();
-    let (none, week) = (Duration::ZERO, Duration::from_secs(7 * 24 * 3600));
+    let none = Duration::ZERO;
+    let week = Duration::from_secs(7 * 24 * 3600);
     let build = || builder(&world, "a");
     assert_eq!(open_error(build().writers(0)).await, "writers must be at least 1");
     assert_eq!(open_error(build().takeover(none)).await, "takeover must be 1 ms..=7 days");

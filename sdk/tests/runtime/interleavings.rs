@@ -309,7 +309,8 @@ async fn a_second_failover_that_undoes_a_repeated_commit_leaves_no_gap() {
 #[tokio::test]
 async fn a_copy_that_fails_at_either_outcome_of_an_undecided_commit_takes_nothing_over() {
     for crashes in [false, true] {
-        let (world, dir) = (World::start().await, tempfile::tempdir().unwrap());
+        let world = World::start().await;
+        let dir = tempfile::tempdir().unwrap();
         let sink = MemorySink::<u64>::default().direct_commit(true);
         std::fs::write(dir.path().join("in"), "0\n1\n2\n").unwrap();
         let job = |input: &str, sink: MemorySink<u64>| {

@@ -23,7 +23,8 @@ fn job(site: &Site, name: &str, follows: bool) -> FileJob {
 
 #[tokio::test]
 async fn a_command_changes_nothing_without_the_name_of_a_listed_job() {
-    let (a, b) = (Site::new(), Site::new());
+    let a = Site::new();
+    let b = Site::new();
     let jobs = || Jobs::new().add(job(&a, "a", false)).add(job(&b, "b", false));
     let command = |arguments: &str| jobs().run_command(Args::parse_from(arguments.split(' ')).command);
     a.append([1]);
@@ -43,7 +44,8 @@ async fn a_command_changes_nothing_without_the_name_of_a_listed_job() {
 
 #[tokio::test]
 async fn a_failed_job_is_named_and_stops_the_others() {
-    let (a, b) = (Site::new(), Site::new());
+    let a = Site::new();
+    let b = Site::new();
     a.append([1]);
     let fail = async {
         a.until_rows(1).await;
@@ -57,7 +59,8 @@ async fn a_failed_job_is_named_and_stops_the_others() {
 
 #[tokio::test]
 async fn no_job_runs_if_a_name_is_repeated_or_invalid() {
-    let (a, b) = (Site::new(), Site::new());
+    let a = Site::new();
+    let b = Site::new();
     for (name, expected) in [("a", "two jobs are named a"), ("", "invalid job name")] {
         let error = Jobs::new().add(job(&a, "a", false)).add(job(&b, name, false)).run().await.unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");

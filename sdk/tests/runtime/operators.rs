@@ -23,7 +23,8 @@ fn reason() -> ShortText {
 async fn prepared(dir: &tempfile::TempDir) -> (Handle, CoordinatorApi, TxnId) {
     let handle = Coordinator::start(Config::local(dir.path().join("data"))).await.unwrap();
     let coordinator = CoordinatorApi::new(&handle.base_url()).unwrap();
-    let (client, id) = ("c".parse().unwrap(), "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e01".parse().unwrap());
+    let client = "c".parse().unwrap();
+    let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e01".parse().unwrap();
     let open = OpenRequest { create: true, ..OpenRequest::new(Incarnation::new(Uuid::new_v4())) };
     coordinator.open(&client, &open).await.unwrap();
     let epoch = Some(Epoch::FIRST);

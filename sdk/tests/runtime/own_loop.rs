@@ -103,7 +103,8 @@ async fn a_lost_coordinator_continues_from_the_destination() {
 
 #[tokio::test]
 async fn a_sink_that_reopens_after_a_takeover_with_a_copied_state_directory_is_fenced() {
-    let (state, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let state = tempfile::tempdir().unwrap();
+    let copied = tempfile::tempdir().unwrap();
     let output = Numbers::new().direct_commit(true);
     let open = |owner: &str, state: &Path| {
         let owner = owner.to_owned().try_into().unwrap();

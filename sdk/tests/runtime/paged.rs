@@ -93,9 +93,11 @@ async fn execute(site: &Site, api: &Api, command: Command) {
 #[tokio::test]
 async fn retries_and_dead_letters_fetch_no_page_again() {
     for is_diskless in [false, true] {
-        let (world, api, failed) = (World::start().await, Api::new(45), Mutex::new(false));
-        let (sink, rejects) =
-            (ratified::testkit::MemorySink::new().direct_commit(true).store_claims(true), Site::new());
+        let world = World::start().await;
+        let api = Api::new(45);
+        let failed = Mutex::new(false);
+        let sink = ratified::testkit::MemorySink::new().direct_commit(true).store_claims(true);
+        let rejects = Site::new();
         sink.fail_next(ratified::testkit::SinkMethod::Write, SinkError::indeterminate("connection reset"));
         let step = move |item: Item| match item.id {
             13 => Err(Cause::invalid_record("unlucky").into()),
@@ -113,7 +115,9 @@ async fn retries_and_dead_letters_fetch_no_page_again() {
 
 #[tokio::test]
 async fn a_record_that_the_sink_rejects_is_found_without_a_request() {
-    let (world, api, rejects) = (World::start().await, Api::new(25), Site::new());
+    let world = World::start().await;
+    let api = Api::new(25);
+    let rejects = Site::new();
     world.sink.reject("pre_commit", "21");
     let job = Job::named("api").source(api.source()).map(|item| item.id.to_string()).sink(world.sink.clone());
     job.dead_letters(FileSink::json(rejects.path("rejects"))).coordinator_api(world.api()).run().await.unwrap();
@@ -129,7 +133,8 @@ async fn a_crash_at_any_step_of_a_commit_changes_nothing() {
 
 #[tokio::test]
 async fn a_last_page_may_grow_and_its_letters_are_redriven() {
-    let (site, api) = (Site::new(), Api::new(12));
+    let site = Site::new();
+    let api = Api::new(12);
     api.0.lock().unwrap().ids[11] = 1011;
     load(&site, api.source()).run().await.unwrap();
     api.0.lock().unwrap().ids.extend(12..23);
@@ -150,7 +155,9 @@ async fn a_last_page_may_grow_and_its_letters_are_redriven() {
 
 #[tokio::test]
 async fn a_rate_limit_repeats_only_its_request() {
-    let (site, api, mut calls) = (Site::new(), Api::new(35), 0);
+    let site = Site::new();
+    let api = Api::new(35);
+    let mut calls = 0;
     api.fault(move |_, _| {
         calls += 1;
         if calls % 2 == 0 { Err(Cause::rate_limited(Duration::from_millis(20))) } else { Ok(()) }
@@ -162,7 +169,8 @@ async fn a_rate_limit_repeats_only_its_request() {
 
 #[tokio::test]
 async fn an_expired_cursor_and_an_oversized_page_stop_the_job_with_their_remedies() {
-    let (site, api) = (Site::new(), Api::new(35));
+    let site = Site::new();
+    let api = Api::new(35);
     let error = load(&site, api.source().max_page_bytes(50)).run().await.unwrap_err().to_string();
     assert!(error.contains("the first page exceeds 50 bytes") && site.rows("out").is_empty(), "{error}");
     api.fault(|cursor, _| if cursor == 10 { Err(Cause::lost("expired")) } else { Ok(()) });
@@ -193,7 +201,8 @@ async fn an_ignored_cursor_or_a_cycle_stops_the_job_before_a_duplicate() {
 
 #[tokio::test]
 async fn skip_passes_several_bad_records_of_one_page() {
-    let (site, api) = (Site::new(), Api::new(15));
+    let site = Site::new();
+    let api = Api::new(15);
     api.0.lock().unwrap().ids.splice(3..5, [2003, 2004]);
     for _ in 0..2 {
         let Err(error) = load(&site, api.source()).run().await else { break };
@@ -310,7 +319,8 @@ async fn the_records_of_a_last_page_may_gain_a_field() {
 
 #[tokio::test]
 async fn the_starting_cursor_is_committed_before_the_first_request() {
-    let (site, api) = (Site::new(), Api::new(35));
+    let site = Site::new();
+    let api = Api::new(35);
     api.fault(|_, _| Err(Cause::new("HTTP 401")));
     load(&site, api.source().start_at(10)).run().await.unwrap_err();
     load(&site, Api::new(35).source().start_at(30)).run().await.unwrap();
@@ -404,7 +414,9 @@ fn custom(api: &Api) -> CustomSource<Custom> {
 
 #[tokio::test]
 async fn a_second_read_with_other_ids_stops_the_job() {
-    let (site, api, mut furthest) = (Site::new(), Api::new(15), 0);
+    let site = Site::new();
+    let api = Api::new(15);
+    let mut furthest = 0;
     // When the job goes back, all records are in another order.
     api.fault(move |cursor, ids| {
         if cursor < furthest {
@@ -426,7 +438,9 @@ async fn a_second_read_with_other_ids_stops_the_job() {
 
 #[tokio::test]
 async fn the_read_size_survives_temporary_errors() {
-    let (site, api, mut calls) = (Site::new(), Api::new(1000), 0);
+    let site = Site::new();
+    let api = Api::new(1000);
+    let mut calls = 0;
     api.fault(move |_, _| {
         calls += 1;
         if calls % 3 == 0 { Err(Cause::temporary("HTTP 429")) } else { Ok(()) }
@@ -438,7 +452,8 @@ async fn the_read_size_survives_temporary_errors() {
 
 #[tokio::test]
 async fn advice_names_no_command_that_the_source_lacks() {
-    let (site, api) = (Site::new(), Api::new(5));
+    let site = Site::new();
+    let api = Api::new(5);
     load(&site, custom(&api)).run().await.unwrap();
     api.fault(|_, _| Err(Cause::lost("expired")));
     let error = load(&site, custom(&api)).run().await.unwrap_err().to_string();

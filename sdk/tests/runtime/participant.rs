@@ -99,7 +99,8 @@ async fn a_temporary_resource_failure_is_retried_and_the_decision_is_acknowledge
 async fn a_decision_that_the_resource_rejects_stops_the_participant_and_blocks_only_its_own_client() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
-    let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
+    let a = begin(&world, "a").await;
+    let b = begin(&world, "b").await;
     flushed(&participant, "a", a).await;
     flushed(&participant, "b", b).await;
     drop(participant);
@@ -121,7 +122,8 @@ async fn a_decision_that_the_resource_rejects_stops_the_participant_and_blocks_o
 async fn a_rejection_while_running_is_returned_by_every_later_call() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
-    let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
+    let a = begin(&world, "a").await;
+    let b = begin(&world, "b").await;
     flushed(&participant, "a", a).await;
     world.sink.fail("commit", SinkError::rejected("no such table"));
     decide(&world, "a", a, Outcome::Committed).await;
@@ -135,7 +137,8 @@ async fn a_rejection_while_running_is_returned_by_every_later_call() {
 async fn a_hanging_commit_blocks_only_the_transactions_of_its_own_client() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
-    let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
+    let a = begin(&world, "a").await;
+    let b = begin(&world, "b").await;
     let later = TxnId::try_from(Uuid::now_v7()).unwrap();
     let request = BeginRequest { epoch: Some(Epoch::FIRST), ..BeginRequest::default() };
     world.api().begin(&client("a"), later, &request).await.unwrap();
@@ -328,7 +331,8 @@ async fn a_join_fails_when_the_pending_store_is_full() {
 async fn a_client_whose_commit_hangs_blocks_neither_other_clients_nor_open() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
-    let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
+    let a = begin(&world, "a").await;
+    let b = begin(&world, "b").await;
     flushed(&participant, "a", a).await;
     flushed(&participant, "b", b).await;
     drop(participant);
@@ -398,11 +402,13 @@ async fn a_failed_begin_in_the_resource_does_not_block_the_abort() {
 async fn a_participant_rejects_a_store_that_was_restored_from_a_backup() {
     let mut world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
-    let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
+    let a = begin(&world, "a").await;
+    let b = begin(&world, "b").await;
     flushed(&participant, "a", a).await;
     flushed(&participant, "b", b).await;
     world.stop_coordinator().await;
-    let (data, copy) = (world.dir.path().join("data"), world.dir.path().join("copy"));
+    let data = world.dir.path().join("data");
+    let copy = world.dir.path().join("copy");
     copy_dir(&data, &copy);
     world.start_coordinator().await;
     decide(&world, "a", a, Outcome::Committed).await;

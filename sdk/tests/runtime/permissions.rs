@@ -65,7 +65,8 @@ async fn open(api: &CoordinatorApi, client: &ClientName) -> Result<ratified::Epo
 async fn a_job_runs_with_the_token_of_its_sink_and_no_other() {
     let mut tokens = TokenFile::new();
     let sink = name().to_string();
-    let (own, other) = (tokens.add_caller(&sink), tokens.add_caller("other"));
+    let own = tokens.add_caller(&sink);
+    let other = tokens.add_caller("other");
     let world = tokens.world().await;
     let open = async |api| world.builder_at(api).first_start(true).open(name(), None, []).await;
     let Err(RuntimeError::Coordinator(error)) = open(world.api()).await else { panic!("nobody knows who asks") };
@@ -117,7 +118,8 @@ async fn a_token_is_rotated_without_a_failed_call() {
     let mut tokens = TokenFile::new();
     let file = tokens.add_caller("job");
     let world = tokens.world().await;
-    let (client, reloader) = ("job.0".parse().unwrap(), world.coordinator.as_ref().unwrap().reloader());
+    let client = "job.0".parse().unwrap();
+    let reloader = world.coordinator.as_ref().unwrap().reloader();
     let job = api(&world, Credential::token_file(&file));
     open(&job, &client).await.unwrap();
     let old = fs::read_to_string(&file).unwrap();
@@ -148,7 +150,8 @@ async fn a_job_authenticates_by_certificate_and_reloads_a_new_one_and_a_new_auth
     let directory = tokens.dir.path();
     let permissions = "[[certificate]]\nname = \"job\"\nuri = \"spiffe://example/job\"\nwrite = [\"job.*\"]\n";
     fs::write(tokens.file(), permissions).unwrap();
-    let (old, next) = (Authority::new("old"), Authority::new("next"));
+    let old = Authority::new("old");
+    let next = Authority::new("next");
     let own = old.issue(directory, "own", &["127.0.0.1"]);
     let job = old.issue(directory, "job", &["spiffe://example/job"]);
     let ca = directory.join("ca.pem");
@@ -189,9 +192,11 @@ async fn a_job_authenticates_by_certificate_and_reloads_a_new_one_and_a_new_auth
 #[tokio::test]
 async fn a_plain_client_commits_over_tls_with_its_token_and_no_other() {
     let mut tokens = TokenFile::new();
-    let (own, other) = (tokens.add_caller("orders"), tokens.add_caller("other"));
+    let own = tokens.add_caller("orders");
+    let other = tokens.add_caller("other");
     let directory = tokens.dir.path();
-    let (authority, ca) = (Authority::new("ca"), directory.join("ca.pem"));
+    let authority = Authority::new("ca");
+    let ca = directory.join("ca.pem");
     let server = authority.issue(directory, "server", &["127.0.0.1"]);
     authority.write(&ca);
     let world = World::with(|config| {
@@ -219,7 +224,8 @@ async fn a_token_that_has_worked_is_retried_until_it_works_again() {
     let without = tokens.text.clone();
     let file = tokens.add_caller("job");
     let world = tokens.world().await;
-    let (client, reloader) = ("job.0".parse().unwrap(), world.coordinator.as_ref().unwrap().reloader());
+    let client = "job.0".parse().unwrap();
+    let reloader = world.coordinator.as_ref().unwrap().reloader();
     let unused = || api(&world, Credential::token_file(&file));
     let job = unused();
     open(&job, &client).await.unwrap();

@@ -38,7 +38,8 @@ fn texts(end: u64) -> Vec<String> {
 
 #[tokio::test]
 async fn async_calls_reach_their_limit_never_exceed_it_and_keep_their_order() {
-    let (world, shared) = (World::start().await, Arc::new((AtomicU64::new(0), Barrier::new(8))));
+    let world = World::start().await;
+    let shared = Arc::new((AtomicU64::new(0), Barrier::new(8)));
     let lookup = inputs(Numbers { max_read: 9, ..Numbers::below(100, Kind::Seeks) }).map_async(8, move |number| {
         let shared = shared.clone();
         async move {
@@ -87,7 +88,8 @@ async fn stages_run_a_few_mebibytes_ahead_of_a_blocked_sink_and_a_stop_commits_a
         number
     });
     let job = job(&world, steps).checkpoint_bytes(10 << 20);
-    let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
+    let stop = job.stop_handle();
+    let running = tokio::spawn(job.run());
     // The sink blocks at record 10, the first of the second checkpoint.
     transformed.wait_for(|number| *number > 11).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -103,8 +105,11 @@ async fn stages_run_a_few_mebibytes_ahead_of_a_blocked_sink_and_a_stop_commits_a
 #[tokio::test]
 async fn metrics_and_progress_count_each_record_once_despite_a_rewind() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
-    let (world, reports, metrics) = (World::start().await, Arc::new(Mutex::new(Vec::new())), recorder.handle());
-    let (_guard, seen) = (metrics::set_default_local_recorder(&recorder), reports.clone());
+    let world = World::start().await;
+    let reports = Arc::new(Mutex::new(Vec::new()));
+    let metrics = recorder.handle();
+    let _guard = metrics::set_default_local_recorder(&recorder);
+    let seen = reports.clone();
     world.sink.reject("write", "7");
     job(&world, inputs(Numbers::below(100, Kind::Rewinds)))
         .dead_letters_with(TestSink::default(), |letter| letter.content.clone())
@@ -113,7 +118,8 @@ async fn metrics_and_progress_count_each_record_once_despite_a_rewind() {
         .await
         .unwrap();
     let reports = reports.lock().unwrap();
-    let ((first, early), (last, late)) = (reports.first().unwrap(), reports.last().unwrap());
+    let (first, early) = reports.first().unwrap();
+    let (last, late) = reports.last().unwrap();
     assert_eq!((first.source.lag_records, first.is_final), (Some(99), false));
     assert!(early.contains("ratified_sdk_source_lag_records ") && !early.contains("lag_records 0\n"), "{early}");
     assert_eq!((last.rows_in, last.rows_out, last.dead_letters, last.fraction()), (100, 99, 1, Some(1.0)));

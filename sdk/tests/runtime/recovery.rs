@@ -315,7 +315,8 @@ async fn a_rejected_acknowledgement_is_reported() {
     let participants = vec!["elsewhere".parse().unwrap()].try_into().unwrap();
     let begin = BeginRequest { epoch, participants, ..Default::default() };
     coordinator.begin(&client(0), id, &begin).await.unwrap();
-    let (checkpoint_id, payload) = (prepared.checkpoint_id, prepared.payload);
+    let checkpoint_id = prepared.checkpoint_id;
+    let payload = prepared.payload;
     let prepare = PrepareRequest { epoch, checkpoint_id, payload, ..PrepareRequest::default() };
     coordinator.prepare(&client(0), id, &prepare).await.unwrap();
     coordinator.commit(&client(0), id, &Default::default(), None).await.unwrap();
@@ -349,7 +350,8 @@ async fn open_finishes_more_transactions_than_fit_in_one_response() {
             assert_eq!(response.stopped_at, None);
         }
     }
-    let (other, id) = ("other.sink.0".parse().unwrap(), "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap());
+    let other = "other.sink.0".parse().unwrap();
+    let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
     let open = OpenRequest {
         incarnation: Incarnation::new(uuid::Uuid::new_v4()),
         owner: None,

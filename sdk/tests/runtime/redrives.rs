@@ -144,7 +144,8 @@ impl Source for Fives {
 #[tokio::test]
 async fn equal_letters_of_a_custom_source_are_each_redriven() {
     for can_rewind in [true, false] {
-        let (site, is_fixed) = (Site::new(), Arc::new(AtomicBool::new(false)));
+        let site = Site::new();
+        let is_fixed = Arc::new(AtomicBool::new(false));
         let job = || {
             let is_fixed = is_fixed.clone();
             let parse = move |number: &u64| {
@@ -186,7 +187,8 @@ async fn a_letter_of_an_earlier_release_is_delivered_once() {
 
 #[tokio::test]
 async fn an_outage_does_not_cancel_the_check_for_lost_redriven_rows() {
-    let (world, site) = (World::start().await, Site::new());
+    let world = World::start().await;
+    let site = Site::new();
     let proxy = CoordinatorProxy::start(world.addr());
     let job = |is_fixed| {
         orders!(site, CsvSource::<Order>::new(site.path("in.csv")), is_fixed).coordinator_api(api_at(proxy.address()))

@@ -111,7 +111,8 @@ async fn two_workers_that_restore_the_same_handle_finish_it_once() {
     let snapshot = || Snapshot::from_elements(elements.clone());
     let open = |index| world.builder().worker(worker(index, 2)).open(name(), Some(CheckpointId::new(1)), [snapshot()]);
     let (a, b) = tokio::join!(open(0), open(1));
-    let (a, b) = (a.unwrap(), b.unwrap());
+    let a = a.unwrap();
+    let b = b.unwrap();
     assert_eq!((a.report().committed, b.report().committed), (2, 2));
     assert_eq!(a.report().already_committed + b.report().already_committed, 2);
     assert_eq!(world.sink.visible_sorted(), ["1.0", "1.1"]);

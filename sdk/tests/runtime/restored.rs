@@ -111,7 +111,8 @@ async fn restoring_job_and_coordinator_together_is_rejected_because_the_sink_is_
     runtime.flush_commits().await.unwrap();
     drop(runtime);
     world.stop_coordinator().await;
-    let (data, copy) = (world.dir.path().join("data"), world.dir.path().join("copy"));
+    let data = world.dir.path().join("data");
+    let copy = world.dir.path().join("copy");
     copy_dir(&data, &copy);
     world.start_coordinator().await;
     let mut runtime = world.restore(1, Snapshot::default()).await.unwrap();

@@ -45,11 +45,13 @@ async fn the_first_signal_lets_a_stream_finish_a_stop_that_came_earlier() {
     if !is_child("the_first_signal_lets_a_stream_finish_a_stop_that_came_earlier") {
         return;
     }
-    let (world, (mut sender, source)) = (World::start().await, channel::<String, u64>(1));
+    let world = World::start().await;
+    let (mut sender, source) = channel::<String, u64>(1);
     world.sink.close_gate();
     let job =
         Job::named("stream").source(source).sink(world.sink.clone()).coordinator_api(world.api()).checkpoint_records(1);
-    let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
+    let stop = job.stop_handle();
+    let running = tokio::spawn(job.run());
     sender.send(1, "a".to_owned()).await.unwrap();
     world.sink.until_called("commit 0").await;
     stop.stop();

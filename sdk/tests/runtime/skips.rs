@@ -136,7 +136,8 @@ async fn a_line_with_an_unmatched_quote_becomes_a_dead_letter() {
 #[tokio::test]
 async fn a_channel_gets_past_a_rejected_record_and_a_failing_one() {
     for (has_letters, is_of_sink) in [(true, false), (false, false), (true, true)] {
-        let (world, site) = (World::start().await, Site::new());
+        let world = World::start().await;
+        let site = Site::new();
         let error = move || if is_of_sink { SinkError::unusable("no partition") } else { SinkError::rejected("three") };
         world.sink.validate("pre_commit", move |records| records.contains(&"3".to_owned()).then(error));
         let job = || {
@@ -165,7 +166,8 @@ async fn a_channel_gets_past_a_rejected_record_and_a_failing_one() {
 
 #[tokio::test]
 async fn a_letter_that_its_sink_cannot_hold_is_shortened_and_not_redriven() {
-    let (world, site) = (World::start().await, Site::new());
+    let world = World::start().await;
+    let site = Site::new();
     let is_large = |records: &[String]| records.iter().any(|record| record.len() > 2000);
     world.sink.validate("pre_commit", move |records| is_large(records).then(|| SinkError::invalid_record("too large")));
     site.append(["1".to_owned(), "x".repeat(5000), "2".to_owned()]);

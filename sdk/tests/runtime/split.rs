@@ -294,7 +294,8 @@ async fn an_engines_transaction_cannot_be_committed_before_it_is_prepared() {
 #[tokio::test]
 async fn open_reports_contention_after_ten_rounds_against_a_competing_committer() {
     let (world, _) = support::one_committed_one_prepared().await;
-    let (client, rounds) = (support::client(0), Arc::new(AtomicU64::new(0)));
+    let client = support::client(0);
+    let rounds = Arc::new(AtomicU64::new(0));
     support::compete_on_every_fence(&world, client.clone(), rounds.clone());
     let failed = world.job_builder().open(client.clone()).await.map(|_| ()).unwrap_err();
     assert!(matches!(&failed, RuntimeError::Contended { client: c } if *c == client), "{failed}");

@@ -145,7 +145,8 @@ impl LagProbe<u64> for Remote {
 
 #[tokio::test(start_paused = true)]
 async fn an_unreachable_source_has_an_unknown_lag_and_shows_as_an_outage() {
-    let (gauges, remote) = (Gauges::default(), Remote::default());
+    let gauges = Gauges::default();
+    let remote = Remote::default();
     let _recording = metrics::set_default_local_recorder(&gauges);
     let job = Job::named("remote").source(CustomSource::new(remote.clone())).sink(MemorySink::new());
     let running = tokio::spawn(job.state_in_destination().stop_on_signals(false).run());
@@ -176,9 +177,11 @@ async fn a_start_that_takes_twice_the_timeout_is_not_interrupted_by_a_standby() 
         }
     }
 
-    let (gauges, starts) = (Gauges::default(), Arc::new(AtomicU64::new(0)));
+    let gauges = Gauges::default();
+    let starts = Arc::new(AtomicU64::new(0));
     let _recording = metrics::set_default_local_recorder(&gauges);
-    let (sink, remote) = (MemorySink::new().hooks(SlowStart(starts.clone())), Remote::default());
+    let sink = MemorySink::new().hooks(SlowStart(starts.clone()));
+    let remote = Remote::default();
     let replicas = [(); 3].map(|()| {
         let job =
             Job::named("slow").source(CustomSource::new(remote.clone())).sink(sink.clone()).state_in_destination();

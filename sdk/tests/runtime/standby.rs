@@ -98,7 +98,8 @@ async fn a_replica_waits_beside_an_idle_owner_and_takes_over_when_that_stops() {
     for service in services().await {
         let first = service.start("first").await;
         service.write_next().await;
-        let (second, before) = (service.start("second").await, service.status().await);
+        let second = service.start("second").await;
+        let before = service.status().await;
         service.wait_for_beats(5).await;
         assert_eq!(service.status().await, before);
         assert_eq!(before.1, ["first"]);
@@ -213,7 +214,8 @@ async fn a_replica_does_not_load_the_input_again_after_the_reset_of_a_dead_owner
 
 #[tokio::test]
 async fn a_job_that_replicas_cannot_share_does_not_start() {
-    let (site, coordinator) = (Site::new(), TestCoordinator::start().await);
+    let site = Site::new();
+    let coordinator = TestCoordinator::start().await;
     let source = || Job::named("load").source(MemorySource::new([1_u64]));
     let without_claims = source().sink(MemorySink::new().store_claims(false)).coordinator(coordinator.url());
     let local_files = source().sink(FileSink::json(site.path("out"))).coordinator(coordinator.url());

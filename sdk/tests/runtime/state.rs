@@ -135,8 +135,10 @@ async fn run_case(world: &World, mut case: Case, sink: impl TwoPhaseSink<Record 
 async fn output_does_not_depend_on_rejections_partial_commits_or_restarts() {
     let mut runner = TestRunner::deterministic();
     for _ in 0..std::env::var("TEST_SEEDS").map_or(40, |count| count.parse().unwrap()) {
-        let (world, case) = (World::start().await, cases().new_tree(&mut runner).unwrap().current());
-        let (bad, capacity) = (case.bad.iter().copied().flat_map(outputs_of).collect::<Vec<_>>(), case.capacity);
+        let world = World::start().await;
+        let case = cases().new_tree(&mut runner).unwrap().current();
+        let bad = case.bad.iter().copied().flat_map(outputs_of).collect::<Vec<_>>();
+        let capacity = case.capacity;
         world.sink.validate(if case.batch % 3 == 0 { "write" } else { "pre_commit" }, move |records| {
             let invalid = records.iter().any(|record| bad.contains(record)).then(|| SinkError::invalid_record("bad"));
             invalid.or_else(|| (records.len() > capacity).then(|| SinkError::capacity("full")))
@@ -251,9 +253,11 @@ async fn a_migration_may_leave_out_a_stored_field_but_not_misname_one() {
     struct Part {
         total: u64,
     }
-    let (world, new) = (World::start().await, State::<u64>::version(2));
+    let world = World::start().await;
+    let new = State::<u64>::version(2);
     let old = below(5).stateful(State::version(1), |state: &mut Stored, number, _| {
-        (state.seen, state.total) = (state.seen + 1, state.total + number);
+        state.seen = state.seen + 1;
+        state.total = state.total + number;
         Ok(())
     });
     let printing = |end, state| {
@@ -369,7 +373,8 @@ async fn a_job_that_reopens_after_an_outage_restores_its_state() {
 
 #[tokio::test]
 async fn a_filter_with_hidden_state_stops_the_job_instead_of_dropping_records_after_an_outage() {
-    let (world, seen) = (World::start().await, Mutex::new(HashSet::new()));
+    let world = World::start().await;
+    let seen = Mutex::new(HashSet::new());
     let distinct = supervised(Kind::Seeks).filter(move |number| seen.lock().unwrap().insert(*number));
     let job = distinct.flat_map(outputs_of).sink(world.sink.clone()).coordinator_api(world.api());
     let outage = Mutex::new(Some(SinkError::indeterminate("outage")));

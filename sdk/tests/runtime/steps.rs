@@ -61,7 +61,8 @@ async fn run<
 >(
     steps: Pipeline<J, V, IS_SOURCE, E>,
 ) -> Result<(Summary, Vec<String>, Vec<String>), RunError> {
-    let (world, letters) = (World::start().await, TestSink::default());
+    let world = World::start().await;
+    let letters = TestSink::default();
     let job = steps.map(|value| value.to_string()).sink(world.sink.clone()).coordinator_api(world.api());
     let job = job.dead_letters_with(letters.clone(), |letter| format!("{}: {}", letter.content, letter.cause()));
     let summary = job.retry_policy(RetryPolicy::default().max_restarts_without_progress(1)).run().await?;
@@ -76,7 +77,9 @@ fn texts(numbers: impl Iterator<Item = u64>) -> Vec<String> {
 async fn only_the_call_that_failed_temporarily_is_retried_in_every_stateless_step() {
     for kind in KINDS {
         let [parse, map, call] = [(); 3].map(|()| Flaky::default());
-        let (in_parse, in_map, in_call) = (parse.clone(), map.clone(), call.clone());
+        let in_parse = parse.clone();
+        let in_map = map.clone();
+        let in_call = call.clone();
         for steps in [
             numbers(100, kind).parse(move |number| Ok(in_parse.call(*number)?)),
             numbers(100, kind).try_map(move |number| Ok(in_map.call(number)?)),
@@ -94,7 +97,8 @@ async fn only_the_call_that_failed_temporarily_is_retried_in_every_stateless_ste
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_before_and_after_a_stateful_step_keep_its_order_and_state() {
     for kind in KINDS {
-        let (before, after) = (Flaky::default(), Flaky::default());
+        let before = Flaky::default();
+        let after = Flaky::default();
         let steps = numbers(60, kind)
             .parse(|number| if *number == 5 { Err("five".into()) } else { Ok(*number) })
             .map_async(4, move |number| std::future::ready(before.call(number).map_err(Into::into)))
@@ -112,7 +116,8 @@ async fn retries_before_and_after_a_stateful_step_keep_its_order_and_state() {
 
 #[tokio::test]
 async fn a_stateful_step_that_often_fails_temporarily_still_makes_progress() {
-    let (world, calls) = (World::start().await, AtomicU64::new(0));
+    let world = World::start().await;
+    let calls = AtomicU64::new(0);
     let steps = numbers(100, Kind::Rewinds).stateful(State::version(1), move |seen: &mut u64, _, emit| {
         *seen += 1;
         emit.push(seen.to_string());
@@ -125,7 +130,8 @@ async fn a_stateful_step_that_often_fails_temporarily_still_makes_progress() {
 
 #[tokio::test]
 async fn the_outputs_of_one_input_come_from_one_run_of_the_earlier_steps() {
-    let (runs, flaky) = (AtomicU64::new(0), Flaky::default());
+    let runs = AtomicU64::new(0);
+    let flaky = Flaky::default();
     let steps = numbers(20, Kind::Seeks)
         .flat_map(move |number| [0, 1].map(|part| (2 * number + part, runs.fetch_add(1, SeqCst) / 2)))
         .try_map(move |(part, run)| Ok(flaky.call(part).map(|_| run)?));
@@ -135,7 +141,8 @@ async fn the_outputs_of_one_input_come_from_one_run_of_the_earlier_steps() {
 
 #[tokio::test]
 async fn a_retry_stops_the_job_if_an_earlier_step_hides_state() {
-    let (seen, flaky) = (Mutex::new(BTreeSet::new()), Flaky::default());
+    let seen = Mutex::new(BTreeSet::new());
+    let flaky = Flaky::default();
     let distinct = numbers(20, Kind::Seeks).filter(move |number| seen.lock().unwrap().insert(*number));
     let error = run(distinct.try_map(move |number| Ok(flaky.call(number)?))).await.unwrap_err();
     assert!(error.to_string().contains("`stateful` step"), "{error}");

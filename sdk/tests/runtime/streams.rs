@@ -40,7 +40,8 @@ fn assert_error<T: std::fmt::Debug>(result: Result<T, RunError>, text: &str) {
 
 /// Serves these connections in order, and records their cursors.
 fn scripted(connections: Vec<BoxStream<'static, Message>>) -> (StreamSource<Item, u64>, Cursors) {
-    let (connections, cursors) = (Mutex::new(connections.into_iter()), Cursors::default());
+    let connections = Mutex::new(connections.into_iter());
+    let cursors = Cursors::default();
     let recorded = cursors.clone();
     let source = StreamSource::new(move |cursor| {
         recorded.lock().unwrap().push(cursor);
@@ -66,7 +67,8 @@ async fn an_error_an_end_and_silence_reconnect_at_the_last_cursor_without_a_rest
         stream::iter([Err(Cause::rate_limited(Duration::ZERO).into())]).boxed(),
         stream::iter([page(&[4], 1), page(&[], 8), last_error()]).boxed(),
     ]);
-    let (site, policy) = (Site::new(), RetryPolicy::default().max_restarts_without_progress(0));
+    let site = Site::new();
+    let policy = RetryPolicy::default().max_restarts_without_progress(0);
     assert_error(load(&site, source.timeout(Duration::from_millis(200))).retry_policy(policy).run().await, "the end");
     assert_eq!(*cursors.lock().unwrap(), [None, Some(1), Some(7), Some(7), Some(7)]);
     assert_eq!(site.rows("out"), [1, 2, 3, 4]);
@@ -98,7 +100,8 @@ async fn the_starting_cursor_is_committed_before_the_first_connection() {
 #[tokio::test]
 async fn a_bad_record_and_a_failed_write_need_no_reconnect() {
     for is_diskless in [false, true] {
-        let (world, site) = (World::start().await, Site::new());
+        let world = World::start().await;
+        let site = Site::new();
         let sink = MemorySink::new().direct_commit(true).store_claims(true);
         sink.fail_next(SinkMethod::Write, SinkError::indeterminate("connection reset"));
         let pages = stream::iter([page(&[1], 1), page(&[2, 13, 3], 2), page(&[4], 1)]);
@@ -151,7 +154,8 @@ async fn a_required_record_stops_the_job_wherever_it_is_rejected() {
     for (place, has_letters) in
         ["parse", "step", "write", "pre_commit"].into_iter().flat_map(|place| [(place, true), (place, false)])
     {
-        let (world, site) = (World::start().await, Site::new());
+        let world = World::start().await;
+        let site = Site::new();
         world.sink.reject(if place == "pre_commit" { place } else { "write" }, "2");
         let check = move |here: &str, id: u64| {
             if (here, id) == (place, 2) { Err(Cause::invalid_record("no").into()) } else { Ok(id) }

@@ -81,7 +81,8 @@ struct Instance {
 
 impl Instance {
     fn start(world: &World, configure: impl FnOnce(FeedJob) -> FeedJob) -> Self {
-        let (feed, sink) = (Feed::default(), world.sink.clone());
+        let feed = Feed::default();
+        let sink = world.sink.clone();
         let job = Job::named("feed").source(CustomSource::new(feed.clone())).sink(sink.clone());
         let job = configure(job.coordinator_api(world.api()).checkpoint_records(1));
         Self { feed, sink, stop: job.stop_handle(), task: tokio::spawn(job.run()) }
@@ -277,9 +278,11 @@ fn one_record(world: &World, sink: &TestSink) -> JobBuilder<MemorySource<String>
 
 #[tokio::test]
 async fn a_lost_store_is_no_first_start_and_accepting_it_covers_one_loss() {
-    let (sink, client) = (TestSink::default(), "feed".parse().unwrap());
+    let sink = TestSink::default();
+    let client = "feed".parse().unwrap();
     one_record(&World::start().await, &sink).run().await.unwrap();
-    let (world, lost) = (World::start().await, sink.ids(&client)[0]);
+    let world = World::start().await;
+    let lost = sink.ids(&client)[0];
     let error = one_record(&world, &sink).run().await.unwrap_err();
     assert!(error.to_string().contains("unknown transactions"), "{error}");
     let status = one_record(&world, &sink).execute(ratified::job::Command::Status, Default::default()).await.unwrap();
@@ -305,7 +308,8 @@ async fn a_lost_store_is_no_first_start_and_accepting_it_covers_one_loss() {
 
 #[tokio::test]
 async fn a_job_without_proof_of_a_first_start_must_be_registered() {
-    let (world, client) = (World::start().await, "feed".parse().unwrap());
+    let world = World::start().await;
+    let client = "feed".parse().unwrap();
     let job = || one_record(&world, &TestSink::default()).state_dir(world.dir.path().join("state"));
     job().run().await.unwrap();
     assert!(!world.api().register_client(&client).await.unwrap());

@@ -97,7 +97,8 @@ async fn the_job_test_catches_a_counter_outside_the_state() {
 #[tokio::test]
 async fn the_job_test_catches_hidden_state_that_only_two_neighbouring_inputs_reveal() {
     let error = check_job(|sink| {
-        let (seen, input) = (std::sync::Mutex::new(std::collections::HashSet::new()), [0].into_iter().chain(0..40));
+        let seen = std::sync::Mutex::new(std::collections::HashSet::new());
+        let input = [0].into_iter().chain(0..40);
         let source = Job::named("distinct").source(MemorySource::new(input));
         source.filter(move |number| seen.lock().unwrap().insert(*number)).sink(sink)
     });

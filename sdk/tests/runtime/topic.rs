@@ -43,7 +43,8 @@ async fn child() {
     let dir = PathBuf::from(env::var_os(DIR).unwrap());
     let life = env::var(LIFE).unwrap().parse().unwrap();
     let sink = Topic::new(LocalLog::open(dir).await.unwrap()).unwrap().sink();
-    let (mut writer, committer) = (sink.writer().await.unwrap(), sink.committer().await.unwrap());
+    let mut writer = sink.writer().await.unwrap();
+    let committer = sink.committer().await.unwrap();
     let own = txn(life, 0);
     committer.fence(&own.client, own.epoch).await.unwrap();
     for txn_id in committer.list_staged(&own.client).await.unwrap() {
@@ -128,7 +129,8 @@ async fn commits_of_killed_writers_are_read_once_and_completely() {
     // Each process may have died between one commit and its report.
     assert!(read.len() <= committed.len() + LIVES as usize, "{} of {}", read.len(), committed.len());
 
-    let (mut invariants, mut from) = (Invariants::default(), Position::new(1));
+    let mut invariants = Invariants::default();
+    let mut from = Position::new(1);
     loop {
         let frames = log.read(from, None, 1 << 20, Duration::ZERO).await.unwrap();
         let Some((last, ..)) = frames.last() else { break };

@@ -30,7 +30,8 @@ async fn closed_port() -> SocketAddr {
 async fn an_attempt_that_fails_goes_to_the_next_url_at_once() {
     let world = World::start().await;
     let bad = CoordinatorProxy::start(world.addr());
-    let (closed, good) = (closed_port().await, world.addr());
+    let closed = closed_port().await;
+    let good = world.addr();
     for fault in [
         NetworkFault::LoseRequest,
         NetworkFault::Silence,

@@ -83,7 +83,8 @@ impl<S: Setup> SinkHarness for Numbers<S> {
 
     async fn fresh(&self) -> Result<Place, HarnessError> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        let (dir, number) = (Directory::Owned(TempDir::new()?), NEXT.fetch_add(1, Ordering::SeqCst));
+        let dir = Directory::Owned(TempDir::new()?);
+        let number = NEXT.fetch_add(1, Ordering::SeqCst);
         Ok(Place { dir, number, server: self.0.server(), broken: Arc::default() })
     }
 

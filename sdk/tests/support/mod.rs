@@ -261,7 +261,10 @@ pub(crate) fn compete_on_every_fence(world: &World, client: ClientName, rounds: 
 
 fn fence_and_prepare(sink: TestSink, coordinator: CoordinatorApi, client: ClientName, rounds: Arc<AtomicU64>) {
     sink.clone().on_fence(move || {
-        let (sink, coordinator, client, rounds) = (sink.clone(), coordinator.clone(), client.clone(), rounds.clone());
+        let sink = sink.clone();
+        let coordinator = coordinator.clone();
+        let client = client.clone();
+        let rounds = rounds.clone();
         Box::pin(async move {
             let round = rounds.fetch_add(1, Ordering::Relaxed);
             assert!(round < 20, "it is looked at without an end");
@@ -276,7 +279,8 @@ fn fence_and_prepare(sink: TestSink, coordinator: CoordinatorApi, client: Client
             let participants = ParticipantSet::try_from(vec![(&client).into()]).unwrap();
             let begin = BeginRequest { epoch, participants, ..Default::default() };
             coordinator.begin(&client, id, &begin).await.unwrap();
-            let (checkpoint_id, payload) = (prepared.checkpoint_id, prepared.payload);
+            let checkpoint_id = prepared.checkpoint_id;
+            let payload = prepared.payload;
             let prepare = PrepareRequest { epoch, checkpoint_id, payload, ..PrepareRequest::default() };
             coordinator.prepare(&client, id, &prepare).await.unwrap();
             fence_and_prepare(sink, coordinator, client, rounds);

@@ -176,7 +176,8 @@ impl SinkCommitter for FileSink {
     }
 
     async fn abort(&self, txn: &TxnContext, handle: Option<&PathBuf>) -> Result<(), SinkError> {
-        let (staged, tombstone) = (self.path("staged", txn), self.path("markers", txn));
+        let staged = self.path("staged", txn);
+        let tombstone = self.path("markers", txn);
         match self.fault {
             Some(Fault::AbortNeedsHandle) if handle.is_none() => return Ok(()),
             Some(Fault::AbortsFromMemory) if !memory().staged.contains_key(&staged) => return Ok(()),

@@ -80,7 +80,8 @@ impl FileSink {
         if self.io == Io::Blocking {
             return operation(path);
         }
-        let (path, lock) = (path.to_owned(), self.lock.clone());
+        let path = path.to_owned();
+        let lock = self.lock.clone();
         tokio::task::spawn_blocking(move || {
             let _lock = lock;
             operation(&path)

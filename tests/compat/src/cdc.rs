@@ -93,7 +93,8 @@ pub(crate) fn save(server: &mut Postgres, path: &Path) {
 pub(crate) fn load(server: &mut Postgres, path: &Path) {
     let data = server.dir().join("data");
     let [saved, installed] = [path, &data].map(|dir| fs::read_to_string(dir.join("PG_VERSION")).unwrap());
-    let (saved, installed) = (saved.trim(), installed.trim());
+    let saved = saved.trim();
+    let installed = installed.trim();
     assert!(
         saved == installed,
         "the fixture needs PostgreSQL {saved}, but {installed} is installed; set PGBIN, or TEST_WITHOUT=postgres{saved}"

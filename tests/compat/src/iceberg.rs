@@ -35,7 +35,8 @@ impl Iceberg {
         for table in dirs.filter(|dir| dir.path().join("metadata").exists()) {
             let mut versions = files(&table.path().join("metadata")).into_iter();
             let newest = versions.rfind(|file| file.to_string_lossy().ends_with(".metadata.json")).unwrap();
-            let (name, location) = (table.file_name().into_string().unwrap(), format!("file://{}", newest.display()));
+            let name = table.file_name().into_string().unwrap();
+            let location = format!("file://{}", newest.display());
             self.post("namespaces/compat/register", json!({"name": name, "metadata-location": location})).await;
         }
     }

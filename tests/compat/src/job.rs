@@ -183,9 +183,11 @@ fn staged_in_postgres(server: &Postgres, job: &str) -> Vec<String> {
 /// Returns the rows that each job has published, in order. Topics are read by `program`, since only the SDK can read them.
 pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, program: &Path) -> Vec<Vec<String>> {
     let mut topics = BTreeMap::new();
-    let (mut outputs, mut tool) = (Vec::new(), None);
+    let mut outputs = Vec::new();
+    let mut tool = None;
     for job in jobs {
-        let (case, Job { name, dir, .. }) = (job.kind(), job);
+        let case = job.kind();
+        let Job { name, dir, .. } = job;
         outputs.push(match (case, server) {
             ("topic" | "nats" | "reset", _) => {
                 let mut print = Command::new(program);

@@ -24,7 +24,8 @@ const ROWS_PER_PHASE: usize = 160;
 /// # Panics
 /// If a job fails or stalls, a row is lost or duplicated, or a coordinator record changes.
 pub async fn rolling_upgrade(release: Release, old: &Programs, new: &Programs) {
-    let (server, dir) = (Etcd::start(3), TempDir::new().unwrap());
+    let server = Etcd::start(3);
+    let dir = TempDir::new().unwrap();
     let (dir, limit_file, responses) = (dir.path(), dir.path().join("limit"), dir.path().join("responses.json"));
     let start = async |programs: &Programs, port: u16| {
         let settings = [etcd::settings(&server), vec![format!("listen=127.0.0.1:{port}")]].concat();

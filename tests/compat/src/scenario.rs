@@ -55,7 +55,8 @@ impl Scenario {
 
     /// Writes the scenario's fixture.
     pub fn save(mut self, programs: &Programs) {
-        let (dir, fixture) = (self.dir.path(), self.release.fixture(self.backend));
+        let dir = self.dir.path();
+        let fixture = self.release.fixture(self.backend);
         self.server.save(&dir.join("server"));
         if let Server::Etcd(server) = &self.server {
             etcd::interrupt_move(server, &programs.ratifyd, dir);
@@ -87,7 +88,8 @@ impl Scenario {
     /// # Panics
     /// If a coordinator record has changed, a row or dead letter is lost or duplicated, or anything stays staged.
     pub async fn resume(&self, programs: &Programs, api: Api) -> usize {
-        let (dir, jobs) = (self.dir.path(), self.jobs());
+        let dir = self.dir.path();
+        let jobs = self.jobs();
         if self.release == Release::First {
             migrate(&programs.ratifyd, &dir.join("data")).await;
         }
@@ -161,7 +163,8 @@ impl Scenario {
             }
             // Only the note beside the input shows that the job had read this file.
             ("restored", _) => {
-                let (file, aside) = (input::last_in_inbox(self.dir.path()), job.dir.join("aside"));
+                let file = input::last_in_inbox(self.dir.path());
+                let aside = job.dir.join("aside");
                 fs::rename(&file, &aside).unwrap();
                 expect_stop(&mut command(), "was restored to an earlier commit").await;
                 fs::rename(&aside, &file).unwrap();

@@ -15,11 +15,13 @@ pub fn root() -> &'static Path {
 /// # Errors
 /// A directory cannot be read.
 pub fn files() -> io::Result<Vec<PathBuf>> {
-    let (mut files, mut directories) = (Vec::new(), vec![PathBuf::new()]);
+    let mut files = Vec::new();
+    let mut directories = vec![PathBuf::new()];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(root().join(&directory))? {
             let entry = entry?;
-            let (name, kind) = (entry.file_name(), entry.file_type()?);
+            let name = entry.file_name();
+            let kind = entry.file_type()?;
             // Cargo tags a target directory of any name.
             let is_generated = name == "target" || name == "node_modules" || entry.path().join("CACHEDIR.TAG").exists();
             if is_generated || name.as_encoded_bytes().starts_with(b".") {

@@ -19,7 +19,8 @@ impl Segment {
     /// For a System V segment, the column of the inode holds its id.
     fn parse(mapping: &str) -> Option<Self> {
         let mut columns = mapping.split_whitespace().skip(4);
-        let (inode, path) = (columns.next()?, columns.next()?);
+        let inode = columns.next()?;
+        let path = columns.next()?;
         if path.starts_with("/SYSV") {
             Some(Self::SystemV { id: inode.to_owned() })
         } else {

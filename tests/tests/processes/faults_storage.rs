@@ -385,7 +385,8 @@ fn prepare_on(mut connection: &TcpStream, c: &Session, n: u64, payload: &str) ->
     let body = json!({"epoch": c.epoch, "payload": payload}).to_string();
     let head = format!("POST {}/prepare HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}", c.path(n), body.len());
     connection.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
-    let (mut reader, mut head) = (BufReader::new(connection), String::new());
+    let mut reader = BufReader::new(connection);
+    let mut head = String::new();
     while reader.read_line(&mut head)? > "\r\n".len() {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     reader.read_exact(&mut vec![0; length.unwrap_or(0)])?;

@@ -20,7 +20,8 @@ async fn assert_all_finished(coordinator: &TestCoordinator) {
 #[tokio::test]
 async fn a_job_writes_each_record_once() -> Test {
     for (is_direct, has_disk) in [(false, false), (false, true), (true, false), (true, true)] {
-        let (coordinator, sink) = (TestCoordinator::start().await, MemorySink::new().direct_commit(is_direct));
+        let coordinator = TestCoordinator::start().await;
+        let sink = MemorySink::new().direct_commit(is_direct);
         inject_all(&coordinator, &[Open, Begin, Commit, Finish]);
         let job = Job::named("orders").source(MemorySource::new(0..6)).sink(sink.clone()).checkpoint_records(2);
         let job = if has_disk { job.state_dir(coordinator.pending_dir()) } else { job };
@@ -33,7 +34,8 @@ async fn a_job_writes_each_record_once() -> Test {
 
 #[tokio::test]
 async fn an_own_loop_writes_each_record_once() -> Test {
-    let (coordinator, output) = (TestCoordinator::start().await, MemorySink::new());
+    let coordinator = TestCoordinator::start().await;
+    let output = MemorySink::new();
     inject_all(&coordinator, &[Open, Begin, Commit, Finish]);
     let mut sink = JobSink::named("orders", output.clone()).coordinator_api(coordinator.api()).open().await?;
     sink.write("a").await?;
@@ -46,7 +48,8 @@ async fn an_own_loop_writes_each_record_once() -> Test {
 
 #[tokio::test]
 async fn an_engine_writes_each_record_once_and_waits_for_a_stopped_coordinator() -> Test {
-    let (coordinator, output) = (TestCoordinator::start().await, MemorySink::new());
+    let coordinator = TestCoordinator::start().await;
+    let output = MemorySink::new();
     inject_all(&coordinator, &[Open, Begin, Prepare, Commit, Finish]);
     let builder = EngineSinkBuilder::new(output.clone(), coordinator.api()).first_start(true);
     let mut sink = builder.open("orders".parse()?, None, []).await?;

@@ -89,7 +89,8 @@ async fn tasks_commit_concurrently() -> Test {
 
 #[tokio::test]
 async fn a_second_url_takes_over() -> Test {
-    let (down, coordinator) = (TestCoordinator::start().await, TestCoordinator::start().await);
+    let down = TestCoordinator::start().await;
+    let coordinator = TestCoordinator::start().await;
     down.stop().await;
     let client =
         coordinator.client("orders").coordinator(format!("{},{}", down.url(), coordinator.url())).open().await?;

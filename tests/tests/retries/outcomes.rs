@@ -11,7 +11,8 @@ use super::*;
 #[tokio::test]
 async fn open_is_decided_by_the_first_call() -> Test {
     let (_coordinator, client) = start().await;
-    let (first, second) = (client.begin().await?, client.begin().await?);
+    let first = client.begin().await?;
+    let second = client.begin().await?;
     assert_eq!(client.outcome(first.id()).await?, TxnOutcome::Undecided);
     assert_eq!(client.outcome(first.commit("a").await?.id()).await?, TxnOutcome::Committed);
     assert_eq!(client.outcome(second.abort().await?.id()).await?, TxnOutcome::Aborted);
@@ -22,7 +23,8 @@ async fn open_is_decided_by_the_first_call() -> Test {
 async fn prepared_is_decided_by_the_next_process() -> Test {
     let (coordinator, client) = start().await;
     let fenced = client.begin().await?.prepare_bytes([0, 255]).await?;
-    let (id, next) = (fenced.id(), open(&coordinator).await);
+    let id = fenced.id();
+    let next = open(&coordinator).await;
     assert!(matches!(fenced.commit().await, Err(TxnError::Fenced { .. })));
     assert_eq!(next.retry_commit(id).await?.payload_bytes(), [0, 255]);
     Ok(())

@@ -74,11 +74,13 @@ async fn store_rolled_back_to_a_snapshot_is_detected() -> Test {
 #[tokio::test]
 async fn a_commit_after_a_restored_backup_is_never_repeated_or_reported_as_aborted() -> Test {
     let dir = tempfile::tempdir()?;
-    let (store, backup) = (dir.path().join("store"), dir.path().join("backup"));
+    let store = dir.path().join("store");
+    let backup = dir.path().join("backup");
     let coordinator = TestCoordinator::start_with(|config| config.data_dir = store.clone()).await;
     let client = open(&coordinator).await;
     client.begin().await?.commit("kept").await?.finish().await?;
-    let (kept, txn) = (client.last_commit().unwrap().id(), client.begin().await?);
+    let kept = client.last_commit().unwrap().id();
+    let txn = client.begin().await?;
     coordinator.api().backup_to(&backup).await?;
     let id = txn.commit("a").await?.id();
     let standby = || on_host(&coordinator, "standby").standby(true).standby_timeout(std::time::Duration::from_secs(2));

@@ -126,7 +126,8 @@ impl Step<'_> {
     fn check_client_capacity(&self, name: &ClientName) -> Result<(), Rejection> {
         self.check_store_space(name)?;
         if !self.state().has_memory_for_client() {
-            let (total, max) = (self.state().process_memory_bytes(), self.state().max_memory_bytes());
+            let total = self.state().process_memory_bytes();
+            let max = self.state().max_memory_bytes();
             let detail = format!(
                 "transactions and payloads use {total} of {max} bytes (max_transaction_bytes), and the rest is \
                  reserved for existing clients; raise the limit or remove unused clients with `ratify forget`"

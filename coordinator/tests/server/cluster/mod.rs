@@ -343,7 +343,8 @@ fn only_a_member_can_skip_the_rate_limit_by_forwarding() {
         let entry = ratified_coordinator::issue_token(&name.parse().unwrap(), &dir.path().join(name)).unwrap();
         (entry, fs::read_to_string(dir.path().join(name)).unwrap().trim().to_owned())
     };
-    let ((free_entry, free), (limited_entry, limited)) = (issue("free"), issue("c"));
+    let (free_entry, free) = issue("free");
+    let (limited_entry, limited) = issue("c");
     let entries = format!("{free_entry}{limited_entry}requests_per_second = {PER_SECOND}\n");
     fs::write(dir.path().join("tokens.toml"), entries).unwrap();
     let start = |index| Node::start_with(dir.path(), index, &etcd, &["partitions=1", "token_file=tokens.toml"]);

@@ -35,7 +35,8 @@ impl FromStr for ColumnType {
         let name = text.to_lowercase().replace(' ', "");
         let decimal = || {
             let (precision, scale) = name.strip_prefix("decimal(")?.strip_suffix(')')?.split_once(',')?;
-            let (precision, scale) = (precision.parse().ok()?, scale.parse().ok()?);
+            let precision = precision.parse().ok()?;
+            let scale = scale.parse().ok()?;
             ((1..=38).contains(&precision) && scale <= precision).then_some(Self::Decimal(precision, scale))
         };
         serde_json::from_value(name.as_str().into()).ok().or_else(decimal).ok_or_else(|| {

@@ -88,11 +88,13 @@ fn letter(letter: DeadLetter) -> Outcome {
 
 /// Reads one row at a time, and converts it as the Parquet sink does.
 async fn by_rows<T: Serialize + Send + 'static>(mut source: FileSource<T>) -> Vec<(Outcome, FilePosition)> {
-    let (mut found, schema) = (Vec::new(), schema());
+    let mut found = Vec::new();
+    let schema = schema();
     source.seek(None).await.unwrap();
     while let Read::Records(mut records) = source.read(1).await.unwrap() {
         let record = records.pop().unwrap();
-        let (line, content) = (record.line(), String::from_utf8_lossy(record.content()).into_owned());
+        let line = record.line();
+        let content = String::from_utf8_lossy(record.content()).into_owned();
         let convert = |row| to_record_batch(&schema, &[row]).map_err(|cause| (line, content, cause.to_string()));
         found.push((record.into_value().map_or_else(letter, convert), source.position()));
     }
@@ -107,7 +109,8 @@ async fn check_from(
     reads: &[usize],
 ) -> usize {
     source.seek(first.checked_sub(1).map(|last| &expected[last].1)).await.unwrap();
-    let (mut next, mut largest) = (first, 0);
+    let mut next = first;
+    let mut largest = 0;
     for max_records in reads {
         let Read::Records(records) = source.read(*max_records).await.unwrap() else {
             assert_eq!(next, expected.len());
@@ -126,7 +129,8 @@ async fn check_from(
                     next + row
                 );
             }
-            (next, largest) = (next + rows, largest.max(rows));
+            next = next + rows;
+            largest = largest.max(rows);
         }
         assert_eq!(source.position(), expected[next - 1].1);
     }
@@ -137,7 +141,8 @@ async fn check_everywhere(expected: &[(Outcome, FilePosition)], open: impl Fn() 
     let letters = expected.iter().filter(|(outcome, _)| outcome.is_err()).count();
     assert!((2..expected.len()).contains(&letters), "{letters} of {}", expected.len());
     for first in 0..=expected.len() {
-        let (mut source, is_split) = (open(), first % 4 == 3);
+        let mut source = open();
+        let is_split = first % 4 == 3;
         source.split_records(is_split);
         let largest = check_from(&mut source, expected, first, &[1, 3, 1000, 1000]).await;
         assert!(!is_split || largest <= 1);
@@ -161,7 +166,8 @@ async fn blocks_that_are_converted_in_parallel_keep_their_order() {
     let expected = by_rows::<Sale>(CsvSource::new(file.path()).into()).await;
     let largest = check_from(&mut CsvSource::new(file.path()).batches(schema()), &expected, 0, &[100; 100]).await;
     assert!(largest > 1000, "{largest}");
-    let (mut rows, mut lines) = (FileSource::from(CsvSource::<Sale>::new(file.path())), Vec::new());
+    let mut rows = FileSource::from(CsvSource::<Sale>::new(file.path()));
+    let mut lines = Vec::new();
     rows.seek(None).await.unwrap();
     while let Read::Records(records) = rows.read(5000).await.unwrap() {
         lines.extend(records.iter().map(|record| record.line()));
@@ -172,7 +178,8 @@ async fn blocks_that_are_converted_in_parallel_keep_their_order() {
 
 #[tokio::test]
 async fn json_batches_equal_rows_from_every_position() {
-    let (file, mut random) = (tempfile::NamedTempFile::new().unwrap(), StdRng::seed_from_u64(7));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut random = StdRng::seed_from_u64(7);
     let changes = [
         ("id", json!(1.5)),
         ("id", json!("7")),

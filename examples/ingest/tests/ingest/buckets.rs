@@ -72,7 +72,8 @@ pub(crate) fn send(server: SocketAddr, method: &str, key: &str, body: impl Into<
 }
 
 pub(crate) fn command_at(dir: &TempDir, server: SocketAddr, args: &str) -> Command {
-    let (mut command, endpoint) = (command(dir, args), format!("http://{server}"));
+    let mut command = command(dir, args);
+    let endpoint = format!("http://{server}");
     command.env_clear().envs([("AWS_ENDPOINT", &endpoint), ("AWS_METADATA_ENDPOINT", &endpoint)]);
     command.envs([("AWS_ACCESS_KEY_ID", "job"), ("AWS_SECRET_ACCESS_KEY", "secret")]);
     command
@@ -88,8 +89,11 @@ fn a_killed_job_loads_what_a_busy_producer_has_uploaded() {
     let mut site = Site::new();
     for seed in seeds(1) {
         site.dir = tempdir().unwrap();
-        let (mut random, mut objects) = (StdRng::seed_from_u64(seed), BTreeMap::<String, std::ops::Range<u64>>::new());
-        let (args, mut written, mut loaded) = (format!("s3://data/{seed}/**/*.csv out"), 1, 0);
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut objects = BTreeMap::<String, std::ops::Range<u64>>::new();
+        let args = format!("s3://data/{seed}/**/*.csv out");
+        let mut written = 1;
+        let mut loaded = 0;
         site.send("PUT", &format!("{seed}/first.csv"), rows(0..1));
         for round in 0..9 {
             let mut job = site.command(&args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
@@ -154,7 +158,8 @@ fn compressed_objects_dead_letters_commands_and_replaced_objects() {
     site.send("PUT", "json/a[1].json", "[{\"id\": 1},\n{\"id\": 2}]");
     site.send("PUT", "parquet/a.parquet", crate::parquet_input::encode(1..3));
     for input in ["json/a[1].json"].into_iter().chain(cfg!(feature = "parquet").then_some("parquet/*.parquet")) {
-        let (args, prefix) = (format!("s3://data/{input} s3://data/out/{}", &input[..4]), &input[..4]);
+        let args = format!("s3://data/{input} s3://data/out/{}", &input[..4]);
+        let prefix = &input[..4];
         assert!(
             site.ingest(&args).unwrap().contains("2 written")
                 && site.ingest(&args).unwrap().contains(": 0 records read")
@@ -182,7 +187,8 @@ fn setup_errors_name_their_remedy_and_throttling_and_outages_lose_nothing() {
         assert!(error.as_ref().is_err_and(|error| error.contains(remedy)), "{remedy}: {error:?}");
     }
     // The outage outlasts the client's own retries.
-    let (requests, failures) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let requests = AtomicUsize::new(0);
+    let failures = AtomicUsize::new(0);
     let unreliable = site.proxy(move |request| {
         let is_down = request.path.ends_with("/7.csv") && failures.fetch_add(1, Ordering::SeqCst) < 7;
         match requests.fetch_add(1, Ordering::SeqCst) % 5 {
@@ -197,7 +203,8 @@ fn setup_errors_name_their_remedy_and_throttling_and_outages_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_following_job_downloads_each_object_once_and_a_restart_downloads_none() {
-    let (site, downloads) = (Site::new(), Arc::new(AtomicUsize::new(0)));
+    let site = Site::new();
+    let downloads = Arc::new(AtomicUsize::new(0));
     let counted = downloads.clone();
     let proxy = site.proxy(move |request| {
         counted.fetch_add(usize::from(request.path.starts_with("/data/logs/")), Ordering::SeqCst);
@@ -211,7 +218,8 @@ async fn a_following_job_downloads_each_object_once_and_a_restart_downloads_none
         job.sink(FileSink::json(site.dir.path().join("out"))).state_dir(site.dir.path().join("state"))
     };
     let running = job(true).stop_on_signals(false).checkpoint_interval(Duration::from_millis(20));
-    let (stop, running) = (running.stop_handle(), tokio::spawn(running.run()));
+    let stop = running.stop_handle();
+    let running = tokio::spawn(running.run());
     for (count, name) in (1..).zip(["c", "b", "a"]) {
         site.send("PUT", &format!("logs/{name}"), name);
         while output(&site.dir).lines().count() < count && !running.is_finished() {
@@ -266,7 +274,8 @@ async fn a_changed_glob_reads_each_key_once() {
 
 #[test]
 fn keys_with_repeated_slashes_are_read_once() {
-    let (server, dir) = (Moto::start(), tempdir().unwrap());
+    let server = Moto::start();
+    let dir = tempdir().unwrap();
     server.make_bucket("data");
     for (id, key) in (0..).zip(["in//a.csv", "in//b.csv", "in/a.csv", "in//deep/c.csv", "in/deep//d.csv"]) {
         send(server.address(), "PUT", key, rows(id..id + 1));
@@ -308,7 +317,8 @@ fn a_matching_key_that_cannot_be_downloaded_is_a_bad_file() {
 
 #[test]
 fn a_key_with_a_leading_slash_is_not_taken_for_its_plain_twin() {
-    let (server, dir) = (Moto::start(), tempdir().unwrap());
+    let server = Moto::start();
+    let dir = tempdir().unwrap();
     server.make_bucket("data");
     let ingest = |args: &str| run(&mut command_at(&dir, server.address(), args));
     send(server.address(), "PUT", "/a.csv", rows(0..1));

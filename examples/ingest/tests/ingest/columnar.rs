@@ -160,7 +160,8 @@ mod postgres {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn every_type_of_a_parquet_file_reaches_its_column() {
-        let (server, dir) = (Postgres::start(), input("unused", ""));
+        let server = Postgres::start();
+        let dir = input("unused", "");
         let select = "SELECT 1::utinyint a, 0.1::float b, -12.30::decimal(9, 2) c, '1969-12-31 23:59:59.25+02'::timestamptz d, \
              '2024-02-29'::date e, '13:04:05.5'::time f, 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'::uuid g, '\\x00\\xff'::blob h, \
              [1, NULL, 3] i, {'k': 'v'} j, '{\"x\": 1}' k, NULL::text l, 'tab' || chr(9) m, 'nan'::double n";

@@ -80,7 +80,8 @@ impl Producer {
 
     /// `loaded` is the number of rows that a complete run has committed.
     fn step(&mut self, random: &mut StdRng, loaded: u64) {
-        let (name, count) = (format!("{}.csv", random.random_range(0..4)), random.random_range(1..300));
+        let name = format!("{}.csv", random.random_range(0..4));
+        let count = random.random_range(1..300);
         let is_free =
             !self.files.keys().chain(self.paused.iter().map(|(name, _)| name)).any(|taken| taken.starts_with(&name));
         let finished = self.files.iter().find(|(_, last)| **last < loaded).map(|(name, _)| name.clone());
@@ -103,7 +104,8 @@ impl Producer {
                 self.files.remove(&name);
             }
             (4, Some(name)) if !name.ends_with(".gz") => {
-                let (last, moved) = (self.files.remove(&name).unwrap(), format!("moved-{}-{name}", self.rows));
+                let last = self.files.remove(&name).unwrap();
+                let moved = format!("moved-{}-{name}", self.rows);
                 self.rename(&name, &moved);
                 self.files.insert(moved, last);
             }
@@ -164,7 +166,9 @@ async fn an_interrupted_job_loads_the_parquet_files_of_a_busy_producer() {
 #[test]
 fn a_killed_job_loads_what_a_busy_producer_has_written() {
     for seed in seeds(1) {
-        let (dir, mut random, mut loaded) = (tempdir().unwrap(), StdRng::seed_from_u64(seed), 0);
+        let dir = tempdir().unwrap();
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut loaded = 0;
         let mut producer = Producer::new(&dir, false);
         for round in 0..12 {
             // A run that finishes before its kill does not count, and the next one gets less time.

@@ -146,7 +146,8 @@ fn a_folder_that_is_moved_or_copied_continues() {
 
 #[test]
 fn json_descriptions_neither_outvote_the_data_nor_become_rows() {
-    let (csv, json) = ("note,id\nx,1\n", "{\"note\":\"x\",\"id\":\"1\"}\n");
+    let csv = "note,id\nx,1\n";
+    let json = "{\"note\":\"x\",\"id\":\"1\"}\n";
     for (name, data) in [("orders.csv", csv), ("orders.txt", csv), ("orders.jsonl", json), ("orders.json", json)] {
         let dir = tempdir().unwrap();
         put(&dir, &format!("in/{name}"), data);

@@ -25,9 +25,11 @@ struct Measure {
 async fn numbers_reach_tables_files_and_state_unchanged() {
     let events =
         [-1, 9_007_199_254_740_993_i64].map(|id| json!({"id": id, "ratio": 0.5, "body": {"z": 1.5, "a": [id]}}));
-    let (dir, server) = (input("in", ""), Postgres::start());
+    let dir = input("in", "");
+    let server = Postgres::start();
     server.sql("CREATE TABLE typed (id bigint, ratio float8, body jsonb); CREATE TABLE untyped (LIKE typed)");
-    let (database, path) = (Database::new(&server.url()).unwrap(), |name| dir.path().join(name));
+    let database = Database::new(&server.url()).unwrap();
+    let path = |name| dir.path().join(name);
     let values = || JsonLinesSource::<Value>::new(path("in"));
     for count in 1..=2 {
         fs::write(path("in"), String::from_iter(events[..count].iter().map(|event| format!("{event}\n")))).unwrap();

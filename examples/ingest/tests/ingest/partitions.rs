@@ -80,7 +80,8 @@ async fn structs_become_partitioned_parquet() {
 
 #[tokio::test]
 async fn arrow_batches_are_split_by_partition_and_existing_output_is_detected() {
-    let (dir, schema) = (tempdir().unwrap(), arrow::schema_of::<Visit>().unwrap());
+    let dir = tempdir().unwrap();
+    let schema = arrow::schema_of::<Visit>().unwrap();
     let reordered = |rows: &[Visit]| arrow::to_record_batch(&schema, rows).unwrap().project(&[1, 0]).unwrap();
     let run = |state| {
         let format = Parquet::batches(schema.clone()).omit_columns(&["page"]);

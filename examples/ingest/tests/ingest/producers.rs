@@ -47,7 +47,8 @@ fn sparks_folders_and_quotes_arrive_and_redrive_keeps_them() {
     let letters = content(&dir.path().join("out/_rejected"), "txt");
     put(&dir, "fixed", &letters.replace(r#""bad""#, r#""2,x""#).replace(r#""{bad""#, r#""{}""#));
     ingest(&dir, &format!("{args} redrive fixed --yes")).unwrap();
-    let (csv, json) = ("in/day=2026-03-01/part-0.csv", "in/day=2026-03-02/part-0.json");
+    let csv = "in/day=2026-03-01/part-0.csv";
+    let json = "in/day=2026-03-02/part-0.json";
     let mut found = rows(&dir);
     found.as_array_mut().unwrap().sort_by_key(|row| row["id"].to_string());
     let expected = json!([

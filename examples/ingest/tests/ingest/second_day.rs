@@ -153,7 +153,8 @@ fn a_column_in_another_case_stops_the_run_until_it_is_renamed() {
 
 #[test]
 fn a_restore_of_the_output_stops_a_run_whose_input_is_gone() {
-    let (dir, args) = (inbox("1.csv", "id\n1\n"), "in out --state-in-destination");
+    let dir = inbox("1.csv", "id\n1\n");
+    let args = "in out --state-in-destination";
     let shell = |script| run(Command::new("sh").current_dir(&dir).args(["-c", script])).unwrap();
     ingest(&dir, args).unwrap();
     shell("cp -a out backup");

@@ -22,12 +22,14 @@ macro_rules! sources {
         #[tokio::test(flavor = "multi_thread")]
         async fn $test() {
             let dir = input("a.csv", "id\n1\n");
-            let (path, out) = (dir.path().join($path), dir.path().join("out"));
+            let path = dir.path().join($path);
+            let out = dir.path().join("out");
             let healthy = Job::named("orders").source($source(CsvSource::<Order>::new(&path).follow(true)));
             let healthy = healthy.sink(FileSink::json(&out)).state_in_destination().durable_dir(&out);
             let (sender, mut rows) = tokio::sync::watch::channel(0);
             let healthy = healthy.checkpoint_records(1).on_progress(move |progress| sender.send_modify(|rows| *rows = progress.commits));
-            let (stop, running) = (healthy.stop_handle(), tokio::spawn(healthy.run()));
+            let stop = healthy.stop_handle();
+            let running = tokio::spawn(healthy.run());
             rows.wait_for(|rows| *rows == 1).await.unwrap();
 
             let wider = Job::named("orders").source($source(CsvSource::<Wider>::new(&path))).sink(FileSink::json(&out));

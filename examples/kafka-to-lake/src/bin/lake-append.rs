@@ -69,7 +69,8 @@ async fn append(sink: LakeSink<impl TableFormat, RecordBatch>, args: &Args) -> R
         .first_start(true)
         .open(args.client.parse()?)
         .await?;
-    let (mut rows, mut committed) = (0, 0);
+    let mut rows = 0;
+    let mut committed = 0;
     for batch in batches {
         let batch = batch?;
         rows += batch.num_rows();

@@ -162,14 +162,18 @@ impl Run {
             random.random_bool(0.6)
         );
         server.sql(&format!("{}{publication}; CREATE DATABASE target", include_str!("generated.sql")));
-        let (source, target) = (server.url(), server.url().replace("/postgres?", "/target?"));
+        let source = server.url();
+        let target = server.url().replace("/postgres?", "/target?");
         let flags = [&["--follow-schema", "--follow-drops"][..], &[], &["--follow-schema"]][(seed % 3) as usize];
         if flags.is_empty() {
             server.sql(&format!("\\connect target\n{}", server.schema()));
         }
         let arguments = [source.as_str(), &target, "pub"].iter().chain(flags).map(|&text| text.to_owned()).collect();
-        let (source, target, dir) = (connect(&source).await, connect(&target).await, tempfile::tempdir().unwrap());
-        let (states, history) = (Vec::new(), vec![publication.clone()]);
+        let source = connect(&source).await;
+        let target = connect(&target).await;
+        let dir = tempfile::tempdir().unwrap();
+        let states = Vec::new();
+        let history = vec![publication.clone()];
         Self {
             random,
             server,
@@ -192,9 +196,12 @@ impl Run {
     }
 
     fn expand(&mut self, template: &str) -> String {
-        let (part, number) = (self.random.random_range(0..4), self.random.random_range(1..37));
+        let part = self.random.random_range(0..4);
+        let number = self.random.random_range(1..37);
         let mut sql = template.replace("$TRACE", TRACE).replace("$PUBLICATION", &self.publication);
-        let (plain, columns, labels) = (["a", "b", "c"], ["x", "y", "z", "w"], ["calm", "glad", "sad", "mad"]);
+        let plain = ["a", "b", "c"];
+        let columns = ["x", "y", "z", "w"];
+        let labels = ["calm", "glad", "sad", "mad"];
         let kinds = ["int", "bigint", "numeric", "varchar(20)", "text", "mood", "mood[]", "pair"];
         for (name, choices) in [
             ("$BOOL", &["true", "false"][..]),
@@ -303,7 +310,8 @@ impl Run {
     async fn catch_up(&mut self) {
         self.signal("-CONT");
         assert!(self.write("UPDATE clock SET n = n + 1").await);
-        let (started, first) = (Instant::now(), self.history.len());
+        let started = Instant::now();
+        let first = self.history.len();
         loop {
             self.keep_running();
             if self.read().await == Some(self.states.len() - 1) {

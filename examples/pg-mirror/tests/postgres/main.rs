@@ -18,7 +18,8 @@ use tempfile::TempDir;
 
 #[test]
 fn one_command_line_starts_and_resumes_each_program() {
-    let (source, target) = (Postgres::start_with(&[("wal_level", "logical")]), Postgres::start());
+    let source = Postgres::start_with(&[("wal_level", "logical")]);
+    let target = Postgres::start();
     source.sql("CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION status FOR TABLE t");
     target.sql(&source.schema());
     let dir = tempfile::tempdir().unwrap();
@@ -192,14 +193,16 @@ fn a_verification_that_waits_for_an_open_transaction_does_not_hold_up_the_mirror
     let target = Postgres::start_with(&[("fsync", "off")]);
     target.sql(TABLE);
     let mirror = Mirror::new(target.url());
-    let (_job, source) = (mirror.start(), mirror.source.url());
+    let _job = mirror.start();
+    let source = mirror.source.url();
     until(|| ids(&target) == "{1}");
     let batch = "BEGIN; CREATE TABLE open (); SELECT pg_sleep(600)";
     let _batch = Running(Postgres::program("psql").args(["-Xq", "-d", &source, "-c", batch]).spawn().unwrap());
     let sleeping = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     until(|| mirror.source.sql(&format!("SELECT count(*) {sleeping}")) == "1");
     let verify = || Running(Command::new(MIRROR).args([&source, &target.url(), "p", "verify"]).spawn().unwrap());
-    let (interrupted, mut waiting) = (verify(), verify());
+    let interrupted = verify();
+    let mut waiting = verify();
     until(|| fs::read_to_string(mirror.dir.path().join("log")).unwrap().contains("waits for an open transaction"));
     drop(interrupted);
     mirror.source.sql("INSERT INTO t VALUES (2)");

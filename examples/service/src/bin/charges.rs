@@ -21,7 +21,8 @@ async fn charge(request: reqwest::RequestBuilder, order: Order) -> Result<Receip
     // The key depends only on the record, so every retry and every restart repeats it.
     let request = request.header("Idempotency-Key", format!("order-{}", order.id)).json(&order);
     let response = request.timeout(Duration::from_secs(30)).send().await.map_err(Cause::temporary)?;
-    let (status, body) = (response.status().as_u16(), response.text().await.map_err(Cause::temporary)?);
+    let status = response.status().as_u16();
+    let body = response.text().await.map_err(Cause::temporary)?;
     match status {
         200..300 => Ok(Receipt { order_id: order.id, charge_id: body }),
         402 | 422 => Err(Cause::invalid_record(body).into()),
@@ -33,7 +34,8 @@ async fn charge(request: reqwest::RequestBuilder, order: Order) -> Result<Receip
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
     ratified::install_tls_provider();
-    let (http, url) = (reqwest::Client::new(), env::var("CHARGES_URL")?);
+    let http = reqwest::Client::new();
+    let url = env::var("CHARGES_URL")?;
     let database = Database::new(&env::var("DATABASE_URL")?)?;
     let job = Job::named("charges")
         .source(JsonLinesSource::<Order>::new("orders.jsonl"))

@@ -62,7 +62,8 @@ fn serve(stream: TcpStream, chain: &Mutex<Chain>) -> Option<()> {
         let mut chain = chain.lock().ok().filter(|chain| chain.cuts == cuts)?;
         while let Some((next, events)) = chain.after(cursor) {
             socket.send(json!({"cursor": next.to_string(), "events": events}).to_string().into()).ok()?;
-            (cursor, chain.sent) = (next, next);
+            cursor = next;
+            chain.sent = next;
         }
     }
 }

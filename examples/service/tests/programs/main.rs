@@ -131,7 +131,8 @@ impl Api {
 
 #[test]
 fn two_replicas_stay_exact_under_kills_rate_limits_and_a_database_restart() {
-    let (mut database, api) = (database(), Api::start(true, 0));
+    let mut database = database();
+    let api = Api::start(true, 0);
     api.first_deploy(&database);
     let mut replicas = [api.replica(&database), api.replica(&database)];
     for round in 0..6 {
@@ -160,7 +161,8 @@ fn two_replicas_stay_exact_under_kills_rate_limits_and_a_database_restart() {
 #[test]
 fn slow_a_load_requests_each_page_once_and_its_memory_does_not_grow() {
     let [small, large] = [2000, 20_000].map(|pages| {
-        let (database, api) = (database(), Api::start(false, 2000));
+        let database = database();
+        let api = Api::start(false, 2000);
         api.first_deploy(&database);
         api.publish(pages);
         let (process, _) = api.replica(&database);
@@ -177,7 +179,8 @@ fn slow_a_load_requests_each_page_once_and_its_memory_does_not_grow() {
 #[test]
 fn each_order_is_charged_once_under_kills_and_a_declined_one_is_a_dead_letter() {
     const ORDERS: usize = 600;
-    let (database, dir) = (database(), tempfile::tempdir().unwrap());
+    let database = database();
+    let dir = tempfile::tempdir().unwrap();
     let orders = (0..ORDERS).map(|id| format!("{}\n", json!({"id": id, "cents": id % 100})));
     fs::write(dir.path().join("orders.jsonl"), String::from_iter(orders)).unwrap();
     // The number of requests, and the order of each key.
@@ -185,7 +188,8 @@ fn each_order_is_charged_once_under_kills_and_a_declined_one_is_a_dead_letter() 
     let state = seen.clone();
     let api = HttpProxy::start(move |request| {
         thread::sleep(Duration::from_millis(10));
-        let (order, key) = (serde_json::from_slice::<Value>(&request.body)?, &request.headers["idempotency-key"]);
+        let order = serde_json::from_slice::<Value>(&request.body)?;
+        let key = &request.headers["idempotency-key"];
         let (requests, charges) = &mut *state.lock().unwrap();
         *requests += 1;
         if order["cents"] == 0 {

@@ -103,7 +103,8 @@ impl Buffered {
 
     /// Freezes the first commit. The receiver reports that, and the sender wakes it.
     pub(crate) fn freezing(self) -> (Self, oneshot::Receiver<()>, oneshot::Sender<()>) {
-        let ((frozen, is_frozen), (waker, wake)) = (oneshot::channel(), oneshot::channel());
+        let (frozen, is_frozen) = oneshot::channel();
+        let (waker, wake) = oneshot::channel();
         (self.with(Event::Freeze { frozen, wake }), is_frozen, waker)
     }
 
@@ -162,7 +163,8 @@ impl DirectSink for Buffered {
                 self.apply(&rows, None).await
             }
             Some(Fault::IgnoresPrevious) => {
-                let (stored, mut blind) = (self.marker(marker.key).await?, marker);
+                let stored = self.marker(marker.key).await?;
+                let mut blind = marker;
                 blind.previous = marker.previous.and(stored.as_deref());
                 self.apply(&rows, Some(blind)).await
             }

@@ -83,7 +83,8 @@ impl DirectSink for Evicting {
 
 #[tokio::test]
 async fn evict_lets_a_successor_take_over_from_a_frozen_owner() {
-    let (db, server) = (Database::new(), Arc::new(Server::default()));
+    let db = Database::new();
+    let server = Arc::new(Server::default());
     let (_coordinator, api) = db.coordinator().await;
     let run = |freezes| {
         let sink = Direct::new(Evicting { inner: db.sink("numbers"), server: server.clone(), freezes });

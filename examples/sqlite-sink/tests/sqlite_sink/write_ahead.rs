@@ -55,7 +55,8 @@ async fn of_two_processes_that_apply_at_once_one_wins() {
     for table in ["numbers", "keys"] {
         let db = Database::new();
         let (sink, is_frozen, waker) = db.buffered(table).freezing();
-        let (slow, fast) = (spooled(&db, sink), spooled(&db, db.sink(table)));
+        let slow = spooled(&db, sink);
+        let fast = spooled(&db, db.sink(table));
         let (txn, handle) = (txn(1), stage(&slow, &txn(1), vec![1, 2]).await.unwrap());
         let overtake = async {
             is_frozen.await.unwrap();
@@ -131,7 +132,8 @@ async fn a_record_that_json_would_change_is_rejected_before_the_decision() {
 
 #[tokio::test]
 async fn a_spool_is_not_applied_to_another_destination() {
-    let (db, other) = (Database::new(), Database::new());
+    let db = Database::new();
+    let other = Database::new();
     let handle = stage(&spooled(&db, db.sink("numbers")), &txn(1), vec![1]).await.unwrap();
     let error = commit(&spooled(&db, other.sink("numbers")), &txn(1), &handle).await.unwrap_err();
     assert!(error.to_string().contains("staged for another destination"), "{error}");
@@ -197,7 +199,8 @@ async fn an_engine_commits_its_snapshot_after_a_crash() {
     let (_coordinator, api) = db.coordinator().await;
     let builder = || EngineSinkBuilder::new(spooled(&db, db.sink("numbers")), api.clone());
     let mut sink = builder().first_start(true).open("engine".parse().unwrap(), None, []).await.unwrap();
-    let (first, second) = (CheckpointId::new(1), CheckpointId::new(2));
+    let first = CheckpointId::new(1);
+    let second = CheckpointId::new(2);
     sink.write(1).await.unwrap();
     let snapshot = sink.pre_commit(Barrier::checkpoint(first)).await.unwrap();
     sink.write(2).await.unwrap();

@@ -179,7 +179,8 @@ fn the_default_of_a_document_is_its_text() {
     struct Row {
         doc: String,
     }
-    let (json, old) = (debezium("string", "data.Json"), record(json!([])));
+    let json = debezium("string", "data.Json");
+    let old = record(json!([]));
     for kind in [json.clone(), json!([json, "null"])] {
         for text in [r#""5""#, "5", "null", "{}", ""] {
             let new = record(json!([{"name": "doc", "type": kind, "default": text}]));

@@ -100,7 +100,8 @@ fn a_type_reads_every_schema_that_has_its_fields() {
 
 #[test]
 fn a_value_that_would_change_is_invalid() {
-    let (long, double) = (json!("long"), json!("double"));
+    let long = json!("long");
+    let double = json!("double");
     assert!(is_invalid(convert::<i32>(&long, 1_i64 << 31)) && is_invalid(convert::<u64>(&long, -1)));
     assert!(is_invalid(convert::<f32>(&double, 1e39)) && is_invalid(convert::<f32>(&double, 1e-60)));
     assert!(is_invalid(convert::<i64>(&decimal(None), "1.5")));
@@ -274,9 +275,11 @@ fn chain() -> Schema {
 
 #[test]
 fn an_untyped_value_takes_a_branch_only_if_no_other_fits_as_well() {
-    let (id, note) = (json!({"name": "id", "type": "long"}), json!({"name": "note", "type": "string", "default": ""}));
+    let id = json!({"name": "id", "type": "long"});
+    let note = json!({"name": "note", "type": "string", "default": ""});
     let named = |name: &str, fields: Value| json!({"type": "record", "name": name, "fields": fields});
-    let (created, deleted) = (named("Created", json!([id, note])), named("Deleted", json!([id])));
+    let created = named("Created", json!([id, note]));
+    let deleted = named("Deleted", json!([id]));
     assert_eq!(encode(&json!([created, deleted]), &json!({"id": 7})).unwrap(), b"\x02\x0e");
     assert_eq!(encode(&json!(["bytes", decimal(None), "string"]), &"a").unwrap(), b"\x04\x02a");
     for (union, value) in [
@@ -290,7 +293,8 @@ fn an_untyped_value_takes_a_branch_only_if_no_other_fits_as_well() {
 
 #[test]
 fn floats_and_times_keep_their_meaning_in_other_types() {
-    let (double, instant) = (json!("double"), json!({"type": "long", "logicalType": "timestamp-millis"}));
+    let double = json!("double");
+    let instant = json!({"type": "long", "logicalType": "timestamp-millis"});
     assert!(
         is_invalid(convert::<Value>(&double, f64::NAN)) && is_invalid(convert::<rust_decimal::Decimal>(&double, 1e-30))
     );
@@ -326,7 +330,9 @@ proptest! {
     fn a_datum_is_read_only_whole(number: String, long: i64, bytes: Vec<u8>, scores: BTreeMap<String, Option<i32>>) {
         let link = |next, payment| Some(Box::new(Chain { payment, bytes: bytes.clone(), scores: scores.clone(), next }));
         let payments = [Payment::Voucher { number: number.clone() }, Payment::Long(long), Payment::Card { number }];
-        let (value, schema, mut datum) = (payments.into_iter().fold(None, link).unwrap(), chain(), Vec::new());
+        let value = payments.into_iter().fold(None, link).unwrap();
+        let schema = chain();
+        let mut datum = Vec::new();
         to_datum(&schema, &value, &mut datum).unwrap();
         prop_assert_eq!(from_datum(&schema, &datum), Ok(value));
         prop_assert!(is_invalid(from_datum::<Chain>(&schema, &datum[..long.unsigned_abs() as usize % datum.len()])));
@@ -339,7 +345,8 @@ proptest! {
 #[test]
 fn json_numbers_are_written_and_read_as_numbers() {
     let schema = r#"{"type": "record", "name": "R", "fields": [{"name": "a", "type": "long"}, {"name": "b", "type": "double"}]}"#;
-    let (schema, value) = (Schema::parse([schema]).unwrap(), serde_json::json!({"a": -3, "b": 0.1}));
+    let schema = Schema::parse([schema]).unwrap();
+    let value = serde_json::json!({"a": -3, "b": 0.1});
     let mut datum = Vec::new();
     to_datum(&schema, &value, &mut datum).unwrap();
     assert_eq!(read_datum::<serde_json::Value>(&schema, &datum).unwrap().0, value);
@@ -355,7 +362,8 @@ fn a_value_lacks_a_dropped_column_but_gets_the_default_of_any_other_field() {
             );
             Schema::parse([text.as_str()]).unwrap()
         };
-        let (mut readers, dropped) = (crate::Readers::default(), version(""));
+        let mut readers = crate::Readers::default();
+        let dropped = version("");
         readers.adopt(1, &version(r#", {"name": "b", "type": ["null", "int"], "default": null}"#), true);
         readers.adopt(2, &dropped, true);
         assert_eq!(read_datum::<serde_json::Value>(&readers.resolve(&dropped), &[2]).unwrap().0.to_string(), expected);

@@ -45,7 +45,8 @@ pub(crate) fn unix_millis(time: SystemTime) -> i64 {
 
 /// Keeps the statistics of the columns in `statistics`, which are those that the table indexes now.
 pub(crate) fn add_files(files: &[DataFile], statistics: &StructType) -> KernelResult<Vec<Box<dyn EngineData>>> {
-    let (key, value) = (Field::new("key", DataType::Utf8, false), Field::new("value", DataType::Utf8, true));
+    let key = Field::new("key", DataType::Utf8, false);
+    let value = Field::new("value", DataType::Utf8, true);
     let schema = Schema::new(vec![
         Field::new("path", DataType::Utf8, false),
         Field::new_map("partitionValues", "key_value", key, value, false, false),
@@ -53,7 +54,8 @@ pub(crate) fn add_files(files: &[DataFile], statistics: &StructType) -> KernelRe
         Field::new("modificationTime", DataType::Int64, false),
         Field::new_struct("stats", Schema::try_from_kernel(statistics)?.fields, true),
     ]);
-    let (mut lines, now) = (String::new(), unix_millis(SystemTime::now()));
+    let mut lines = String::new();
+    let now = unix_millis(SystemTime::now());
     for DataFile { path, partition, bytes, statistics, .. } in files {
         let path = json!(crate::paths::uri(path));
         let _ = writeln!(

@@ -60,7 +60,8 @@ impl Committer for WithConstraints {
             }
             lines += &format!("{action}\n");
         }
-        let (path, size) = (commit.published_commit_path()?, lines.len() as u64);
+        let path = commit.published_commit_path()?;
+        let size = lines.len() as u64;
         match engine.storage_handler().put(&path, lines.into(), false) {
             Ok(()) => {
                 Ok(CommitResponse::Committed { file_meta: FileMeta::new(path, commit.in_commit_timestamp(), size) })

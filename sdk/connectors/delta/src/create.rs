@@ -28,7 +28,8 @@ pub(crate) fn first_commit(schema: &Schema, partition_by: &[String]) -> Result<S
     let is_local_time = |data_type: &DataType| matches!(value_type(data_type), DataType::Timestamp(_, None));
     let protocol = if schema.flattened_fields().iter().any(|field| is_local_time(field.data_type())) {
         // These include the features of version 2. Spark cannot read required columns without `invariants`.
-        let (reader, writer) = (["timestampNtz"], ["appendOnly", "invariants", "timestampNtz"]);
+        let reader = ["timestampNtz"];
+        let writer = ["appendOnly", "invariants", "timestampNtz"];
         json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": reader, "writerFeatures": writer})
     } else {
         json!({"minReaderVersion": 1, "minWriterVersion": 2})
@@ -62,7 +63,8 @@ pub(crate) fn value_type(data_type: &DataType) -> &DataType {
 /// Spark checks NOT NULL on a nested field even where its parent is null, and rejects it inside arrays and maps. So all
 /// fields below those are nullable.
 pub(crate) fn struct_type(fields: &Fields, is_optional: bool) -> Result<Value, String> {
-    let (mut names, mut converted) = (HashSet::new(), Vec::new());
+    let mut names = HashSet::new();
+    let mut converted = Vec::new();
     for field in fields {
         let name = field.name();
         if !names.insert(name.to_lowercase()) {

@@ -25,7 +25,8 @@ pub(crate) struct StoredLayout {
 impl StoredLayout {
     /// Describes the first change since `staged` that would make its files unreadable or hide their values.
     pub(crate) fn accepts(&self, staged: &Self) -> Result<(), String> {
-        let (old, new) = (&staged.partition_columns, &self.partition_columns);
+        let old = &staged.partition_columns;
+        let new = &self.partition_columns;
         if old != new {
             return Err(format!("the partition columns are {new:?} instead of {old:?}"));
         }
@@ -46,7 +47,8 @@ impl StoredLayout {
 
     fn check_struct(&self, staged: &Self, old: &Value, new: &Value, prefix: &str) -> Result<(), String> {
         let path = |field: &Value| format!("{prefix}{}", field["name"].as_str().unwrap_or_default());
-        let (old, new) = (items(old.get("fields")), items(new.get("fields")));
+        let old = items(old.get("fields"));
+        let new = items(new.get("fields"));
         let mut unmatched: HashMap<_, _> = old.iter().map(|old| (staged.physical_name(old), old)).collect();
         for field in new {
             let before = unmatched.remove(self.physical_name(field));

@@ -125,7 +125,8 @@ impl Layout for DeltaLayout {
     }
 
     fn partition(&self, keys: &[ArrayRef], row: usize) -> Result<Partition, SinkError> {
-        let (mut segments, mut values) = (Vec::new(), Map::new());
+        let mut segments = Vec::new();
+        let mut values = Map::new();
         for (index, key) in self.partition_columns.iter().zip(keys) {
             let scalar = extract_primitive_scalar(key, row).map_err(SinkError::unusable)?;
             let value = partition_value(&scalar).map_err(|why| {

@@ -58,7 +58,8 @@ fn is_hidden(feature: &TableFeature) -> bool {
 /// The same state without the hidden features and CHECK constraints. It is never stored.
 pub(crate) fn for_writing(snapshot: &SnapshotRef) -> KernelResult<SnapshotRef> {
     let table = snapshot.table_configuration();
-    let (stored, is_allowed) = (table.protocol(), |feature: &TableFeature| table.is_feature_supported(feature));
+    let stored = table.protocol();
+    let is_allowed = |feature: &TableFeature| table.is_feature_supported(feature);
     let lists_hidden = stored.writer_features().is_some_and(|listed| listed.iter().any(is_hidden));
     let has_hidden = lists_hidden || VALUE_RULES.iter().any(is_allowed);
     if stored.min_writer_version() > LISTING_VERSION || !has_hidden {
@@ -76,7 +77,8 @@ pub(crate) fn for_writing(snapshot: &SnapshotRef) -> KernelResult<SnapshotRef> {
 }
 
 fn without_constraints(metadata: &Metadata) -> KernelResult<Metadata> {
-    let (mut json, constraints) = (serde_json::to_value(metadata)?, constraint_properties(metadata.configuration()));
+    let mut json = serde_json::to_value(metadata)?;
+    let constraints = constraint_properties(metadata.configuration());
     if let Some(properties) = json.get_mut("configuration").and_then(Value::as_object_mut) {
         properties.retain(|name, _| !constraints.contains_key(name));
     }

@@ -209,7 +209,8 @@ impl Table for DeltaSnapshot {
                 excerpt(why)
             ))
         };
-        let (snapshot, additions) = (self.snapshot.clone(), alter::additions(columns).map_err(reject)?);
+        let snapshot = self.snapshot.clone();
+        let additions = alter::additions(columns).map_err(reject)?;
         let alter = move |engine: &dyn Engine| match alter::transaction(&snapshot, additions, engine) {
             Ok(transaction) => attempt(transaction, engine).map(|(attempt, _)| Ok(attempt)),
             Err(error) => Ok(Err(without_backtrace(error).to_string())),

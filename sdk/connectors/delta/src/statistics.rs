@@ -16,7 +16,9 @@ pub(crate) const DAYS: Range<i64> = -719_162..2_932_897;
 pub(crate) const MICROS: Range<i64> = DAYS.start * MICROS_PER_DAY..DAYS.end * MICROS_PER_DAY;
 
 pub(crate) fn encode(fields: &Fields, rows: u64, columns: &[ColumnStatistics]) -> Value {
-    let (mut nulls, mut minima, mut maxima) = (Map::new(), Map::new(), Map::new());
+    let mut nulls = Map::new();
+    let mut minima = Map::new();
+    let mut maxima = Map::new();
     for column in columns.iter().filter(|column| !column.repeated) {
         insert(&mut nulls, &column.path, json!(column.nulls));
         if let Some((min, max)) = leaf_type(fields, &column.path).and_then(|data_type| bounds(column, data_type)) {

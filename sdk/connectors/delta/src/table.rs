@@ -149,7 +149,8 @@ impl TableFormat for DeltaTable {
     async fn load(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
         let kernel = self.kernel()?;
         let mut latest = self.cache.latest.lock().await;
-        let (url, previous) = (kernel.storage.url().clone(), latest.as_ref().map(|latest| latest.snapshot.clone()));
+        let url = kernel.storage.url().clone();
+        let previous = latest.as_ref().map(|latest| latest.snapshot.clone());
         let load = move |engine: &dyn Engine| match previous.and_then(|previous| update(engine, previous)) {
             Some(updated) => Ok(Some((updated, true))),
             None => Ok(read(engine, &url)?.map(|snapshot| (snapshot, false))),
@@ -204,7 +205,8 @@ fn is_overlap(error: &object_store::Error) -> bool {
 
 /// Reads only the log files after `previous`. Returns `None` if the log may no longer continue that state.
 fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
-    let (log, version) = (previous.log_segment(), previous.version());
+    let log = previous.log_segment();
+    let version = previous.version();
     let newest = (version, &log.listed.latest_commit_file.as_ref()?.location);
     let (first_version, first) = recent::files(&previous).next().unwrap_or(newest);
     // One listing shows whether another writer has overwritten a known commit, and whatever follows them.

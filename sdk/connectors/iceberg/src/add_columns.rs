@@ -12,7 +12,8 @@ use crate::{
 
 /// It edits the schema as JSON, which keeps members that this release does not know.
 pub(crate) fn commit(table: &Metadata, columns: &[NewColumn]) -> Result<Commit, SinkError> {
-    let (mut schema, mut last_id) = (table.schema_json()?.clone(), table.last_column_id);
+    let mut schema = table.schema_json()?.clone();
+    let mut last_id = table.last_column_id;
     for NewColumn { parent, field, .. } in columns {
         let column = create::optional_column(field, &mut last_id).map_err(|why| {
             SinkError::unusable(format!("cannot add a column to the Iceberg table: {}", excerpt(why)))

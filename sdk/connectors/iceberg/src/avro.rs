@@ -92,7 +92,9 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn container(bytes: &'a [u8]) -> Option<Container<'a>> {
-        let (mut file, mut header, mut blocks) = (Self(bytes.strip_prefix(MAGIC)?), BTreeMap::new(), Vec::new());
+        let mut file = Self(bytes.strip_prefix(MAGIC)?);
+        let mut header = BTreeMap::new();
+        let mut blocks = Vec::new();
         let text = |file: &mut Self| String::from_utf8(file.bytes()?.to_vec()).ok();
         file.items(|file| {
             header.insert(text(file)?, text(file)?);
@@ -117,7 +119,8 @@ impl<'a> Decoder<'a> {
 
     /// Returns the encoding of one value. References to named types are not supported.
     pub(crate) fn skip(&mut self, kind: &Value) -> Option<&'a [u8]> {
-        let (start, kind) = (self.0, self.branch(kind)?);
+        let start = self.0;
+        let kind = self.branch(kind)?;
         let mut fixed = |length: usize| self.0.split_off(..length).map(drop);
         match kind.get("type").unwrap_or(kind).as_str()? {
             "null" => {}

@@ -191,8 +191,9 @@ impl IcebergTable {
         let wants_vended = may_be_vended && !storage::has_own_key(&self.properties, &self.storage_options);
         let Some(loaded) = catalog.load(Snapshots::Referenced, wants_vended).await? else { return Ok(None) };
         let Loaded { metadata, config, vended, token } = loaded;
-        let (user, explicit, cache) =
-            (self.properties.clone(), self.storage_options.clone(), Arc::clone(&self.storage));
+        let user = self.properties.clone();
+        let explicit = self.storage_options.clone();
+        let cache = Arc::clone(&self.storage);
         let access = Access { catalog: config, vended, user, explicit, cache };
         let storage = access.open(metadata.location())?;
         Ok(Some(Arc::new(LoadedTable { catalog, metadata, storage, access, token })))

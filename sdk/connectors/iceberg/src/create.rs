@@ -59,7 +59,8 @@ fn next(last_id: &mut i32) -> i32 {
 
 fn column(id: i32, name: &str, field: &Field, last_id: &mut i32) -> Result<NestedFieldRef, String> {
     let no_equivalent = || {
-        let (name, kind) = (field.name(), field.data_type());
+        let name = field.name();
+        let kind = field.data_type();
         format!("column {name:?} has the type {kind}, which Iceberg lacks; use another type")
     };
     let kind = match field.data_type() {
@@ -70,7 +71,8 @@ fn column(id: i32, name: &str, field: &Field, last_id: &mut i32) -> Result<Neste
         DataType::Map(entry, _) => {
             let DataType::Struct(pair) = entry.data_type() else { return Err(no_equivalent()) };
             let [key, value] = &**pair else { return Err(no_equivalent()) };
-            let (key_id, value_id) = (next(last_id), next(last_id));
+            let key_id = next(last_id);
+            let value_id = next(last_id);
             Type::Map(MapType::new(column(key_id, "key", key, last_id)?, column(value_id, "value", value, last_id)?))
         }
         DataType::FixedSizeBinary(16) if field.extension_type_name() == Some(UUID_EXTENSION) => {

@@ -86,7 +86,8 @@ impl FileLayout {
         if let Some(format) = properties.get("write.format.default").filter(|f| !f.eq_ignore_ascii_case("parquet")) {
             return Err(unsupported(format!("{format:?} files (write.format.default)"), "set the property to parquet"));
         }
-        let (schema, spec) = (metadata.schema()?, metadata.default_spec()?);
+        let schema = metadata.schema()?;
+        let spec = metadata.default_spec()?;
         partition_types(&spec, &schema)?;
         let data_directory = metadata.data_directory()?;
         let layout = Self {
@@ -166,7 +167,8 @@ impl Layout for FileLayout {
     }
 
     fn partition(&self, keys: &[ArrayRef], row: usize) -> Result<Partition, SinkError> {
-        let (mut directory, mut values) = (self.data_directory.clone(), Vec::new());
+        let mut directory = self.data_directory.clone();
+        let mut values = Vec::new();
         for (field, key) in self.staged.spec.fields().iter().zip(keys) {
             let mut bytes = Vec::new();
             value::encode(key, row, &mut bytes).ok_or_else(|| undefined(field))?;

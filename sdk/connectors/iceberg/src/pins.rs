@@ -78,16 +78,19 @@ impl Pins for LoadedTable {
         removed: &[String],
         added: Vec<(String, Bytes)>,
     ) -> Result<Attempt, SinkError> {
-        let (table, attempt) = (&self.metadata, Uuid::new_v4());
+        let table = &self.metadata;
+        let attempt = Uuid::new_v4();
         let mut snapshot = NewSnapshot::new(table, attempt)?;
         snapshot.parent = None;
-        let (schema, spec) = (table.schema()?, table.default_spec()?);
+        let schema = table.schema()?;
+        let spec = table.default_spec()?;
         let mut manifests = self.pinned(group).await?;
         manifests.retain(|manifest| !removed.iter().any(|name| name_of(manifest) == Some(name)));
         for (name, object) in added {
             let header = (HEADER, BASE64_STANDARD.encode(object));
             let (bytes, mut listed) = manifest::encode_with(&snapshot, &schema, &spec, &[], Some(header))?;
-            let (directory, unique) = (table.manifest_directory(), attempt.as_fields().0);
+            let directory = table.manifest_directory();
+            let unique = attempt.as_fields().0;
             listed.manifest_path = format!("{directory}/ratified-{unique:08x}-{name}.avro");
             self.write(&listed.manifest_path, bytes.into()).await?;
             manifests.push(listed);

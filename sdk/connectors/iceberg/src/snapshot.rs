@@ -87,7 +87,9 @@ impl<'a> NewSnapshot<'a> {
 
     pub(crate) async fn encode_list(&self, manifests: Vec<ManifestFile>) -> iceberg::Result<EncodedList> {
         let output = FileIO::new_with_memory().new_output("memory:/list")?;
-        let (file, first_row, parent) = (output.writer().await?, self.table.next_row_id, self.parent_id());
+        let file = output.writer().await?;
+        let first_row = self.table.next_row_id;
+        let parent = self.parent_id();
         let mut writer = match self.version {
             FormatVersion::V1 => ManifestListWriter::v1(file, self.id, parent),
             FormatVersion::V2 => ManifestListWriter::v2(file, self.id, parent, self.sequence_number),

@@ -233,7 +233,8 @@ mod tests {
     #[test]
     fn the_errors_of_each_provider_are_retried_or_name_their_remedy() {
         for (provider, error, expected) in CASES {
-            let (of_sink, of_source) = (indeterminate_error("work", error), cannot("work", error));
+            let of_sink = indeterminate_error("work", error);
+            let of_source = cannot("work", error);
             let is_expected = match (*expected, kind_of(error)) {
                 (Retry, FailureKind::Transient) | (Missing, FailureKind::Missing) => {
                     matches!(of_sink, SinkError::Retry { .. }) && of_source.is_temporary()

@@ -45,7 +45,9 @@ pub(crate) fn headers<'a>(message: &'a BorrowedMessage<'_>) -> Option<Vec<RawHea
         _ => return None,
     }
     let mut all = Vec::new();
-    let (mut name, mut value, mut length) = (ptr::null(), ptr::null(), 0);
+    let mut name = ptr::null();
+    let mut value = ptr::null();
+    let mut length = 0;
     // SAFETY: the message owns the headers. A name ends in NUL, and a value that is not null has `length` bytes.
     unsafe {
         while bindings::rd_kafka_header_get_all(headers, all.len(), &mut name, &mut value, &mut length) == OK {
@@ -70,7 +72,9 @@ pub(crate) fn set_leader_epoch(list: &mut TopicPartitionList, topic: &str, parti
 
 /// A partition's high watermark as of the last fetch. Sends no request.
 pub(crate) fn cached_end<C: ClientContext>(client: &Client<C>, topic: &str, partition: i32) -> Option<i64> {
-    let (topic, mut low, mut high) = (CString::new(topic).ok()?, -1, -1);
+    let topic = CString::new(topic).ok()?;
+    let mut low = -1;
+    let mut high = -1;
     // SAFETY: the client is alive while borrowed, `topic` ends in NUL, and both outputs are valid for writes.
     unsafe {
         bindings::rd_kafka_get_watermark_offsets(client.native_ptr(), topic.as_ptr(), partition, &mut low, &mut high)
@@ -107,8 +111,10 @@ pub(crate) fn produce_batch<C: ProducerContext<DeliveryOpaque = usize>>(
     const QUEUED: RDKafkaRespErr = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
     let raw = |bytes: Option<&[u8]>| bytes.map_or((ptr::null_mut(), 0), |b| (b.as_ptr().cast_mut().cast(), b.len()));
     let message = |(key, value): &KeyValue<'_>| {
-        let ((key, key_len), (payload, len)) = (raw(*key), raw(*value));
-        let (rkt, _private) = (ptr::null_mut(), ptr::null_mut());
+        let (key, key_len) = raw(*key);
+        let (payload, len) = raw(*value);
+        let rkt = ptr::null_mut();
+        let _private = ptr::null_mut();
         bindings::rd_kafka_message_t { err: QUEUED, rkt, partition, payload, len, key, key_len, offset: 0, _private }
     };
     let count = u16::try_from(records.len()).unwrap_or(u16::MAX);

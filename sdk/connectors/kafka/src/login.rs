@@ -75,7 +75,8 @@ pub(crate) fn first_response<T>(
     rejection: &LoginRejection,
     request: impl Fn(Duration) -> KafkaResult<T>,
 ) -> Result<T, ConnectError> {
-    let (began, mut attempt) = (Instant::now(), FIRST_ATTEMPT);
+    let began = Instant::now();
+    let mut attempt = FIRST_ATTEMPT;
     loop {
         let remaining = brokers.call_timeout().saturating_sub(began.elapsed());
         let error = match request(attempt.min(remaining)) {
@@ -116,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_login_that_stays_rejected_is_an_error() {
-        let (rejection, attempts) = (LoginRejection::default(), RefCell::new(Vec::new()));
+        let rejection = LoginRejection::default();
+        let attempts = RefCell::new(Vec::new());
         let response = first_response::<()>(&brokers(3600), &rejection, |timeout| {
             attempts.borrow_mut().push(timeout.as_secs());
             if attempts.borrow().len() == 2 {

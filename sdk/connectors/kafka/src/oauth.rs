@@ -126,7 +126,8 @@ impl Tokens {
     fn refresh(&self) {
         let fetch = &self.fetch;
         let fetched = catch_unwind(move || (**fetch)()).unwrap_or_else(|_| Err("it panicked".to_owned()));
-        let (mut state, now) = (self.state(), SystemTime::now());
+        let mut state = self.state();
+        let now = SystemTime::now();
         let lifetime = fetched.and_then(|token| {
             let lifetime = token.expires_at.duration_since(now).map_err(|_| "it returned an expired token")?;
             state.clients.iter().filter_map(|client| client(Some(&token))).collect::<Result<(), _>>()?;

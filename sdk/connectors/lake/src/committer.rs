@@ -101,7 +101,8 @@ impl LakeCommitter {
         txn: &TxnContext,
         handle: &LakeHandle,
     ) -> Result<Round, SinkError> {
-        let (name, txn) = (&txn.client, txn.txn_id);
+        let name = &txn.client;
+        let txn = txn.txn_id;
         let View { staging, state, .. } = view;
         if let Err(error) = self.check_handle(view, handle) {
             return if is_waived(view, txn).await? { Ok(Round::Proven) } else { Err(error) };
@@ -148,9 +149,11 @@ impl LakeCommitter {
             table.check_not_appended(&staging.key, txn).await?;
         }
 
-        let (table, hooks) = (table.clone(), &self.target.settings.hooks);
+        let table = table.clone();
+        let hooks = &self.target.settings.hooks;
         let record = pins::for_append(&self.target, &*table, client, txn);
-        let (layout, files) = (note.layout.clone(), note.files.clone());
+        let layout = note.layout.clone();
+        let files = note.files.clone();
         let append = Append { key: staging.key.clone(), txn_id: txn, layout, files, record };
         hooks.step(Step::Copied);
         let response = hooks.intercept(Box::pin(async move { table.append(&append).await })).await;
@@ -341,7 +344,8 @@ impl SinkCommitter for LakeCommitter {
         if handle.is_some_and(|handle| self.other_table(found.as_ref().map(|found| &found.view), handle).is_some()) {
             return Ok(());
         }
-        let (Inspected { view, contradiction }, txn_id) = (found.ok_or_else(|| self.target.missing())?, txn.txn_id);
+        let Inspected { view, contradiction } = found.ok_or_else(|| self.target.missing())?;
+        let txn_id = txn.txn_id;
         if let Some(Err(error)) = handle.map(|handle| self.check_handle(&view, handle))
             && !is_waived(&view, txn_id).await?
         {

@@ -154,7 +154,8 @@ impl Encoder {
             && let Some(spill) = &mut self.spill
         {
             let Some((index, batch)) = spill.pop()? else {
-                (self.spill, self.is_unspilling) = (None, false);
+                self.spill = None;
+                self.is_unspilling = false;
                 break;
             };
             let is_complete = !spill.contains(index);
@@ -293,7 +294,8 @@ fn looks_unique(column: &ArrayRef) -> bool {
     if column.len() < 512 || !column.data_type().is_primitive() {
         return false;
     }
-    let (sample, mut seen) = (column.slice(0, column.len().min(2048)), HashSet::new());
+    let sample = column.slice(0, column.len().min(2048));
+    let mut seen = HashSet::new();
     let converter = RowConverter::new(vec![SortField::new(column.data_type().clone())]);
     let Ok(rows) = converter.and_then(|converter| converter.convert_columns(&[sample])) else { return false };
     rows.iter().all(|row| seen.insert(row.data()))
@@ -301,7 +303,8 @@ fn looks_unique(column: &ArrayRef) -> bool {
 
 /// Copies `(batch, row)` pairs, which are sorted. Arrow's cost grows with the batches passed, so unused ones are omitted.
 fn take_rows(batches: &[&RecordBatch], rows: &[(usize, usize)]) -> Result<RecordBatch, SinkError> {
-    let (mut used, mut indexes) = (Vec::new(), Vec::with_capacity(rows.len()));
+    let mut used = Vec::new();
+    let mut indexes = Vec::with_capacity(rows.len());
     for run in rows.chunk_by(|a, b| a.0 == b.0) {
         indexes.extend(run.iter().map(|(_, row)| (used.len(), *row)));
         used.extend(run.first().and_then(|(batch, _)| batches.get(*batch)).copied());

@@ -65,7 +65,8 @@ impl Open {
     async fn start_encoding(&mut self, memory_bytes: usize, is_last: bool) -> Result<(), SinkError> {
         let mut encoder = self.idle_encoder(memory_bytes).await?;
         self.upload(mem::take(&mut encoder.closed), None).await?;
-        let (rows, partitions) = (mem::take(&mut self.pending), self.partitions.all.clone());
+        let rows = mem::take(&mut self.pending);
+        let partitions = self.partitions.all.clone();
         self.pending_bytes = 0;
         self.encoder =
             self.worker.run(move || encoder.encode(&rows, &partitions, memory_bytes, is_last).map(|()| encoder));

@@ -165,7 +165,8 @@ impl Target {
 
     /// Sinks with different names can share a table.
     pub(crate) fn place(&self) -> Place {
-        let (place, name) = (self.format.place(), &self.settings.name);
+        let place = self.format.place();
+        let name = &self.settings.name;
         if name == DEFAULT_NAME { place } else { Place::named(format!("{place}, sink {name}")) }
     }
 
@@ -224,7 +225,8 @@ impl Target {
     }
 
     fn warn_of_ignored_partitioning(&self, table: &dyn Table) -> Result<(), SinkError> {
-        let (layout, partition_by) = (table.layout()?, &self.settings.partition_by);
+        let layout = table.layout()?;
+        let partition_by = &self.settings.partition_by;
         let fields = layout.partition_keys(&RecordBatch::new_empty(layout.schema()))?.len();
         if !partition_by.is_empty() && fields != partition_by.len() {
             let table = self.format.place();
@@ -239,7 +241,8 @@ impl Target {
 
     /// Loads the table. `None` if it does not exist, and no particular table is expected.
     pub(crate) async fn find(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
-        let (started, was_expected) = (Instant::now(), self.expected_id().is_some());
+        let started = Instant::now();
+        let was_expected = self.expected_id().is_some();
         let loaded = if self.settings.staging_prefix.is_some() {
             self.format.load_with_own_credentials()
         } else {

@@ -147,7 +147,8 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     /// Tables store microseconds. The times in serde records are read in this schema's units and converted, even if the
     /// table exists.
     pub fn create_table_with(mut self, schema: SchemaRef) -> Self {
-        (self.target.settings.create, self.target.settings.derive) = (Some(Ok(schema)), None);
+        self.target.settings.create = Some(Ok(schema));
+        self.target.settings.derive = None;
         self
     }
 
@@ -258,7 +259,8 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     /// Keeps each client's newest `count` receipts, and all that are younger than `age`. A commit that is repeated after
     /// its receipt is deleted is rejected. Default: 10,000 and seven days.
     pub fn keep_receipts(mut self, count: usize, age: Duration) -> Self {
-        (self.target.settings.keep_receipts, self.target.settings.keep_receipts_for) = (count, age);
+        self.target.settings.keep_receipts = count;
+        self.target.settings.keep_receipts_for = age;
         self
     }
 
@@ -297,12 +299,14 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
     fn capabilities(&self) -> Capabilities {
         let hint = CheckpointHint::default().bytes(CHECKPOINT_BYTES).interval(self.target.settings.commit_interval);
         let table = self.target.format.place().to_string();
-        let (target, checked) = (self.target.clone(), Arc::new(self.target.clone()));
+        let target = self.target.clone();
+        let checked = Arc::new(self.target.clone());
         let check = move |client| {
             let target = checked.clone();
             async move { Claims::new(target.place(), LakeClaims::new(target, client)).probe().await }
         };
-        let (typed, convert) = (self.target.clone(), self.convert);
+        let typed = self.target.clone();
+        let convert = self.convert;
         let check_type = move |_, sample: Vec<R>| {
             let target = typed.clone();
             async move {

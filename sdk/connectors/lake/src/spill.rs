@@ -33,13 +33,15 @@ pub(crate) struct Spill {
 impl Spill {
     pub(crate) fn new(schema: &Schema) -> Result<Self, SinkError> {
         let mut writer = StreamWriter::try_new(Vec::new(), schema).map_err(failed)?;
-        let (header, file) = (mem::take(writer.get_mut()), tempfile::tempfile().map_err(failed)?);
+        let header = mem::take(writer.get_mut());
+        let file = tempfile::tempfile().map_err(failed)?;
         Ok(Self { file, length: 0, writer, header, batches: BTreeMap::new(), count: 0 })
     }
 
     pub(crate) fn push(&mut self, partition: usize, batch: &RecordBatch) -> Result<(), SinkError> {
         self.writer.write(batch).map_err(failed)?;
-        let (start, message) = (self.length, self.writer.get_mut());
+        let start = self.length;
+        let message = self.writer.get_mut();
         self.file.write_all(message).map_err(failed)?;
         self.length += message.len() as u64;
         message.clear();
@@ -60,7 +62,8 @@ impl Spill {
     /// Removes the oldest rows of the first partition.
     pub(crate) fn pop(&mut self) -> Result<Option<(usize, RecordBatch)>, SinkError> {
         let Some(mut entry) = self.batches.first_entry() else { return Ok(None) };
-        let (partition, mut messages) = (*entry.key(), Vec::with_capacity(READ_BYTES));
+        let partition = *entry.key();
+        let mut messages = Vec::with_capacity(READ_BYTES);
         while messages.len() < READ_BYTES
             && let Some(range) = entry.get_mut().pop_front()
         {

@@ -61,7 +61,8 @@ impl Staging {
     fn at(storage: &Storage, settings: &Settings, key: String, own: &str) -> Result<Self, SinkError> {
         if let Some(separate) = settings.staging_storage()? {
             let inside = format!("{}/{own}", digest(storage.url().as_str()));
-            let (root, location) = (separate.path(&inside), format!("{}{inside}", separate.url()));
+            let root = separate.path(&inside);
+            let location = format!("{}{inside}", separate.url());
             return Ok(Self { storage: separate, root, location, key });
         }
         let (root, location) = match &settings.staging_prefix {
@@ -218,7 +219,8 @@ impl Staging {
     }
 
     pub(crate) async fn prune(&self, keep: usize, keep_for: Duration) -> Result<(), SinkError> {
-        let (receipts, staged) = (self.receipts().await?, self.staged().await?);
+        let receipts = self.receipts().await?;
+        let staged = self.staged().await?;
         let greatest = receipts.iter().map(|(txn, _)| *txn).max();
         let mut expired = Vec::new();
         for (rank, (txn, object)) in receipts.into_iter().enumerate() {
@@ -301,8 +303,10 @@ mod tests {
 
     #[test]
     fn stored_names_are_stable() {
-        let (storage, client) = (Storage::open("/lake/t", &[]).unwrap(), "a:1".parse().unwrap());
-        let (txn, own) = (TxnId::FIRST, "default/a_1-2aaf737f8e9b23fc");
+        let storage = Storage::open("/lake/t", &[]).unwrap();
+        let client = "a:1".parse().unwrap();
+        let txn = TxnId::FIRST;
+        let own = "default/a_1-2aaf737f8e9b23fc";
         let staging = Staging::new(&storage, &Settings::default(), &client).unwrap();
         assert_eq!(staging.key, "ratified.default.a:1");
         assert_eq!(staging.file_path(txn, 7).as_ref(), format!("lake/t/_ratified/{own}/staged/{txn}/00007.staged"));

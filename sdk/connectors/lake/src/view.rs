@@ -33,7 +33,8 @@ impl View {
 
     async fn of(target: &Target, client: &ClientName, table: Arc<dyn Table>) -> Result<Self, SinkError> {
         let staging = Staging::new(table.storage(), &target.settings, client)?;
-        let (head, table_version) = (table.head(&staging.key).await?, table.version());
+        let head = table.head(&staging.key).await?;
+        let table_version = table.version();
         let state = Receipt { version: Version, table: table.id(), table_version, head, claims: BTreeMap::new() };
         Ok(Self { table, staging, state })
     }

@@ -71,7 +71,8 @@ impl<R> LakeWriter<R> {
         convert: Converter<R>,
         writers: Arc<()>,
     ) -> Result<Self, SinkError> {
-        let (layout, current) = (table.layout()?, Current::default());
+        let layout = table.layout()?;
+        let current = Current::default();
         Ok(Self {
             target,
             table,
@@ -133,7 +134,8 @@ impl<R> LakeWriter<R> {
 
     /// Whether a newer or a wider schema may accept the records that failed with this error.
     fn may_need_columns(&self, error: &SinkError, records: &[R]) -> bool {
-        let (settings, schema) = (&self.target.settings, self.layout.schema());
+        let settings = &self.target.settings;
+        let schema = self.layout.schema();
         let unknown = || self.convert.unknown(&schema, records);
         match settings.unknown_fields {
             UnknownFields::Add => {
@@ -147,7 +149,8 @@ impl<R> LakeWriter<R> {
 
     /// Rejects a record that would add too many columns, or one with too long a name.
     fn check_size(&self, records: &[R]) -> Result<(), SinkError> {
-        let (settings, schema) = (&self.target.settings, self.layout.schema());
+        let settings = &self.target.settings;
+        let schema = self.layout.schema();
         if settings.unknown_fields != UnknownFields::Add {
             return Ok(());
         }
@@ -160,7 +163,8 @@ impl<R> LakeWriter<R> {
 
     /// Checks the records as if their new columns existed, so that a rejected record adds none.
     fn check_with_columns(&self, records: &[R]) -> Result<(), SinkError> {
-        let (settings, schema) = (&self.target.settings, self.layout.schema());
+        let settings = &self.target.settings;
+        let schema = self.layout.schema();
         if settings.unknown_fields != UnknownFields::Add {
             return Ok(());
         }
@@ -190,7 +194,8 @@ impl<R> LakeWriter<R> {
     where
         R: Send,
     {
-        let (settings, place) = (&target.settings, target.format.place());
+        let settings = &target.settings;
+        let place = target.format.place();
         for round in 0..MAX_ROUNDS {
             let table = target.load().await?;
             if settings.unknown_fields != UnknownFields::Add {
@@ -223,7 +228,8 @@ impl<R> LakeWriter<R> {
     /// Moves the open transaction to the table's current schema.
     async fn adopt(&mut self, open: &mut Open, table: Arc<dyn Table>) -> Result<(), SinkError> {
         self.set_table(Ok(table))?;
-        let (old, new) = (self.layout.clone(), self.table.layout()?);
+        let old = self.layout.clone();
+        let new = self.table.layout()?;
         if old.schema() == new.schema() {
             return Ok(());
         }
@@ -307,7 +313,9 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut LakeHandle) -> Result<(), SinkError> {
-        let (stage, memory_bytes, layout) = (self.current.take(txn)?, self.memory_bytes(), &*self.layout);
+        let stage = self.current.take(txn)?;
+        let memory_bytes = self.memory_bytes();
+        let layout = &*self.layout;
         let finish = async move {
             match stage {
                 Stage::Open(open) => open.finish(layout, memory_bytes).await,

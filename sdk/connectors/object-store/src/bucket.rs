@@ -234,7 +234,8 @@ impl Transfer<'_> {
             Ok(response) => response,
             Err(error) => return Ok(Err(error)),
         };
-        let (meta, mut body) = (response.meta.clone(), response.into_stream());
+        let meta = response.meta.clone();
+        let mut body = response.into_stream();
         self.etag = self.etag.take().or(meta.e_tag.clone());
         loop {
             let chunk = match body.try_next().await {

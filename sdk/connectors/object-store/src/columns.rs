@@ -207,7 +207,8 @@ impl<R> Parquet<R> {
     /// Brotli needs the `parquet` crate's `brotli` feature.
     #[must_use]
     pub fn properties(mut self, properties: WriterProperties) -> Self {
-        (self.properties, self.dictionaries) = (properties, None);
+        self.properties = properties;
+        self.dictionaries = None;
         self
     }
 
@@ -295,7 +296,8 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
 fn check_codecs(schema: &SchemaRef, properties: &WriterProperties) -> Result<(), Cause> {
     let converter = ArrowSchemaConverter::new().with_coerce_types(properties.coerce_types());
     for column in converter.convert(schema).map_err(misconfigured)?.columns() {
-        let (path, codec) = (column.path(), properties.compression(column.path()));
+        let path = column.path();
+        let codec = properties.compression(column.path());
         let chunk =
             ColumnChunkMetaData::builder(column.clone()).set_compression(codec).build().map_err(misconfigured)?;
         if SerializedPageReader::new(Arc::new(Bytes::new()), &chunk, 0, None).is_err() {
@@ -325,7 +327,8 @@ fn convert<R>(
         };
         scoped(cause, scope)
     })?;
-    let (rows, records) = (batch.num_rows(), records.len());
+    let rows = batch.num_rows();
+    let records = records.len();
     if rows != records && as_batch.is_none() {
         return Err(misconfigured(format!(
             "to_batch returned {rows} rows for {records} records; return one row per record"
@@ -406,7 +409,9 @@ impl<R> ParquetEncoder<R> {
     }
 
     fn write_pending(&mut self) -> Result<(), Cause> {
-        (self.pending_bytes, self.pending_rows, self.encoded_input_bytes) = (0, 0, self.input_bytes);
+        self.pending_bytes = 0;
+        self.pending_rows = 0;
+        self.encoded_input_bytes = self.input_bytes;
         for batch in self.pending.drain(..) {
             for start in (0..batch.num_rows()).step_by(self.batch_rows) {
                 let rows = self.batch_rows.min(batch.num_rows() - start);
@@ -498,7 +503,8 @@ mod tests {
     /// Encodes numbers, and takes the output after each one, as a sink does.
     fn encode(format: &Parquet<u64>, numbers: impl IntoIterator<Item = u64>) -> Result<(Vec<usize>, Vec<u8>), Cause> {
         let mut encoder = format.encoder()?;
-        let (mut whole, mut lengths) = (Vec::new(), Vec::new());
+        let mut whole = Vec::new();
+        let mut lengths = Vec::new();
         for number in numbers {
             let mut out = Vec::new();
             encoder.write(number, &mut out)?;
@@ -525,7 +531,9 @@ mod tests {
             let reader = ParquetRecordBatchReaderBuilder::try_new(Bytes::from(file)).unwrap();
             reader.metadata().row_group(0).column(0).dictionary_page_offset().is_some()
         };
-        let (default, custom, repeated) = (numbers(), numbers().properties(WriterProperties::new()), [7; 100]);
+        let default = numbers();
+        let custom = numbers().properties(WriterProperties::new());
+        let repeated = [7; 100];
         assert!(has_dictionary(&default, &distinct.repeat(4)) && has_dictionary(&default, &distinct));
         assert!(!has_dictionary(&default, &distinct));
         assert_eq!((0..20).filter(|_| has_dictionary(&default, &repeated)).count(), 6, "it is tried again");

@@ -194,7 +194,8 @@ impl JsonEncoder {
     fn append(&self, record: &impl Serialize, out: &mut Vec<u8>) -> Result<(), Cause> {
         let before = out.len();
         json_line(record, out).map_err(|cause| scoped(cause, ErrorScope::Record))?;
-        let (added, limit) = (out.len().saturating_sub(before), self.max_record_bytes);
+        let added = out.len().saturating_sub(before);
+        let limit = self.max_record_bytes;
         if added > limit {
             return Err(invalid_record(format!(
                 "a record of {added} bytes exceeds the limit of {limit}; raise max_record_bytes"

@@ -43,7 +43,8 @@ impl<'a, R> Grouped<'a, R> {
 
     /// Slices of at most `rows` records, each with its first record's original index and its target.
     pub(super) fn chunks(&mut self, rows: usize) -> Routed<&mut [R]> {
-        let (mut chunks, mut rest) = (Vec::new(), &mut *self.records);
+        let mut chunks = Vec::new();
+        let mut rest = &mut *self.records;
         for (target, indexes) in &self.groups {
             let (group, later) = rest.split_at_mut(indexes.len());
             let starts = indexes.iter().step_by(rows);

@@ -30,7 +30,8 @@ pub(super) type Visit<'a> = &'a mut (dyn FnMut(&str, u64) -> Option<TxnId> + Sen
 pub(super) async fn visit_folder(store: &impl ObjectStore, folder: &Path, visit: Visit<'_>) -> Result<(), Error> {
     // Directory buckets (S3 Express) list in no particular order.
     let s3 = (store as &dyn Any).downcast_ref::<AmazonS3>().filter(|s3| !s3.to_string().contains("--x-s3"));
-    let (mut listed, mut count) = (store.list(Some(folder)), 0);
+    let mut listed = store.list(Some(folder));
+    let mut count = 0;
     loop {
         match (listed.try_next().await, s3) {
             (Ok(None), _) => return Ok(()),
@@ -181,7 +182,8 @@ impl Scan<'_> {
         let mut ranges = vec![(start, END_OF_TIME)];
         while let Some((after, until)) = ranges.pop() {
             let floor = self.floor.map(|floor| format!("{series}{floor}")).unwrap_or_default();
-            let (after, end) = (after.max(floor), key_at(series, until));
+            let after = after.max(floor);
+            let end = key_at(series, until);
             if after >= end {
                 continue;
             }

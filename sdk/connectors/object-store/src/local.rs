@@ -73,7 +73,8 @@ impl Disk {
 
     /// Checks that a staged file can be renamed into the deepest existing folder of `key`.
     fn try_to_move(&self, layout: &Layout, client: &ClientName, key: &Path) -> Result<(), SinkError> {
-        let (staging, target) = (self.path(&layout.client_folder(client))?, self.path(key)?);
+        let staging = self.path(&layout.client_folder(client))?;
+        let target = self.path(key)?;
         fs::create_dir_all(&staging).map_err(at("create", &staging)).map_err(permanent_or_retry)?;
         let Some(folder) = target.ancestors().skip(1).find(|folder| folder.is_dir()) else { return Ok(()) };
         try_to_move(&staging.join(PROBE), &folder.join(format!("{PROBE}-{client}"))).map_err(permanent_or_retry)
@@ -114,7 +115,10 @@ impl Backend for Local {
         self.disk.check_usable()?;
         self.steps.pass(&ObjectStep::Create { key: &key.to_string() })?;
         let staged = key.staged(&place.client);
-        let (disk, layout, client, target) = (self.disk.clone(), self.layout.clone(), place.client.clone(), key.path());
+        let disk = self.disk.clone();
+        let layout = self.layout.clone();
+        let client = place.client.clone();
+        let target = key.path();
         blocking(move || disk.try_to_move(&layout, &client, &target)).await?;
         let begun = self.disk.store.put_multipart_opts(&staged, PutMultipartOptions::default()).await;
         let upload = begun.map_err(failed("begin", &staged))?;
@@ -130,7 +134,8 @@ impl Backend for Local {
 
     async fn inspect(&self, file: &ObjectFile) -> Result<Found, SinkError> {
         let Staged::File { crc32 } = file.staged else { return Err(staged_elsewhere(&file.key)) };
-        let (path, bytes) = (self.disk.path(&file.key.path())?, file.bytes);
+        let path = self.disk.path(&file.key.path())?;
+        let bytes = file.bytes;
         blocking(move || Ok(compare_file(&path, bytes, crc32)?)).await
     }
 
@@ -138,7 +143,8 @@ impl Backend for Local {
         let ObjectFile { key, bytes, staged: Staged::File { crc32 } } = file else {
             return Err(staged_elsewhere(&file.key));
         };
-        let (bytes, crc32) = (*bytes, *crc32);
+        let bytes = *bytes;
+        let crc32 = *crc32;
         self.disk.check_usable()?;
         // A rename overwrites its target, so check for a foreign file as late as possible.
         match self.inspect(file).await? {
@@ -154,7 +160,8 @@ impl Backend for Local {
             Found::Missing => return self.published_by_another(file).await,
         }
         self.steps.pass(&ObjectStep::Reveal { key: &key.to_string(), index })?;
-        let (staged, target) = (self.disk.path(&from)?, self.disk.path(&key.path())?);
+        let staged = self.disk.path(&from)?;
+        let target = self.disk.path(&key.path())?;
         let is_first = index == 0;
         match blocking(move || put_in_place(&staged, &target, is_first)).await? {
             Moved::Now => Ok(true),
@@ -350,7 +357,8 @@ impl Upload for LocalUpload {
 
     async fn seal(&self, crc32: u32) -> Result<Staged, SinkError> {
         self.steps.pass(&ObjectStep::Seal { key: &self.key.to_string() })?;
-        let (disk, path) = (self.disk.clone(), self.disk.path(&self.staged)?);
+        let disk = self.disk.clone();
+        let path = self.disk.path(&self.staged)?;
         blocking(move || Ok(path.parent().map_or(Ok(()), |folder| disk.sync_up(folder))?)).await?;
         Ok(Staged::File { crc32 })
     }

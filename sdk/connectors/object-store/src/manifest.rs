@@ -31,7 +31,8 @@ impl Manifest {
         txn: &TxnContext,
         files: &[ObjectFile],
     ) -> Result<Self, SinkError> {
-        let (path, content) = (layout.manifest(txn), serde_json::to_vec(files).map_err(SinkError::unusable)?);
+        let path = layout.manifest(txn);
+        let content = serde_json::to_vec(files).map_err(SinkError::unusable)?;
         let crc32 = crc32fast::hash(&content);
         backend.store().put(&path, content.into()).await.map_err(failed("write", &path))?;
         let sizes: BTreeMap<_, _> = files.iter().map(|file| (file.key.to_string(), file.bytes)).collect();
@@ -57,7 +58,8 @@ impl Manifest {
     }
 
     async fn check_published(&self, backend: &dyn Backend, layout: &Layout, txn: &TxnContext) -> Result<(), SinkError> {
-        let (mut sizes, txn_id) = (BTreeMap::new(), txn.txn_id);
+        let mut sizes = BTreeMap::new();
+        let txn_id = txn.txn_id;
         let mut visit = |key: &str, size| {
             if ObjectKey::parse(key).is_some_and(|key| key.belongs_to(txn) && key.layout() == layout) {
                 sizes.insert(key.to_owned(), size);

@@ -138,7 +138,8 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
 
     async fn create(&self, place: &Place) -> Result<Box<dyn Upload>, SinkError> {
         let Place { key, client, content_type } = place;
-        let (path, name) = (key.path(), key.to_string());
+        let path = key.path();
+        let name = key.to_string();
         let mark = Uuid::new_v4();
         let mut attributes = Attributes::new();
         attributes.insert(Attribute::ContentType, content_type.to_string().into());

@@ -42,7 +42,9 @@ pub async fn committed_objects(
     let mut objects = BTreeMap::new();
     let mut visit = |text: &str, bytes| {
         if let Some(key) = ObjectKey::parse(text).filter(|key| *key.layout() == layout) {
-            let (location, slot, txn_id) = (key.path(), key.slot(), key.txn_id());
+            let location = key.path();
+            let slot = key.slot();
+            let txn_id = key.txn_id();
             objects.insert(
                 (slot, txn_id, key.number(), location.clone()),
                 CommittedObject { location, bytes, slot, txn_id },

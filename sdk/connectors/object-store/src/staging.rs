@@ -177,7 +177,8 @@ impl<R: 'static> Staging<R> {
         while let Some((part, data)) = output.full_part(self.settings.part_bytes) {
             self.send(output.upload.clone(), part, data).await?;
         }
-        let (last, upload) = (output.last_part(), output.upload.clone());
+        let last = output.last_part();
+        let upload = output.upload.clone();
         last.as_ref().map_or(Ok(()), |(part, _)| check_part(&upload, *part))?;
         self.spawn(async move {
             if let Some((part, data)) = last {

@@ -82,7 +82,8 @@ async fn a_full_disk_is_reported_at_pre_commit_and_takes_the_next_transaction_on
     let disk = SmallDisk::mount(4 << 20);
     let sink = ObjectStoreSink::local(disk.path(), "odd".parse().unwrap(), JsonLines::new().max_record_bytes(9 << 20));
     let sink = sink.prefix("out").build().unwrap();
-    let (committer, mut writer) = (sink.committer().await.unwrap(), sink.writer().await.unwrap());
+    let committer = sink.committer().await.unwrap();
+    let mut writer = sink.writer().await.unwrap();
     let mut handle = writer.begin(&txn(0)).await.unwrap();
     let _ = writer.write(&txn(0), &mut handle, vec!["x".repeat(8 << 20)]).await;
     for _ in 0..2 {
@@ -103,7 +104,8 @@ async fn a_full_disk_is_reported_at_pre_commit_and_takes_the_next_transaction_on
 
 #[tokio::test]
 async fn a_target_on_another_file_system_is_reported_before_anything_is_staged() {
-    let (dir, disk) = (TempDir::new().unwrap(), SmallDisk::mount(1 << 20));
+    let dir = TempDir::new().unwrap();
+    let disk = SmallDisk::mount(1 << 20);
     fs::create_dir(dir.path().join("out")).unwrap();
     symlink(disk.path(), dir.path().join("out/odd")).unwrap();
     let sink = sink(dir.path());

@@ -112,7 +112,8 @@ impl DecisionRow {
 
     /// The SQL that creates the schema and the table if they are missing.
     pub fn statements(&self) -> String {
-        let (schema, table) = (identifier(&self.schema), &self.table);
+        let schema = identifier(&self.schema);
+        let table = &self.table;
         format!(
             "CREATE SCHEMA IF NOT EXISTS {schema};
 CREATE TABLE IF NOT EXISTS {table} (txn_id uuid PRIMARY KEY, client text COLLATE \"C\" NOT NULL,
@@ -148,7 +149,8 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         local: &(impl GenericClient + Sync),
         message: &HalfId,
     ) -> Result<(), tokio_postgres::Error> {
-        let (id, client) = (message.txn_id.as_uuid(), message.client.as_str());
+        let id = message.txn_id.as_uuid();
+        let client = message.client.as_str();
         local.query_typed(&self.commit_statement(), &[(&id, Type::UUID), (&client, Type::TEXT)]).await.map(drop)
     }
 
@@ -158,7 +160,8 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
     /// The database's error, which implies no outcome.
     pub async fn answer(&self, check: &Check) -> Result<Verdict, SinkError> {
         let session = self.begin().await?;
-        let (id, client) = (check.txn_id.as_uuid(), check.client_name.as_str());
+        let id = check.txn_id.as_uuid();
+        let client = check.client_name.as_str();
         let abort = format!(
             "INSERT INTO {} (txn_id, client, outcome) VALUES ($1, $2, 'ABORT') ON CONFLICT DO NOTHING",
             self.table
@@ -172,7 +175,8 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         }
         written?;
         // Read in a separate statement. The insert's snapshot lacks a row that was committed while the insert waited.
-        let (doing, read) = ("read the decision", format!("SELECT outcome FROM {} WHERE txn_id = $1", self.table));
+        let doing = "read the decision";
+        let read = format!("SELECT outcome FROM {} WHERE txn_id = $1", self.table);
         let row = session.query_typed(doing, &read, &[(&id, Type::UUID)]).await?.pop();
         let outcome: Option<String> = row.map(|row| text(&row, 0, doing)).transpose()?;
         self.end(session, "COMMIT").await?;

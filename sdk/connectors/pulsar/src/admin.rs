@@ -213,8 +213,8 @@ impl Admin {
 
     /// Follows redirects to the broker that owns a topic.
     async fn attempt(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Response<(HeaderMap, Bytes)>> {
-        let (base, permanent) =
-            (self.pulsar.admin.as_str().trim_end_matches('/'), |why: &dyn ToString| Error::Permanent(why.to_string()));
+        let base = self.pulsar.admin.as_str().trim_end_matches('/');
+        let permanent = |why: &dyn ToString| Error::Permanent(why.to_string());
         let http = self
             .http
             .get_or_try_init(async || spi::http_client(&self.pulsar.tls))

@@ -46,7 +46,8 @@ impl Pulsar {
                 "the Pulsar service URL uses TLS, but the admin URL would expose the token; use https",
             ));
         }
-        let (tls, timeout) = (Tls::default(), Duration::from_secs(30));
+        let tls = Tls::default();
+        let timeout = Duration::from_secs(30);
         Ok(Self {
             hosts,
             is_encrypted,

@@ -42,7 +42,8 @@ impl PulsarMessage {
 
     /// Sets the key.
     pub fn key(mut self, key: impl Into<String>) -> Self {
-        (self.key, self.is_key_base64) = (Some(key.into()), false);
+        self.key = Some(key.into());
+        self.is_key_base64 = false;
         self
     }
 

@@ -257,7 +257,8 @@ impl<D: Driver> Control<D> {
     /// The compare-and-set, which affects one row or none.
     pub(crate) async fn change(&self, name: &str, previous: Option<&str>, value: &str) -> Result<String, SinkError> {
         let markers = &self.tables().await?.markers;
-        let (name, value) = (text::<D::Dialect>(name), bytes::<D::Dialect>(value.as_bytes()));
+        let name = text::<D::Dialect>(name);
+        let value = bytes::<D::Dialect>(value.as_bytes());
         Ok(match previous.map(|previous| bytes::<D::Dialect>(previous.as_bytes())) {
             None => D::Dialect::insert_if_absent(markers, &format!("{name}, {value}")),
             Some(previous) => {

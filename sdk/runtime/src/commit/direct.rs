@@ -143,7 +143,8 @@ async fn resolve_failure(
     payload: &Payload,
     error: SinkError,
 ) -> Result<(), RuntimeError> {
-    let (session, txn) = (&transactions.session, &sealed.txn);
+    let session = &transactions.session;
+    let txn = &sealed.txn;
     tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "the commit failed or got no response; checking its outcome");
     // Settling may end the transaction of a successor, which settles this one anyway.
     if let Some(fenced) = session.successor(&txn.client, txn.epoch).await {
@@ -175,7 +176,8 @@ pub(super) async fn settle(
         None => None,
     };
     found.ok_or_else(|| {
-        let (id, name) = (txn.txn_id, name_of(payload));
+        let id = txn.txn_id;
+        let name = name_of(payload);
         let why = format!("only {name} knows the outcome of {id}; run the job once more with that sink");
         RuntimeError::Sink { call: SETTLE, error: SinkError::unusable(why) }
     })
@@ -243,7 +245,9 @@ fn unrecorded(session: &Session, txn: &TxnContext, payload: &Payload) -> Runtime
 }
 
 fn missing(txn: &TxnContext, payload: &Payload) -> RuntimeError {
-    let (id, client, name) = (txn.txn_id, &txn.client, name_of(payload));
+    let id = txn.txn_id;
+    let client = &txn.client;
+    let name = name_of(payload);
     let fact = format!(
         "commit {id} of {client} is missing from {name}: an operator forced it at the coordinator, or the destination \
          was restored or has failed over"

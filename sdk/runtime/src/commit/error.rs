@@ -488,7 +488,8 @@ impl RuntimeError {
         let client = client.clone();
         match problem.code.known() {
             Some(Code::Fenced) => {
-                let (current_epoch, owner) = (problem.current_epoch, problem.owner.clone());
+                let current_epoch = problem.current_epoch;
+                let owner = problem.owner.clone();
                 Self::Fenced { client, this: String::new(), current_epoch, owner }
             }
             Some(Code::EpochUnknown) => Self::EpochUnknown { client },

@@ -218,7 +218,8 @@ impl Inspector {
             let value = claim.records.get::<ClaimValue>(Key::Claim(other)).await?;
             found.is_in_first_run |= value.is_some_and(|value| !value.is_command);
         }
-        let (staged, visible) = (claim.records.staged(&self.session).await?, claim.records.visible(session).await?);
+        let staged = claim.records.staged(&self.session).await?;
+        let visible = claim.records.visible(session).await?;
         found.newest_visible = visible.iter().flatten().copied().max();
         found.problem = match self.compare(&claim, &found, foreign, &lists, (staged, visible)).await {
             Err(error) if matches!(error, RuntimeError::SinkAhead { .. }) || error.is_loss() => Some(error),
@@ -369,10 +370,8 @@ impl Inspector {
         if claim.records.is_empty() {
             return Ok(Err("the sink keeps no commit records".to_owned()));
         }
-        let (staged, visible) = (
-            claim.records.staged(&self.session).await?,
-            claim.records.visible(&self.session).await?.unwrap_or_default(),
-        );
+        let staged = claim.records.staged(&self.session).await?;
+        let visible = claim.records.visible(&self.session).await?.unwrap_or_default();
         let lists = claim.records.list().await?;
         let is_done = |txn| lists.iter().any(|records| records.is_done(txn));
         let mut txns: Vec<_> = lists.iter().flat_map(Records::txns).chain(visible.iter().copied()).collect();

@@ -31,7 +31,8 @@ pub(crate) async fn reposition(
     let DynSinkBuilder { sink, authority, settings, .. } = builder;
     let coordinator = authority.require_coordinator()?;
     let incarnation = Incarnation::new(Uuid::new_v4());
-    let (owner, generation) = (Some(settings.owner.clone()), settings.generation);
+    let owner = Some(settings.owner.clone());
+    let generation = settings.generation;
     let request =
         OpenRequest { incarnation, owner, create: expected.epoch.is_none(), generation, if_epoch: expected.epoch };
     let opened = interpret_client_response(client, coordinator.open(client, &request).await)?;
@@ -42,7 +43,8 @@ pub(crate) async fn reposition(
     let mut lineage = Lineage::after_last(last)?;
     lineage.leave_for(&sink.capabilities().described().join(", "));
     let payload = lineage.payload(Envelope::new(Slot::new(0), None, Some(position)))?;
-    let (epoch, txn_id) = (Some(opened.epoch), IdSource::above(newest_known_id(&opened)).draw()?);
+    let epoch = Some(opened.epoch);
+    let txn_id = IdSource::above(newest_known_id(&opened)).draw()?;
     let checkpoint_id = Some(Progress::resumed(last)?.checkpoint());
     let commit = CommitRequest { epoch, checkpoint_id, payload: Some(payload) };
     commit_without_output(coordinator, client, txn_id, commit).await?;

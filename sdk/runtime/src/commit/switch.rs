@@ -29,7 +29,8 @@ impl DynSinkBuilder {
             earlier.sink = sink;
             earlier.authority = Arc::new(HeadRecords::new());
             let epoch = |found: Inspection| found.item.map(|item| item.epoch);
-            let (theirs, own) = (earlier.stored(client).await?, self.stored(client).await?);
+            let theirs = earlier.stored(client).await?;
+            let own = self.stored(client).await?;
             // A crash during the import leaves an epoch without a commit.
             let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
             return Ok((last(&theirs) > last(&own) || epoch(theirs) > epoch(own)).then_some(earlier));

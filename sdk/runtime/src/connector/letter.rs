@@ -288,7 +288,8 @@ impl DeadLetterExt for DeadLetter {
     fn stored(&self, commit: TxnId) -> Self {
         let mut stored = self.clone();
         stored.identify();
-        (stored.details.commit, stored.details.cause_bytes) = (Some(commit), stored.reason.len());
+        stored.details.commit = Some(commit);
+        stored.details.cause_bytes = stored.reason.len();
         if let Some(json) = stored.metadata.take() {
             stored.reason.extend([METADATA_SEPARATOR, &json]);
         }

@@ -220,7 +220,8 @@ impl Reporter {
         }
         let is_resumed = sink.position().is_some_and(|position| !position.is_empty());
         self.resumed = Some((is_resumed, sink.has_written()));
-        (self.client, self.logged_at) = (client.to_owned(), Some(Instant::now()));
+        self.client = client.to_owned();
+        self.logged_at = Some(Instant::now());
         let destination = sink.sink().capabilities().described().join(", ");
         tracing::info!(%client, ?destination, is_resumed, "the job has started");
         self.destination = destination;
@@ -246,7 +247,8 @@ impl Reporter {
         restarts_counter(client).increment(1);
         self.restarts += 1;
         self.activity.interrupted();
-        let (now, sink_work) = (Instant::now(), self.sink_work.end());
+        let now = Instant::now();
+        let sink_work = self.sink_work.end();
         let since = match error {
             JobError::Source(_) => self.reported_at.and_then(|at| at.checked_add(self.poll_interval)),
             _ => sink_work,

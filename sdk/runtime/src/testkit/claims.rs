@@ -17,12 +17,17 @@ const LARGEST_VALUE: usize = 100 << 10;
 /// A [`Failure`] with the unexpected result or the failed call.
 pub async fn claims_are_shared_and_apart_from_the_output<H: SinkHarness>(harness: &H) -> Result<Verdict, Failure> {
     let mut scene = Scene::new(harness, CHECK).await?;
-    let (first, second, client) = (scene.process().await?, scene.process().await?, scene.client(CLIENT)?);
-    let (written, read) = (first.committer.claims(&client), second.committer.claims(&client));
+    let first = scene.process().await?;
+    let second = scene.process().await?;
+    let client = scene.client(CLIENT)?;
+    let written = first.committer.claims(&client);
+    let read = second.committer.claims(&client);
     let others = second.committer.claims(&scene.client(OTHER_CLIENT)?);
-    let (long_key, large) = ("k".repeat(100), (0..=u8::MAX).cycle().take(LARGEST_VALUE).collect::<Vec<_>>());
+    let long_key = "k".repeat(100);
+    let large = (0..=u8::MAX).cycle().take(LARGEST_VALUE).collect::<Vec<_>>();
     for ((written, read), other) in written.iter().zip(&read).zip(&others) {
-        let (written, read) = (written.store(), read.store());
+        let written = written.store();
+        let read = read.store();
         expect(&scene, read, "before the first put", &[]).await?;
         for (key, value) in [("a_1-b", &b"replaced"[..]), ("a_1-b", b""), ("gone", b"x"), (&long_key, &large)] {
             scene.ok("put", written.put(key, value).await)?;

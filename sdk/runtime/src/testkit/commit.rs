@@ -140,7 +140,8 @@ pub async fn commits_at_once_apply_once<H: SinkHarness>(harness: &H) -> Result<V
         let staged = scene.stage(&mut process, &[number]).await?;
         expected.push(number);
         let race = |process: &Process<H>| tokio::spawn(commit_with_retries(process.committer.clone(), staged.clone()));
-        let (one, two) = (race(&process), race(&other));
+        let one = race(&process);
+        let two = race(&other);
         for committed in [one.await, two.await] {
             let committed = scene.ok("a committer died", committed)?;
             let _ = scene.ok("one of two commits at once", committed)?;

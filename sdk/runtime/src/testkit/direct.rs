@@ -26,7 +26,8 @@ const FREEZE: Duration = Duration::from_secs(1);
 pub async fn decide_publishes_once<H: SinkHarness>(harness: &H) -> Result<Verdict, Failure> {
     let mut scene = Scene::new(harness, "decide_publishes_once").await?;
     let Some(mut owner) = scene.direct_process(None).await? else { return Ok(Verdict::Skipped) };
-    let (mut expected, mut committed) = (Vec::new(), Vec::new());
+    let mut expected = Vec::new();
+    let mut committed = Vec::new();
     let mut last = None;
     for numbers in [&[1, 2][..], &[], &[3]] {
         let staged = scene.stage_directly(&mut owner, numbers, None).await?;
@@ -162,7 +163,8 @@ pub async fn open_transaction_blocks_no_check<H: SinkHarness>(harness: &H) -> Re
     let earlier = scene.stage_directly(&mut owner, &[1], None).await?;
     scene.decide(&mut owner, &earlier).await?;
     let open = scene.stage_directly(&mut owner, &[2], None).await?;
-    let (client, key) = (&open.txn.client, format!("commit_{}", open.txn.txn_id));
+    let client = &open.txn.client;
+    let key = format!("commit_{}", open.txn.txn_id);
     let sink = scene.instance().await?;
     let own = owner.committer.clone();
     let calls = async {

@@ -69,7 +69,8 @@ pub async fn list_visible_names_what_was_committed<H: SinkHarness>(harness: &H) 
     if scene.ok("list_visible", nothing)?.is_none() {
         return Ok(Verdict::Skipped);
     }
-    let (first, second) = (scene.stage(&mut process, &[1]).await?, scene.stage(&mut process, &[2]).await?);
+    let first = scene.stage(&mut process, &[1]).await?;
+    let second = scene.stage(&mut process, &[2]).await?;
     let aborted = scene.stage(&mut process, &[3]).await?;
     let _prepared = scene.stage(&mut process, &[4]).await?;
     let txn = scene.txn(CLIENTS[0])?;
@@ -93,7 +94,8 @@ pub async fn list_visible_names_what_was_committed<H: SinkHarness>(harness: &H) 
 /// A [`Failure`] with the unexpected result or the failed call.
 pub async fn one_id_of_two_clients_is_two_transactions<H: SinkHarness>(harness: &H) -> Result<Verdict, Failure> {
     let mut scene = Scene::new(harness, "one_id_of_two_clients_is_two_transactions").await?;
-    let (mut one, mut two) = (scene.process().await?, scene.process().await?);
+    let mut one = scene.process().await?;
+    let mut two = scene.process().await?;
     let txn = scene.txn("a.1")?;
     let mut same_id = txn.clone();
     same_id.client = scene.client("a.10")?;

@@ -18,7 +18,8 @@ struct Open<H: SinkHarness> {
 
 impl<H: SinkHarness> Open<H> {
     async fn begin(scene: &mut Scene<'_, H>) -> Result<Self, Failure> {
-        let (mut process, txn) = (scene.process().await?, scene.txn(CLIENT)?);
+        let mut process = scene.process().await?;
+        let txn = scene.txn(CLIENT)?;
         let handle = scene.ok("begin", process.writer.begin(&txn).await)?;
         Ok(Self { process, txn, handle })
     }

@@ -179,7 +179,8 @@ pub(super) async fn retrying<H: SinkHarness, T, F: Future<Output = Result<T, Sin
     call: &str,
     attempt: impl Fn() -> F,
 ) -> Result<T, Failure> {
-    let (start, limit) = (Instant::now(), scene.harness.retry_timeout());
+    let start = Instant::now();
+    let limit = scene.harness.retry_timeout();
     loop {
         match attempt().await {
             Err(SinkError::Retry { after, .. }) if start.elapsed() < limit => {

@@ -110,7 +110,9 @@ pub async fn writers_at_once_are_independent<H: SinkHarness>(harness: &H) -> Res
     let committer = scene.ok("committer", sink.committer().await)?;
     let mut one = scene.ok("writer", sink.writer().await)?;
     let mut other = scene.ok("second writer", sink.writer().await)?;
-    let (first, second, third) = (scene.txn(CLIENT)?, scene.txn(CLIENT)?, scene.txn(CLIENT)?);
+    let first = scene.txn(CLIENT)?;
+    let second = scene.txn(CLIENT)?;
+    let third = scene.txn(CLIENT)?;
     let mut held = scene.ok("begin", one.begin(&first).await)?;
     scene.ok("write", one.write(&first, &mut held, scene.records([1])).await)?;
     let mut handle = scene.ok("begin beside an open transaction", other.begin(&second).await)?;

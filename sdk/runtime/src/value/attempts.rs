@@ -47,7 +47,8 @@ pub fn with_long_numbers<T, E: Error>(attempt: impl Fn(&LongNumbers) -> Result<T
 #[cold]
 fn search<T, E: Error>(attempt: &dyn Fn(&LongNumbers) -> Result<T, E>) -> Result<T, E> {
     let mut best = LongNumbers { as_number: u64::MAX, seen: Cell::new(0) };
-    let (mut value, count) = (attempt(&best)?, best.seen.get());
+    let mut value = attempt(&best)?;
+    let count = best.seen.get();
     if count > MAX_NUMBERS {
         return Err(E::custom(format_args!(
             "more than {MAX_NUMBERS} long numbers are in flattened structs or tagged enums; move them to ordinary fields"
@@ -56,7 +57,8 @@ fn search<T, E: Error>(attempt: &dyn Fn(&LongNumbers) -> Result<T, E>) -> Result
     for index in 0..count {
         let other = LongNumbers { as_number: best.as_number & !(1 << index), seen: Cell::new(0) };
         if let Ok(exact) = attempt(&other) {
-            (value, best) = (exact, other);
+            value = exact;
+            best = other;
         }
     }
     Ok(value)

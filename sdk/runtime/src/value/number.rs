@@ -28,11 +28,13 @@ impl Digits {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-        let (digits, exponent) = ([whole, fraction].concat(), i64::from(exponent.parse::<i32>().ok()?));
+        let digits = [whole, fraction].concat();
+        let exponent = i64::from(exponent.parse::<i32>().ok()?);
         if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
             return None;
         }
-        let (significant, zeros) = (digits.trim_matches('0'), digits.len() - digits.trim_end_matches('0').len());
+        let significant = digits.trim_matches('0');
+        let zeros = digits.len() - digits.trim_end_matches('0').len();
         let scale = if significant.is_empty() { 0 } else { fraction.len() as i64 - zeros as i64 - exponent };
         Some(Self { significant: significant.to_owned(), scale })
     }

@@ -48,8 +48,8 @@ impl PlainTime {
     /// Microseconds since 1970, in UTC if there is an offset. `None` if that would drop digits.
     #[inline]
     pub fn micros(self) -> Option<i64> {
-        let (seconds, nanos) =
-            (i64::from(self.days) * 86_400 - i64::from(self.offset.unwrap_or(0)), self.nanos.unwrap_or(0));
+        let seconds = i64::from(self.days) * 86_400 - i64::from(self.offset.unwrap_or(0));
+        let nanos = self.nanos.unwrap_or(0);
         (nanos % 1000 == 0).then_some(seconds * 1_000_000 + nanos / 1000)
     }
 }
@@ -94,7 +94,8 @@ impl PlainDecimal {
     #[inline]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
-        let (mut units, mut scale) = (0_i64, 0);
+        let mut units = 0_i64;
+        let mut scale = 0;
         for (index, byte) in digits.iter().enumerate() {
             match byte {
                 b'0'..=b'9' => units = units.wrapping_mul(10).wrapping_add(i64::from(byte - b'0')),

@@ -77,7 +77,8 @@ fn printed_floats_and_digits_in_strings_stay_as_they_were() {
 fn random_numbers_are_exact_or_rejected() {
     let mut random = StdRng::seed_from_u64(35);
     for _ in 0..3000 {
-        let (bits, scale) = (random.random_range(1..96), random.random_range(0..=8));
+        let bits = random.random_range(1..96);
+        let scale = random.random_range(0..=8);
         let amount = Decimal::from_i128_with_scale(random.random_range(-(1_i128 << bits)..1 << bits), scale);
         let padded = format!("{}[{amount}]", " ".repeat(random.random_range(0..16)));
         assert_eq!(from_json::<[Decimal; 1]>(&padded).unwrap(), [amount]);

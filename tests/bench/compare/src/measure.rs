@@ -76,7 +76,8 @@ pub fn measure(command: &Command) -> Result<Sample> {
     }
     let start = Instant::now();
     let stdout = output(&mut timed)?;
-    let (seconds, usage) = (start.elapsed().as_secs_f64(), fs::read_to_string(usage.path())?);
+    let seconds = start.elapsed().as_secs_f64();
+    let usage = fs::read_to_string(usage.path())?;
     let numbers: Vec<f64> = usage.split_whitespace().filter_map(|number| number.parse().ok()).collect();
     let &[user, system, kib] = numbers.as_slice() else { bail!("unexpected output of GNU time: {usage:?}") };
     Ok(Sample { seconds, cpu_seconds: user + system, peak_mib: kib / 1024.0, stdout, rounds: Vec::new() })

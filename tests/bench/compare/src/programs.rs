@@ -22,7 +22,8 @@ pub(crate) fn target_dir() -> PathBuf {
 /// Runs a command and returns its trimmed standard output. A failure includes all of its output.
 pub fn output(command: &mut Command) -> Result<String> {
     let done = command.output().with_context(|| format!("cannot run {:?}; install it", command.get_program()))?;
-    let (stdout, stderr) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
+    let stdout = String::from_utf8_lossy(&done.stdout);
+    let stderr = String::from_utf8_lossy(&done.stderr);
     ensure!(done.status.success(), "{command:?} ended with {}\n{stdout}\n{stderr}", done.status);
     Ok(stdout.trim().to_owned())
 }

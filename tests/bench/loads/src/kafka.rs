@@ -38,7 +38,8 @@ fn payment(id: u64) -> Payment {
 
 /// Runs a group until it has read all rows.
 async fn load(group: KafkaGroup, rows: u64, [name, coordinator, url]: [&str; 3]) -> Result<u64, BoxError> {
-    let (sink, stop) = (PostgresSink::table(&Database::new(url)?, "payments"), Arc::new(OnceLock::<StopHandle>::new()));
+    let sink = PostgresSink::table(&Database::new(url)?, "payments");
+    let stop = Arc::new(OnceLock::<StopHandle>::new());
     let stopper = stop.clone();
     let job = Job::named(name).source(group.json::<Payment>()).sink(sink).coordinator(coordinator);
     let job = job.on_progress(move |progress| {
@@ -54,7 +55,8 @@ async fn main() -> Result<(), BoxError> {
     let [mode, brokers, topic, rows, coordinator, name, url @ ..] = &args[..] else {
         return Err("run this through compare-kafka-load".into());
     };
-    let (brokers, rows) = (Brokers::new(brokers)?, rows.parse()?);
+    let brokers = Brokers::new(brokers)?;
+    let rows = rows.parse()?;
     let count = match (mode.as_str(), url.first()) {
         ("load", Some(url)) => load(KafkaGroup::new(brokers, [topic])?, rows, [name, coordinator, url]).await?,
         _ => {

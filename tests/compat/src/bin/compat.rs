@@ -76,7 +76,8 @@ async fn generate(dir: &Path, names: &[String]) {
 
 async fn campaign(dir: &Path, names: &[String], new: &Programs) {
     for release in releases(names) {
-        let (commit, old) = (release.commit(), Programs::in_dir(&dir.join(release.commit())));
+        let commit = release.commit();
+        let old = Programs::in_dir(&dir.join(release.commit()));
         for backend in backends(release.backends(), names) {
             for api in [Api::Original, Api::Named] {
                 let jobs = Scenario::interrupt(release, backend, &old, CAMPAIGN_ROWS).await.resume(new, api).await;

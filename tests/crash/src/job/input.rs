@@ -122,7 +122,8 @@ impl Numbers {
     }
 
     fn move_to(&mut self, position: u64) {
-        (self.next, self.furthest) = (position, self.furthest.max(position));
+        self.next = position;
+        self.furthest = self.furthest.max(position);
     }
 }
 

@@ -86,7 +86,8 @@ impl<D: Destination> Harness<D> {
     /// A job whose claim calls are points. A `Job::named` has a command line.
     pub(crate) fn operated(&mut self) -> Case<'_, D> {
         let mut case = self.case(self.changed_api);
-        (case.job.arguments, case.job.traces_claims) = (Some("run".to_owned()), true);
+        case.job.arguments = Some("run".to_owned());
+        case.job.traces_claims = true;
         case
     }
 
@@ -368,7 +369,8 @@ impl<D: Destination> Case<'_, D> {
             return self.change_program(process);
         }
         let mut commands = Vec::new();
-        let (mut is_command, mut has_restarted) = (false, false);
+        let mut is_command = false;
+        let mut has_restarted = false;
         loop {
             if process.wait() == Ended::Finished {
                 if !is_command {
@@ -383,7 +385,8 @@ impl<D: Destination> Case<'_, D> {
             self.history.push(format!("stopped: {error}"));
             if self.harness.destination.repair(&self.job, error) || (error.contains(RESTART) && !has_restarted) {
                 process = self.job.start();
-                (is_command, has_restarted) = (false, true);
+                is_command = false;
+                has_restarted = true;
                 continue;
             }
             let Some((before, command)) = first_command(error).filter(|_| commands.len() < 2) else {

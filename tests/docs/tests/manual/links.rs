@@ -31,7 +31,8 @@ fn every_link_in_markdown_resolves() {
 
 #[test]
 fn every_page_named_in_alerts_and_source_exists() {
-    let (mut checked, mut broken) = (0, Vec::new());
+    let mut checked = 0;
+    let mut broken = Vec::new();
     for file in files().unwrap() {
         // Binary files name no pages.
         let Ok(text) = fs::read_to_string(root().join(&file)) else { continue };

@@ -19,7 +19,9 @@ impl Page {
     }
 
     fn parse(markdown: &str) -> Self {
-        let (mut page, mut text, mut language) = (Self::default(), String::new(), None);
+        let mut page = Self::default();
+        let mut text = String::new();
+        let mut language = None;
         for event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
             match event {
                 Event::Text(part) | Event::Code(part) => text.push_str(&part),

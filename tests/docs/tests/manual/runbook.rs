@@ -24,7 +24,8 @@ fn without_continuation(line: &str) -> &str {
 
 #[test]
 fn every_message_in_the_table_of_stops_is_in_the_code() {
-    let (page, code) = (fs::read_to_string(root().join("docs/operations/runbook.md")).unwrap(), sdk_code());
+    let page = fs::read_to_string(root().join("docs/operations/runbook.md")).unwrap();
+    let code = sdk_code();
     let first_cells = page.lines().filter_map(|line| line.strip_prefix("| ")?.split('|').next());
     let messages: Vec<_> = first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
     let missing: Vec<_> = messages.iter().filter(|message| !code.contains(**message)).collect();

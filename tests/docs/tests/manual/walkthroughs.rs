@@ -87,7 +87,8 @@ fn the_tutorial_kills_resumes_and_starts_over_a_job() {
 
 #[test]
 fn deploy_loads_redrives_and_reloads_without_a_disk() {
-    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start_with(&[("max_prepared_transactions", "0")]));
+    let dir = tempfile::tempdir().unwrap();
+    let server = Postgres::start_with(&[("max_prepared_transactions", "0")]);
     server.sql("CREATE ROLE job LOGIN; GRANT CREATE ON DATABASE postgres TO job; GRANT CREATE ON SCHEMA public TO job");
     let url = format!("DATABASE_URL=postgresql://job@{}/postgres?sslmode=disable", server.address());
     let psql = Postgres::program("psql");

@@ -46,7 +46,8 @@ impl Pulsar {
     pub(super) fn try_admin_at(&self, node: usize, method: &str, path: &str, body: &str) -> Result<Value, String> {
         let response =
             self.call_at(node, &json!({"command": "admin", "method": method, "path": path, "body": body}))?;
-        let (status, body) = (response[0].as_u64().unwrap(), response[1].as_str().unwrap());
+        let status = response[0].as_u64().unwrap();
+        let body = response[1].as_str().unwrap();
         if status < 300 { Ok(serde_json::from_str(body).unwrap_or_default()) } else { Err(format!("{status} {body}")) }
     }
 

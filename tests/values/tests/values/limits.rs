@@ -95,7 +95,9 @@ async fn small_partitions_of_a_wide_parquet_schema_share_the_memory() {
         return;
     }
     let _cap = memory::cap();
-    let (schema, store, txn) = (integers(60), InMemory::new(), txn());
+    let schema = integers(60);
+    let store = InMemory::new();
+    let txn = txn();
     let sink = ObjectStoreSink::multipart(store.clone(), "rows".parse().unwrap(), Parquet::batches(schema.clone()));
     let sink = sink.partition_by_columns(&["c0"]).build().unwrap();
     let mut writer = sink.writer().await.unwrap();
@@ -117,7 +119,8 @@ async fn a_lake_stops_at_its_limit_of_partitions_within_one_batch() {
     if !memory::is_alone() {
         return;
     }
-    let (dir, txn) = (TempDir::new().unwrap(), txn());
+    let dir = TempDir::new().unwrap();
+    let txn = txn();
     let _cap = memory::cap();
     let sink = DeltaSink::batches(dir.path()).create_table_with(integers(2)).partition_by(["c0"]);
     let mut writer = sink.writer().await.unwrap();
@@ -135,7 +138,8 @@ fn events(table: &Path) -> DeltaSink<Value> {
 
 #[tokio::test]
 async fn long_partition_values_end_a_checkpoint_early() {
-    let (dir, txn) = (TempDir::new().unwrap(), txn());
+    let dir = TempDir::new().unwrap();
+    let txn = txn();
     let mut writer = events(dir.path()).memory_bytes(8 << 20).writer().await.unwrap();
     let mut handle = writer.begin(&txn).await.unwrap();
     for (key, is_full) in [("a", false), ("b", true)] {
@@ -149,7 +153,8 @@ async fn a_stray_record_gets_a_short_error_and_adds_no_column() {
     if !memory::is_alone() {
         return;
     }
-    let (dir, txn) = (TempDir::new().unwrap(), txn());
+    let dir = TempDir::new().unwrap();
+    let txn = txn();
     let _cap = memory::cap();
     let wide: Value = (0..50_000).map(|number| (format!("f{number}"), number)).collect();
     let long = json!({"\u{1b}\n".repeat(450_000): wide});

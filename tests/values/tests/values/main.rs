@@ -50,7 +50,8 @@ fn is_in_source(source: &str, case: &Case) -> bool {
 }
 
 fn write_inputs(servers: &Servers, cases: &[Case]) {
-    let (mut csv, mut json) = (format!("id,{}\n", COLUMNS.join(",")), String::new());
+    let mut csv = format!("id,{}\n", COLUMNS.join(","));
+    let mut json = String::new();
     let mut sql =
         "CREATE TABLE input (id bigint PRIMARY KEY, amount numeric, ratio numeric, at text, key text, note text);"
             .to_owned();
@@ -79,7 +80,8 @@ async fn load(servers: &Servers, source: &str, output: &Output) -> u64 {
             job.state_dir(servers.path(&format!("{}.state", output.name))).run().await.unwrap().dead_letters
         }};
     }
-    let (job, json) = (Job::named(&output.name), servers.path("input.jsonl"));
+    let job = Job::named(&output.name);
+    let json = servers.path("input.jsonl");
     match source {
         "csv" => run!(
             job.source(ratified::job::FileSource::from(CsvSource::new(servers.path("input.csv")))).map(Record::Typed)
@@ -114,7 +116,8 @@ fn ingest(servers: &Servers, input: &str, output: &Output) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_value_arrives_exactly_or_is_a_dead_letter() {
-    let (servers, cases) = (Servers::start(), cases());
+    let servers = Servers::start();
+    let cases = cases();
     write_inputs(&servers, &cases);
     let topic = servers.topic("input");
     servers.kafka.create_topic(&topic, 1, &[]);

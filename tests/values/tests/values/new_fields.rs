@@ -55,7 +55,9 @@ async fn run(dir: &Path, number: u64, sink: impl IntoSink<Sink: TwoPhaseSink<Rec
 
 async fn job(arguments: &str) {
     let (kind, address, dir, number): (String, String, String, u64) = serde_json::from_str(arguments).unwrap();
-    let (dir, schema, add) = (Path::new(&dir), schema_of::<Initial>().unwrap(), UnknownFields::Add);
+    let dir = Path::new(&dir);
+    let schema = schema_of::<Initial>().unwrap();
+    let add = UnknownFields::Add;
     match kind.as_str() {
         "delta" => run(dir, number, DeltaSink::records(address).create_table_with(schema).unknown_fields(add)).await,
         "iceberg" => {
@@ -68,7 +70,8 @@ async fn job(arguments: &str) {
 
 /// Kills the job around the time that it meets each of several new fields, and then lets it finish.
 fn supervise(kind: &str, address: &str, dir: &Path, number: u64) {
-    let (mut random, progress) = (StdRng::seed_from_u64(number), dir.join(format!("{number}.progress")));
+    let mut random = StdRng::seed_from_u64(number);
+    let progress = dir.join(format!("{number}.progress"));
     let mut command = Command::new(env::current_exe().unwrap());
     command.args(["--exact", TEST, "--nocapture"]).env(JOB, json!([kind, address, dir, number]).to_string());
     for field in 0..KILLS as u64 {
@@ -92,8 +95,9 @@ async fn columns_are_added_exactly_once_under_kills_and_with_two_writers() {
     if let Ok(arguments) = env::var(JOB) {
         return job(&arguments).await;
     }
-    let (postgres, catalog, lake) =
-        (Postgres::start_with(&[("fsync", "off")]), IcebergCatalog::apache(), tempfile::tempdir().unwrap());
+    let postgres = Postgres::start_with(&[("fsync", "off")]);
+    let catalog = IcebergCatalog::apache();
+    let lake = tempfile::tempdir().unwrap();
     postgres.sql("CREATE TABLE t (id bigint)");
     for (kind, address) in
         [("postgres", postgres.url()), ("delta", lake.path().display().to_string()), ("iceberg", catalog.url())]
@@ -101,7 +105,8 @@ async fn columns_are_added_exactly_once_under_kills_and_with_two_writers() {
         let dir = tempfile::tempdir().unwrap();
         thread::scope(|scope| {
             for number in 0..2 {
-                let (address, dir) = (&address, dir.path());
+                let address = &address;
+                let dir = dir.path();
                 scope.spawn(move || supervise(kind, address, dir, number));
             }
         });

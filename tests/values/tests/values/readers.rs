@@ -31,7 +31,8 @@ async fn load(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_and_new_readers_see_every_type_and_partition() {
-    let (catalog, dir) = (IcebergCatalog::apache(), tempfile::tempdir().unwrap());
+    let catalog = IcebergCatalog::apache();
+    let dir = tempfile::tempdir().unwrap();
     let (dir, root) = (dir.path(), dir.path().to_str().unwrap());
     script(&python(), &["generate", root]);
     let input = fs::File::open(dir.join("input.parquet")).unwrap();
@@ -67,7 +68,8 @@ async fn old_and_new_readers_see_every_type_and_partition() {
 fn with_unannotated_types(batch: &RecordBatch) -> RecordBatch {
     use ratified::object_store::arrow::array::{ArrayRef, Date64Array, Time32SecondArray, TimestampSecondArray};
 
-    let (rows, schema) = (batch.num_rows(), batch.schema());
+    let rows = batch.num_rows();
+    let schema = batch.schema();
     let extra: [(_, ArrayRef); 3] = [
         ("seconds", Arc::new(TimestampSecondArray::from(vec![60; rows]))),
         ("clock", Arc::new(Time32SecondArray::from(vec![60; rows]))),

@@ -55,7 +55,8 @@ pub(crate) struct Output {
 impl Output {
     /// Without a record type, text could be anything, so the UUID column is declared.
     pub(crate) fn sink(&self, servers: &Servers, is_typed: bool) -> Composite<Record> {
-        let (name, path) = (&self.name, servers.path(&self.name));
+        let name = &self.name;
+        let path = servers.path(&self.name);
         let derived = if is_typed {
             schema_of::<Typed>()
         } else {

@@ -68,7 +68,8 @@ pub(crate) fn cases() -> Vec<Case> {
     let mut cases = Vec::from(fixed.map(|(column, text, fits)| Case { column, text: text.to_owned(), fits }));
     let mut random = StdRng::seed_from_u64(35);
     for _ in 0..40 {
-        let (bits, scale) = (random.random_range(1..66), random.random_range(0..=8));
+        let bits = random.random_range(1..66);
+        let scale = random.random_range(0..=8);
         let amount =
             rust_decimal::Decimal::from_i128_with_scale(random.random_range(-(1_i128 << bits)..1 << bits), scale);
         let ratio = f64::from_bits(random.random::<u64>() & !(1 << 52));

@@ -52,7 +52,8 @@ impl Step<'_> {
         if self.state.has_memory_for(used, bytes) {
             return Ok(());
         }
-        let (total, max) = (self.state.process_memory_bytes(), self.state.max_memory_bytes());
+        let total = self.state.process_memory_bytes();
+        let max = self.state.max_memory_bytes();
         let detail = format!(
             "transactions and payloads use {total} of {max} bytes (max_transaction_bytes), and the unfinished ones of \
              {name} use {used}. A client gets half of what the others leave; finish transactions, remove unused \

@@ -85,7 +85,8 @@ impl<'a> Compiler<'a> {
     }
 
     fn compare(self, left: &Expr, holds: fn(Ordering) -> bool, right: &Expr) -> Result<Node, String> {
-        let (a, b) = (self.value(left)?, self.value(right)?);
+        let a = self.value(left)?;
+        let b = self.value(right)?;
         for (column, (other, _)) in [(left, &b), (right, &a)] {
             if let (Some((_, kind)), Node::Constant(value)) = (self.column(column)?, other)
                 && may_be_narrowed(value, kind)
@@ -101,7 +102,9 @@ impl<'a> Compiler<'a> {
     /// `None` if the expression is not a reference to a column.
     fn column(self, expression: &Expr) -> Result<Option<(Vec<usize>, &'a DataType)>, String> {
         let Some(names) = column_names(expression) else { return Ok(None) };
-        let (mut fields, mut path, mut found) = (Some(self.0), Vec::new(), None);
+        let mut fields = Some(self.0);
+        let mut path = Vec::new();
+        let mut found = None;
         for name in &names {
             let is_named = |field: &str| field.to_lowercase() == name.value.to_lowercase();
             found = fields.and_then(|fields| fields.iter().enumerate().find(|(_, field)| is_named(field.name())));

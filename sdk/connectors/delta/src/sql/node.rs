@@ -81,7 +81,8 @@ impl Scalar<'_> {
                 a.saturating_mul(10_i128.saturating_pow(fine - coarse)).cmp(b)
             }
             _ => {
-                let (a, b) = (self.to_float()?, other.to_float()?);
+                let a = self.to_float()?;
+                let b = other.to_float()?;
                 a.partial_cmp(&b).unwrap_or(a.is_nan().cmp(&b.is_nan()))
             }
         })
@@ -168,10 +169,12 @@ fn cell<'a>(columns: &'a [ArrayRef], path: &[usize], row: usize) -> Option<Scala
 
 /// After a mismatch, the last `%` takes one more character.
 fn is_like(text: &str, mut pattern: &[char]) -> bool {
-    let (mut text, mut fallback) = (text.chars(), None);
+    let mut text = text.chars();
+    let mut fallback = None;
     loop {
         if let ['%', rest @ ..] = pattern {
-            (pattern, fallback) = (rest, Some((rest, text.clone())));
+            pattern = rest;
+            fallback = Some((rest, text.clone()));
             continue;
         }
         match (pattern, text.next()) {
@@ -182,7 +185,8 @@ fn is_like(text: &str, mut pattern: &[char]) -> bool {
                 if start.next().is_none() {
                     return false;
                 }
-                (pattern, text) = (rest, start.clone());
+                pattern = rest;
+                text = start.clone();
             }
         }
     }

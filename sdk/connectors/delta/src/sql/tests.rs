@@ -27,7 +27,8 @@ fn batch() -> RecordBatch {
 }
 
 fn accepted_rows(sql: &str) -> Result<Vec<usize>, String> {
-    let (batch, properties) = (batch(), HashMap::from([("delta.constraints.c".to_owned(), sql.to_owned())]));
+    let batch = batch();
+    let properties = HashMap::from([("delta.constraints.c".to_owned(), sql.to_owned())]);
     let constraints = Constraints::new(&properties, batch.schema().fields())?;
     Ok((0..3).filter(|row| constraints.check(&batch.slice(*row, 1)).is_ok()).collect())
 }

@@ -95,7 +95,8 @@ async fn column_mapping_row_tracking_and_commit_timestamps_are_written() {
         "delta.enableInCommitTimestamps": "true",
     });
     let table = tempfile::tempdir().unwrap();
-    let (table, writer) = (table.path(), ["inCommitTimestamp", "rowTracking", "domainMetadata", "appendOnly"]);
+    let table = table.path();
+    let writer = ["inCommitTimestamp", "rowTracking", "domainMetadata", "appendOnly"];
     create(table, &["columnMapping", "deletionVectors"], &writer, configuration, &fields, &["label"]);
     let records = [json!(5), json!(null), json!(-2)].map(|x| json!({"label": "a", "nested": {"x": x}}));
     append(&DeltaSink::records(table), records.into()).await;
@@ -165,7 +166,8 @@ async fn a_restore_during_a_commit_leaves_a_gap_in_the_log_with_two_remedies() {
     lake.append(2).await;
     let log = lake.directory().await.join("_delta_log");
     let [lost, late] = [2, 3].map(|version| log.join(format!("{version:020}.json")));
-    let (copy, restored) = (fs::read(&lost).unwrap(), lost.clone());
+    let copy = fs::read(&lost).unwrap();
+    let restored = lost.clone();
     let sink = lake.sink().on_request(move |request| {
         fs::remove_file(&restored).unwrap();
         request
@@ -202,7 +204,8 @@ pub(crate) fn run_python(table: &Path, code: &str) -> String {
 async fn dropping_a_constraint_frees_a_decided_commit_and_appends_reach_the_change_feed() {
     let lake = Lake::<Delta>::start(false);
     lake.append(1).await;
-    let (running, table) = (lake.sink().committer().await.unwrap(), lake.directory().await);
+    let running = lake.sink().committer().await.unwrap();
+    let table = lake.directory().await;
     let (txn, handle) = lake.stage(2).await;
     lake.tool.call("add_constraint", json!(["small", "id < 2"]));
     assert_stops(running.commit(&txn, &handle).await, "delta.constraints.small");
@@ -261,7 +264,8 @@ async fn an_open_transaction_fails_when_its_columns_swap_names() {
     let table = table.path();
     create(table, &["columnMapping"], &[], json!({}), &[field("id", "long", json!({}))], &[]);
     map_columns(table, 1, ["id", "label", "other"]);
-    let (mut writer, txn) = (DeltaSink::records(table).writer().await.unwrap(), new_txn());
+    let mut writer = DeltaSink::records(table).writer().await.unwrap();
+    let txn = new_txn();
     let mut handle = writer.begin(&txn).await.unwrap();
     map_columns(table, 2, ["id", "other", "label"]);
     writer.write(&txn, &mut handle, vec![row(1)]).await.unwrap();

@@ -28,7 +28,8 @@ async fn a_row_that_violates_a_constraint_is_an_invalid_record() {
     lake.append(1).await;
     lake.tool
         .call("add_constraint", json!(["valid", "id BETWEEN 1 AND 9 AND (label IS NULL OR label IN ('l0', 'l1'))"]));
-    let (mut writer, txn) = (lake.sink().writer().await.unwrap(), new_txn());
+    let mut writer = lake.sink().writer().await.unwrap();
+    let txn = new_txn();
     let mut handle = writer.begin(&txn).await.unwrap();
     for bad in [row(10), Row { id: 2, label: Some("other".to_owned()) }] {
         let error = writer.try_write(&txn, &mut handle, &mut vec![row(5), bad]).await.unwrap().unwrap_err();

@@ -46,10 +46,12 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
         demand: Demand<'_, F::Batch>,
         out: &mut Vec<FileRecord<F::Batch>>,
     ) -> Result<(), FileSourceError> {
-        let (format, decimal_comma) = (&*self.format, self.rows.decimal_comma());
+        let format = &*self.format;
+        let decimal_comma = self.rows.decimal_comma();
         let has_ambiguous_points = self.rows.has_ambiguous_points();
         let is_read = self.rows.read_blocks(demand, out, |plain, block: &Block<'_>| {
-            let (columns, width) = (plain.columns(), plain.columns().len());
+            let columns = plain.columns();
+            let width = plain.columns().len();
             let mut cells = Vec::with_capacity(block.len() * width);
             let count = block.lines().take_while(|line| plain.split(line, &mut cells)).count();
             convert_block(format, block, count, demand.is_batched, |rows| {
@@ -81,7 +83,9 @@ impl<T> CsvSource<T> {
     where
         T: Clone + 'static,
     {
-        let (Self { cursor, settings, .. }, fields, format) = (self, format.fields(), Arc::new(format));
+        let Self { cursor, settings, .. } = self;
+        let fields = format.fields();
+        let format = Arc::new(format);
         let shape = if fields.is_empty() { Shape::Map } else { Shape::Struct(fields) };
         let open = move |input| {
             RowReader::open(input, settings.clone(), shape.clone())

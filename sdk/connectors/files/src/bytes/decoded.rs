@@ -159,7 +159,9 @@ impl DecodedFile {
 
     /// Decompresses the whole file. Returns whether it starts with the bytes verified before.
     fn verify(&mut self) -> io::Result<bool> {
-        let (started, mut text, mut decoder) = (Instant::now(), Prefix::default(), self.new_decoder()?);
+        let started = Instant::now();
+        let mut text = Prefix::default();
+        let mut decoder = self.new_decoder()?;
         self.census = Census::default();
         // Data that ends before the verified length belongs to another file.
         let start = self.measure((&mut decoder).take(self.verified.length), &mut text);
@@ -202,7 +204,8 @@ impl DecodedFile {
     }
 
     fn new_decoder(&mut self) -> io::Result<Decoder> {
-        let (mut bytes, mut start) = (self.decompressed()?, Vec::new());
+        let mut bytes = self.decompressed()?;
+        let mut start = Vec::new();
         if (&mut bytes).take(START_BYTES).read_to_end(&mut start).is_err() {
             // The caller meets the error again.
             return self.decompressed();
@@ -217,13 +220,15 @@ impl DecodedFile {
     }
 
     fn restart(&mut self) -> io::Result<()> {
-        (self.decoder, self.decoded) = (Mutex::new(self.new_decoder()?), 0);
+        self.decoder = Mutex::new(self.new_decoder()?);
+        self.decoded = 0;
         Ok(())
     }
 
     /// Appends up to `length` verified bytes to `buffer`.
     pub(crate) fn read(&mut self, offset: u64, length: usize, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        let (before, end) = (buffer.len(), self.verified.length.min(offset + length as u64));
+        let before = buffer.len();
+        let end = self.verified.length.min(offset + length as u64);
         if offset >= end {
             return Ok(0);
         }
@@ -273,14 +278,16 @@ impl Spool {
         while !bytes.is_empty() {
             let (piece, rest) = bytes.split_at(self.seek(offset, bytes.len() as u64)? as usize);
             self.0.write_all(piece)?;
-            (offset, bytes) = (offset + piece.len() as u64, rest);
+            offset = offset + piece.len() as u64;
+            bytes = rest;
         }
         Ok(())
     }
 
     fn read(&mut self, mut offset: u64, end: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
         while offset < end {
-            let (start, length) = (buffer.len(), self.seek(offset, end - offset)?);
+            let start = buffer.len();
+            let length = self.seek(offset, end - offset)?;
             buffer.resize(start + length as usize, 0);
             self.0.read_exact(buffer.split_at_mut(start).1)?;
             offset += length;

@@ -80,13 +80,15 @@ pub(crate) struct Converter<R> {
 
 impl<R: Read> Converter<R> {
     pub(crate) fn new(input: R, encoding: &'static Encoding) -> Self {
-        let (input, decoder) = (BufReader::with_capacity(CHUNK_BYTES, input), encoding.new_decoder_with_bom_removal());
+        let input = BufReader::with_capacity(CHUNK_BYTES, input);
+        let decoder = encoding.new_decoder_with_bom_removal();
         Self { input, decoder, output: vec![0; CHUNK_BYTES], pending: 0..0, has_ended: false }
     }
 
     fn convert(&mut self) -> io::Result<()> {
         let input = self.input.fill_buf()?;
-        let (is_last, (output, _)) = (input.is_empty(), self.output.split_at_mut(CHUNK_BYTES - 1));
+        let is_last = input.is_empty();
+        let (output, _) = self.output.split_at_mut(CHUNK_BYTES - 1);
         let (result, read, written) = self.decoder.decode_to_utf8_without_replacement(input, output, is_last);
         self.input.consume(read);
         self.pending = 0..written;
@@ -121,7 +123,8 @@ pub(crate) struct Census {
 impl Census {
     /// Reads until the result is certain.
     pub(crate) fn of(path: &Path, input: impl Read) -> io::Result<Self> {
-        let (mut census, mut input) = (Self::default(), BufReader::with_capacity(CHUNK_BYTES, input));
+        let mut census = Self::default();
+        let mut input = BufReader::with_capacity(CHUNK_BYTES, input);
         let mut done = 0;
         while !census.is_decided()
             && let chunk @ [_, ..] = input.fill_buf()?

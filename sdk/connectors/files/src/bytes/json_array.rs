@@ -122,7 +122,8 @@ fn is_array(text: impl Read) -> io::Result<bool> {
     if !matches!(rest.iter().find(|byte| !b" \t".contains(byte)), Some(b'{' | b']' | b'\r' | b'\n')) {
         return Ok(false);
     }
-    let (mut scanner, mut lines) = (Scanner::default(), Vec::new());
+    let mut scanner = Scanner::default();
+    let mut lines = Vec::new();
     while let chunk @ [_, ..] = text.fill_buf()? {
         let length = chunk.len();
         if scanner.scan(chunk, &mut lines).is_err() || scanner.spans_lines {

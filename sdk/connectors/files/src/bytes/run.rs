@@ -29,7 +29,8 @@ impl Run<'_> {
     pub(crate) fn spans(&self, max_line_bytes: usize) -> impl Iterator<Item = LineSpan> {
         let mut next = 0;
         std::iter::from_fn(move || {
-            let (start, rest) = (next, self.bytes.get(next..)?);
+            let start = next;
+            let rest = self.bytes.get(next..)?;
             let length = memchr2(b'\n', b'\r', rest).filter(|length| (1..=max_line_bytes).contains(length))?;
             next += match rest.get(length..)? {
                 [b'\r', b'\n', ..] => length + 2,

@@ -187,7 +187,8 @@ impl WatchedFile {
     /// Rereading a large log at every append would take quadratic time, so that is rate-limited unless `is_final`.
     pub(crate) fn is_intact(&mut self, is_final: bool) -> io::Result<bool> {
         let metadata = fs::metadata(&self.path)?;
-        let (before, now) = (self.stamp, Stamp::of(&metadata));
+        let before = self.stamp;
+        let now = Stamp::of(&metadata);
         if !metadata.is_file() || now.length < before.length {
             return Ok(false);
         }

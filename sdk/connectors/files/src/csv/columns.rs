@@ -84,7 +84,8 @@ impl<'a> Expected<'a> {
 
     /// Whether a file's column would be read as the same field as this name.
     pub(super) fn is_same(&self, column: &str, name: &str) -> bool {
-        let (column, name) = (self.renamed(column), self.renamed(name));
+        let column = self.renamed(column);
+        let name = self.renamed(name);
         column == name || self.spellings(column).any(|field| self.spellings(name).any(|other| other == field))
     }
 
@@ -175,9 +176,11 @@ pub(super) fn normalize(name: &str) -> String {
 fn resembles(column: &str, field: &str) -> bool {
     let letters = |name: &str| name.chars().filter(|c| c.is_alphanumeric()).collect::<Vec<_>>();
     let stem = column.split(['(', '[']).find(|part| !part.is_empty()).unwrap_or_default();
-    let (column, field) = (letters(&normalize(stem)), letters(field));
+    let column = letters(&normalize(stem));
+    let field = letters(field);
     let start = column.iter().zip(&field).take_while(|(a, b)| a == b).count();
-    let (a, b) = (column.split_at(start).1, field.split_at(start).1);
+    let a = column.split_at(start).1;
+    let b = field.split_at(start).1;
     let end = a.iter().rev().zip(b.iter().rev()).take_while(|(a, b)| a == b).count();
     match (a.split_at(a.len() - end).0, b.split_at(b.len() - end).0) {
         ([], []) => !field.is_empty(),

@@ -216,7 +216,8 @@ impl Search<'_> {
         if names.is_empty() {
             names = numbered_names(width);
         } else if width != names.len() && width > 0 {
-            let (count, listed) = (names.len(), columns::list(names.iter()));
+            let count = names.len();
+            let listed = columns::list(names.iter());
             let why = format!(
                 "the rows have {width} columns, but there are {count} names ({listed}); set column_names or delimiter"
             );
@@ -276,8 +277,8 @@ impl Search<'_> {
     /// The first rows that are well formed.
     fn rows(&mut self, delimiter: u8, limit: usize) -> Result<Vec<Candidate>, FileSourceError> {
         self.input.seek(&self.start)?;
-        let (mut records, mut rows) =
-            (Records::new(delimiter, self.settings.trim.unwrap_or(false), self.settings.limits), Vec::new());
+        let mut records = Records::new(delimiter, self.settings.trim.unwrap_or(false), self.settings.limits);
+        let mut rows = Vec::new();
         while !is_full(&rows, limit) && self.input.position().offset - self.start.offset < MAX_SAMPLE_BYTES {
             match records.next(self.input) {
                 Ok(Some(framed)) if framed.fault.is_some() || framed.misquoted.is_some() => {}
@@ -311,7 +312,8 @@ impl Search<'_> {
         }
         let Choice { delimiter, is_known, doubt, .. } = self.choose(&samples)?;
         let best = self.sample(delimiter, true)?;
-        let (index, untrimmed) = (infer::header_index(&best.rows), self.sample(delimiter, false)?);
+        let index = infer::header_index(&best.rows);
+        let untrimmed = self.sample(delimiter, false)?;
         let later_names = untrimmed.rows.get(index).and_then(|row| row.cells.get(1..)).unwrap_or_default();
         let trim = !later_names.is_empty() && later_names.iter().all(|name| name.starts_with(' '));
         let Sample { rows, error, .. } = if trim { best } else { untrimmed };
@@ -322,7 +324,8 @@ impl Search<'_> {
             let mut others = samples.iter().filter(|(other, _)| *other != delimiter);
             others.try_for_each(|(_, other)| self.check_title(&other.rows))?;
         }
-        let (path, line) = (self.input.path(), row.line);
+        let path = self.input.path();
+        let line = row.line;
         if row.cells.iter().any(|name| name.contains([char::REPLACEMENT_CHARACTER, '\0'])) {
             return Err(unusable(path, line, "it is not UTF-8 text; set encoding, or convert the file to UTF-8"));
         }
@@ -375,7 +378,8 @@ impl Search<'_> {
     fn sample(&mut self, delimiter: u8, trim: bool) -> Result<Sample, FileSourceError> {
         self.input.seek(&self.start)?;
         let mut records = Records::new(delimiter, self.settings.trim.unwrap_or(trim), self.settings.limits);
-        let (mut sample, limit) = (Sample::default(), if self.settings.skip_lines.is_some() { 1 } else { SAMPLE_ROWS });
+        let mut sample = Sample::default();
+        let limit = if self.settings.skip_lines.is_some() { 1 } else { SAMPLE_ROWS };
         while !sample.is_match && !is_full(&sample.rows, limit) {
             let framed = match records.next(self.input) {
                 Ok(Some(framed)) => framed,
@@ -435,7 +439,8 @@ impl Search<'_> {
 
     fn accept(&mut self, row: &Candidate, delimiter: u8, trim: bool) -> Result<Option<Header>, FileSourceError> {
         self.check_width(row)?;
-        let (mut names, mut added) = (row.cells.clone(), Vec::new());
+        let mut names = row.cells.clone();
+        let mut added = Vec::new();
         for column in self.settings.path_columns.of(self.input.facts()) {
             match row.cells.iter().any(|own| self.expected.is_same(own, &column.name)) {
                 true if column.is_partition => {}

@@ -77,7 +77,8 @@ pub(super) enum Kind {
 }
 
 pub(super) fn kind(cell: &str) -> Option<Kind> {
-    let (cell, is_digit) = (cell.trim(), |c: char| c.is_ascii_digit());
+    let cell = cell.trim();
+    let is_digit = |c: char| c.is_ascii_digit();
     let is_time_part = |c: char| is_digit(c) || "-/.:+ TZ".contains(c);
     Some(match cell {
         _ if cell.parse::<u16>().is_ok_and(|year| (1800..=2200).contains(&year)) => Kind::Year,

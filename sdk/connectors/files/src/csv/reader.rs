@@ -58,7 +58,8 @@ impl<'a> PlainRows<'a> {
     /// Appends the cells of a row. After `false`, they are incomplete.
     #[inline]
     pub(crate) fn split(self, line: &'a str, cells: &mut Vec<Cow<'a, str>>) -> bool {
-        let (start, added) = (cells.len(), &self.header.added);
+        let start = cells.len();
+        let added = &self.header.added;
         let is_row = self.header.records.splitter.split_line(line, cells).is_some()
             && cells.len() - start + added.len() == self.columns().len()
             && !(self.settings.skip_blank_rows && cells.iter().skip(start).all(|cell| cell.trim_ascii().is_empty()));
@@ -171,9 +172,11 @@ impl RowReader {
     ) -> Result<(), FileSourceError> {
         self.input.start_line()?;
         let row_type = RowType::new(&self.shape, self.decimal_comma());
-        let (start, mut accepted) = (self.input.position(), Accepted::default());
+        let start = self.input.position();
+        let mut accepted = Accepted::default();
         if let Some(plain) = PlainRows::new(self.header.as_ref(), &self.settings, &self.input) {
-            let (run, mut cells) = (self.input.run()?, Vec::with_capacity(plain.columns().len()));
+            let run = self.input.run()?;
+            let mut cells = Vec::with_capacity(plain.columns().len());
             let max = max.min(plain.header.max_rows);
             let mut prefix = Prefix { length: start.offset, crc32: start.crc32 };
             for (line, span) in (run.first_line..).zip(run.spans(self.settings.limits.bytes)).take(max) {
@@ -208,7 +211,9 @@ impl RowReader {
             if is_blank && self.settings.skip_blank_rows {
                 continue;
             }
-            let (line, length, end) = (framed.line, framed.length, self.input.position());
+            let line = framed.line;
+            let length = framed.length;
+            let end = self.input.position();
             let cells = cells_of(&header.records, &header.columns, &header.added, framed);
             let converted = cells.and_then(|cells| match &mut header.hidden {
                 Some(hidden) => hidden.read(self.input.path(), &self.settings, &header.columns, &cells, &convert),
@@ -253,7 +258,8 @@ fn cells_of<'a>(
         let why = format!("text follows the closing quote; {remedy}");
         return Err(RowError::Value(why).at(columns.get(index), &raw));
     }
-    let (expected, found) = (columns.len() - added.len(), records.fields.len());
+    let expected = columns.len() - added.len();
+    let found = records.fields.len();
     if expected != found {
         return Err(RowError::Row(RowFault::Fields { expected, found }));
     }

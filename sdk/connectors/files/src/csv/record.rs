@@ -76,7 +76,8 @@ impl Records {
                 Some(_) => break,
             }
         }
-        let (line, Limits { bytes, lines, .. }) = (input.position().lines + 1, self.limits);
+        let line = input.position().lines + 1;
+        let Limits { bytes, lines, .. } = self.limits;
         if input.tail.passed_line == Some(line) {
             return self.bad_line(input, line, RowFault::OpenQuote { bytes, lines: 1 });
         }
@@ -128,7 +129,8 @@ impl Records {
             if split.misquoted.is_some() || is_merged {
                 return Err(FileSourceError::StrayQuote { path: input.path().to_owned(), line });
             }
-            let (mut ends, limit) = (LineEnds::default(), self.limits.lines);
+            let mut ends = LineEnds::default();
+            let limit = self.limits.lines;
             ends.extend(raw);
             if ends.count >= limit {
                 return Err(FileSourceError::TooManyLines { path: input.path().to_owned(), line, limit });

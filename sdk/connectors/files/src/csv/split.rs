@@ -81,7 +81,8 @@ impl Splitter {
         // A fresh parser would strip a byte order mark, which is data here. An empty line turns that off.
         self.parser.reset();
         self.parser.read_field(b"\n", &mut self.scratch);
-        let (mut rest, mut misquoted) = (bytes, None);
+        let mut rest = bytes;
+        let mut misquoted = None;
         loop {
             if self.trim && self.delimiter != b' ' {
                 let padding = rest.iter().take_while(|byte| **byte == b' ').count();
@@ -93,7 +94,8 @@ impl Splitter {
             }
             let (result, read, written) = self.parser.read_field(rest, &mut self.scratch);
             let ReadFieldResult::Field { record_end } = result else { return None };
-            let (raw, mut value) = (rest.get(..read.checked_sub(1)?)?, Cow::Borrowed(self.scratch.get(..written)?));
+            let raw = rest.get(..read.checked_sub(1)?)?;
+            let mut value = Cow::Borrowed(self.scratch.get(..written)?);
             rest = rest.get(read..)?;
             if let Some(quoted) = raw.trim_ascii_end().strip_prefix(b"\"").filter(|_| self.quoting) {
                 let inner = match self.escape {
@@ -141,7 +143,8 @@ fn unquote(mut rest: &str) -> Option<(Cow<'_, str>, &str)> {
 /// Takes the text after an opening quote, and returns the value and the length up to its closing quote. Unlike in `csv-core`,
 /// an escape character stays unless it precedes a quote or itself.
 fn unescape(text: &[u8], escape: u8) -> Option<(Cow<'_, [u8]>, usize)> {
-    let (mut value, mut rest) = (Vec::new(), text);
+    let mut value = Vec::new();
+    let mut rest = text;
     loop {
         let (piece, after) = rest.split_at(memchr2(b'"', escape, rest)?);
         let (kept, more) = match after {
@@ -200,11 +203,13 @@ mod tests {
         let plain =
             [(false, false), (false, true), (true, false), (true, true)].map(|(trim, quoting)| (trim, quoting, None));
         for (trim, quoting, escape) in plain.into_iter().chain([(false, true, Some(b'\\'))]) {
-            let (mut splitter, last) = (Splitter::new(b',', trim, quoting, escape), escape.map_or("\t", |_| "\\"));
+            let mut splitter = Splitter::new(b',', trim, quoting, escape);
+            let last = escape.map_or("\t", |_| "\\");
             for number in 0..5_usize.pow(6) {
                 let line: String =
                     (0..6).map(|digit| [",", "\"", " ", "é", last][number / 5_usize.pow(digit) % 5]).collect();
-                let (mut cells, mut record) = (Vec::new(), ByteRecord::new());
+                let mut cells = Vec::new();
+                let mut record = ByteRecord::new();
                 if splitter.split_line(&line, &mut cells).is_some() {
                     let split = splitter.split(format!("{line}\n").as_bytes(), &mut record).unwrap();
                     assert!(

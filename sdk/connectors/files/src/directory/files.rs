@@ -62,7 +62,8 @@ impl<T: Send + 'static> Files<T> {
         if let Some(objects) = &self.objects {
             return Ok(objects.survey(finished)?.0);
         }
-        let (mut survey, mut seen) = (Survey::default(), HashSet::new());
+        let mut survey = Survey::default();
+        let mut seen = HashSet::new();
         let is_wanted = |name: &str| is_wide || finished.get(name).is_some();
         self.selection.list(&self.settings.own, is_wanted, |name, metadata, is_selected, relative| {
             let known = finished.get(&name);
@@ -99,7 +100,8 @@ impl<T: Send + 'static> Files<T> {
         if let Some(objects) = &self.objects {
             return objects.listed(name);
         }
-        let (path, is_selected) = (self.path(name), self.selection.selects(name, false));
+        let path = self.path(name);
+        let is_selected = self.selection.selects(name, false);
         match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(failed(&path)(error)),

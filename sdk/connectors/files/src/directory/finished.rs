@@ -127,7 +127,8 @@ impl Found {
             modified: nanos(metadata.modified().ok()),
             ..Traits::default()
         };
-        let (size, created) = (metadata.len(), metadata.created().ok());
+        let size = metadata.len();
+        let created = metadata.created().ok();
         let is_fresh = stamp.age() < settle_time || has_writer(metadata);
         Self {
             name,
@@ -143,7 +144,8 @@ impl Found {
     }
 
     pub(super) fn of_object(name: String, object: &BucketObject) -> Self {
-        let (size, modified) = (object.size, nanos(Some(object.modified)));
+        let size = object.size;
+        let modified = nanos(Some(object.modified));
         // A listing and a download may differ in the quotes of an ETag, and in the precision of a time.
         let version = object.etag.as_ref().map(|etag| etag.trim_matches('"').to_owned());
         let version = version.unwrap_or_else(|| (modified / 1_000_000_000).to_string());
@@ -187,7 +189,8 @@ impl Found {
 
     /// An entry that makes the next visit read this file from `end`.
     pub(super) fn entry(&self, end: FilePosition, first: u32) -> Entry {
-        let (stamp, traits) = (removed(identity(self.stamp)), Traits { first, ..self.traits });
+        let stamp = removed(identity(self.stamp));
+        let traits = Traits { first, ..self.traits };
         Entry { name: hash(&self.name), stamp, end, traits, state: State::Read }
     }
 }

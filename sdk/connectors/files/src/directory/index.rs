@@ -102,9 +102,11 @@ impl Index {
 
     /// Writes a full page, together with the smaller pages before it once they fill a larger one. Returns the new head.
     fn flush(&self, full: &Page) -> Result<Page, FileSourceError> {
-        let (mut files, mut previous) = (Vec::from(full.files.clone()), full.previous);
+        let mut files = Vec::from(full.files.clone());
+        let mut previous = full.previous;
         for size in MERGED_FILES {
-            let (mut older, mut next) = (Vec::new(), previous);
+            let mut older = Vec::new();
+            let mut next = previous;
             while let Some(page) = next.map(|id| self.page(id)).transpose()?.filter(|page| page.files.len() < size) {
                 older.extend(page.files);
                 next = page.previous;
@@ -135,7 +137,8 @@ impl Index {
         if page.files.iter().count() >= PAGE_FILES {
             *page = self.flush(page)?;
         }
-        (page.version, page.files) = (VersionUpTo::LATEST, page.files.clone().with(entry));
+        page.version = VersionUpTo::LATEST;
+        page.files = page.files.clone().with(entry);
         Ok(())
     }
 

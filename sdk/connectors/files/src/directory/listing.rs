@@ -66,9 +66,11 @@ impl Selection {
             text => text,
         };
         let parse = |text| Pattern::new(text).map_err(|error| invalid(path, format!("{error}; correct the glob")));
-        let (pattern, levels) = (parse(&text)?, text.split('/').map(parse).collect::<Result<_, _>>()?);
+        let pattern = parse(&text)?;
+        let levels = text.split('/').map(parse).collect::<Result<_, _>>()?;
         let root = if root.as_os_str().is_empty() { ".".into() } else { root.to_owned() };
-        let (filter, only) = (settings.filter.clone(), settings.only.clone());
+        let filter = settings.filter.clone();
+        let only = settings.only.clone();
         Ok(Self { root, pattern, levels, hides_underscores: settings.tail.rows.is_some(), filter, only })
     }
 
@@ -91,7 +93,8 @@ impl Selection {
             return Ok(());
         }
         let root = self.root.canonicalize().map_err(failed(&self.root))?;
-        let (own, mut dirs) = (own.around(&root), vec![(String::new(), root.clone())]);
+        let own = own.around(&root);
+        let mut dirs = vec![(String::new(), root.clone())];
         let mut logs = Vec::new();
         // A glob with an extension may pick input out of a sink's directory.
         let takes_any_type = self.levels.last().is_none_or(|level| !level.as_str().contains('.'));
@@ -103,8 +106,10 @@ impl Selection {
             };
             for entry in entries {
                 let entry = entry.map_err(failed(&dir))?;
-                let (path, name) = (entry.path(), format!("{prefix}{}", entry.file_name().to_string_lossy()));
-                let (as_dir, as_file) = (self.selects(&name, true), self.selects(&name, false));
+                let path = entry.path();
+                let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
+                let as_dir = self.selects(&name, true);
+                let as_file = self.selects(&name, false);
                 let as_neighbour = !as_file
                     && entry.file_name().to_str().is_some_and(|own| !self.is_ignored(own, false))
                     && is_wanted(&name);

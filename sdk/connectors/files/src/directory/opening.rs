@@ -31,7 +31,8 @@ pub(super) fn visit_of(file: &Found, start: Current) -> Visit {
 
 /// The unread part of a listed file.
 pub(super) fn unread(file: &Found, finished: &Finished) -> Current {
-    let (name, at) = (file.name.clone(), finished.get(&file.name).map(|entry| entry.end).unwrap_or_default());
+    let name = file.name.clone();
+    let at = finished.get(&file.name).map(|entry| entry.end).unwrap_or_default();
     Current { name, at, length: 0, identity: Some(identity(file.stamp)), traits: file.traits }
 }
 
@@ -64,7 +65,8 @@ impl<T: Send + 'static> Files<T> {
             }
         }
         let mut decoder = self.open(&file.name, file.is_fresh, start.at.offset == 0)?;
-        (start.length, start.traits.first) = (decoder.input().length(), first_record(&file.name, decoder.input()));
+        start.length = decoder.input().length();
+        start.traits.first = first_record(&file.name, decoder.input());
         start.traits.sample = Sample::of(decoder.input());
         let is_as_noted = |noted: Traits| {
             noted.first == start.traits.first && (noted.first != 0 || noted.modified == file.traits.modified)
@@ -91,7 +93,8 @@ impl<T: Send + 'static> Files<T> {
             return visit;
         };
         // The next visit reads the lines after it.
-        let (stamp, failure) = (removed(identity(file.stamp)), Some((start.at.lines, error.to_string())));
+        let stamp = removed(identity(file.stamp));
+        let failure = Some((start.at.lines, error.to_string()));
         Visit { stamp, failure, ..visit_of(file, Current { at, ..start }) }
     }
 
@@ -106,7 +109,8 @@ impl<T: Send + 'static> Files<T> {
     /// Tries the file's own name, and then its possible successors in one listing.
     fn search(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>, FileSourceError> {
         let known = current.identity.unwrap_or(0);
-        let (holder, is_same) = (self.stat(&current.name)?, |file: &Found| file.is(known, current.traits));
+        let holder = self.stat(&current.name)?;
+        let is_same = |file: &Found| file.is(known, current.traits);
         let holder = holder.filter(|file| {
             self.settings.on_rewrite != OnRewrite::ReadAgain
                 || [0, file.traits.modified].contains(&current.traits.modified)
@@ -157,7 +161,9 @@ impl<T: Send + 'static> Files<T> {
         };
         decoder.input().end_at(visit.outcome.map(|outcome| outcome.end.offset));
         if is_first {
-            (visit.size, visit.is_fresh, visit.etag) = (file.size, file.is_fresh, file.etag.clone());
+            visit.size = file.size;
+            visit.is_fresh = file.is_fresh;
+            visit.etag = file.etag.clone();
         }
         if file.name != current.name {
             // The next listing then passes the position on to the new name.

@@ -71,7 +71,8 @@ impl StoredPages {
 
     /// Reads the pages from this one back to the first. The index reports one that is missing.
     pub(super) async fn fetch(&self, newest: u128) -> Result<(), Cause> {
-        let (mut next, mut fetched) = (Some(newest), 0_usize);
+        let mut next = Some(newest);
+        let mut fetched = 0_usize;
         while let Some(id) = next {
             if self.get(id).is_none() {
                 let Some(content) = self.store.get(&self.name(id)).await?.filter(|content| hash(content) == id) else {

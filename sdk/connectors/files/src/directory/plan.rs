@@ -93,7 +93,8 @@ impl Planner {
         let mut first_listing = Vec::new();
         if !before.is_empty() {
             first_listing = survey.changed;
-            (survey, self.copies) = (files.survey(finished, true)?, HashMap::new());
+            survey = files.survey(finished, true)?;
+            self.copies = HashMap::new();
         }
         let departed = self.departed(files, finished, &survey);
         let holders: HashSet<_> = departed.iter().filter_map(|old| Some(&*old.holder?.name)).collect();
@@ -115,7 +116,8 @@ impl Planner {
             } else if draft.is_gone(old)? {
                 draft.retire(old, None)?;
                 if old.entry.state == State::Incomplete && !(old.is_overwritten && old.entry.end.offset == 0) {
-                    let (file, lines) = (self.incomplete.get(&old.entry.name), old.entry.end.lines);
+                    let file = self.incomplete.get(&old.entry.name);
+                    let lines = old.entry.end.lines;
                     tracing::warn!(file, lines, "a file was removed before its last record was complete");
                 }
             }
@@ -124,7 +126,8 @@ impl Planner {
         draft.recognize_returns(&survey)?;
         let (plan, is_visited) = draft.finish(&survey);
         // A listing can be large, so it becomes the queue in place.
-        let (mut queue, mut is_visited) = (survey.changed, is_visited.into_iter());
+        let mut queue = survey.changed;
+        let mut is_visited = is_visited.into_iter();
         queue.retain(|_| is_visited.next() == Some(true));
         sort_last_first(&mut queue, finished);
         Ok(Plan { queue, ..plan })
@@ -157,7 +160,8 @@ impl Planner {
         new: &[&'a Found],
         departed: &HashSet<u128>,
     ) -> Result<bool, FileSourceError> {
-        let (files, known) = (draft.files, std::mem::take(&mut self.copies));
+        let files = draft.files;
+        let known = std::mem::take(&mut self.copies);
         let new_names = LazyCell::new(|| HashSet::<&str>::from_iter(new.iter().map(|file| &*file.name)));
         for file in new.iter().filter(|file| file.is_selected) {
             if draft.arrivals.taken.contains(&*file.name) {
@@ -250,7 +254,9 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
 
     /// Passes the position of each departed file to its successor. Returns those that have none.
     fn follow<'d>(&mut self, departed: &'d [Departed<'a>]) -> Result<Vec<&'d Departed<'a>>, FileSourceError> {
-        let (mut copied, mut unexplained, mut followed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut copied = Vec::new();
+        let mut unexplained = Vec::new();
+        let mut followed = Vec::new();
         for old in departed {
             // A file that is only renamed out of the glob, such as to `a.csv.done`, is finished.
             let is_part = |file: &&Found| file.is_selected || old.holder.is_some() || file.is_named_generation();
@@ -308,7 +314,9 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
     fn is_gone(&mut self, old: &Departed<'a>) -> Result<bool, FileSourceError> {
         let is_explained = |file: &&Found| self.arrivals.taken.contains(&*file.name) || self.held.contains(&*file.name);
         let Some(file) = old.holder.filter(|file| file.is_selected && !is_explained(file)) else { return Ok(true) };
-        let (rule, path, lines) = (self.files.settings.on_rewrite, self.files.path(&file.name), old.entry.end.lines);
+        let rule = self.files.settings.on_rewrite;
+        let path = self.files.path(&file.name);
+        let lines = old.entry.end.lines;
         if rule == OnRewrite::ReadAgain && file.is_fresh {
             return Ok(false);
         }

@@ -26,7 +26,8 @@ pub struct DirectoryPosition {
 impl DirectoryPosition {
     /// Also raises the version, because earlier releases would ignore the traits.
     pub(super) fn set_current(&mut self, current: Option<Current>) {
-        (self.version, self.current) = (VersionUpTo::LATEST, current);
+        self.version = VersionUpTo::LATEST;
+        self.current = current;
     }
 }
 

@@ -77,7 +77,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         let index = Index::of(&files.settings, &files.selection);
         index.check_durable(&files.settings)?;
         let finished = Finished::new(index.load(&position.finished)?);
-        let (survey, mut journal) = (files.survey(&finished, false)?, Journal::starting_at(position.visits));
+        let survey = files.survey(&finished, false)?;
+        let mut journal = Journal::starting_at(position.visits);
         if survey.changed.is_empty() && is_first {
             tracing::warn!(path = %escaped(files.settings.path.display()), "no files match");
         }
@@ -85,7 +86,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
             survey.changed.iter().filter(|file| position.current.as_ref().is_none_or(|own| own.name != file.name));
         let queued_bytes = others.map(|file| file.size).sum();
         if let Some(start) = position.current.clone() {
-            let (reached, stamp) = (start.at, start.identity.map_or(0, removed));
+            let reached = start.at;
+            let stamp = start.identity.map_or(0, removed);
             journal.push(Step::Visit(Visit {
                 start,
                 reached,
@@ -98,7 +100,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
             }));
         }
         let (planner, queue, visit_errors, waiting, is_settling, decoder, is_stepping, bytes_read) = Default::default();
-        let (next_listing, total_bytes) = (Instant::now(), survey.total_bytes);
+        let next_listing = Instant::now();
+        let total_bytes = survey.total_bytes;
         Ok(Self {
             files,
             index,
@@ -209,8 +212,10 @@ impl<T: Send + 'static> DirectoryReader<T> {
             self.journal.push(Step::Entries(plan.entries));
         }
         self.queued_bytes = plan.queue.iter().map(|file| file.size).sum();
-        (self.queue, self.visit_errors) = (plan.queue, plan.visit_errors);
-        (self.waiting, self.is_settling) = (plan.waiting, plan.is_settling);
+        self.queue = plan.queue;
+        self.visit_errors = plan.visit_errors;
+        self.waiting = plan.waiting;
+        self.is_settling = plan.is_settling;
         if !plan.is_stale {
             self.total_bytes = plan.total_bytes;
             let next = plan.next_listing.unwrap_or_else(|| Instant::now() + self.files.settings.poll_interval());
@@ -234,7 +239,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
                         .ok_or(error);
                 }
             };
-            let (visits, mut current) = (self.position.visits, Some(start.clone()));
+            let visits = self.position.visits;
+            let mut current = Some(start.clone());
             while let Some(file) = current.filter(|_| result.is_ok() && self.position.visits == visits) {
                 result = self.advance(file, 4096).map(drop);
                 current = self.position.current.clone();
@@ -275,7 +281,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         self.finished.insert(entry);
         self.index.add(&mut self.position.finished, entry)?;
         self.position.visits += 1;
-        (self.journal, self.decoder) = (Journal::starting_at(self.position.visits), None);
+        self.journal = Journal::starting_at(self.position.visits);
+        self.decoder = None;
         Ok(())
     }
 
@@ -294,7 +301,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         error: Option<&FileSourceError>,
     ) -> Result<(), FileSourceError> {
         self.apply_entries()?;
-        let (mut stamp, mut traits) = (file.identity.map_or(0, removed), file.traits);
+        let mut stamp = file.identity.map_or(0, removed);
+        let mut traits = file.traits;
         let line_end = self.files.end_of_grown_line(&file.name, &file.at);
         if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost && line_end.is_none()) {
             let settings = &self.files.settings;
@@ -347,7 +355,9 @@ impl<T: Send + 'static> DirectoryReader<T> {
                         tracing::warn!(file = file.name, "{REMOVED_UNREAD}");
                     }
                     // The rest of the listing may be out of order now.
-                    (self.queue, self.queued_bytes, self.next_listing) = (Vec::new(), 0, Instant::now());
+                    self.queue = Vec::new();
+                    self.queued_bytes = 0;
+                    self.next_listing = Instant::now();
                     return Ok(None);
                 }
             };
@@ -398,7 +408,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         let decoded = decoder.input().decoded_bytes;
         let (records, end) = demand.fill(&mut decoder, current.at)?;
         self.bytes_read += end.offset.saturating_sub(current.at.offset) + (decoder.input().decoded_bytes - decoded);
-        (*current, self.decoder) = (Current { at: end, ..visit.start.clone() }, Some(decoder));
+        *current = Current { at: end, ..visit.start.clone() };
+        self.decoder = Some(decoder);
         if end.offset >= visit.reached.offset {
             visit.reached = end;
         }
@@ -407,7 +418,9 @@ impl<T: Send + 'static> DirectoryReader<T> {
 
     /// Fails if records were lost with the content of the current file.
     fn check_gone(&self, current: &Current, has_returned_more: bool) -> Result<(), FileSourceError> {
-        let (path, lines, settings) = (self.files.path(&current.name), current.at.lines, &self.files.settings);
+        let path = self.files.path(&current.name);
+        let lines = current.at.lines;
+        let settings = &self.files.settings;
         let is_same = |file: Found| file.is(current.identity.unwrap_or(0), current.traits);
         let is_same = self.files.objects.is_none() && self.files.stat(&current.name)?.is_some_and(is_same);
         if is_same && settings.on_rewrite != OnRewrite::ReadAgain {
@@ -443,7 +456,9 @@ impl<T: Send + 'static> DirectoryReader<T> {
             .as_ref()
             .map(|(line, why)| FileRecord::set_aside(&self.files.path(&current.name), *line, why));
         self.index.add(&mut self.position.finished, entry)?;
-        (self.position.visits, self.position.current, self.is_stepping) = (self.position.visits + 1, None, false);
+        self.position.visits = self.position.visits + 1;
+        self.position.current = None;
+        self.is_stepping = false;
         Ok(letter.into_iter().collect())
     }
 }

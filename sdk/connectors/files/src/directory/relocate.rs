@@ -50,8 +50,8 @@ pub(crate) fn relocate<T: Send + 'static>(
                 .then(|| Relocation::forward(reader.position, format!("skips the unread records of {files} files"))));
         }
         Relocate::Time(time) => {
-            let (mut reader, since) =
-                (open(DirectoryPosition::default())?, time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
+            let mut reader = open(DirectoryPosition::default())?;
+            let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             let (older, newer) = pass_all(&mut reader, |modified| u128::from(modified) < since.as_nanos())?;
             let effect =
                 format!("reads the {newer} files modified since then from their start, and skips {older} older ones");
@@ -64,7 +64,8 @@ pub(crate) fn relocate<T: Send + 'static>(
         }
         Relocate::PastFailure => {
             let Some((file, error)) = first_failure(open(from.clone())?)? else { return Ok(None) };
-            let (name, line) = (&file.name, file.at.lines);
+            let name = &file.name;
+            let line = file.at.lines;
             let effect = match error {
                 FileSourceError::Grown { .. } => format!("continues {name} after line {line}: {error}"),
                 _ => format!("sets {name} aside after line {line}, until it changes: {error}"),
@@ -124,7 +125,8 @@ pub(crate) struct DirectoryLag(pub(crate) Settings);
 #[async_trait]
 impl LagProbe<DirectoryPosition> for DirectoryLag {
     async fn lag(&self, committed: Option<&DirectoryPosition>) -> Result<SourceProgress, Cause> {
-        let (settings, position) = (self.0.clone(), committed.cloned().unwrap_or_default());
+        let settings = self.0.clone();
+        let position = committed.cloned().unwrap_or_default();
         if settings.pages.is_some() {
             settings.fetch_pages(&position).await?;
         }
@@ -135,7 +137,8 @@ impl LagProbe<DirectoryPosition> for DirectoryLag {
 
 fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64, FileSourceError> {
     let selection = Selection::of(settings)?;
-    let (entries, mut bytes) = (Index::of(settings, &selection).load(&position.finished)?, 0);
+    let entries = Index::of(settings, &selection).load(&position.finished)?;
+    let mut bytes = 0;
     if let Some(client) = &settings.bucket {
         let unread = |object: &Found| match position.current.as_ref().filter(|current| current.name == object.name) {
             Some(current) => current.unread_share(object.size),

@@ -71,8 +71,8 @@ impl OnRewrite {
     }
 
     pub(super) fn classify(self, old: &Entry, file: &Found, content: Content) -> Verdict {
-        let (is_in_place, has_inode) =
-            (file.is(identity(old.stamp), old.traits), file.traits.inode == old.traits.inode);
+        let is_in_place = file.is(identity(old.stamp), old.traits);
+        let has_inode = file.traits.inode == old.traits.inode;
         let may_start_alike = content.first == old.traits.first || content.first == 0 || old.traits.first == 0;
         match self {
             _ if old.end.offset == 0 => Verdict::New,
@@ -105,10 +105,8 @@ mod tests {
 
     #[test]
     fn each_kind_of_rewrite_has_one_verdict_per_setting() {
-        let (end, traits) = (
-            FilePosition { offset: 10, lines: 1, crc32: 0 },
-            Traits { inode: 1, modified: 1, first: 7, ..Traits::default() },
-        );
+        let end = FilePosition { offset: 10, lines: 1, crc32: 0 };
+        let traits = Traits { inode: 1, modified: 1, first: 7, ..Traits::default() };
         let old = Entry { name: 0, stamp: 1 << 32, end, traits, state: State::Read };
         for (what, identity, inode, starts_as_read, length, first, expected) in [
             ("another file", 2, 1, false, 20, 8, [New, New, Overwritten]),
@@ -120,7 +118,8 @@ mod tests {
             ("overwritten", 1, 1, false, 20, 8, [Overwritten, New, Overwritten]),
             ("an upload that has just started", 1, 1, false, 0, 0, [Wait, New, Wait]),
         ] {
-            let (traits, created) = (Traits { inode, modified: 2, ..Traits::default() }, Some(SystemTime::UNIX_EPOCH));
+            let traits = Traits { inode, modified: 2, ..Traits::default() };
+            let created = Some(SystemTime::UNIX_EPOCH);
             let file = Found {
                 name: String::new(),
                 size: 0,

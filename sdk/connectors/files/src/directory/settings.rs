@@ -90,7 +90,8 @@ impl Settings {
     }
 
     async fn has_index(&self, position: &DirectoryPosition) -> bool {
-        let (settings, latest) = (self.clone(), position.finished.clone());
+        let settings = self.clone();
+        let latest = position.finished.clone();
         let load = move || index::Index::of(&settings, &listing::Selection::of(&settings)?).load(&latest).map(drop);
         FileThread::default().run(load).await.is_ok()
     }

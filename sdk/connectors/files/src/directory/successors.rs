@@ -159,7 +159,8 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         old: &Departed<'_>,
         successor: Option<&Found>,
     ) -> Result<Vec<&'a Found>, FileSourceError> {
-        let (Entry { name, end, traits, .. }, mut unseen) = (old.entry, Vec::new());
+        let Entry { name, end, traits, .. } = old.entry;
+        let mut unseen = Vec::new();
         let is_log = old.holder.is_some_and(|log| self.files.settings.tail.is_log(log.name.as_ref()));
         let proven = successor.map(|file| file.kinship(name)).filter(|kinship| is_log || *kinship < Kinship::Unrelated);
         let candidates = if proven == Some(Kinship::Unrelated) { Some(&self.all) } else { self.by_origin.get(&name) };

@@ -241,7 +241,8 @@ impl TextLines {
     ) -> Result<Option<FileRecord<T>>, FileSourceError> {
         let line = next_text(&mut self.reader, self.skip_blank_lines)?;
         self.blocks.has_objects = line.as_ref().is_some_and(|(_, is_object)| *is_object);
-        let (line, input) = (line.map(|(line, _)| line), &self.reader.input);
+        let line = line.map(|(line, _)| line);
+        let input = &self.reader.input;
         Ok(line.map(|line| match line {
             Ok(Line { number, text }) => FileRecord::single(parse(&text), input, number, text.as_bytes()),
             Err(bad) => FileRecord::single(Err(bad.fault.to_string()), input, bad.number, &bad.bytes),
@@ -283,10 +284,12 @@ fn next_text(reader: &mut LineReader, skip_blank: bool) -> Result<Option<NextTex
     let limit = reader.max_line_bytes;
     while let Some(taken) = reader.input.take_line(limit.max(MAX_BAD_BYTES))? {
         if taken.is_document {
-            let (path, line) = (reader.input.path().to_owned(), reader.position().lines);
+            let path = reader.input.path().to_owned();
+            let line = reader.position().lines;
             return Err(FileSourceError::DocumentTooLong { path, line, limit });
         }
-        let (is_object, line) = (taken.is_object, reader.raw_line(taken));
+        let is_object = taken.is_object;
+        let line = reader.raw_line(taken);
         if !(skip_blank && line.is_whole && line.bytes.trim_ascii().is_empty()) {
             return Ok(Some((as_text(line, limit), is_object)));
         }

@@ -47,7 +47,8 @@ pub(crate) type Converted<T> = (Vec<FileRecord<T>>, usize);
 impl<'a> Block<'a> {
     /// Leaves out the lines from the first invalid one on.
     fn new(file: &'a Arc<FileFacts>, run: &[u8], spans: &'a [LineSpan], first_line: u64) -> Self {
-        let (offset, end) = (spans.first().map_or(0, |span| span.start), spans.last().map_or(0, |span| span.next));
+        let offset = spans.first().map_or(0, |span| span.start);
+        let end = spans.last().map_or(0, |span| span.next);
         let bytes = run.get(offset..end).unwrap_or_default();
         let text = str::from_utf8(bytes).unwrap_or_else(|_| bytes.utf8_chunks().next().map_or("", |part| part.valid()));
         let valid = spans.partition_point(|span| span.next <= offset + text.len());
@@ -75,7 +76,8 @@ impl<'a> Block<'a> {
         if let Some(format) = format {
             return self.encode(format, parse).unwrap_or_default();
         }
-        let (origin, mut records) = (self.origin(None), Vec::with_capacity(self.len()));
+        let origin = self.origin(None);
+        let mut records = Vec::with_capacity(self.len());
         share_text(&self.text, || {
             let record = |(index, line)| Some(self.record(parse(line)?, origin.clone(), index, 1));
             records.extend(self.lines().enumerate().map_while(record));

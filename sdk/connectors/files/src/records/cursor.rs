@@ -74,7 +74,8 @@ impl<R: Reader> Cursor<R> {
         to: Option<FilePosition>,
         open: impl FnOnce(Input) -> Result<R, FileSourceError> + Send + 'static,
     ) -> Result<(), Cause> {
-        let (path, tail) = (self.path.clone(), self.tail);
+        let path = self.path.clone();
+        let tail = self.tail;
         let open = move || {
             let mut reader = open(Input::open(&path, tail)?)?;
             to.map_or(Ok(()), |to| reader.input().seek(&to)).map(|()| reader)
@@ -116,7 +117,8 @@ impl<R: Reader> Cursor<R> {
         read: impl FnOnce(&mut R, FilePosition) -> Result<(Vec<T>, FilePosition), FileSourceError> + Send + 'static,
     ) -> Result<Read<T>, Cause> {
         let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.path.clone() });
-        let (mut reader, start) = (self.reader.take().ok_or_else(interrupted)?, self.position);
+        let mut reader = self.reader.take().ok_or_else(interrupted)?;
+        let start = self.position;
         let ((records, position), reader) = self.thread.run(move || Ok((read(&mut reader, start)?, reader))).await?;
         self.position = position;
         let input = self.reader.insert(reader).input();
@@ -128,7 +130,8 @@ impl<R: Reader> Cursor<R> {
             return Ok(Read::Idle);
         }
         if !input.ahead().is_empty() {
-            let (path, line) = (self.path.display(), input.position().lines + 1);
+            let path = self.path.display();
+            let line = input.position().lines + 1;
             tracing::warn!(path = %escaped(&path), line, "the last record lacks a line end or a closing quote; leaving it for the next run");
         }
         Ok(Read::End)

@@ -72,13 +72,15 @@ pub(crate) trait Decode<T>: Reader {
             Err(grown @ FileSourceError::Grown { .. }) => grown,
             result => return result,
         };
-        let (mut at, mut unreadable) = (FilePosition::default(), None);
+        let mut at = FilePosition::default();
+        let mut unreadable = None;
         self.input().seek(&at)?;
         let limit = self.input().end_at(Some(to.offset));
         while let (records, end) = fill(self, at, 1, |decoder, max, out| decoder.decode(Demand::rows(max), out))?
             && let Some(record) = records.first()
         {
-            (unreadable, at) = (record.value().is_none().then_some(at), end);
+            unreadable = record.value().is_none().then_some(at);
+            at = end;
         }
         self.input().end_at(limit);
         self.input().forget_early_ends();
@@ -141,7 +143,8 @@ pub(crate) fn fill<R: Reader + ?Sized, T>(
     max_records: usize,
     step: impl Fn(&mut R, usize, &mut Vec<T>) -> Result<(), FileSourceError>,
 ) -> Result<(Vec<T>, FilePosition), FileSourceError> {
-    let (mut records, mut position) = (Vec::with_capacity(max_records.min(4096)), start);
+    let mut records = Vec::with_capacity(max_records.min(4096));
+    let mut position = start;
     reader.input().poll();
     let decoded = reader.input().decoded_bytes;
     while records.len() < max_records
@@ -159,7 +162,8 @@ pub(crate) fn fill<R: Reader + ?Sized, T>(
         let input = reader.input();
         position = input.position();
         if input.may_be_cut() {
-            let (path, line) = (input.path().display(), position.lines);
+            let path = input.path().display();
+            let line = position.lines;
             tracing::warn!(path = %escaped(&path), line, "the last line has no line end and is taken as complete; set require_line_end for files that are still being written");
         }
     }

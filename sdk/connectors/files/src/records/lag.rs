@@ -24,7 +24,8 @@ pub(crate) struct FileLag(pub(crate) PathBuf, pub(crate) Tail);
 #[async_trait]
 impl LagProbe<FilePosition> for FileLag {
     async fn lag(&self, committed: Option<&FilePosition>) -> Result<SourceProgress, Cause> {
-        let (path, offset) = (self.0.clone(), committed.map_or(0, |committed| committed.offset));
+        let path = self.0.clone();
+        let offset = committed.map_or(0, |committed| committed.offset);
         let tail = self.1;
         let lag = tokio::task::spawn_blocking(move || unread_bytes(&path, offset, tail)).await.map_err(Cause::new)?;
         Ok(SourceProgress::default().lag_bytes(lag.map_err(|error| Cause::new(crate::error::failed(&self.0)(error)))?))
@@ -33,7 +34,9 @@ impl LagProbe<FilePosition> for FileLag {
 
 /// `None` for a compressed or converted file. Blank lines at the end are no lag, since a position ends with the last record.
 fn unread_bytes(path: &Path, offset: u64, tail: Tail) -> io::Result<Option<u64>> {
-    let (metadata, mut start, mut rest) = (fs::metadata(path)?, [0; 2], Vec::new());
+    let metadata = fs::metadata(path)?;
+    let mut start = [0; 2];
+    let mut rest = Vec::new();
     if !metadata.is_file() {
         return Ok(None);
     }

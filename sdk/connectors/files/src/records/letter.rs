@@ -84,7 +84,8 @@ fn decode<T: Send + 'static>(
     let file = NamedTempFile::new().or_else(|error| NamedTempFile::new_in("/dev/shm").map_err(|_| error));
     let file = file.map_err(|error| io::Error::other(format!("{error}; set TMPDIR to a writable directory")));
     let mut file = file.map_err(failed(&std::env::temp_dir()))?;
-    let (path, tail) = (file.path().to_owned(), Tail::default());
+    let path = file.path().to_owned();
+    let tail = Tail::default();
     let mut empty = Input::open(&path, tail)?;
     let mut decoder = match &header {
         Some(StoredHeader::Whole(header)) => {

@@ -23,7 +23,8 @@ pub fn folder_columns(path: &Path) -> Vec<FolderColumn<'_>> {
     let mut columns = Vec::<FolderColumn<'_>>::new();
     for dir in path.ancestors().skip(1) {
         let Some((name, value)) = dir.file_name().and_then(|level| level.to_str()?.split_once('=')) else { continue };
-        let (name, value) = (decode(name), (value != "__HIVE_DEFAULT_PARTITION__").then(|| decode(value)));
+        let name = decode(name);
+        let value = (value != "__HIVE_DEFAULT_PARTITION__").then(|| decode(value));
         if !name.is_empty() && columns.iter().all(|deeper| deeper.name != name) {
             columns.insert(0, FolderColumn { dir, name, value });
         }

@@ -82,7 +82,8 @@ impl<T: Send + 'static> Log<T> {
 
     fn reader(&self, input: Input) -> Result<LogReader<T>, FileSourceError> {
         let mut file = (self.format)(input)?;
-        let (start, first_line) = (file.input().position(), file.input().first_line());
+        let start = file.input().position();
+        let first_line = file.input().first_line();
         let log = Self {
             path: self.path.clone(),
             tail: self.tail,
@@ -127,7 +128,8 @@ impl<T: Send + 'static> Log<T> {
         }
         let Some(mut found) = found else {
             if let Some(oldest) = generations.iter().find(|file| file.kinship == Kinship::Named) {
-                let (path, oldest) = (self.path.display(), oldest.path.display());
+                let path = self.path.display();
+                let oldest = oldest.path.display();
                 tracing::warn!(path = %escaped(&path), oldest = %escaped(&oldest), "no rotated file has the lines that were read last. Starting over reads only the log itself, so load any unread rotated files separately");
             }
             return Err(error);
@@ -217,7 +219,8 @@ impl<T: Send + 'static> LogReader<T> {
         if input.is_exhausted() {
             return Ok(());
         }
-        let (at, length) = (input.position(), input.length());
+        let at = input.position();
+        let length = input.length();
         let limit = input.end_at(Some(length));
         let line = input.take_line(crate::MAX_BAD_BYTES)?;
         input.end_at(limit);

@@ -311,7 +311,9 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         self.text_columns.resolve().await?;
         self.position = position.cloned().unwrap_or_default();
         self.survey.is_first = position.is_none();
-        let (settings, format, to) = (self.settings.clone(), self.format.clone(), self.position.clone());
+        let settings = self.settings.clone();
+        let format = self.format.clone();
+        let to = self.position.clone();
         let mut kept = self.reader.take();
         self.settings.fetch_pages(&to).await?;
         let open = move || match kept.take_if(|reader| reader.rewind(&to)) {
@@ -368,8 +370,10 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
                 "a directory has no single position; seek to the start, the end or a modification time",
             ));
         }
-        let (settings, format, request, committed) =
-            (self.settings.clone(), self.format.clone(), request.clone(), committed.cloned());
+        let settings = self.settings.clone();
+        let format = self.format.clone();
+        let request = request.clone();
+        let committed = committed.cloned();
         if !matches!(request, Relocate::Start | Relocate::Time(_)) {
             self.settings.fetch_pages(&committed.clone().unwrap_or_default()).await?;
         }
@@ -446,7 +450,9 @@ impl<T: Send + 'static> SourceRecordHooks for DirectorySource<T> {
         committed: &DirectoryPosition,
         max_records: usize,
     ) -> Result<Vec<FileRecord<T>>, Cause> {
-        let (settings, format, position) = (self.settings.clone(), self.format.clone(), committed.clone());
+        let settings = self.settings.clone();
+        let format = self.format.clone();
+        let position = committed.clone();
         self.thread
             .run(move || {
                 unless_unfit(Files::new(settings, format).and_then(|files| files.preview(&position, max_records)))

@@ -120,7 +120,8 @@ impl<T: 'static> FileSource<T> {
     /// with `{`, are JSON arrays, or have a name with `.json` or `.ndjson`.
     #[must_use]
     pub fn or_json(mut self, json: Self) -> Self {
-        let (csv, arrays) = (self.format, json.arrays);
+        let csv = self.format;
+        let arrays = json.arrays;
         self.cursor.tail.objects = json.cursor.tail.objects;
         self.format = Arc::new(move |input: Input| if input.is_json() { (json.format)(input) } else { csv(input) });
         (self.arrays, self.cursor.tail.arrays) = (arrays, arrays);
@@ -203,7 +204,9 @@ impl<T: Send + 'static> Source for FileSource<T> {
     async fn seek(&mut self, position: Option<&FilePosition>) -> Result<(), Cause> {
         self.text_columns.resolve().await?;
         self.cursor.tail.known_columns = position.and(self.sample.header);
-        let (path, tail, to) = (self.cursor.path.clone(), self.cursor.tail, position.copied());
+        let path = self.cursor.path.clone();
+        let tail = self.cursor.tail;
+        let to = position.copied();
         let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
         let at = to.unwrap_or_default();
         self.survey.is_first = to.is_none();
@@ -301,7 +304,8 @@ impl<T: Send + 'static> SourceHooks<FilePosition> for FileSource<T> {
 #[async_trait]
 impl<T: Send + 'static> SourceRecordHooks for FileSource<T> {
     async fn preview(&mut self, committed: &FilePosition, max_records: usize) -> Result<Vec<FileRecord<T>>, Cause> {
-        let (Located { path, tail, format, .. }, end) = (self.located(), *committed);
+        let Located { path, tail, format, .. } = self.located();
+        let end = *committed;
         let read = move || first_records(format(Input::open(&path, tail)?)?, &end, max_records);
         FileThread::default().run(move || unless_unfit(read())).await
     }

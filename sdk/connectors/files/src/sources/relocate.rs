@@ -113,7 +113,8 @@ impl<T: Send + 'static> Located<T> {
                     Some(end) if end > at.lines => format!(", nor the {} that were added", end - at.lines),
                     Some(_) => String::new(),
                 };
-                let (lines, path) = (to.lines, self.path.display());
+                let lines = to.lines;
+                let path = self.path.display();
                 let effect =
                     format!("takes the first {lines} lines of {path} as read, and loads no change in them{unread}");
                 Ok(Some(Relocation::forward(to, effect)))
@@ -153,7 +154,8 @@ impl<T: Send + 'static> Located<T> {
         let opened = Input::open(&self.path, self.tail).and_then(&*self.format);
         let mut decoder = opened.map_err(FileSourceError::into_cause)?;
         sample_file(&mut self.sample, decoder.input(), to.lines).map_err(FileSourceError::into_cause)?;
-        (self.sample.length, self.sample.is_unread) = (decoder.input().text_length(&to), false);
+        self.sample.length = decoder.input().text_length(&to);
+        self.sample.is_unread = false;
         Ok(to)
     }
 
@@ -234,7 +236,8 @@ impl<T: Send + 'static> Located<T> {
     }
 
     fn after_raw_lines(&self, from: &FilePosition, lines: u64) -> Result<(FilePosition, bool), FileSourceError> {
-        let (mut input, mut is_blank) = (Input::open(&self.path, self.tail)?, true);
+        let mut input = Input::open(&self.path, self.tail)?;
+        let mut is_blank = true;
         input.seek(from)?;
         while input.position().lines < lines
             && let Some(line) = input.take_line(1024)?

@@ -64,7 +64,8 @@ async fn a_longer_copy_may_replace_the_file() {
 #[tokio::test]
 async fn half_a_line_from_an_active_writer_is_never_a_record() {
     let (_dir, path) = file("99\n");
-    let (mut once, mut following) = (started(&path, false).await, started(&path, true).await);
+    let mut once = started(&path, false).await;
+    let mut following = started(&path, true).await;
     append(&path, "12");
     assert!(finish(&mut once).await.unwrap_err().contains("still being written"));
     assert_eq!((following.read(9).await.unwrap(), following.position().offset), (Read::Idle, 3));

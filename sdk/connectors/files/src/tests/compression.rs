@@ -38,7 +38,8 @@ async fn members_read_like_the_plain_text_from_any_position() {
 #[tokio::test]
 async fn a_truncated_or_corrupt_file_yields_no_record() {
     for compress in CODECS {
-        let (first, mut both) = (compress(b"a\n").len(), [compress(b"a\n"), compress(b"b\nc\n")].concat());
+        let first = compress(b"a\n").len();
+        let mut both = [compress(b"a\n"), compress(b"b\nc\n")].concat();
         for length in (4..both.len()).filter(|length| *length != first) {
             let (_dir, path) = file(&both[..length]);
             let error = LineSource::new(&path).seek(None).await.unwrap_err().to_string();
@@ -66,7 +67,8 @@ async fn a_member_may_be_appended_but_not_replaced() {
 #[tokio::test]
 async fn a_directory_waits_for_an_upload() {
     for compress in CODECS {
-        let (dir, whole) = (TempDir::new().unwrap(), compress(b"a\nb\n"));
+        let dir = TempDir::new().unwrap();
+        let whole = compress(b"a\nb\n");
         let mut source = directories::following(dir.path()).await;
         for length in [0, 2, whole.len() - 1] {
             fs::write(dir.path().join("a.gz"), &whole[..length]).unwrap();

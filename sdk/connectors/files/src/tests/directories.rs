@@ -18,7 +18,8 @@ pub(super) fn put(dir: &TempDir, name: &str, content: &str) {
 
 /// Reads to the end from a stored position, updates it, and returns the concatenated lines.
 pub(super) async fn run(mut source: DirectorySource<String>, stored: &mut Option<Vec<u8>>) -> Result<String, String> {
-    let (from, mut text) = (stored.as_deref().map(|bytes| decode_position(bytes).unwrap()), String::new());
+    let from = stored.as_deref().map(|bytes| decode_position(bytes).unwrap());
+    let mut text = String::new();
     source.seek(from.as_ref()).await.map_err(|error| error.to_string())?;
     loop {
         match source.read(9).await.map_err(|error| error.to_string())? {
@@ -55,7 +56,8 @@ pub(super) async fn available(source: &mut DirectorySource<String>) -> String {
 
 #[tokio::test]
 async fn late_and_grown_files_are_found_among_many_and_finished_ones_may_be_removed() {
-    let (dir, mut stored) = (TempDir::new().unwrap(), None);
+    let dir = TempDir::new().unwrap();
+    let mut stored = None;
     (1000..2024).for_each(|number| put(&dir, &number.to_string(), &format!("{number}\n")));
     assert_eq!(run(source(dir.path()), &mut stored).await, Ok((1000..2024).map(|n| n.to_string()).collect()));
     assert!(stored.as_ref().unwrap().len() < 8 * 1024, "{}", stored.unwrap().len());
@@ -208,7 +210,8 @@ async fn version_2_resumes() {
 
 #[tokio::test]
 async fn a_finished_file_that_reappears_with_its_time_and_bytes_is_not_read_again() {
-    let (dir, mut stored) = (TempDir::new().unwrap(), None);
+    let dir = TempDir::new().unwrap();
+    let mut stored = None;
     let deliver = |content, seconds| {
         put(&dir, "a", content);
         let file = fs::File::options().append(true).open(dir.path().join("a")).unwrap();
@@ -226,7 +229,9 @@ async fn a_finished_file_that_reappears_with_its_time_and_bytes_is_not_read_agai
 
 #[tokio::test]
 async fn a_start_needs_only_the_merged_page_of_the_index() {
-    let (dir, index, mut stored) = (TempDir::new().unwrap(), TempDir::new().unwrap(), None);
+    let dir = TempDir::new().unwrap();
+    let index = TempDir::new().unwrap();
+    let mut stored = None;
     (0..800).for_each(|number| put(&dir, &number.to_string(), &format!("{number}\n")));
     let source = || source(dir.path()).index_dir(index.path());
     run(source(), &mut stored).await.unwrap();

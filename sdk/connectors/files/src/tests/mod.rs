@@ -43,7 +43,8 @@ async fn read_all<S: Source>(
     batch: usize,
 ) -> Result<(Vec<S::Record>, Vec<S::Position>), String> {
     source.seek(from).await.map_err(|e| e.to_string())?;
-    let (mut records, mut positions) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut positions = Vec::new();
     loop {
         match source.read(batch).await.map_err(|e| e.to_string())? {
             Read::Records(read) => {

@@ -45,7 +45,8 @@ async fn is_exact_whenever(lines_read: usize, before_run: Change, during_run: Ch
         let after_line = steps(&mut first).await.remove(0).1;
         let mut stored = encode_position(&if lines_read == 1 { after_line } else { first.position() }).ok();
         before_run(dir.path());
-        let (calls, root) = (Arc::new(AtomicUsize::new(0)), dir.path().to_owned());
+        let calls = Arc::new(AtomicUsize::new(0));
+        let root = dir.path().to_owned();
         let counter = calls.clone();
         let disturbed = source(dir.path()).filter(move |_| {
             if counter.fetch_add(1, Relaxed) == due_call {

@@ -21,7 +21,8 @@ async fn read_in_all_ways(text: &str) -> Vec<Found> {
     let (_dir, path) = file(text);
     backdate(&path);
     let (records, positions) = read_all(&mut source(&path), None, 1).await.unwrap();
-    let (all, mut reused) = (found(&records), source(&path));
+    let all = found(&records);
+    let mut reused = source(&path);
     let (records, last) = read_all(&mut reused, None, 1000).await.unwrap();
     assert_eq!((found(&records), last.last()), (all.clone(), positions.last()), "{text:?}");
     for (index, position) in positions.iter().enumerate() {
@@ -161,7 +162,8 @@ proptest! {
 /// Appends one byte at a time, and restarts after each.
 async fn read_growing(text: &str) -> Vec<Found> {
     let (_dir, path) = file("");
-    let (mut position, mut records) = (None, Vec::new());
+    let mut position = None;
+    let mut records = Vec::new();
     for byte in text.as_bytes().chunks(1) {
         append(&path, str::from_utf8(byte).unwrap());
         let mut source = FileSource::from(JsonLinesSource::<Value>::new(&path).follow(true));

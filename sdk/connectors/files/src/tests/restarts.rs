@@ -57,7 +57,8 @@ fn valid_file() -> impl Strategy<Value = (u8, Vec<u8>)> {
 
 /// Reads everything, and restarts with a new source after every `step` records.
 async fn restarted<S: Source>(new: &impl Fn() -> S, step: usize) -> Result<Vec<S::Record>, String> {
-    let (mut records, mut at) = (Vec::new(), None);
+    let mut records = Vec::new();
+    let mut at = None;
     loop {
         let mut source = new();
         source.seek(at.as_ref()).await.map_err(|error| error.to_string())?;
@@ -85,7 +86,9 @@ where
 /// Splits a text into lines byte by byte, as a reference for the source.
 fn lines_by_definition(content: &[u8]) -> Vec<Vec<u8>> {
     let text = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content);
-    let (mut lines, mut line, mut bytes) = (Vec::new(), Vec::new(), text.iter().copied().peekable());
+    let mut lines = Vec::new();
+    let mut line = Vec::new();
+    let mut bytes = text.iter().copied().peekable();
     let mut is_open = false;
     while let Some(byte) = bytes.next() {
         is_open = true;

@@ -81,7 +81,8 @@ impl Logger {
     fn write(&mut self, pauses: bool) {
         let start = if self.is_paused { "" } else { "line " };
         append(&self.path(0), format!("{start}{}\n{}", self.lines, if pauses { "line " } else { "" }));
-        (self.lines, self.is_paused) = (self.lines + 1, pauses);
+        self.lines = self.lines + 1;
+        self.is_paused = pauses;
         self.touch(&self.path(0));
     }
 
@@ -131,7 +132,9 @@ pub(super) fn gzip(path: &Path) {
 async fn play<S: Source<Record = FileRecord<String>>>(seed: u64, orders_archives: bool, open: impl Fn(&Path) -> S) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut logger = Logger::new(SCHEMES[seed as usize % SCHEMES.len()]);
-    let (mut source, mut lines, mut steps) = (open(logger.dir.path()), Vec::new(), Vec::new());
+    let mut source = open(logger.dir.path());
+    let mut lines = Vec::new();
+    let mut steps = Vec::new();
     let read = async |source: &mut S, lines: &mut Vec<String>, max| match source.read(max).await? {
         Read::Records(records) => {
             lines.extend(records.into_iter().map(|record| record.into_value().unwrap()));
@@ -206,7 +209,8 @@ async fn a_glob_is_followed_through_any_rotation() {
 #[tokio::test]
 async fn lines_that_were_read_between_a_copy_and_its_truncation_are_not_read_again() {
     let (dir, path) = file("a\n");
-    let (mut stored, mut single) = (None, FileSource::from(LineSource::new(&path).require_line_end(true)));
+    let mut stored = None;
+    let mut single = FileSource::from(LineSource::new(&path).require_line_end(true));
     fs::copy(&path, dir.path().join("input.1")).unwrap();
     append(&path, "b\n");
     assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "ab");
@@ -221,7 +225,8 @@ async fn lines_that_were_read_between_a_copy_and_its_truncation_are_not_read_aga
 #[tokio::test]
 async fn a_file_that_is_edited_after_a_backup_is_not_a_rotated_log() {
     let (dir, path) = file("a\nb\nc\nd\n");
-    let (mut stored, single) = (None, || FileSource::from(LineSource::new(&path)));
+    let mut stored = None;
+    let single = || FileSource::from(LineSource::new(&path));
     run(source(dir.path()), &mut stored).await.unwrap();
     let (_, positions) = read_all(&mut single(), None, 9).await.unwrap();
     fs::copy(&path, dir.path().join("input.1")).unwrap();
@@ -304,7 +309,8 @@ async fn a_log_resumes_in_a_generation_that_moves_during_the_search() {
     let (_, positions) = read_all(&mut LineSource::new(logger.path(0)), None, 1).await.unwrap();
     (0..2).for_each(|_| logger.rotate(false));
     let mut source = FileSource::from(LineSource::new(logger.path(0)));
-    let (format, [newest, listed, shifted]) = (source.format.clone(), [1, 2, 3].map(|age| logger.path(age)));
+    let format = source.format.clone();
+    let [newest, listed, shifted] = [1, 2, 3].map(|age| logger.path(age));
     // The search opens the newest generation first.
     source.format = Arc::new(move |input| {
         if input.path() == newest && listed.exists() {
@@ -319,7 +325,8 @@ async fn a_log_resumes_in_a_generation_that_moves_during_the_search() {
 
 #[tokio::test]
 async fn the_archives_of_a_log_that_was_empty_are_found_in_subdirectories() {
-    let (mut logger, mut stored) = (Logger::new(Scheme::DatedArchive), None);
+    let mut logger = Logger::new(Scheme::DatedArchive);
+    let mut stored = None;
     let glob = logger.dir.path().join("*.log");
     logger.write(false);
     assert_eq!(run(source(&glob), &mut stored).await.unwrap(), "line 0");

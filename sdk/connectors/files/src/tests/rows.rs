@@ -142,7 +142,8 @@ async fn quotes_are_parsed_as_other_readers_parse_them() {
 async fn a_quoted_field_of_many_lines_is_one_value_or_stops_the_source() {
     let note: String = (100..250).map(|n| format!("pasted,{n}\n")).collect();
     let (_dir, path) = file(format!("name,id\n\"{note}\",1\nb,2\n"));
-    let (source, bytes) = (|| CsvSource::<Item>::new(&path), note.len() + 4);
+    let source = || CsvSource::<Item>::new(&path);
+    let bytes = note.len() + 4;
     for mut source in [source(), source().max_record_bytes(bytes).max_record_lines(151)] {
         let (rows, _) = read_all(&mut source, None, 1).await.unwrap();
         assert_eq!(parted(&rows).0, [item(2, 1, &note), item(153, 2, "b")]);
@@ -170,7 +171,8 @@ async fn a_stray_quote_never_merges_rows() {
 async fn a_followed_file_gives_the_same_rows_when_written_byte_by_byte() {
     let content = "\u{feff}Report\r\nname,id\r\n\"a\r\n\"\"ä\",1250\r\n\r\nb,2\r\n".as_bytes();
     let (_dir, path) = file("");
-    let (mut source, mut rows) = (CsvSource::<Item>::new(&path).follow(true), Vec::new());
+    let mut source = CsvSource::<Item>::new(&path).follow(true);
+    let mut rows = Vec::new();
     source.seek(None).await.unwrap();
     for byte in content {
         append(&path, [*byte]);

@@ -97,8 +97,9 @@ impl Catalog {
     pub(crate) async fn connect(url: &str, table: &str, user: &Properties, s3: &Options) -> Result<Self, SinkError> {
         let (namespace, name) = split_name(table)?;
         let url = parse_url(url)?;
-        let (mut client, mut auth, signer) =
-            (http::client(&url, user)?, Auth::new(&url, user)?, Signer::new(user, s3)?);
+        let mut client = http::client(&url, user)?;
+        let mut auth = Auth::new(&url, user)?;
+        let signer = Signer::new(user, s3)?;
         let query = Vec::from_iter(user.get_key_value("warehouse"));
         let request = || client.get(http::join(&url, ["v1", "config"])).query(&query);
         let response = auth.send(request, signer.as_ref(), Certainty::Determinate).await?;

@@ -47,7 +47,8 @@ impl<'a> Decoded<'a> {
             columns.push(optional(FIRST_ROW_ID, "first_row_id", "long"));
             header.insert("format-version".to_owned(), "3".to_owned());
         }
-        let (schema, next_row_id) = (entry_type(data_file, version), listed.first_row_id.map(u64::cast_signed));
+        let schema = entry_type(data_file, version);
+        let next_row_id = listed.first_row_id.map(u64::cast_signed);
         let mut decoded =
             Self { listed, files: 0, rows: 0, header, schema, entries: Encoder::default(), version, next_row_id };
         for (count, block) in blocks {
@@ -73,14 +74,16 @@ impl<'a> Decoded<'a> {
     }
 
     fn copy_entry(&mut self, decoder: &mut Decoder<'_>, stored: &Value) -> Option<()> {
-        let (mut numbers, mut file) = (BTreeMap::new(), Encoder::default());
+        let mut numbers = BTreeMap::new();
+        let mut file = Encoder::default();
         for field in fields(stored)? {
             if id(field)? != DATA_FILE {
                 numbers.insert(id(field)?, decoder.optional_long(field.get("type")?)?);
                 continue;
             }
             for column in fields(field.get("type")?)? {
-                let (id, kind) = (id(column)?, column.get("type")?);
+                let id = id(column)?;
+                let kind = column.get("type")?;
                 let bytes = decoder.skip(kind)?;
                 if id == RECORD_COUNT || id == i64::from(FIRST_ROW_ID) {
                     numbers.insert(id, Decoder::new(bytes).optional_long(kind)?);
@@ -91,7 +94,8 @@ impl<'a> Decoded<'a> {
             }
         }
         let number = |id: i64| numbers.get(&id).copied().flatten();
-        let (status, rows) = (number(STATUS)?, number(RECORD_COUNT)?);
+        let status = number(STATUS)?;
+        let rows = number(RECORD_COUNT)?;
         if status == STATUS_DELETED {
             return Some(());
         }

@@ -149,7 +149,8 @@ async fn a_rejected_request_for_vended_credentials_falls_back(catalog: &IcebergC
     let proxy = proxy(catalog, reject, |_, _| ());
     let url = proxy.url();
     append(&sink(remote.table()), vec![row(1)]).await;
-    let (table, outside) = (|| IcebergTable::rest(&url, remote.full_name()), tempfile::tempdir().unwrap());
+    let table = || IcebergTable::rest(&url, remote.full_name());
+    let outside = tempfile::tempdir().unwrap();
     append(&sink(table()), vec![row(2)]).await;
     assert_eq!(*rejections.lock().unwrap(), 1);
     // None of these may request vended credentials.
@@ -161,7 +162,8 @@ async fn a_rejected_request_for_vended_credentials_falls_back(catalog: &IcebergC
 }
 
 async fn a_throttled_commit_may_have_taken_effect(catalog: &IcebergCatalog) {
-    let (upstream, commits) = (catalog.address(), AtomicUsize::new(0));
+    let upstream = catalog.address();
+    let commits = AtomicUsize::new(0);
     let proxy = HttpProxy::start(move |request| {
         if !request.text().contains("add-snapshot") {
             return request.send(upstream);
@@ -221,17 +223,17 @@ async fn vended_credentials_work_with_a_separate_staging_location() {
         identity("job", json!(["Read:staging", "Write:staging", "List:staging"])),
         identity("admin", json!(["Admin"])),
     ]});
-    let (catalog, store) = (IcebergCatalog::apache(), SeaweedFs::with_identities(&identities.to_string()));
+    let catalog = IcebergCatalog::apache();
+    let store = SeaweedFs::with_identities(&identities.to_string());
     ["lake", "data", "staging"].into_iter().for_each(|bucket| store.make_bucket(bucket));
     let endpoint = format!("http://{}", store.address());
     let keys = {
         let endpoint = endpoint.clone();
         move |key: &str| json!({"s3.endpoint": endpoint, "s3.region": "us-east-1", "s3.access-key-id": key, "s3.secret-access-key": "s"})
     };
-    let (admin, vended) = (
-        keys("admin"),
-        json!([{"prefix": "s3://lake/t", "config": keys("table")}, {"prefix": "s3://data/", "config": keys("data")}]),
-    );
+    let admin = keys("admin");
+    let vended =
+        json!([{"prefix": "s3://lake/t", "config": keys("table")}, {"prefix": "s3://data/", "config": keys("data")}]);
     let vend = move |request: &Request, body: &mut Value| {
         body["config"] = keys("unknown");
         if request.headers.get(DELEGATION).is_some_and(|value| value == "vended-credentials") {
@@ -267,9 +269,11 @@ async fn vended_credentials_work_with_a_separate_staging_location() {
 /// The store accepts only the newest session token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_outlasts_its_vended_credentials() {
-    let (catalog, store) = (IcebergCatalog::apache(), SeaweedFs::start());
+    let catalog = IcebergCatalog::apache();
+    let store = SeaweedFs::start();
     store.make_bucket("lake");
-    let (address, newest) = (store.address(), Arc::new(AtomicUsize::new(0)));
+    let address = store.address();
+    let newest = Arc::new(AtomicUsize::new(0));
     let accepted = Arc::clone(&newest);
     let s3 = HttpProxy::start(move |mut request| {
         if request.headers.remove("x-amz-security-token") != Some(accepted.load(Relaxed).to_string()) {
@@ -278,7 +282,8 @@ async fn a_transaction_outlasts_its_vended_credentials() {
         request.headers.remove("authorization");
         request.send(address)
     });
-    let (endpoint, vended) = (s3.url(), Arc::clone(&newest));
+    let endpoint = s3.url();
+    let vended = Arc::clone(&newest);
     let vend = move |_: &Request, body: &mut Value| {
         body["config"] = json!({
             "s3.endpoint": endpoint, "s3.region": "us-east-1", "s3.access-key-id": "a", "s3.secret-access-key": "s",
@@ -288,7 +293,8 @@ async fn a_transaction_outlasts_its_vended_credentials() {
     let proxy = proxy(&catalog, |_| None, vend);
     let table = || IcebergTable::rest(proxy.url(), "shop.t").location("s3://lake/t");
     let renewing = sink(table());
-    let (mut writer, txn) = (renewing.writer().await.unwrap(), new_txn());
+    let mut writer = renewing.writer().await.unwrap();
+    let txn = new_txn();
     let mut handle = writer.begin(&txn).await.unwrap();
     writer.write(&txn, &mut handle, vec![row(1)]).await.unwrap();
     newest.store(1, Relaxed);

@@ -20,7 +20,8 @@ fn count(seen: &mut HashMap<String, u64>, input: u64, emit: &mut Vec<Row>) -> Re
 
 #[tokio::test]
 async fn state_and_the_index_of_finished_files_survive_the_removal_of_orphan_files() {
-    let (lake, inbox) = (Lake::<IcebergCatalog>::start(false), tempfile::tempdir().unwrap());
+    let lake = Lake::<IcebergCatalog>::start(false);
+    let inbox = tempfile::tempdir().unwrap();
     // The first run fills a page of the index.
     for files in [0..120, 120..125, 125..130] {
         for number in files.clone() {

@@ -117,7 +117,8 @@ impl Mock {
     fn start() -> Self {
         let failures = Arc::new(Mutex::new(VecDeque::<Response>::new()));
         let delegations = Arc::new(Mutex::new(Vec::new()));
-        let (next, seen) = (Arc::clone(&failures), Arc::clone(&delegations));
+        let next = Arc::clone(&failures);
+        let seen = Arc::clone(&delegations);
         let metadata = json!({
             "format-version": 2, "table-uuid": "id", "location": "/nowhere", "last-updated-ms": 0, "properties": {},
             "schemas": [{"type": "struct", "schema-id": 0, "fields": []}],

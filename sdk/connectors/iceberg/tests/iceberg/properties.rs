@@ -22,7 +22,8 @@ async fn merging_bounds_the_manifests_and_changes_no_entry() {
             .table_property("commit.manifest-merge.enabled", "true")
             .table_property("commit.manifest.min-count-to-merge", "5");
         let sink = IcebergSink::<Row>::records(table).create_table().partition_by(["label", "truncate(4, id)"]);
-        let (tool, mut described) = (remote.tool(), BTreeMap::new());
+        let tool = remote.tool();
+        let mut described = BTreeMap::new();
         for id in (0..24).step_by(2) {
             append(&sink, vec![row(id), row(id + 1)]).await;
             // PyIceberg cannot write version 3.
@@ -56,8 +57,8 @@ async fn everyday_tables_are_accepted() {
 
 async fn version_1_keeps_its_proof_across_an_upgrade(catalog: &IcebergCatalog) {
     let remote = Remote::new(catalog, "old");
-    let (open, tool) =
-        (|| IcebergSink::records(remote.table().table_property("format-version", "1")).create_table(), remote.tool());
+    let open = || IcebergSink::records(remote.table().table_property("format-version", "1")).create_table();
+    let tool = remote.tool();
     let running = open().committer().await.unwrap();
     let (txn, handle) = append(&open(), vec![row(1)]).await;
     running.verify_committed(&txn, Some(&handle)).await.unwrap();
@@ -77,7 +78,8 @@ async fn version_1_keeps_its_proof_across_an_upgrade(catalog: &IcebergCatalog) {
 
 async fn data_goes_above_the_table(catalog: &IcebergCatalog) {
     for (name, scheme) in [("url", "file://"), ("path", "")] {
-        let (remote, dir) = (Remote::new(catalog, name), tempfile::tempdir().unwrap());
+        let remote = Remote::new(catalog, name);
+        let dir = tempfile::tempdir().unwrap();
         let root = format!("{scheme}{}", dir.path().display());
         let table = remote.table().location(format!("{root}/_iceberg")).table_property("write.data.path", &root);
         append(&IcebergSink::records(table).create_table().partition_by(["label"]), vec![row(1)]).await;
@@ -116,7 +118,8 @@ async fn omitted_columns_get_their_defaults(catalog: &IcebergCatalog) {
 }
 
 async fn each_metrics_mode_is_honoured(catalog: &IcebergCatalog) {
-    let (long, huge) = ("é".repeat(100), "é".repeat(3000));
+    let long = "é".repeat(100);
+    let huge = "é".repeat(3000);
     let cut = |length: usize| json!([1, "é".repeat(length), format!("{}ê", "é".repeat(length - 1))]);
     for (name, key, value, label, expected) in [
         ("default", "unrelated", "", &long, cut(16)),

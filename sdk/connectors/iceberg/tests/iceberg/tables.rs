@@ -92,7 +92,8 @@ fn run_all_types(arguments: &[String]) {
 
 #[tokio::test]
 async fn other_libraries_agree_on_every_type_transform_and_statistic() {
-    let (catalog, file) = (IcebergCatalog::apache(), tempfile::NamedTempFile::new().unwrap());
+    let catalog = IcebergCatalog::apache();
+    let file = tempfile::NamedTempFile::new().unwrap();
     run_all_types(&["generate".to_owned(), file.path().display().to_string()]);
     let rows = ParquetRecordBatchReader::try_new(File::open(&file).unwrap(), 100).unwrap().next().unwrap().unwrap();
     let mut check = vec!["check".to_owned(), catalog.url()];
@@ -134,7 +135,8 @@ async fn decided_commits_survive_table_evolution() {
 
     // A promoted partition source, a renamed column and a new spec.
     let mut schema = remote.metadata().await["schemas"][0].take();
-    (schema["fields"][0]["type"], schema["fields"][1]["name"]) = (json!("long"), json!("town"));
+    schema["fields"][0]["type"] = json!("long");
+    schema["fields"][1]["name"] = json!("town");
     let select = json!({"action": "set-current-schema", "schema-id": -1});
     remote.update(json!([{"action": "add-schema", "schema": schema}, select])).await;
     tool.call("repartition", json!(["town"]));
@@ -193,8 +195,10 @@ async fn a_commit_keeps_branch_settings_and_outlasts_a_race_with_another_branch(
 
 #[tokio::test]
 async fn table_properties_apply_and_the_stored_format_is_stable() {
-    let (catalog, dir) = (IcebergCatalog::apache(), tempfile::tempdir().unwrap());
-    let (remote, root) = (Remote::new(&catalog, "a+b c"), dir.path().join("a %41#b"));
+    let catalog = IcebergCatalog::apache();
+    let dir = tempfile::tempdir().unwrap();
+    let remote = Remote::new(&catalog, "a+b c");
+    let root = dir.path().join("a %41#b");
     let table = remote
         .table()
         .location(format!("file:{}", root.display()))
@@ -234,7 +238,8 @@ async fn only_prepared_rows_follow_a_renamed_column_whose_name_is_reused() {
     let remote = Remote::new(&catalog, "reused");
     let sink = IcebergSink::records(remote.table()).create_table();
     let prepared = prepare(&sink, 1).await;
-    let (mut writer, txn) = (sink.writer().await.unwrap(), suite::new_txn());
+    let mut writer = sink.writer().await.unwrap();
+    let txn = suite::new_txn();
     let mut handle = writer.begin(&txn).await.unwrap();
 
     let mut schema = remote.metadata().await["schemas"][0].take();

@@ -79,12 +79,14 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
     listed: BTreeSet<ClientName>,
     wrap: Wrap<S>,
 ) -> Result<(), JobError> {
-    let (api, command) = (job.coordinator(), job.command().cloned().unwrap_or(Command::Status));
+    let api = job.coordinator();
+    let command = job.command().cloned().unwrap_or(Command::Status);
     if matches!(command, Command::Pause | Command::Resume) {
         // They concern no partition, and must work while Kafka is down.
         return job.operate(Vec::new()).await.map(drop);
     }
-    let (roster, settings) = (load_roster(api, &plain.group).await?, as_group(&plain, &plain.group));
+    let roster = load_roster(api, &plain.group).await?;
+    let settings = as_group(&plain, &plain.group);
     let partitions = all_partitions(&settings, &roster, &command).await.map_err(JobError::Source)?;
     let mut predecessors = BTreeSet::new();
     if command == Command::Reset {
@@ -125,7 +127,9 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     mut source: KafkaSource,
     wrap: Wrap<S>,
 ) -> Result<(), JobError> {
-    let (api, name, command) = (job.coordinator(), job.name(), job.command().cloned().unwrap_or(Command::Status));
+    let api = job.coordinator();
+    let name = job.name();
+    let command = job.command().cloned().unwrap_or(Command::Status);
     if matches!(command, Command::Status | Command::Pause | Command::Resume) {
         return job.run(wrap(source)).await;
     }
@@ -139,7 +143,8 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
         return Ok(());
     }
     let roster = load_roster(api, group_of(name)).await?;
-    let (group, own) = (as_group(&settings, &roster.group), roster.last_commit(name.as_str()));
+    let group = as_group(&settings, &roster.group);
+    let own = roster.last_commit(name.as_str());
     let predecessors = group_partitions(&roster, &settings, own.filter(|_| command != Command::Reset));
     let is_pending = !predecessors.is_empty();
     let mut shared = Shared { group: roster.group.clone(), is_pending, ..Shared::default() };
@@ -267,7 +272,8 @@ async fn load_roster(api: &CoordinatorApi, group: &str) -> Result<Roster, JobErr
 
 fn as_group(settings: &Settings, group: &str) -> Settings {
     let mut settings = settings.clone();
-    (settings.group, settings.group_offsets) = (group.into(), Some(GroupOffsets::default()));
+    settings.group = group.into();
+    settings.group_offsets = Some(GroupOffsets::default());
     settings
 }
 

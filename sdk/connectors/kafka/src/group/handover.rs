@@ -93,7 +93,8 @@ impl Handover {
 
     /// The position `own` in one topic, with the predecessors' offsets in place of its own.
     pub(crate) fn inherit(&self, own: Option<&KafkaPosition>, info: &TopicInfo) -> Option<KafkaPosition> {
-        let (topic, positions) = (info.origin.topic.as_str(), self.positions());
+        let topic = info.origin.topic.as_str();
+        let positions = self.positions();
         let mut merged = own.cloned();
         for partition in info.ends.keys().copied() {
             let covers = |found: &&KafkaPosition| found.origin.topic == topic && found.origin.split.contains(partition);

@@ -155,7 +155,8 @@ impl Context {
             self.foreign.set(u32::try_from(foreign.len()).unwrap_or(u32::MAX));
         }
         if let Some(first) = foreign.first() {
-            let (count, held) = (foreign.len(), foreign.iter().map(|member| member.partitions).sum::<usize>());
+            let count = foreign.len();
+            let held = foreign.iter().map(|member| member.partitions).sum::<usize>();
             self.foreign_warning.log(|| {
                 tracing::warn!(
                     group, client_id = %shown(&first.client_id), host = %shown(&first.host),
@@ -193,8 +194,10 @@ impl ConsumerContext for Context {
             // Any other kind is a failed rebalance, which takes the whole assignment.
             let has_failed = kind != RDKafkaRespErr::RD_KAFKA_RESP_ERR__REVOKE_PARTITIONS;
             let all = consumer.assignment().ok().filter(|_| has_failed);
-            let (list, (hold, released)) = (all.as_ref().unwrap_or(list), mpsc::channel());
-            let (partitions, is_lost) = (partitions_in(list), has_failed || consumer.assignment_lost());
+            let list = all.as_ref().unwrap_or(list);
+            let (hold, released) = mpsc::channel();
+            let partitions = partitions_in(list);
+            let is_lost = has_failed || consumer.assignment_lost();
             self.send(Event::Revoked { partitions, is_lost, hold });
             let _ = released.recv();
             self.has_revoked.store(true, Ordering::Relaxed);
@@ -228,7 +231,8 @@ impl Member {
             .set("metadata.max.age.ms", "86400000")
             .set("auto.offset.reset", "latest")
             .set("enable.partition.eof", "false");
-        let ((sender, events), (has_left, left)) = (unbounded_channel(), oneshot::channel());
+        let (sender, events) = unbounded_channel();
+        let (has_left, left) = oneshot::channel();
         let topics: Vec<_> = settings.topics.iter().map(AsRef::as_ref).collect();
         let context = Context {
             events: sender,
@@ -269,13 +273,16 @@ impl Member {
 }
 
 fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
-    let (context, warnings, topics) = (consumer.context(), LogLimiter::default(), settings.topics.join(","));
+    let context = consumer.context();
+    let warnings = LogLimiter::default();
+    let topics = settings.topics.join(",");
     let commit = || {
         if let Err(error) = context.offsets.commit(consumer) {
             warnings.warn(&topics, "cannot commit group offsets; lag monitoring is out of date", &error_text(&error));
         }
     };
-    let (mut committed_at, mut missing_since) = (Instant::now(), None);
+    let mut committed_at = Instant::now();
+    let mut missing_since = None;
     while !context.events.is_closed() {
         match consumer.poll(Duration::ZERO) {
             Some(Err(error)) if code_of(&error) == Some(Code::UnknownTopicOrPartition) => {

@@ -253,10 +253,13 @@ impl KafkaGroup {
         wrap: Wrap<S>,
         is_bad_deploy: &mut bool,
     ) -> Result<(), JobError> {
-        let (slots, owner) = (Slots::new(self.max_open_partitions, job.threads_per_split()), worker::owner());
-        let ((mut settings, predecessors), stop) = (self.configure(&job)?, job.stop_handle());
+        let slots = Slots::new(self.max_open_partitions, job.threads_per_split());
+        let owner = worker::owner();
+        let (mut settings, predecessors) = self.configure(&job)?;
+        let stop = job.stop_handle();
         let starting = async {
-            let (admitted, positions) = (admit(&job, &settings, is_bad_deploy).await?, job.positions(owner.clone()));
+            let admitted = admit(&job, &settings, is_bad_deploy).await?;
+            let positions = job.positions(owner.clone());
             Ok::<_, JobError>((
                 admitted,
                 pin::load_or_create(job.coordinator(), &positions, &settings, &predecessors).await?,
@@ -294,10 +297,13 @@ async fn admit<S>(
     settings: &Settings,
     is_bad_deploy: &mut bool,
 ) -> Result<(Identity, GroupOffsets, Vec<Partition>), JobError> {
-    let (api, group) = (job.coordinator(), &*settings.group);
+    let api = job.coordinator();
+    let group = &*settings.group;
     let roster = Roster::load(api, group).await.map_err(RuntimeError::from)?;
     let store = api.known_store().ok_or_else(|| invalid("the coordinator did not report its store; check its URL"))?;
-    let (mut offsets, mut members, mut partitions) = (Vec::new(), Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut members = Vec::new();
+    let mut partitions = Vec::new();
     for topic in &settings.topics {
         let cluster = Cluster::connect(settings, topic).await.map_err(JobError::Source)?;
         let count = cluster.count().await.map_err(JobError::Source)?;

@@ -94,7 +94,8 @@ async fn load(
     positions: &SplitPositions,
     settings: &Settings,
 ) -> Result<(Plans, Absent), JobError> {
-    let (mut plans, mut absent) = (Plans::new(), Vec::new());
+    let mut plans = Plans::new();
+    let mut absent = Vec::new();
     for topic in &settings.topics {
         let client = parse_client(&client_name(&settings.group, topic, PLAN_SUFFIX))?;
         let mut stored = positions.read::<Plan>(&client).await?;
@@ -143,7 +144,8 @@ async fn create(
     if clients.is_empty() && roster.is_new(&settings.topics) {
         reject_source(store, settings).await?;
     }
-    let (mut predecessors, mut plans) = (Vec::new(), Vec::new());
+    let mut predecessors = Vec::new();
+    let mut plans = Vec::new();
     for client in clients {
         predecessors.push(open_predecessor(api, settings, client).await?);
     }

@@ -51,7 +51,8 @@ impl Plan {
     /// Adopts the positions of fixed splits. Up to `unstarted` splits may be absent, because they never committed.
     pub(super) fn adopt(&mut self, splits: &[&KafkaPosition], unstarted: usize) -> Result<(), String> {
         let Some(total) = splits.first().map(|first| first.origin.split.of) else { return Ok(()) };
-        let (topic, mut seen) = (&self.start.origin.topic, BTreeSet::new());
+        let topic = &self.start.origin.topic;
+        let mut seen = BTreeSet::new();
         for position in splits {
             let split = position.origin.split;
             if !position.origin.is_same_log(&self.start.origin) {
@@ -97,7 +98,8 @@ mod tests {
 
     fn split(number: u32, of: u32, offsets: &[(i32, i64)]) -> KafkaPosition {
         let mut position = KafkaPosition::default();
-        (position.origin.topic, position.origin.topic_id) = ("t".to_owned(), Some("id".to_owned()));
+        position.origin.topic = "t".to_owned();
+        position.origin.topic_id = Some("id".to_owned());
         position.origin.split = Split::new(number, of).unwrap();
         position.partitions.extend(offsets.iter().copied());
         position
@@ -124,7 +126,8 @@ mod tests {
 
     #[test]
     fn splits_must_cover_the_same_topic_once() {
-        let (first, mut recreated) = (split(0, 2, &[]), split(1, 2, &[]));
+        let first = split(0, 2, &[]);
+        let mut recreated = split(1, 2, &[]);
         recreated.origin.topic_id = Some("other".to_owned());
         for (splits, why) in [
             (&[&first][..], "1 of the 2 splits"),

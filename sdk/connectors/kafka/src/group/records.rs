@@ -190,14 +190,16 @@ mod tests {
     #[test]
     fn a_lost_coordinator_gets_the_newest_turn_of_each_partition() {
         // An operator has moved partition 2 back between the turns.
-        let (old, new) = (lead(1, &[(0, 5), (1, 6), (2, 70)]), lead(2, &[(1, 8), (2, 9)]));
+        let old = lead(1, &[(0, 5), (1, 6), (2, 70)]);
+        let new = lead(2, &[(1, 8), (2, 9)]);
         let found = restored([(None, old, true), (None, new, true), (None, None, false)]);
         assert_eq!(found.unwrap(), [5, 8, 9].map(Some));
     }
 
     #[test]
     fn a_lost_commit_takes_back_only_the_partitions_that_it_advanced() {
-        let (kept, lost) = (lead(1, &[(0, 5), (1, 6)]), lead(1, &[(0, 5), (1, 20)]));
+        let kept = lead(1, &[(0, 5), (1, 6)]);
+        let lost = lead(1, &[(0, 5), (1, 20)]);
         let healthy = || (Some(offsets(&[(2, 9)]).only(2)), Some(offsets(&[(2, 7)]).only(2)), false);
         let following = || (follower(1, 0, (1, 0)), None, false);
         assert_eq!(restored([(lost.clone(), kept, true), following(), healthy()]).unwrap(), [5, 6, 9].map(Some));
@@ -223,7 +225,8 @@ mod tests {
             split.is_complete = published.is_some();
             split
         };
-        let (old, new) = (lead(1, &[(0, 10), (1, 10)]), lead(2, &[(0, 30), (1, 30)]));
+        let old = lead(1, &[(0, 10), (1, 10)]);
+        let new = lead(2, &[(0, 30), (1, 30)]);
         let positions = partitions(2).restore(&[records(0, old, new), records(1, follower(1, 0, (1, 0)), None)]);
         let offsets =
             positions.unwrap().unwrap().into_iter().zip(0..).map(|(position, number)| position?.offset(number));

@@ -50,7 +50,8 @@ impl Roster {
         loop {
             let page = api.clients(&query).await?;
             clients.extend(page.items.into_iter().filter_map(|item| {
-                let (is_unsettled, last) = (item.count(TxnState::Prepared) > 0, item.last_committed);
+                let is_unsettled = item.count(TxnState::Prepared) > 0;
+                let last = item.last_committed;
                 let at = last.as_ref().map(|last| (last.end_time, last.txn_id));
                 let commit = LastCommit { at, is_unsettled, description: last.and_then(|last| last.position) };
                 (at.is_some() || is_unsettled).then_some((item.client_name, commit))
@@ -114,7 +115,8 @@ impl Roster {
     /// The [`sources`](Self::sources) that have committed after the group, or whose takeover was interrupted. A
     /// takeover marks them as moved, then commits the partitions, and then the plans.
     pub(crate) fn newer_sources(&self, topics: &[Arc<str>]) -> Vec<ClientName> {
-        let (plan, partitions) = (self.newest_plan(), self.partitions(topics).filter_map(|(_, _, last)| last.at).max());
+        let plan = self.newest_plan();
+        let partitions = self.partitions(topics).filter_map(|(_, _, last)| last.at).max();
         let is_newer = |last: &LastCommit| {
             let Some(text) = &last.description else { return last.is_unsettled };
             last.may_follow(plan) && (text.contains(MOVED) || last.may_follow(partitions))
@@ -123,7 +125,8 @@ impl Roster {
     }
 
     fn newest_plan(&self) -> Option<CommitTime> {
-        let (prefix, suffix) = (format!("{}.", self.group), format!("-{PLAN_SUFFIX}"));
+        let prefix = format!("{}.", self.group);
+        let suffix = format!("-{PLAN_SUFFIX}");
         let is_plan = |name: &str| name.starts_with(&prefix) && name.ends_with(&suffix);
         self.clients.iter().filter(|(client, _)| is_plan(client.as_str())).filter_map(|(_, last)| last.at).max()
     }

@@ -248,7 +248,9 @@ pub(super) async fn watch(
     let mut is_covered = writers.is_empty();
     while !is_covered {
         tokio::time::sleep(WATCH_INTERVAL).await;
-        let (clients, lead, writers) = (clients(), lead.clone(), writers.clone());
+        let clients = clients();
+        let lead = lead.clone();
+        let writers = writers.clone();
         let check = async move {
             let has_written = clients.read(lead).await?.last_write != begun.last_write;
             clients.verify(writers).await.map(|()| has_written)

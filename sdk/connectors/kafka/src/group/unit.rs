@@ -136,7 +136,8 @@ impl<S: Source> Instance<S> {
     async fn run_alone(&self, partition: &Partition, stop: &StopHandle) -> Result<(), JobError> {
         let start = self.start_of(partition)?;
         let mut source = KafkaSource::partition(&self.settings, partition.0.clone(), partition.1, start.clone());
-        let (probe, is_caught_up) = (source.lag_probe(), source.is_caught_up.clone());
+        let probe = source.lag_probe();
+        let is_caught_up = source.is_caught_up.clone();
         let slot = tokio::select! {
             () = stop.stopped() => return Ok(()),
             slot = self.slots.acquire() => slot,

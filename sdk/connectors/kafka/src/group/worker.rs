@@ -46,8 +46,10 @@ struct Worker<S: Source> {
 
 pub(super) async fn run<S: Source>(copy: Instance<S>, identity: Identity) -> Result<(), JobError> {
     let mut member = Member::join(&copy.settings, identity).map_err(JobError::Source)?;
-    let (stop, (assigned, running, tasks)) = (copy.job.stop_handle(), Default::default());
-    let (mut worker, mut result) = (Worker { copy: Arc::new(copy), assigned, running, tasks }, Ok(()));
+    let stop = copy.job.stop_handle();
+    let (assigned, running, tasks) = Default::default();
+    let mut worker = Worker { copy: Arc::new(copy), assigned, running, tasks };
+    let mut result = Ok(());
     loop {
         let is_ending = stop.is_stopped() || result.is_err();
         if is_ending && worker.tasks.is_empty() {
@@ -118,8 +120,10 @@ impl<S: Source> Worker<S> {
     }
 
     fn spawn(&mut self, unit: Unit) {
-        let (copy, running) = (self.copy.clone(), self.running.entry(unit.clone()).or_default());
-        let (stop, cancel) = (running.stop.clone(), running.cancel.clone());
+        let copy = self.copy.clone();
+        let running = self.running.entry(unit.clone()).or_default();
+        let stop = running.stop.clone();
+        let cancel = running.cancel.clone();
         let task = async move {
             let ended = tokio::select! {
                 biased;

@@ -235,7 +235,9 @@ impl SchemaRegistry {
     /// Parses an Avro schema together with all that it refers to.
     pub(super) async fn parse(&self, source: Source) -> Result<Schema, Cause> {
         let mut bytes = source.schema.len();
-        let (mut open, mut texts, mut seen) = (vec![source], Vec::new(), BTreeSet::new());
+        let mut open = vec![source];
+        let mut texts = Vec::new();
+        let mut seen = BTreeSet::new();
         while let Some(mut source) = open.pop() {
             let Some(Reference { subject, version, .. }) = source.references.as_mut().and_then(Vec::pop) else {
                 texts.push(source.schema);

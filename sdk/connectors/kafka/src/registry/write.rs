@@ -82,7 +82,8 @@ struct Id {
 
 impl Framing {
     fn new(registry: &SchemaRegistry, schema: RegistrySchema, subject: String, language: &'static str) -> Self {
-        let (registry, subject) = (registry.clone(), schema.subject.clone().unwrap_or(subject));
+        let registry = registry.clone();
+        let subject = schema.subject.clone().unwrap_or(subject);
         Self { registry, schema, subject, language, keys: None, found: OnceCell::new() }
     }
 

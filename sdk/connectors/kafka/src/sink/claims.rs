@@ -61,7 +61,8 @@ pub(super) struct ClaimLogs(Mutex<BTreeMap<i32, (Instant, Arc<ClaimLog>)>>);
 
 impl ClaimLogs {
     pub(super) fn of(&self, owner: &Owner) -> Arc<ClaimLog> {
-        let (mut logs, partition) = (lock(&self.0), owner.partition());
+        let mut logs = lock(&self.0);
+        let partition = owner.partition();
         // A slow log would be read again under a deadline, and one that is in use may turn out to be slow.
         let is_needed = |log: &Arc<ClaimLog>| log.is_slow() || Arc::strong_count(log) > 1;
         logs.retain(|other, (used_at, log)| *other == partition || used_at.elapsed() < MAX_IDLE || is_needed(log));
@@ -118,7 +119,9 @@ impl Records {
 impl ClaimLog {
     /// The partition's high watermark; `None` if the marker topic does not exist.
     pub(super) fn end(&self, settings: &Settings) -> Result<Option<i64>, SinkError> {
-        let (reader, topic, began) = (settings.readers.uncommitted.for_queries()?, settings.markers(), Instant::now());
+        let reader = settings.readers.uncommitted.for_queries()?;
+        let topic = settings.markers();
+        let began = Instant::now();
         if self.has_seen_topic.load(Ordering::Relaxed)
             && let Some(end) = reader.end_within((&topic, self.partition), FIRST_TIMEOUT)
         {
@@ -169,7 +172,8 @@ impl ClaimLog {
         if records.clock.is_some_and(|clock| clock.has_paused(began)) {
             *records = Records::default();
         }
-        let (topic, unread) = (settings.markers(), records.read_to..end);
+        let topic = settings.markers();
+        let unread = records.read_to..end;
         if unread.is_empty() {
             records.clock.get_or_insert(ScanClock::new(began)).up_to_date(began);
             return Ok(records);
@@ -223,7 +227,8 @@ impl MarkerClaims {
     }
 
     async fn read<T: Send + 'static>(&self, read: impl FnOnce(&Records) -> T + Send + 'static) -> Result<T, SinkError> {
-        let (settings, owner) = (self.committer.settings.clone(), self.owner.clone());
+        let settings = self.committer.settings.clone();
+        let owner = self.owner.clone();
         blocking(move || {
             let log = settings.claim_logs.of(&owner);
             let records = log.current(&settings)?;
@@ -234,7 +239,8 @@ impl MarkerClaims {
 
     /// The Kafka records that remove a claim. Call [`removed`](Self::removed) once they are acknowledged.
     pub(super) async fn tombstones(&self, key: &str) -> Result<Vec<RecordChange>, SinkError> {
-        let (settings, owner) = (self.committer.settings.clone(), self.owner.clone());
+        let settings = self.committer.settings.clone();
+        let owner = self.owner.clone();
         let mut keys = Vec::from_iter(settings.slots.with(&owner, |slots| slots.find(key)).map(|slot| self.key(&slot)));
         if keys.is_empty() && is_commit_record(key) {
             let key = key.to_owned();
@@ -268,7 +274,8 @@ impl ClaimStore for MarkerClaims {
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
-        let (owner, wanted) = (self.owner.clone(), key.to_owned());
+        let owner = self.owner.clone();
+        let wanted = key.to_owned();
         let find = move |records: &Records| {
             records.of(&owner).find(|(key, ..)| *key == wanted).map(|(.., value)| value.to_vec())
         };
@@ -288,7 +295,8 @@ impl ClaimStore for MarkerClaims {
 
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
         self.committer.create_topics().await?;
-        let (settings, owner) = (&self.committer.settings, &self.owner);
+        let settings = &self.committer.settings;
+        let owner = &self.owner;
         // A direct commit with dead letters gets its `done` record here.
         let commit = key.replacen("done_", "commit_", 1);
         if settings.slots.with(owner, |slots| slots.find(&commit)).is_some() {

@@ -135,7 +135,8 @@ pub(super) async fn open(
 pub(super) async fn id(settings: &Settings, plain: Arc<PlainProducer>) -> Result<Option<String>, SinkError> {
     let admin = shared::admin(&settings.brokers)?;
     admin.await_first_response(settings.brokers.clone(), settings.markers(), plain).await?;
-    let (client, timeout) = (admin.client()?, admin.timeout);
+    let client = admin.client()?;
+    let timeout = admin.timeout;
     blocking(move || Ok(client.inner().fetch_cluster_id(timeout))).await
 }
 
@@ -171,7 +172,8 @@ fn without_settings(topic: &str, again: KafkaResult<usize>) -> SinkError {
 
 /// Removes the staged rows of a partition below an offset.
 pub(super) async fn remove_below(settings: &Settings, partition: i32, offset: i64) -> Result<(), SinkError> {
-    let (admin, topic) = (Admin::connect(&settings.brokers)?, settings.staging_topic());
+    let admin = Admin::connect(&settings.brokers)?;
+    let topic = settings.staging_topic();
     let doing = format!("delete records from {topic} [{partition}]");
     let failed = |error: &DriverError| determinate_error(&doing, error);
     let mut below = TopicPartitionList::new();
@@ -265,7 +267,8 @@ impl Admin {
         let plans = (1..=REPLICAS).rev().map(&plan).chain([plan(REPLICAS).with_default_replicas()]);
         self.create_with_fallback(topic, plans.collect()).await?;
         // The topic exists, so a busy broker gets the whole timeout to learn of it.
-        let (began, mut found) = (std::time::Instant::now(), None);
+        let began = std::time::Instant::now();
+        let mut found = None;
         while found.is_none() && began.elapsed() < self.timeout {
             found = self.await_topic(topic).await?;
         }
@@ -355,7 +358,9 @@ impl Admin {
 
     /// Returns a topic's metadata, or `None` if it does not exist.
     async fn find_topic(&self, topic: &str) -> Result<Option<TopicMetadata>, SinkError> {
-        let (client, timeout, topic) = (self.client()?, self.timeout, topic.to_owned());
+        let client = self.client()?;
+        let timeout = self.timeout;
+        let topic = topic.to_owned();
         blocking(move || {
             let doing = format!("describe Kafka topic {topic}");
             let metadata = metadata_of(client.inner(), &topic, timeout);

@@ -99,7 +99,9 @@ impl SinkCommitter for KafkaCommitter {
             ProducerLimits::of(handle, &settings.throughput, settings.transaction_timeout, self.layout.max_timeout);
         let began = Instant::now();
         let mut link = self.link(&txn.client).await;
-        let (mut why, mut were_rows_missing, mut timestamps) = (String::new(), false, Timestamps::Original);
+        let mut why = String::new();
+        let mut were_rows_missing = false;
+        let mut timestamps = Timestamps::Original;
         for attempt in 0..ATTEMPTS {
             // The committer that has fenced this one needs about as long as this one has taken so far.
             if attempt > 1 {
@@ -116,13 +118,16 @@ impl SinkCommitter for KafkaCommitter {
                     match published {
                         Ok(()) => Committed::Now,
                         Err(Stop::Uncertain(reason)) => {
-                            (link, why) = (returned_link, reason);
+                            link = returned_link;
+                            why = reason;
                             continue;
                         }
                         // Another committer may have published and then removed the rows. They are lost only if the
                         // markers, read again, still show an open transaction.
                         Err(Stop::Gone(reason)) if !were_rows_missing => {
-                            (link, why, were_rows_missing) = (returned_link, reason, true);
+                            link = returned_link;
+                            why = reason;
+                            were_rows_missing = true;
                             continue;
                         }
                         Err(Stop::Gone(why)) => {
@@ -130,7 +135,9 @@ impl SinkCommitter for KafkaCommitter {
                         }
                         Err(Stop::Expired(error)) => {
                             warn_expired(txn, &error);
-                            (link, why, timestamps) = (returned_link, error.to_string(), Timestamps::ReplaceExpired);
+                            link = returned_link;
+                            why = error.to_string();
+                            timestamps = Timestamps::ReplaceExpired;
                             continue;
                         }
                         Err(stop) => return Err(stop.into_error()),
@@ -174,8 +181,10 @@ impl SinkCommitter for KafkaCommitter {
                 self.settings.markers()
             )));
         }
-        let (markers, note) = (self.settings.markers(), link.owner.note_key(txn.txn_id));
-        let (plain, to) = (self.plain.get()?, (markers.as_str(), link.owner.partition()));
+        let markers = self.settings.markers();
+        let note = link.owner.note_key(txn.txn_id);
+        let plain = self.plain.get()?;
+        let to = (markers.as_str(), link.owner.partition());
         // Write the abort record first: a transaction with neither a begin note nor an abort record can pass for
         // committed.
         plain.write_record(to, &link.owner.abort_record(txn.txn_id), Some(b"1")).await?;
@@ -282,7 +291,8 @@ impl KafkaCommitter {
     }
 
     fn check_name(&self, txn: &TxnContext, handle: &KafkaHandle) -> Result<(), SinkError> {
-        let (theirs, ours) = (handle.sink.as_str(), &*self.settings.name);
+        let theirs = handle.sink.as_str();
+        let ours = &*self.settings.name;
         if theirs == ours {
             return Ok(());
         }
@@ -293,7 +303,9 @@ impl KafkaCommitter {
     }
 
     pub(super) fn no_marker(&self, txn: &TxnContext) -> SinkError {
-        let (markers, txn_id, client) = (self.settings.markers(), txn.txn_id, &txn.client);
+        let markers = self.settings.markers();
+        let txn_id = txn.txn_id;
+        let client = &txn.client;
         SinkError::lost(format!("Kafka topic {markers} has no marker for commit {txn_id} of {client}"))
     }
 
@@ -343,7 +355,8 @@ impl KafkaCommitter {
             return Ok(());
         }
         let link = self.renew(link, ProducerLimits::minimal(self.settings.transaction_timeout)).await?;
-        let (owner, empty) = (&link.owner, serde_json::to_vec(&Marker::default()).map_err(SinkError::unusable)?);
+        let owner = &link.owner;
+        let empty = serde_json::to_vec(&Marker::default()).map_err(SinkError::unusable)?;
         let offset = self.write_record(owner, owner.as_str(), Some(&empty)).await?;
         for txn_id in link.log.state.aborted_ids() {
             self.write_record(owner, &owner.abort_record(txn_id), None).await?;
@@ -379,7 +392,9 @@ impl KafkaCommitter {
         handle: &KafkaHandle,
         timestamps: Timestamps,
     ) -> Result<(OwnedMutexGuard<Link>, Result<(), Stop>), SinkError> {
-        let (settings, context, handle) = (self.settings.clone(), txn.clone(), handle.clone());
+        let settings = self.settings.clone();
+        let context = txn.clone();
+        let handle = handle.clone();
         let records_outputs = self.guards_outputs.load(Ordering::Relaxed);
         let (published, mut link) =
             blocking(move || Ok((link.publish(&settings, &context, &handle, timestamps, records_outputs), link)))
@@ -412,7 +427,8 @@ impl KafkaCommitter {
 
     /// The last resort for a transaction that is neither staged nor covered by the current marker.
     async fn search_old_markers(&self, link: OwnedMutexGuard<Link>, txn: &TxnContext) -> Result<Committed, SinkError> {
-        let (settings, txn) = (self.settings.clone(), txn.clone());
+        let settings = self.settings.clone();
+        let txn = txn.clone();
         blocking(move || {
             let found =
                 link.log.was_ever_listed(&settings, txn.txn_id, marker_timeout(&settings)).map_err(Stop::into_error)?;
@@ -461,7 +477,8 @@ impl KafkaCommitter {
     /// Returns the client's link after reading its markers to the present end. Changes nothing in the cluster, unless a
     /// staged commit of the client stays unfinished.
     pub(super) async fn catch_up(&self, client: &ClientName) -> Result<OwnedMutexGuard<Link>, SinkError> {
-        let (mut link, mut blocked_at) = (self.link(client).await, None);
+        let mut link = self.link(client).await;
+        let mut blocked_at = None;
         loop {
             let settings = self.settings.clone();
             let read;

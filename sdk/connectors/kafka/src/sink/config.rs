@@ -352,7 +352,8 @@ impl KafkaSinkBuilder {
         }
         settings.topics.sort_unstable();
         settings.topics.dedup();
-        let (second, minute) = (Duration::from_secs(1), Duration::from_secs(60));
+        let second = Duration::from_secs(1);
+        let minute = Duration::from_secs(60);
         let timeouts = second..=MAX_TRANSACTION_TIMEOUT;
         let bytes = 1..=MAX_TRANSACTION_BYTES;
         let is_unicode = settings.directory().is_none_or(|root| root.to_str().is_some());

@@ -51,7 +51,9 @@ impl DirectWriter {
         };
         let marker = DirectMarker { topic: settings.markers(), topic_id: session.markers_id(), offset: None };
         let handle = KafkaHandle::direct(&settings.name, marker);
-        (self.session, self.open_bytes, self.max_record_bytes) = (Some(session), 0, limits.record_bytes);
+        self.session = Some(session);
+        self.open_bytes = 0;
+        self.max_record_bytes = limits.record_bytes;
         self.current.begin(txn, handle.clone());
         Ok(handle)
     }
@@ -93,7 +95,8 @@ impl DirectWriter {
         };
         let context = txn.clone();
         let pruned = self.in_session(move |session| session.commit(&context)).await?;
-        let (committer, owner) = (&self.committer, self.committer.settings.owner(&txn.client));
+        let committer = &self.committer;
+        let owner = self.committer.settings.owner(&txn.client);
         let mut notes: Vec<_> = pruned.into_iter().map(|txn_id| (owner.abort_record(txn_id), None)).collect();
         // Otherwise the receipt goes with the rest of the record.
         if txn.record.as_ref().is_none_or(|record| record.changes().len() == 1) {
@@ -126,8 +129,8 @@ impl DirectWriter {
 
     async fn route(&mut self, handle: &mut KafkaHandle, records: &mut [KafkaRecord]) -> Result<Vec<Route>, SinkError> {
         let KafkaCommitter { settings, layout, plain, .. } = &self.committer;
-        let (mut router, mut routes) =
-            (Router::new(layout, plain, &settings.brokers), Vec::with_capacity(records.len()));
+        let mut router = Router::new(layout, plain, &settings.brokers);
+        let mut routes = Vec::with_capacity(records.len());
         for (number, record) in records.iter_mut().enumerate() {
             let (target, topic, partitions) = router.route(record, number).await.map_err(with_sink_scope)?;
             if let Some(keyed) = topic.keyed(record) {

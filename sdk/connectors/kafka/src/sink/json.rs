@@ -197,7 +197,8 @@ impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaTypedSink<T> {
 impl<T: Serialize> KafkaTypedWriter<T> {
     /// The records share one buffer.
     fn encode(&self, values: &[T]) -> Result<Vec<KafkaRecord>, SinkError> {
-        let (mut bytes, mut parts) = (Vec::new(), Vec::with_capacity(values.len()));
+        let mut bytes = Vec::new();
+        let mut parts = Vec::with_capacity(values.len());
         for (index, value) in values.iter().enumerate() {
             parts.push(self.encode_one(value, &mut bytes).map_err(|error| error.at_record(index))?);
         }

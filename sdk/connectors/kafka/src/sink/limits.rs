@@ -97,7 +97,8 @@ impl ProducerLimits {
         min_timeout: Duration,
         max_timeout: Duration,
     ) -> Self {
-        let (needed, max_timeout) = (throughput.time_for(handle.bytes), max_timeout.max(min_timeout));
+        let needed = throughput.time_for(handle.bytes);
+        let max_timeout = max_timeout.max(min_timeout);
         let mut timeout = min_timeout;
         // Double the timeout, so that a slightly larger transaction does not need a new producer.
         while timeout < needed.min(max_timeout) {

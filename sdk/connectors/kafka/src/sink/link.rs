@@ -89,7 +89,10 @@ impl Link {
     /// Opens a new producer, which fences the owner's other committers and ends their open Kafka transaction. The
     /// producer is usable only after [`read_markers`](Self::read_markers).
     pub(super) fn fence(&mut self, settings: &Settings, limits: ProducerLimits) -> Result<(), SinkError> {
-        (self.producer, self.unproven, self.spare, self.lease) = (None, None, None, Weak::new());
+        self.producer = None;
+        self.unproven = None;
+        self.spare = None;
+        self.lease = Weak::new();
         settings.step(KafkaStep::Fence);
         let id = settings.transactional_id(&self.owner);
         self.unproven = Some(Transactional::open(&settings.brokers, &id, settings.markers(), limits)?);

@@ -125,7 +125,8 @@ impl MarkerLog {
     }
 
     fn read_to_end(&mut self, settings: &Settings, reader: &Reader, end: i64) -> Result<Reached, Stop> {
-        let (markers, from) = (settings.markers(), self.state.read_to());
+        let markers = settings.markers();
+        let from = self.state.read_to();
         let partition = (markers.as_str(), self.owner.partition());
         if end < from {
             return Err(Stop::Gone(format!("it ends at offset {end}, and had reached {from}")));
@@ -143,7 +144,8 @@ impl MarkerLog {
     /// Reads until the broker reports the end. During a read to a fixed offset, compaction can remove a marker in
     /// favour of a later one, so only this read proves that a transaction has no marker.
     pub(super) fn read_rest(&mut self, settings: &Settings, reader: &Reader) -> Result<(), Stop> {
-        let (markers, from) = (settings.markers(), self.state.read_to());
+        let markers = settings.markers();
+        let from = self.state.read_to();
         let partition = (markers.as_str(), self.owner.partition());
         let end = if from == 0 { 0 } else { reader.ends(partition)?.1 };
         if end <= from {
@@ -170,7 +172,8 @@ impl MarkerLog {
     }
 
     fn read_uncommitted(&mut self, settings: &Settings, end: i64) -> Result<Reached, Stop> {
-        let (markers, mut tail) = (settings.markers(), Vec::new());
+        let markers = settings.markers();
+        let mut tail = Vec::new();
         settings.readers.uncommitted.read(|reader| {
             reader.read_range((&markers, self.owner.partition()), self.state.read_to()..end, |message| {
                 if let Some(key) = message.key().filter(|key| key.starts_with(self.owner.as_str().as_bytes())) {
@@ -250,7 +253,8 @@ mod tests {
         let record = |offset, marker: Marker| (offset, b"a".to_vec(), serde_json::to_vec(&marker).ok());
         let [first, second] = ids.map(|id| Marker::default().with(id));
         let receipt = |of: i64| (9, b"a!".to_vec(), Some(of.to_string().into_bytes()));
-        let (direct, later) = (record(3, first.clone().direct()), record(6, second.direct()));
+        let direct = record(3, first.clone().direct());
+        let later = record(6, second.direct());
         for (tail, expected) in [
             (vec![direct.clone()], (Reached::Undecided, vec![], 3)),
             (vec![direct.clone(), receipt(3)], (Reached::End, vec![ids[0]], 10)),

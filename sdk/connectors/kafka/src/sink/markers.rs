@@ -346,7 +346,8 @@ mod tests {
     }
 
     fn commit(state: &mut OwnerState, number: usize) {
-        let (ours, (marker, pruned)) = (owner("a.1"), state.marker_with(id(number)));
+        let ours = owner("a.1");
+        let (marker, pruned) = state.marker_with(id(number));
         state.apply(&ours, 8, Some(b"a.1"), Some(&serde_json::to_vec(&marker).unwrap())).unwrap();
         pruned.into_iter().for_each(|id| state.apply(&ours, 8, Some(ours.abort_record(id).as_bytes()), None).unwrap());
     }
@@ -383,7 +384,8 @@ mod tests {
         let mut state = OwnerState::default();
         state.aborted(id(5));
         (2..200).filter(|n| ![5, 190].contains(n)).for_each(|n| commit(&mut state, n));
-        let (committed, aborted) = (Some(Outcome::Committed), Some(Outcome::Aborted));
+        let committed = Some(Outcome::Committed);
+        let aborted = Some(Outcome::Aborted);
         let outcomes = [1, 2, 5, 190, 199, 200].map(|n| state.direct_outcome(id(n)));
         assert_eq!(outcomes, [None, committed, aborted, aborted, committed, aborted]);
     }
@@ -414,7 +416,8 @@ mod tests {
 
     #[test]
     fn a_transaction_begun_here_is_remembered_until_it_ends_or_is_evicted() {
-        let (begun_here, owners) = (BegunHere::default(), [owner("a"), owner("b")]);
+        let begun_here = BegunHere::default();
+        let owners = [owner("a"), owner("b")];
         begun_here.begun(&owners[0], id(0));
         assert_eq!(owners.each_ref().map(|owner| begun_here.contains(owner, id(0))), [true, false]);
         (1..=MAX_NOTED).for_each(|number| begun_here.begun(&owners[0], id(number)));
@@ -427,7 +430,8 @@ mod tests {
 
     #[test]
     fn clients_with_a_common_name_prefix_are_kept_apart() {
-        let (ours, mut state) = (owner("a.1"), OwnerState::default());
+        let ours = owner("a.1");
+        let mut state = OwnerState::default();
         let marker = serde_json::to_vec(&Marker::default().with(id(1))).unwrap();
         for other in ["a.10", "a.1-x", "a", "A.1"].map(owner) {
             state.apply(&ours, 0, Some(other.as_str().as_bytes()), Some(&marker)).unwrap();
@@ -445,7 +449,8 @@ mod tests {
     #[test]
     fn rows_are_needed_from_where_the_first_unfinished_transaction_of_any_owner_may_begin() {
         let mut all = Unfinished::default();
-        let (one, other) = (owner("a").note_key(id(1)), owner("b").note_key(id(1)));
+        let one = owner("a").note_key(id(1));
+        let other = owner("b").note_key(id(1));
         assert_eq!(all.needed_from(9), 9);
         all.apply(3, Some(one.as_bytes()), Some(b"5"));
         all.apply(4, Some(other.as_bytes()), Some(b"7"));
@@ -460,7 +465,8 @@ mod tests {
 
     #[test]
     fn a_deleted_or_invalid_marker_is_rejected() {
-        let (ours, mut state) = (owner("a.1"), OwnerState::default());
+        let ours = owner("a.1");
+        let mut state = OwnerState::default();
         assert!(state.apply(&ours, 0, Some(b"a.1"), None).unwrap_err().contains("removed the marker of a.1"));
         assert!(state.apply(&ours, 0, Some(b"a.1"), Some(b"{}")).unwrap_err().contains("cannot be read"));
         assert!(state.apply(&ours, 0, Some(b"a.1 x"), Some(b"1")).unwrap_err().contains("names no transaction"));

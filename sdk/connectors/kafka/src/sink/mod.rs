@@ -269,7 +269,8 @@ impl TwoPhaseSink for KafkaSink {
         // Each commit takes several round trips, and consumers expect records soon.
         let hint = CheckpointHint::default().records(500_000).interval(Duration::from_secs(1)).prompt(is_direct);
         let longest = self.settings.transaction_timeout / direct::TIMEOUT_DIVISOR;
-        let (checked, identified) = (self.clone(), self.clone());
+        let checked = self.clone();
+        let identified = self.clone();
         let probed = self.clone();
         let compacted = self.clone();
         let settings = self.settings.clone();

@@ -89,7 +89,8 @@ impl<'a> Publication<'a> {
         state: &OwnerState,
         earlier: Option<&Outputs>,
     ) -> Result<(), Stop> {
-        let (partition, note_key) = (owner.partition(), owner.note_key(self.txn.txn_id));
+        let partition = owner.partition();
+        let note_key = owner.note_key(self.txn.txn_id);
         let (mut marker, pruned) = state.marker_with(self.txn.txn_id);
         // Only an earlier attempt to publish can have left rows, or a job's direct commit.
         let is_first_attempt = |txn_id: &_| self.settings.begun_here.contains(owner, *txn_id);
@@ -136,7 +137,8 @@ impl<'a> Publication<'a> {
         producer.begin(!matches!(self.targets[..], [(_, 1)])).map_err(|error| self.failed(producer, error))?;
         self.sent = 0;
         self.checksum.reset();
-        let (reader, handle) = (self.reader, self.handle);
+        let reader = self.reader;
+        let handle = self.handle;
         match &handle.staged {
             None => {}
             Some(Staged::File { path }) => spool::read(path.as_ref(), |piece| self.take(producer, piece))?,

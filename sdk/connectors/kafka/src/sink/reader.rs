@@ -290,8 +290,9 @@ impl Reader {
         each: &mut impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, Stop>,
     ) -> Result<(), Stop> {
         let consumer = self.consumer()?;
-        let (mut received_at, mut warned_at, mut last) =
-            (Instant::now(), Instant::now(), "no records arrived".to_owned());
+        let mut received_at = Instant::now();
+        let mut warned_at = Instant::now();
+        let mut last = "no records arrived".to_owned();
         let mut next = from;
         while received_at.elapsed() < idle_timeout {
             match consumer.poll(POLL) {

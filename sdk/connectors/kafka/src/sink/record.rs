@@ -139,7 +139,8 @@ impl KafkaRecord {
 
     pub(super) fn as_row(&self, partition: i32) -> Row<'_> {
         let headers = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
-        let (key, value) = (self.key.as_deref(), self.value.as_deref());
+        let key = self.key.as_deref();
+        let value = self.value.as_deref();
         Row { target: 0, partition, timestamp_ms: self.timestamp_ms, key, value, headers }
     }
 
@@ -189,7 +190,8 @@ impl<'a> Row<'a> {
         let target = u16::from_le_bytes(number(rest)?);
         let partition = i32::from_le_bytes(number(rest)?);
         let timestamp_ms = Some(i64::from_le_bytes(number(rest)?)).filter(|at| *at != NO_TIMESTAMP);
-        let (key, value) = (take(rest)?, take(rest)?);
+        let key = take(rest)?;
+        let value = take(rest)?;
         let count = u16::from_le_bytes(number(rest)?);
         let header = |_| Some((std::str::from_utf8(take(rest)??).ok()?, take(rest)?));
         let headers = if count == 0 { Vec::new() } else { (0..count).map(header).collect::<Option<_>>()? };

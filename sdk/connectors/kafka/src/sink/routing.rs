@@ -90,7 +90,8 @@ struct State {
 
 impl SharedTarget {
     pub(super) fn new(target: Target) -> Self {
-        let (name, now) = (target.name.clone(), Instant::now());
+        let name = target.name.clone();
+        let now = Instant::now();
         let state = Mutex::new(State { target: Arc::new(target), counted_at: now, described_at: now });
         Self { name, state, turn: AtomicU32::new(uuid::Uuid::new_v4().as_fields().0) }
     }
@@ -106,7 +107,8 @@ impl SharedTarget {
     /// The topic with its current number of partitions.
     pub(super) async fn counted(&self, plain: &SharedPlain) -> Result<Arc<Target>, SinkError> {
         if self.state().counted_at.elapsed() >= MAX_AGE {
-            let (plain, name) = (plain.get()?, self.name.clone());
+            let plain = plain.get()?;
+            let name = self.name.clone();
             let partitions = blocking(move || Ok(plain.partitions(&name, REFRESH_TIMEOUT))).await?;
             let mut state = self.state();
             state.counted_at = Instant::now();

@@ -114,7 +114,8 @@ impl Session {
     async fn fence(committer: &KafkaCommitter, txn: &TxnContext) -> Result<Self, SinkError> {
         let client = &txn.client;
         let needs_outputs = txn.record.as_ref().is_some_and(|record| record.predecessor().is_some());
-        let (settings, layout) = (committer.settings.clone(), committer.current_layout());
+        let settings = committer.settings.clone();
+        let layout = committer.current_layout();
         let mut link = match settings.owners.link(&settings.owner(client)) {
             Some(link) => link.lock_owned().await,
             None => committer.link(client).await,
@@ -283,7 +284,8 @@ impl Session {
         chain.markers_end += 1;
         // The next transaction then opens a new session.
         self.has_failed = chain.producer.needs_new_epoch();
-        let (age, configured) = (self.age(), self.settings.transaction_timeout);
+        let age = self.age();
+        let configured = self.settings.transaction_timeout;
         self.open = None;
         self.settings.owners.expiries(&self.owner, |expiries| expiries.committed(age, configured));
         Ok(mem::take(&mut self.pruned))

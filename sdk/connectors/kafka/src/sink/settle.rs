@@ -29,7 +29,8 @@ impl KafkaCommitter {
             link = self.renew(link, limits).await?;
         }
         let link = self.read_rest(link).await?;
-        let (state, txn_id) = (&link.log.state, txn.txn_id);
+        let state = &link.log.state;
+        let txn_id = txn.txn_id;
         match state.direct_outcome(txn_id).filter(|_| marker.offset.is_none() || link.has_passed(marker)) {
             Some(Outcome::Aborted) if !state.is_aborted(txn_id) => {
                 // Later, the marker's range would count the transaction as committed.
@@ -55,7 +56,8 @@ impl KafkaCommitter {
         let owner = self.settings.owner(&txn.client);
         let offset = marker.offset.ok_or_else(|| self.no_marker(txn))?;
         let mut notes = vec![owner.receipt_for(offset)];
-        let (claims, changes) = (MarkerClaims::new(self.clone(), &txn.client), record.changes());
+        let claims = MarkerClaims::new(self.clone(), &txn.client);
+        let changes = record.changes();
         for (key, value) in changes.iter().skip(1) {
             match value {
                 Some(value) => notes.push(in_slot(&self.settings, &owner, key, value)),
@@ -81,7 +83,8 @@ impl KafkaCommitter {
     async fn last_stable_offset(&self, partition: i32) -> Result<i64, SinkError> {
         let settings = self.settings.clone();
         blocking(move || {
-            let (reader, topic) = (settings.readers.committed.for_queries()?, settings.markers());
+            let reader = settings.readers.committed.for_queries()?;
+            let topic = settings.markers();
             match reader.end_within((&topic, partition), SHORT_WAIT) {
                 Some(end) => Ok(end),
                 None => reader.ends((&topic, partition)).map(|(_, end)| end),
@@ -105,7 +108,8 @@ impl KafkaCommitter {
     ) -> Result<(OwnedMutexGuard<Link>, bool), SinkError> {
         let link = self.link(&txn.client).await;
         if link.log.state.is_committed(txn.txn_id) {
-            let (settings, owner) = (self.settings.clone(), link.owner.clone());
+            let settings = self.settings.clone();
+            let owner = link.owner.clone();
             let end = blocking(move || settings.claim_logs.of(&owner).end(&settings)).await?;
             if end >= Some(link.log.state.read_to()) {
                 return Ok((link, true));
@@ -124,7 +128,8 @@ impl KafkaCommitter {
         let is_committed = |link: &Link| link.log.state.direct_outcome(txn.txn_id) == Some(Outcome::Committed);
         let began = Instant::now();
         loop {
-            let (link, is_late) = (self.catch_up(&txn.client).await?, began.elapsed() > SHORT_WAIT);
+            let link = self.catch_up(&txn.client).await?;
+            let is_late = began.elapsed() > SHORT_WAIT;
             if is_committed(&link) {
                 // A receipt can precede the moment at which consumers see the rows.
                 if is_late || marker.offset != Some(link.log.first_open) {
@@ -152,8 +157,10 @@ impl KafkaCommitter {
 
     /// Another marker topic lacks the marker whatever the outcome was.
     async fn check_location(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<(), SinkError> {
-        let (settings, markers) = (self.settings.clone(), self.settings.markers());
-        let (txn_id, DirectMarker { topic, topic_id, .. }) = (txn.txn_id, marker);
+        let settings = self.settings.clone();
+        let markers = self.settings.markers();
+        let txn_id = txn.txn_id;
+        let DirectMarker { topic, topic_id, .. } = marker;
         if *topic != markers {
             return Err(SinkError::unusable(format!(
                 "the outcome of {txn_id} is in Kafka topic {topic}, but this sink uses {markers}; restore its prefix"

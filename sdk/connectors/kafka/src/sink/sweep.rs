@@ -98,7 +98,9 @@ impl Sweeper {
         // A runtime that shuts down drops its timers and then waits for blocking tasks. So the sweep starts when it is
         // due or when the job ends, whichever is first.
         let (timer, expired) = mpsc::channel::<()>();
-        let (due, sweeper, weak_sweeper) = (schedule.due, self.clone(), Arc::downgrade(self));
+        let due = schedule.due;
+        let sweeper = self.clone();
+        let weak_sweeper = Arc::downgrade(self);
         drop(schedules);
         let (started, has_started) = tokio::sync::oneshot::channel();
         let sweeping = tokio::task::spawn_blocking(traced_blocking(move || {
@@ -126,13 +128,15 @@ impl Sweeper {
     /// Deletes the partition's rows that no unfinished transaction needs. Blocks.
     fn sweep(&self, partition: i32) -> Result<(), SinkError> {
         let mut all = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
-        let (settings, began) = (&self.settings, Instant::now());
+        let settings = &self.settings;
+        let began = Instant::now();
         // Transactions that end from now on schedule the next sweep.
         self.schedules().insert(partition, Schedule { due: began + settings.sweep_every, is_scheduled: false });
         let recent = all.remove(&partition).filter(|(read_at, _)| read_at.elapsed() < MAX_PAUSE);
         let mut unfinished = recent.map(|(_, unfinished)| unfinished).unwrap_or_default();
         let brokers = settings.brokers.clone().timeout(STEP_TIMEOUT).map_err(SinkError::unusable)?;
-        let (reader, markers) = (Reader::open(&brokers)?, settings.markers());
+        let reader = Reader::open(&brokers)?;
+        let markers = settings.markers();
         // The end first, then the barrier: so every row below that end has its note before the barrier.
         let (first, end) = reader.ends((&settings.staging_topic(), partition))?;
         if first == end {

@@ -217,7 +217,8 @@ impl Target {
 
     /// Checks a record's own content, which the broker would otherwise reject after the decision.
     pub(super) fn check(&self, record: &KafkaRecord, now_ms: i64) -> Result<(), String> {
-        let (bytes, max) = (record.wire_bytes(), self.max_message_bytes);
+        let bytes = record.wire_bytes();
+        let max = self.max_message_bytes;
         if bytes > max && self.codec.and_then(|codec| record.compressed_bytes(codec)).is_none_or(|bytes| bytes > max) {
             return Err(format!(
                 "the record needs up to {bytes} bytes, but {MAX_MESSAGE_BYTES} is {max}; shorten it or raise the limit"
@@ -313,7 +314,8 @@ mod tests {
     #[test]
     fn planned_topics_pass_their_own_checks() {
         for brokers in [1, 2, 3, 9] {
-            let (markers, staging) = (Plan::markers(brokers), Plan::staging(brokers, WEEK));
+            let markers = Plan::markers(brokers);
+            let staging = Plan::staging(brokers, WEEK);
             assert_eq!(markers.replicas, i32::try_from(brokers.min(3)).unwrap());
             assert_eq!((markers.partitions, staging.partitions), (16, 16));
             assert_eq!(check_markers(16, &planned(markers.clone())), Ok(()));

@@ -224,7 +224,9 @@ impl Transactional {
     /// Sends a staged row to its topic.
     pub(super) fn send_row(&mut self, topic: &str, row: &Row<'_>) -> Result<(), DriverError> {
         let mut record = BaseRecord::with_opaque_to(topic, ROW).partition(row.partition);
-        (record.key, record.payload, record.timestamp) = (row.key, row.value, row.timestamp_ms);
+        record.key = row.key;
+        record.payload = row.value;
+        record.timestamp = row.timestamp_ms;
         if !row.headers.is_empty() {
             let headers = OwnedHeaders::new_with_capacity(row.headers.len());
             let headers =
@@ -236,7 +238,8 @@ impl Transactional {
 
     /// Sends rows that have neither headers nor a timestamp, at a fraction of the cost of `send_row`.
     pub(super) fn send_batch(&self, to: (&str, i32), mut rows: &[KeyValue<'_>]) -> Result<(), DriverError> {
-        let (producer, began) = (self.open_producer()?, Instant::now());
+        let producer = self.open_producer()?;
+        let began = Instant::now();
         poll_report(producer);
         loop {
             self.check()?;
@@ -299,7 +302,8 @@ impl Transactional {
     }
 
     fn flush_within(&self, timeout: Duration) -> Result<(), DriverError> {
-        let (producer, began) = (self.open_producer()?, Instant::now());
+        let producer = self.open_producer()?;
+        let began = Instant::now();
         while producer.in_flight_count() > 0 {
             await_reports(producer, true);
             self.check()?;

@@ -217,7 +217,8 @@ impl KafkaWriter {
         if let Some(root) = self.settings.directory() {
             return Ok(StagingArea::File(SpoolFile::create(root, spool::path(root, owner, txn.txn_id)).await?));
         }
-        let (topic, key) = (self.settings.staging_topic(), owner.note_key(txn.txn_id).into_bytes());
+        let topic = self.settings.staging_topic();
+        let key = owner.note_key(txn.txn_id).into_bytes();
         Ok(StagingArea::Topic { plain, topic, partition: owner.partition(), key, deliveries: Arc::default(), begin })
     }
 
@@ -230,7 +231,8 @@ impl KafkaWriter {
         if let Some(end) = self.settings.ends.of(partition) {
             return Ok(end);
         }
-        let (plain, settings) = (plain.clone(), self.settings.clone());
+        let plain = plain.clone();
+        let settings = self.settings.clone();
         blocking(move || {
             let end = plain.end((&settings.staging_topic(), partition), settings.brokers.call_timeout())?;
             settings.ends.seen(partition, end);
@@ -249,7 +251,8 @@ impl KafkaWriter {
             let staged: Result<usize, _> =
                 partitions.map(|partition| open.push((index, target), record, partition)).sum();
             let staged = staged.map_err(|error| error.at_record(number))? as u64;
-            (self.staged_bytes, self.open_bytes) = (self.staged_bytes.saturating_add(staged), open.handle.bytes);
+            self.staged_bytes = self.staged_bytes.saturating_add(staged);
+            self.open_bytes = open.handle.bytes;
             if open.handle.bytes > max_bytes {
                 return Err(too_large(staged, max_bytes).at_record(number));
             }

@@ -175,7 +175,9 @@ impl Cluster {
         let consumer = brokers.connect(&config, context, Consumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
         let assigned = settings.assigned_in(topic).collect();
-        let (topic, group, timeout) = (topic.clone(), group.clone(), brokers.call_timeout());
+        let topic = topic.clone();
+        let group = group.clone();
+        let timeout = brokers.call_timeout();
         let cluster = Self { consumer: Some(consumer), topic, group, split: *split, assigned, timeout };
         cluster.await_first_response(brokers.clone()).await?;
         Ok(cluster)
@@ -198,7 +200,8 @@ impl Cluster {
 
     /// Waits for the cluster's first response. Must not be called once records are read: it would consume them.
     async fn await_first_response(&self, brokers: Brokers) -> Result<(), Cause> {
-        let (consumer, topic) = (self.consumer()?.clone(), self.topic.clone());
+        let consumer = self.consumer()?.clone();
+        let topic = self.topic.clone();
         off_thread(move || {
             let request = |timeout| {
                 let response = consumer.fetch_metadata(Some(&topic), timeout);
@@ -270,17 +273,22 @@ impl Cluster {
 
     /// Returns the number of partitions; 0 if the topic does not exist.
     pub(crate) async fn count(&self) -> Result<i32, Cause> {
-        let (consumer, topic, timeout) = (self.consumer()?.clone(), self.topic.clone(), self.timeout);
+        let consumer = self.consumer()?.clone();
+        let topic = self.topic.clone();
+        let timeout = self.timeout;
         let failed = |error| cannot(&format!("describe Kafka topic {}", self.topic), &error);
         let count = off_thread(move || Ok(partitions_of(consumer.client(), &topic, timeout))).await?;
         Ok(count.map_err(failed)?.unwrap_or(0))
     }
 
     pub(crate) async fn members(&self) -> Result<Vec<GroupMember>, Cause> {
-        let (consumer, group, timeout) = (self.consumer()?.clone(), self.group.clone(), self.timeout);
+        let consumer = self.consumer()?.clone();
+        let group = self.group.clone();
+        let timeout = self.timeout;
         let topic = self.topic.clone();
         off_thread(move || {
-            let (began, mut attempt) = (Instant::now(), Duration::from_secs(2));
+            let began = Instant::now();
+            let mut attempt = Duration::from_secs(2);
             loop {
                 let members = group_members(consumer.client(), &group, attempt.min(timeout));
                 match members.map_err(|error| cannot(&format!("describe the consumer group {group}"), &error)) {
@@ -306,7 +314,9 @@ impl Cluster {
             return Ok(());
         }
         let list = self.stamped(offsets.iter().map(|(partition, offset)| (*partition, offset.next)), RELEASED)?;
-        let (consumer, group, timeout) = (self.consumer()?.clone(), self.group.clone(), self.timeout);
+        let consumer = self.consumer()?.clone();
+        let group = self.group.clone();
+        let timeout = self.timeout;
         off_thread(move || {
             if deletes && ffi::delete_offsets(consumer.client(), &group, &list, timeout).is_ok() {
                 return Ok(());
@@ -326,7 +336,8 @@ impl Cluster {
         &self,
         partitions: impl Iterator<Item = i32>,
     ) -> Result<BTreeMap<i32, GroupOffset>, Cause> {
-        let (list, consumer) = (self.list(partitions.map(|partition| (partition, 0)))?, self.consumer()?.clone());
+        let list = self.list(partitions.map(|partition| (partition, 0)))?;
+        let consumer = self.consumer()?.clone();
         if list.count() == 0 {
             return Ok(BTreeMap::new());
         }
@@ -340,13 +351,16 @@ impl Cluster {
         &self,
         partitions: impl Iterator<Item = i32>,
     ) -> Result<BTreeMap<i32, GroupOffset>, Cause> {
-        let (list, timeout) = (self.list(partitions.map(|partition| (partition, 0)))?, self.timeout);
+        let list = self.list(partitions.map(|partition| (partition, 0)))?;
+        let timeout = self.timeout;
         if list.count() == 0 {
             return Ok(BTreeMap::new());
         }
-        let (consumer, topic) = (self.consumer()?.clone(), self.topic.clone());
+        let consumer = self.consumer()?.clone();
+        let topic = self.topic.clone();
         off_thread(move || {
-            let (began, mut attempt) = (Instant::now(), Duration::from_secs(1));
+            let began = Instant::now();
+            let mut attempt = Duration::from_secs(1);
             let committed = loop {
                 match consumer.committed_offsets(list.clone(), attempt).and_then(|committed| group_offsets(&committed))
                 {
@@ -371,7 +385,9 @@ impl Cluster {
     /// Returns the first offset at or after a time, in the partitions that have one.
     pub(super) async fn offsets_at(&self, info: &TopicInfo, timestamp_ms: i64) -> Result<BTreeMap<i32, i64>, Cause> {
         let list = self.list(info.ends.keys().map(|partition| (*partition, timestamp_ms)))?;
-        let (consumer, topic, timeout) = (self.consumer()?.clone(), self.topic.clone(), self.timeout);
+        let consumer = self.consumer()?.clone();
+        let topic = self.topic.clone();
+        let timeout = self.timeout;
         off_thread(move || {
             let found = with_fresh_metadata(consumer.client(), &topic, timeout, |attempt| {
                 checked_offsets(&consumer.offsets_for_times(list.clone(), attempt)?)
@@ -393,7 +409,9 @@ impl Cluster {
         timeout: Duration,
     ) -> impl Future<Output = Result<TopicInfo, Cause>> + Send + use<> {
         let consumer = self.consumer().cloned();
-        let (topic, split, assigned) = (self.topic.clone(), self.split, self.assigned.clone());
+        let topic = self.topic.clone();
+        let split = self.split;
+        let assigned = self.assigned.clone();
         let known: Vec<_> = known.offsets().map(|(partition, _)| partition).collect();
         async move {
             let consumer = consumer?;

@@ -19,7 +19,8 @@ pub(crate) async fn join(
         for (number, ends) in &info.ends {
             let from = starts.get(&(topic.clone(), *number)).and_then(Option::as_ref);
             let mut own = info.without_partitions();
-            (own.origin.split, own.ends) = (Split::only(*number), [(*number, *ends)].into());
+            own.origin.split = Split::only(*number);
+            own.ends = [(*number, *ends)].into();
             let resolved = KafkaPosition::begin(from, &own).map_err(Cause::new)?;
             let position = accept(settings, resolved)?;
             if !position.anchors.is_empty() {

@@ -127,7 +127,8 @@ pub(super) struct Probe {
 #[async_trait]
 impl LagProbe<KafkaPosition> for Probe {
     async fn lag(&self, committed: Option<&KafkaPosition>) -> Result<SourceProgress, Cause> {
-        let (settings, committed) = (self.settings.clone(), committed.cloned());
+        let settings = self.settings.clone();
+        let committed = committed.cloned();
         let lag = off_thread(move || {
             let mut cache = settings.shared_offsets.0.lock().unwrap_or_else(PoisonError::into_inner);
             let lags = settings.topics.iter().map(|topic| {

@@ -96,7 +96,8 @@ impl Originals {
     /// The original record with the letter's content as its value.
     pub(super) async fn restore(&mut self, settings: &Settings, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
         let edited = value_only(settings, letter)?;
-        let (partition, offset) = (edited.partition, edited.offset);
+        let partition = edited.partition;
+        let offset = edited.offset;
         if let Some(metadata) = letter.metadata() {
             return with_metadata(edited, metadata);
         } else if offset < 0 {

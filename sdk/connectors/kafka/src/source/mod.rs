@@ -228,7 +228,9 @@ impl Settings {
     pub(crate) fn only(&self, partitions: &[Partition]) -> Self {
         let mut topics: Vec<_> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
         topics.dedup();
-        let (split, assigned, start) = (Split::SHARED, partitions.into(), Start::Earliest);
+        let split = Split::SHARED;
+        let assigned = partitions.into();
+        let start = Start::Earliest;
         Self { topics, split, assigned, start, repeats_order: false, ..self.clone() }
     }
 

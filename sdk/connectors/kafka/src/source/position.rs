@@ -210,7 +210,8 @@ impl KafkaPosition {
     /// # Errors
     /// The split has too many partitions.
     pub(super) fn grown(&self, info: &TopicInfo) -> Result<Resolved, String> {
-        let (mut position, mut losses) = (self.clone(), Vec::new());
+        let mut position = self.clone();
+        let mut losses = Vec::new();
         for (partition, ends) in &info.ends {
             if !self.partitions.contains_key(partition) {
                 position.begin_partition(*partition, None, *ends, &mut losses);
@@ -223,7 +224,8 @@ impl KafkaPosition {
     /// added later, so it must be read from offset 0.
     fn begin_partition(&mut self, partition: i32, stored: Option<i64>, ends: Ends, losses: &mut Vec<String>) {
         let topic = &self.origin.topic;
-        let (next, Ends { low, high }) = (stored.unwrap_or(0), ends);
+        let next = stored.unwrap_or(0);
+        let Ends { low, high } = ends;
         if next < low {
             losses.push(format!(
                 "{topic} [{partition}] begins at offset {low}, and the position is {next}: unread records have expired or were deleted"
@@ -271,7 +273,8 @@ impl KafkaPosition {
 
     /// Describes a partition that fails the check of its anchor.
     pub(super) fn truncation(&self, partition: i32) -> String {
-        let (topic, next) = (&self.origin.topic, self.offset(partition).unwrap_or_default());
+        let topic = &self.origin.topic;
+        let next = self.offset(partition).unwrap_or_default();
         format!("{topic} [{partition}] was truncated and now has other records before the position {next}")
     }
 
@@ -314,7 +317,8 @@ impl Origin {
         if is_another(self.cluster_id.as_ref(), found.cluster_id.as_ref()) {
             return Err(format!("the stored position belongs to {}, in another Kafka cluster: {advice}", self.topic));
         }
-        let (was, is) = (self.split, found.split);
+        let was = self.split;
+        let is = found.split;
         if was != is {
             return Err(format!(
                 "the stored position belongs to split {} of {}, and this is split {} of {}: {advice}",
@@ -431,7 +435,8 @@ mod tests {
             assert_eq!(losses, ["the topic orders was recreated after the position was stored"]);
         }
         let mut without_ids = topic_info(&[(0, 0, 100), (1, 2, 100)]);
-        (without_ids.origin.topic_id, without_ids.origin.cluster_id) = (None, None);
+        without_ids.origin.topic_id = None;
+        without_ids.origin.cluster_id = None;
         assert_eq!(begin(&stored, &without_ids).1, [""; 0], "nobody can tell");
     }
 

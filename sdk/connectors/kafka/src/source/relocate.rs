@@ -80,7 +80,8 @@ impl KafkaSource {
         target: &Target,
         committed: Option<&KafkaPosition>,
     ) -> Result<Option<Moved>, Cause> {
-        let (settings, topic) = (&self.settings, &reader.topic);
+        let settings = &self.settings;
+        let topic = &reader.topic;
         let named = match target {
             Target::Offsets(offsets) => offsets.iter().filter(|((name, _), _)| name == topic).collect(),
             _ => Vec::new(),

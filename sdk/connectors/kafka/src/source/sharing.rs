@@ -115,7 +115,8 @@ impl KafkaPosition {
     /// This offset in a new turn, as the successor of `own`. It supersedes all other records of the partition.
     pub(crate) fn succeeding(self, own: Option<&Self>) -> Self {
         let earlier = own.map(|own| own.former()).unwrap_or_default();
-        let (turn, earlier) = (next_turn(own.map(Self::turn)), without(earlier, &self));
+        let turn = next_turn(own.map(Self::turn));
+        let earlier = without(earlier, &self);
         self.with_sharing(Some(Sharing { turn, role: Role::Alone, earlier }.into()))
     }
 
@@ -208,7 +209,8 @@ pub(crate) mod tests {
     fn only_a_position_that_depends_on_another_has_version_2() {
         let lead = offsets(&[(0, 2), (1, 9)]).leading(None, 7);
         let origin = r#""origin":{"topic":"t","topic_id":null,"cluster_id":null,"split":{"number":0,"of":"#;
-        let (shared, own) = (format!("{origin}0}}}}"), format!("{origin}4294967295}}}}"));
+        let shared = format!("{origin}0}}}}");
+        let own = format!("{origin}4294967295}}}}");
         for (position, version, origin, offsets, sharing) in [
             (lead.only(0).following(None, partition(3), 7), 2, &own, r#""0":2"#, r#"{"follower":["t",3]}"#.to_owned()),
             (

@@ -113,7 +113,8 @@ impl TopicReader {
         may_follow_group: bool,
     ) -> Result<BTreeMap<i32, i64>, Cause> {
         // A new consumer has nothing that was read ahead.
-        (self.open, self.settings) = (None, settings.clone());
+        self.open = None;
+        self.settings = settings.clone();
         if stored.is_none() {
             self.committed = None;
         }
@@ -302,7 +303,8 @@ impl TopicReader {
     /// Checks the offsets that `position` is about to overwrite. Fails if someone else has moved them ahead, and warns if back.
     async fn check_offsets(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
         let Some(Open { cluster, .. }) = &self.open else { return Ok(()) };
-        let (topic, group) = (&self.topic, &self.settings.group);
+        let topic = &self.topic;
+        let group = &self.settings.group;
         let mut offsets = match self.first_offsets.take() {
             Some(offsets) => offsets,
             None if !self.may_be_reset(position) || cluster.is_group_denied() => return Ok(()),
@@ -356,7 +358,8 @@ impl TopicReader {
             }
             Ok(_) if discovery.was_missing => Err(missing(&self.topic)),
             Ok(_) => {
-                (discovery.was_missing, discovery.next) = (true, Instant::now());
+                discovery.was_missing = true;
+                discovery.next = Instant::now();
                 Ok(())
             }
         }
@@ -376,7 +379,8 @@ impl TopicReader {
     /// Handles an error of the consumer. Unreachable brokers are only logged, because librdkafka retries.
     async fn failed(&mut self, error: DriverError) -> Result<(), Cause> {
         let Some(Open { cluster, discovery, warnings, .. }) = &mut self.open else { return Ok(()) };
-        let (topic, why) = (&self.topic, error_text(&error));
+        let topic = &self.topic;
+        let why = error_text(&error);
         let unreadable = cannot(&format!("read Kafka topic {topic}"), &error);
         match kind_of(&error) {
             _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Err(unreadable),
@@ -414,14 +418,16 @@ impl TopicReader {
 
     /// Polls the records that librdkafka has already fetched, without waiting.
     async fn take(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
-        let (mut batch, mut unchecked) = (Batch::default(), KafkaPosition::default());
+        let mut batch = Batch::default();
+        let mut unchecked = KafkaPosition::default();
         while !batch.is_over(max_records) {
             let Some(Open { cluster, started, lagging, .. }) = &mut self.open else {
                 return Err(Cause::new("the source is not open; call seek first"));
             };
             let failure = match cluster.poll()? {
                 Some(Ok(message)) => {
-                    let (partition, epoch) = (message.partition(), ffi::leader_epoch(&message));
+                    let partition = message.partition();
+                    let epoch = ffi::leader_epoch(&message);
                     lagging.remove(&partition);
                     let next = self.progress.position().offset(partition).unwrap_or_default();
                     if self.old_offsets.has_gap(partition, next, message.offset()) {

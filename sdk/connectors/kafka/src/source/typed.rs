@@ -302,8 +302,8 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
                 Err(error) => {
                     let letter = KafkaSource::dead_letter(&message, error.to_string());
                     let error = at_input(error, letter);
-                    let (position, error) =
-                        (before.after_all(records.iter().map(TypedMessage::message)), error.after_commit());
+                    let position = before.after_all(records.iter().map(TypedMessage::message));
+                    let error = error.after_commit();
                     self.blocked = Some((position, error.clone()));
                     return if records.is_empty() { Err(error) } else { Ok(Read::Records(records)) };
                 }

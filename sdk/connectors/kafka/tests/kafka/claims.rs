@@ -43,10 +43,13 @@ async fn verify(committer: &KafkaCommitter, n: u32, handle: &KafkaHandle) -> Res
 async fn only_a_put_creates_anything_and_other_processes_see_each_change() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("claimed", 1, &[]);
-    let (first, markers) = (sink(&cluster, &topic), format!("{topic}.markers"));
-    let (ours, theirs) = (guarded(&first).await, guarded(&sink(&cluster, &topic)).await);
+    let first = sink(&cluster, &topic);
+    let markers = format!("{topic}.markers");
+    let ours = guarded(&first).await;
+    let theirs = guarded(&sink(&cluster, &topic)).await;
     let [written, read] = [&ours, &theirs].map(|committer| committer.claims(&client()).remove(0));
-    let (written, read) = (written.store(), read.store());
+    let written = written.store();
+    let read = read.store();
     assert!(read.list().await.unwrap().is_empty() && read.get("a").await.unwrap().is_none());
     assert!(theirs.list_staged(&client()).await.unwrap().is_empty());
     assert_eq!(theirs.list_visible(&client()).await.unwrap(), Some(vec![]));
@@ -82,7 +85,8 @@ async fn only_a_put_creates_anything_and_other_processes_see_each_change() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recreated_output_topic_is_a_loss_and_retention_or_another_topic_is_not() {
     let cluster = Cluster::shared();
-    let (topic, other) = (cluster.topic("remade", 1, &[]), cluster.topic("other", 1, &[]));
+    let topic = cluster.topic("remade", 1, &[]);
+    let other = cluster.topic("other", 1, &[]);
     let first = sink(&cluster, &topic);
     let running = guarded(&first).await;
     let handle = publish(&first, &running, &topic, 1).await;

@@ -81,7 +81,8 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) fn start<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) -> Self {
-        let (stop, log) = (job.stop_handle(), Log::default());
+        let stop = job.stop_handle();
+        let log = Log::default();
         let writer = log.clone();
         let logger = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false);
         let logger = logger.with_writer(move || writer.clone()).finish();
@@ -236,7 +237,8 @@ async fn a_letter_gets_its_key_back_until_the_record_expires() {
 async fn the_lag_counts_from_the_committed_position_while_nothing_is_read() {
     let fixture = Fixture::new(3).await;
     let source = opened(fixture.source().split(0, 2).unwrap(), None).await;
-    let (committed, probe) = (source.position(), source.json::<u64>().hooks().lag_probe().unwrap());
+    let committed = source.position();
+    let probe = source.json::<u64>().hooks().lag_probe().unwrap();
     (0..3).for_each(|partition| fixture.put(partition, 0..5));
     for position in [Some(&committed), None] {
         eventually("the lag", async || probe.lag(position).await.is_ok_and(|lag| lag.lag_records == Some(10))).await;
@@ -248,7 +250,8 @@ async fn a_parked_group_stays_ready_and_takes_commands() {
     let fixture = Fixture::new(2).await;
     let parking = || fixture.grouped().park_on_error(true);
     let job = parking();
-    let (health, readiness) = (job.health(), job.readiness());
+    let health = job.health();
+    let readiness = job.readiness();
     let running = Running::start(job);
     fixture.put(0, 0..2);
     fixture.expect_output(2);

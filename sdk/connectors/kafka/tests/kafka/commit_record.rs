@@ -81,7 +81,8 @@ impl Owner {
         let claims = Arc::new(committer.claims(&txn.client).remove(0));
         claims.store().put(CLAIM, b"").await.unwrap();
         let fences = Arc::new(AtomicU32::new(0));
-        let (counted, seen) = (fences.clone(), claims.clone());
+        let counted = fences.clone();
+        let seen = claims.clone();
         let hook = move |step| {
             if step == KafkaStep::Fence {
                 counted.fetch_add(1, Ordering::SeqCst);

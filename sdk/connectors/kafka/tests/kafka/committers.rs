@@ -27,10 +27,12 @@ async fn supersede_at(cluster: &Cluster, topic: &str, at: KafkaStep, n: u32) {
             resumed.recv().unwrap();
         }
     });
-    let (sink, other) = (sink.build().unwrap(), cluster.sink(topic).build().unwrap());
+    let sink = sink.build().unwrap();
+    let other = cluster.sink(topic).build().unwrap();
     let value = n.to_string();
     let handle = stage(&other, &txn(n), topic, &[&value]).await;
-    let (first, first_handle) = (sink.clone(), handle.clone());
+    let first = sink.clone();
+    let first_handle = handle.clone();
     let first =
         tokio::spawn(async move { first.committer().await.unwrap().commit(&txn(n), &first_handle).await.unwrap() });
     tokio::task::spawn_blocking(move || has_reached.recv().unwrap()).await.unwrap();

@@ -78,7 +78,8 @@ async fn a_second_job_with_the_groups_name_leaves_and_the_first_gets_every_recor
     fixture.put(0, 0..2);
     fixture.expect_output(2);
     let mut staging = Fixture::new(1).await;
-    (staging.job, staging.input) = (fixture.job.clone(), fixture.input.clone());
+    staging.job = fixture.job.clone();
+    staging.input = fixture.input.clone();
     let elsewhere = KafkaSink::json(fixture.cluster.connection(), &staging.output).build().unwrap();
     let copied =
         Job::named(&fixture.job).source(fixture.group().json::<u64>()).sink(elsewhere).coordinator(fixture.url());
@@ -109,7 +110,8 @@ async fn a_copy_with_another_address_of_the_same_cluster_joins_the_group() {
     let addresses = format!("{0},{0}", fixture.cluster.brokers);
     let sink = KafkaSink::json(crate::harness::connection_to(&addresses), &fixture.output).build().unwrap();
     let job = Job::named(&fixture.job).source(fixture.group().json::<u64>()).sink(sink).coordinator(fixture.url());
-    let (readiness, stop) = (job.readiness(), job.stop_handle());
+    let readiness = job.readiness();
+    let stop = job.stop_handle();
     let new = tokio::spawn(job.stop_on_signals(false).run());
     old.until("the new copy", || readiness.is_ready() || new.is_finished()).await;
     assert!(!new.is_finished(), "{:?}", new.await);
@@ -122,8 +124,10 @@ async fn a_copy_with_another_address_of_the_same_cluster_joins_the_group() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_jobs_that_start_together_with_one_name_exactly_one_stays() {
-    let (fixture, mut staging) = (Fixture::new(2).await, Fixture::new(1).await);
-    (staging.job, staging.input) = (fixture.job.clone(), fixture.input.clone());
+    let fixture = Fixture::new(2).await;
+    let mut staging = Fixture::new(1).await;
+    staging.job = fixture.job.clone();
+    staging.input = fixture.input.clone();
     let [mut first, mut second] = [&fixture, &staging].map(|fixture| tokio::spawn(fixture.grouped().run()));
     let (ended, staying, running) = tokio::select! {
         ended = &mut first => (ended, &staging, second),
@@ -151,7 +155,9 @@ async fn a_quiet_partition_keeps_its_start_when_the_coordinator_loses_its_store(
 
     fixture.put(1, 1..3);
     let mut lost = Fixture::new(1).await;
-    (lost.job, lost.input, lost.output) = (fixture.job.clone(), fixture.input.clone(), fixture.output.clone());
+    lost.job = fixture.job.clone();
+    lost.input = fixture.input.clone();
+    lost.output = fixture.output.clone();
     apply(latest(&lost), printed(&stop_of(latest(&lost)).await)).await;
     let running = Running::start(latest(&lost));
     lost.expect_output(3);
@@ -249,7 +255,8 @@ async fn a_source_follows_a_group_that_had_its_own_or_another_coordinator() {
     fixture.put(1, 4..6);
 
     let mut other = Fixture::new(1).await;
-    (other.job, other.input) = (fixture.job.clone(), fixture.input.clone());
+    other.job = fixture.job.clone();
+    other.input = fixture.input.clone();
     let elsewhere = stop_of(other.plain()).await;
     assert!(elsewhere.contains(&format!("`seek --to {0}:0=2,{0}:1=2`", fixture.input)), "{elsewhere}");
 
@@ -262,7 +269,8 @@ async fn a_source_follows_a_group_that_had_its_own_or_another_coordinator() {
 #[allow(clippy::await_holding_lock, reason = "the lock blocks the sink")]
 async fn the_lag_rises_while_the_sink_is_blocked() {
     LazyLock::force(&METRICS);
-    let (fixture, sink_lock) = (Fixture::new(2).await, Arc::new(RwLock::new(())));
+    let fixture = Fixture::new(2).await;
+    let sink_lock = Arc::new(RwLock::new(()));
     let waiting = sink_lock.clone();
     let sink = KafkaSink::json(fixture.cluster.connection(), &fixture.output)
         .options(|sink| sink.on_step(move |step| drop((step == KafkaStep::Show).then(|| waiting.read()))));
@@ -296,7 +304,8 @@ async fn a_copy_with_one_more_output_topic_joins_the_group() {
     let to_both = move |number: u64| topics.clone().map(|topic| KafkaRecord::new(topic.as_str(), number.to_string()));
     let job =
         Job::named(&fixture.job).source(fixture.group().json()).flat_map(to_both).sink(sink).coordinator(fixture.url());
-    let (readiness, stop) = (job.readiness(), job.stop_handle());
+    let readiness = job.readiness();
+    let stop = job.stop_handle();
     let new = tokio::spawn(job.stop_on_signals(false).run());
     old.until("the new copy", || readiness.is_ready() || new.is_finished()).await;
     assert!(!new.is_finished(), "{:?}", new.await);

@@ -82,7 +82,8 @@ impl SinkHarness for Setup {
 
 fn setup(in_files: bool, prefix: &'static str) -> Setup {
     let cluster = Cluster::shared();
-    let (observer, topic) = (Observer::new(&cluster.brokers), std::sync::Mutex::new("".into()));
+    let observer = Observer::new(&cluster.brokers);
+    let topic = std::sync::Mutex::new("".into());
     Setup {
         cluster,
         observer,

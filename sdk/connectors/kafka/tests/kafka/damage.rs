@@ -95,8 +95,10 @@ async fn compaction_of_the_last_record_read_is_no_truncation() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_aborted_tail_leaves_no_lag_and_may_expire() {
-    let (cluster, dir) = (Cluster::shared(), tempfile::tempdir().unwrap());
-    let (from, to) = (cluster.topic("tail", 1, &[]), cluster.topic("copy", 1, &[]));
+    let cluster = Cluster::shared();
+    let dir = tempfile::tempdir().unwrap();
+    let from = cluster.topic("tail", 1, &[]);
+    let to = cluster.topic("copy", 1, &[]);
     let coordinator = Coordinator::start(Config::local(dir.path())).await.unwrap();
     let job = |source: KafkaSource| {
         let name = to.clone();

@@ -79,7 +79,8 @@ type Running = (StopHandle, JoinHandle<Result<Summary, RunError>>);
 
 impl Mirrors {
     async fn new() -> Self {
-        let (kafka, database) = (Fixture::new(1).await, Postgres::start_with(&[("wal_level", "logical")]));
+        let kafka = Fixture::new(1).await;
+        let database = Postgres::start_with(&[("wal_level", "logical")]);
         let prefixes = ["json", "avro"].map(|format| format!("{format}_{}", kafka.input.replace('-', "_")));
         let fixture = Self { kafka, database, registry: Registry::start(), prefixes };
         fixture.topics().iter().for_each(|topic| fixture.kafka.cluster.server().create_topic(topic, 1, &[]));
@@ -124,7 +125,8 @@ impl Mirrors {
 
     /// `deliver` returns once the topics have so many messages.
     async fn check<F: Future<Output = ()>>(&self, deliver: impl Fn(usize) -> F) {
-        let ([json, avro], registry) = (self.topics(), SchemaRegistry::new(&self.registry.url()).unwrap());
+        let [json, avro] = self.topics();
+        let registry = SchemaRegistry::new(&self.registry.url()).unwrap();
         deliver(3).await;
         let group = KafkaGroup::new(short_sessions(&self.kafka.cluster.brokers), [&json]).unwrap();
         let mut jobs = [
@@ -149,20 +151,24 @@ impl Mirrors {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recorded_events_keep_a_table_equal_to_its_source() {
-    let (fixture, recorded) = (Mirrors::new().await, fs::read_to_string(RECORDED).unwrap());
-    let (Recorded { messages, schemas }, [json, avro]) = (serde_json::from_str(&recorded).unwrap(), fixture.topics());
+    let fixture = Mirrors::new().await;
+    let recorded = fs::read_to_string(RECORDED).unwrap();
+    let Recorded { messages, schemas } = serde_json::from_str(&recorded).unwrap();
+    let [json, avro] = fixture.topics();
     let producer: BaseProducer =
         ClientConfig::new().set("bootstrap.servers", &fixture.kafka.cluster.brokers).create().unwrap();
     let send = |topic: &str, key: &str, value: Option<&[u8]>| {
         producer.send(BaseRecord { payload: value, ..BaseRecord::to(topic).key(key) }).unwrap();
     };
-    let (sent, ids) = (std::cell::Cell::new(0), std::cell::RefCell::new(Vec::new()));
+    let sent = std::cell::Cell::new(0);
+    let ids = std::cell::RefCell::new(Vec::new());
     fixture
         .check(|count| {
             for message in &messages[sent.replace(count)..count] {
                 send(&json, &message.key, message.json.as_deref().map(str::as_bytes));
                 let value = message.avro.as_ref().map(|text| {
-                    let (bytes, mut ids) = (BASE64_STANDARD.decode(text).unwrap(), ids.borrow_mut());
+                    let bytes = BASE64_STANDARD.decode(text).unwrap();
+                    let mut ids = ids.borrow_mut();
                     let version = usize::from(bytes[4]) - 1;
                     if version == ids.len() {
                         let schema = serde_json::from_str(&schemas[version]).unwrap();
@@ -196,12 +202,14 @@ async fn recorded_events_keep_a_table_equal_to_its_source() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_a_real_debezium_keeps_a_table_equal_to_its_source() {
     let fixture = Mirrors::new().await;
-    let (brokers, [json, avro]) = (&fixture.kafka.cluster.brokers, &fixture.prefixes);
+    let brokers = &fixture.kafka.cluster.brokers;
+    let [json, avro] = &fixture.prefixes;
     let workers = [
         Debezium::start(brokers, &fixture.database, json, "public.kinds", None),
         Debezium::start(brokers, &fixture.database, avro, "public.kinds", Some(&fixture.registry)),
     ];
-    let (observer, topics) = (&Observer::new(brokers), &fixture.topics());
+    let observer = &Observer::new(brokers);
+    let topics = &fixture.topics();
     fixture
         .check(|count| async move {
             eventually("the events", async || topics.iter().all(|topic| observer.records(topic, 0).len() >= count))

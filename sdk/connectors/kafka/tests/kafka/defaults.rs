@@ -73,7 +73,8 @@ async fn more_splits_continue_at_the_offsets_of_the_earlier_ones() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_gap_in_offsets_whose_tombstones_have_expired_stops_the_job() {
     let fixture = Fixture::new(1).await;
-    let (cluster, input) = (&fixture.cluster, &fixture.input);
+    let cluster = &fixture.cluster;
+    let input = &fixture.input;
     let job = || {
         let job = Job::named(&fixture.job).source(fixture.source().until_end());
         let job = job.flat_map(|message: KafkaMessage| message.json::<u64>().ok()).sink(fixture.sink());

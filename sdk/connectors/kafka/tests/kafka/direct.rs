@@ -39,8 +39,11 @@ impl Fixture {
 
 /// Runs the job until it first reaches the point. The result wakes it, and waits for its end.
 fn freeze<J: JobSource>(job: Numbers<J>, at: Point) -> impl FnOnce() {
-    let (barrier, once, stop) = (Arc::new(Barrier::new(2)), Once::new(), job.stop_handle());
-    let (waiting, (frozen, is_frozen)) = (barrier.clone(), std::sync::mpsc::channel());
+    let barrier = Arc::new(Barrier::new(2));
+    let once = Once::new();
+    let stop = job.stop_handle();
+    let waiting = barrier.clone();
+    let (frozen, is_frozen) = std::sync::mpsc::channel();
     let hook = move |point| {
         if point == at {
             once.call_once(|| {
@@ -77,7 +80,8 @@ pub(crate) async fn prepare(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_writes_its_rows_in_order_without_a_staging_topic_or_acls_for_it() {
-    let (fixture, team) = (Fixture::new(1).await, format!("direct{}", std::process::id()));
+    let fixture = Fixture::new(1).await;
+    let team = format!("direct{}", std::process::id());
     let allow =
         |resource, name: &str, operations: &[_]| fixture.cluster.server().allow(&team, resource, name, operations);
     let markers = [Operation::Read, Operation::Write, Operation::Create, Operation::DescribeConfigs];
@@ -183,7 +187,8 @@ impl Source for Slow {
             return Ok(Read::End);
         } else if self.next == LAST {
             self.attempts += 1;
-            let (pause, attempts) = (self.pause.clone(), self.attempts);
+            let pause = self.pause.clone();
+            let attempts = self.attempts;
             tokio::task::spawn_blocking(move || pause(attempts)).await.unwrap();
         }
         let first = self.next;
@@ -207,7 +212,8 @@ impl Source for Slow {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_transaction_that_outlasts_the_timeout_is_read_again_with_a_longer_one() {
     let fixture = Fixture::new(1).await;
-    let (observer, topic) = (Observer::new(&fixture.cluster.brokers), fixture.output.clone());
+    let observer = Observer::new(&fixture.cluster.brokers);
+    let topic = fixture.output.clone();
     let stable = Mutex::new(0);
     let pause = Arc::new(move |attempt| match attempt {
         // The brokers abort the attempt's transaction, which moves the stable offset.
@@ -246,11 +252,14 @@ async fn a_record_that_only_the_broker_rejects_becomes_a_dead_letter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_owner_blocks_consumers_until_its_timeout_and_can_never_commit() {
-    let (cluster, timeout) = (Cluster::shared(), Duration::from_secs(4));
+    let cluster = Cluster::shared();
+    let timeout = Duration::from_secs(4);
     let topic = cluster.topic("blocked", 1, &[]);
     let sink = cluster.sink(&topic).transaction_timeout(timeout).build().unwrap();
-    let (mut writer, committer) = (writer_of(&sink).await, sink.committer().await.unwrap());
-    let (mut handle, began) = (writer.begin(&txn(1)).await.unwrap(), Instant::now());
+    let mut writer = writer_of(&sink).await;
+    let committer = sink.committer().await.unwrap();
+    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let began = Instant::now();
     writer.write(&txn(1), &mut handle, vec![KafkaRecord::new(topic.as_str(), "dead")]).await.unwrap();
     let prepared = writer.pre_commit(&txn(1), &mut handle).await;
     cluster.put(&topic, 0, "key", "other");
@@ -266,19 +275,22 @@ async fn a_dead_owner_blocks_consumers_until_its_timeout_and_can_never_commit() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outcomes_survive_a_neighbours_open_transaction_and_compaction_but_not_another_marker_topic() {
     let cluster = Cluster::shared();
-    let (topic, other) = (cluster.topic("outcomes", 1, &[]), cluster.topic("neighbour", 1, &[]));
+    let topic = cluster.topic("outcomes", 1, &[]);
+    let other = cluster.topic("neighbour", 1, &[]);
     let with_prefix = |prefix: &str| {
         let sink = KafkaSink::builder(cluster.connection(), [&topic, &other]).prefix(prefix);
         sink.transaction_timeout(Duration::from_secs(900)).build().unwrap()
     };
-    let (sink, markers) = (with_prefix(&topic), format!("{topic}.markers"));
+    let sink = with_prefix(&topic);
+    let markers = format!("{topic}.markers");
     let partition = sink.partition_of(&client());
     let mut clients = (0..).map(|n| format!("neighbour.{n}").parse().unwrap());
     let open = txn_of(clients.find(|client| sink.partition_of(client) == partition).unwrap(), 1);
     let mut neighbour = writer_of(&sink).await;
     let held = prepare(&mut neighbour, &open, &other, "held").await;
 
-    let (committer, mut handles) = (sink.committer().await.unwrap(), Vec::new());
+    let committer = sink.committer().await.unwrap();
+    let mut handles = Vec::new();
     committer.fence(&client(), txn(1).epoch).await.unwrap();
     for (n, value) in (1..).zip(["aborted", "2", "3", "aborted"]) {
         let mut writer = writer_of(&sink).await;

@@ -51,7 +51,8 @@ pub(crate) async fn a_quoted_one_is_rejected_by_the_source(server: &Registry, re
         #[serde(flatten)]
         row: Row<Value>,
     }
-    let (fixture, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
+    let fixture = Fixture::new(1).await;
+    let rejects = tempfile::tempdir().unwrap();
     let written = produce(server, &fixture, &[OBJECT, QUOTED]);
     let brokers = fixture.cluster.connection();
 
@@ -97,7 +98,8 @@ async fn start_as_0_3(fixture: &Fixture, client: &str, mut source: KafkaSource, 
 }
 
 pub(crate) async fn a_job_reads_values_as_it_last_did(server: &Registry, registry: &SchemaRegistry) {
-    let (fixture, sink) = (Fixture::new(1).await, MemorySink::<Value>::new());
+    let fixture = Fixture::new(1).await;
+    let sink = MemorySink::<Value>::new();
     start_as_0_3(&fixture, &fixture.job, fixture.source(), None).await;
     let job = |option: Option<bool>| {
         let source = fixture.source().until_end().avro::<Value>(registry);
@@ -129,7 +131,8 @@ pub(crate) async fn a_job_reads_values_as_it_last_did(server: &Registry, registr
 }
 
 pub(crate) async fn a_group_of_0_3_reads_an_added_partition_as_written(server: &Registry, registry: &SchemaRegistry) {
-    let (fixture, sink) = (Fixture::new(1).await, MemorySink::<Value>::new());
+    let fixture = Fixture::new(1).await;
+    let sink = MemorySink::<Value>::new();
     let first = format!("{}.{}-0", fixture.job, fixture.input);
     start_as_0_3(&fixture, &first, fixture.source(), Some(json!({"number": 0, "of": u32::MAX}))).await;
     produce(server, &fixture, &[OBJECT]);
@@ -144,7 +147,8 @@ pub(crate) async fn a_group_of_0_3_reads_an_added_partition_as_written(server: &
     );
     let job = Job::named(&fixture.job).source(fixture.group().avro::<Value>(registry)).sink(sink.clone());
     let job = job.coordinator(fixture.url()).stop_on_signals(false);
-    let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
+    let stop = job.stop_handle();
+    let running = tokio::spawn(job.run());
     eventually("both records", async || sink.visible().len() == 2 || running.is_finished()).await;
     stop.stop();
     running.await.unwrap().unwrap();
@@ -156,7 +160,8 @@ pub(crate) async fn a_group_of_0_3_reads_an_added_partition_as_written(server: &
 }
 
 pub(crate) async fn changes_with_nulls_and_placeholders_are_applied(server: &Registry, registry: &SchemaRegistry) {
-    let (fixture, postgres) = (Fixture::new(1).await, Postgres::start());
+    let fixture = Fixture::new(1).await;
+    let postgres = Postgres::start();
     postgres.sql("CREATE TABLE t (id bigint PRIMARY KEY, status text, doc jsonb)");
     let fields = json!([{"name": "id", "type": "long"}, {"name": "status", "type": "string"},
         {"name": "doc", "type": ["null", document()]}]);

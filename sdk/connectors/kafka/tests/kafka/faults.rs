@@ -76,7 +76,8 @@ async fn short_timeout_committer(cluster: &Cluster, topic: &str) -> KafkaCommitt
 
 #[test]
 fn a_broker_outage_at_any_step_that_outlasts_every_timeout_loses_and_duplicates_nothing() {
-    let (cluster, dir) = (Cluster::start(), TempDir::new().unwrap());
+    let cluster = Cluster::start();
+    let dir = TempDir::new().unwrap();
     let topic = cluster.topic("killed", 1, &[]);
     let first = cluster.sink(&topic).build().unwrap();
     // This also creates the topics that all clients need.
@@ -90,7 +91,9 @@ fn a_broker_outage_at_any_step_that_outlasts_every_timeout_loses_and_duplicates_
     let in_files = IN_FILES.map(|at| (at, Staging::Directory(dir.path().to_owned())));
     let cases = IN_A_TOPIC.map(|at| (at, Staging::Topic)).into_iter().chain(in_files);
     let all = cases.zip(clients_in_distinct_partitions(first)).map(|((at, staging), client)| {
-        let (paused, pause_lock, topic) = (paused.clone(), pause_lock.clone(), topic.clone());
+        let paused = paused.clone();
+        let pause_lock = pause_lock.clone();
+        let topic = topic.clone();
         let sink = cluster.sink(&topic).staging(staging).on_step(move |step| {
             if step == at {
                 let _ = paused.send(());
@@ -131,7 +134,8 @@ async fn a_lost_response_at_the_end_of_a_commit_duplicates_nothing() {
     let cutter = Arc::new(cluster.server().cutter(0));
     let brokers = connection_to(&cutter.address().to_string());
     let cut_after = Arc::new(Mutex::new(None));
-    let (at_end, cutting) = (cut_after.clone(), cutter.clone());
+    let at_end = cut_after.clone();
+    let cutting = cutter.clone();
     let builder = KafkaSink::builder(brokers, [topic.as_str()]).name("lost").on_step(move |step| {
         if step == KafkaStep::End
             && let Some(bytes) = at_end.lock().unwrap().take()
@@ -139,7 +143,9 @@ async fn a_lost_response_at_the_end_of_a_commit_duplicates_nothing() {
             cutting.cut_after(Side::Server, bytes);
         }
     });
-    let (sink, mut cuts, mut expected) = (builder.build().unwrap(), 0, Vec::new());
+    let sink = builder.build().unwrap();
+    let mut cuts = 0;
+    let mut expected = Vec::new();
     for n in 1..=6 {
         *cut_after.lock().unwrap() = Some(1 + u64::from(n - 1) * 11);
         let value = n.to_string();

@@ -51,7 +51,8 @@ impl Fixture {
 
     pub(crate) async fn on(cluster: Arc<Cluster>, partitions: u32) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (input, output) = (cluster.topic("in", partitions, &[]), cluster.topic("out", 1, &[]));
+        let input = cluster.topic("in", partitions, &[]);
+        let output = cluster.topic("out", 1, &[]);
         let coordinator = Coordinator::start(Config::local(dir.path().join("data"))).await.unwrap();
         Self { job: format!("job-{input}"), cluster, input, output, coordinator, _dir: dir }
     }
@@ -246,14 +247,16 @@ async fn a_group_rides_out_a_broker_outage_and_stops_at_an_unreadable_record() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unreadable_and_rejected_json_values_become_dead_letters() {
     let fixture = Fixture::new(1).await;
-    let (cluster, second) = (&fixture.cluster, fixture.cluster.topic("more", 1, &[]));
+    let cluster = &fixture.cluster;
+    let second = fixture.cluster.topic("more", 1, &[]);
     let rejects = cluster.topic("rejects", 1, &[]);
     let records = vec![
         KafkaRecord::new(&*second, "2"),
         KafkaRecord::new(&*second, "{").header("not", "batched"),
         KafkaRecord::tombstone(&*second, "k"),
     ];
-    let (sink, txn) = (cluster.sink(&second).build().unwrap(), crate::harness::txn(1));
+    let sink = cluster.sink(&second).build().unwrap();
+    let txn = crate::harness::txn(1);
     let _ =
         crate::harness::commit_with_retries(&sink, &txn, &crate::harness::stage_records(&sink, &txn, records).await)
             .await;

@@ -45,7 +45,8 @@ pub(crate) fn as_user(cluster: &Cluster, user: &str) -> Brokers {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sink_and_source_outlive_their_oauth_token() {
     let cluster = Cluster::shared();
-    let (topic, lifetime) = (cluster.topic("oauth", 1, &[]), Duration::from_secs(8));
+    let topic = cluster.topic("oauth", 1, &[]);
+    let lifetime = Duration::from_secs(8);
     let issued = Arc::new(Mutex::new(0));
     let counted = issued.clone();
     let brokers = login(&cluster).oauth(move || {
@@ -115,8 +116,10 @@ async fn a_missing_failing_or_invalid_token_is_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_missing_acl_is_named_and_the_documented_ones_keep_teams_apart() {
     let cluster = Cluster::shared();
-    let (topic, team) = (cluster.topic("guarded", 1, &[]), format!("team{}", std::process::id()));
-    let (own, staging) = (format!("{team}."), format!("{team}.staging"));
+    let topic = cluster.topic("guarded", 1, &[]);
+    let team = format!("team{}", std::process::id());
+    let own = format!("{team}.");
+    let staging = format!("{team}.staging");
     let allow = |user: &str, resource, name: &str, operations: &[_]| {
         cluster.server().allow(user, resource, name, operations);
         // The broker applies metadata in order, so it has the ACL once it has a later topic.
@@ -130,7 +133,8 @@ async fn each_missing_acl_is_named_and_the_documented_ones_keep_teams_apart() {
     allow(&team, Resource::Topic, &own, &[Read, Write, Create, Delete, DescribeConfigs]);
     denied(permanent(sink.committer().await), &topic);
     allow(&team, Resource::Topic, &topic, &[Describe, DescribeConfigs]);
-    let (committer, handle) = (sink.committer().await.unwrap(), stage(&sink, &txn(1), &topic, &["secret"]).await);
+    let committer = sink.committer().await.unwrap();
+    let handle = stage(&sink, &txn(1), &topic, &["secret"]).await;
     denied(permanent(committer.commit(&txn(1), &handle).await), &format!("{team}.{}", client()));
     allow(&team, Resource::TransactionalId, &own, &[Write]);
     allow(&team, Resource::Group, "ratified", &[Read]);
@@ -143,7 +147,8 @@ async fn each_missing_acl_is_named_and_the_documented_ones_keep_teams_apart() {
 
     allow(&team, Resource::Topic, &topic, &[Write]);
     assert_eq!(committer.commit(&txn(1), &handle).await.unwrap(), Committed::Now);
-    let (observer, partition) = (Observer::new(&cluster.brokers), sink.partition_of(&client()));
+    let observer = Observer::new(&cluster.brokers);
+    let partition = sink.partition_of(&client());
     wait_for("the sweep", || (observer.first(&staging, partition) == 1).then_some(()));
 
     let reader = || KafkaSource::new(as_user(&cluster, &team), &topic, &team).unwrap();
@@ -193,7 +198,8 @@ async fn the_largest_record_that_passes_by_its_compressed_size_is_published_and_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compressible_record_may_exceed_the_default_message_size() {
     let cluster = Cluster::shared();
-    let (topic, value) = (cluster.topic("large", 1, &[]), "y".repeat(2_000_000));
+    let topic = cluster.topic("large", 1, &[]);
+    let value = "y".repeat(2_000_000);
     let brokers = cluster.connection().set("compression.type", "lz4").unwrap();
     let sink = KafkaSink::builder(brokers, [&topic]).name(&topic).build().unwrap();
     let handle = stage(&sink, &txn(1), &topic, &[&value]).await;

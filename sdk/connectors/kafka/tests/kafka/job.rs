@@ -15,10 +15,12 @@ use crate::harness::Cluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_writes_to_a_topic_and_to_a_file_under_one_decision() {
-    let (cluster, dir) = (Cluster::shared(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::shared();
+    let dir = tempfile::tempdir().unwrap();
     let topic = cluster.topic("job", 1, &[]);
     let coordinator = Coordinator::start(Config::local(dir.path().join("data"))).await.unwrap();
-    let (out, target) = (dir.path().join("out"), "orders".parse().unwrap());
+    let out = dir.path().join("out");
+    let target = "orders".parse().unwrap();
     let file = FileSink::json_lines(&out, target).build().unwrap();
     for round in 0..2 {
         let name = topic.clone();

@@ -27,7 +27,8 @@ async fn the_brokers_reject_a_late_commit_and_a_late_abort_also_without_log_line
 async fn deliver_late(fixture: &Fixture, proxy: &Arc<LateEnd>, brokers: Brokers) {
     let responses = Arc::new(Mutex::new(Vec::new()));
     let deliver = {
-        let (proxy, responses) = (proxy.clone(), responses.clone());
+        let proxy = proxy.clone();
+        let responses = responses.clone();
         move |step| {
             if step == KafkaStep::End {
                 responses.lock().unwrap().extend(proxy.deliver());

@@ -42,8 +42,8 @@ impl Fixture {
 async fn a_commit_adds_under_1500_bytes_and_no_key() {
     let fixture = Fixture::new(1).await;
     let (sink, markers) = fixture.with_own_markers();
-    let (observer, partition) =
-        (Observer::new(&fixture.cluster.brokers), sink.partition_of(&fixture.job.parse().unwrap()));
+    let observer = Observer::new(&fixture.cluster.brokers);
+    let partition = sink.partition_of(&fixture.job.parse().unwrap());
     fixture.count_to(100).run().await.unwrap();
     let records = observer.records(&markers, partition);
     let bytes: usize =
@@ -82,7 +82,8 @@ async fn a_start_outlasts_its_deadline_while_it_reads_few_markers_over_a_throttl
     fixture.count_to(2).run().await.unwrap();
     let producer: BaseProducer =
         ClientConfig::new().set("bootstrap.servers", &fixture.cluster.brokers).create().unwrap();
-    let (partition, value) = (sink.partition_of(&fixture.job.parse().unwrap()), "x".repeat(10_000));
+    let partition = sink.partition_of(&fixture.job.parse().unwrap());
+    let value = "x".repeat(10_000);
     for _ in 0..450 {
         producer.send(BaseRecord::to(&markers).partition(partition).key("other").payload(&value)).unwrap();
     }

@@ -81,7 +81,8 @@ impl Fixture {
     }
 
     pub(crate) fn confluent(&self, server: &Registry, action: &str, topic: &str, mut request: Value) -> Value {
-        (request["brokers"], request["topic"]) = (json!(self.cluster.brokers), json!(topic));
+        request["brokers"] = json!(self.cluster.brokers);
+        request["topic"] = json!(topic);
         server.confluent(action, &request)
     }
 
@@ -99,12 +100,13 @@ pub(crate) fn letters(dir: &Path) -> Vec<DeadLetter> {
 }
 
 async fn orders_pass_through_two_schema_versions(server: &Registry, registry: &SchemaRegistry) {
-    let (fixture, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
+    let fixture = Fixture::new(1).await;
+    let rejects = tempfile::tempdir().unwrap();
     let address = register(server, "address", record("Address", json!([{"name": "city", "type": "string"}])));
     let note = json!({"name": "note", "type": ["null", "string"], "default": null});
     let order = |id: i64| {
-        let (total, at) =
-            (json!({"$decimal": "-123456789012345678.90"}), json!({"$time": "2024-01-31T10:00:00.000001+00:00"}));
+        let total = json!({"$decimal": "-123456789012345678.90"});
+        let at = json!({"$time": "2024-01-31T10:00:00.000001+00:00"});
         json!({"key": id, "value": {"id": id, "total": total, "at": at, "address": {"city": "東京"}, "note": "n"}})
     };
     let tombstone = json!({"key": 3, "value": null, "headers": {"source": "shop"}});
@@ -171,10 +173,13 @@ async fn json_has_the_same_framing(server: &Registry, registry: &SchemaRegistry)
 }
 
 async fn a_bad_registry_or_schema_causes_no_dead_letter(server: &Registry, gateway: &Gateway) {
-    let (fixture, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
+    let fixture = Fixture::new(1).await;
+    let rejects = tempfile::tempdir().unwrap();
     let version =
         |name: &str, field: &str| register(server, name, record(name, json!([{"name": field, "type": "long"}])));
-    let (first, second, unfit) = (version("First", "n"), version("Second", "n"), version("Unfit", "m"));
+    let first = version("First", "n");
+    let second = version("Second", "n");
+    let unfit = version("Unfit", "m");
     let connect = || secured(&gateway.url(), &gateway.ca_file());
     let job = |registry: &SchemaRegistry| {
         fixture.numbers(fixture.source().until_end().avro(registry)).dead_letters(FileSink::json(rejects.path()))

@@ -80,7 +80,8 @@ async fn a_record_for_all_partitions_gets_a_key_in_a_compacted_topic() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accept_continues_a_group_whose_last_commit_has_lost_its_letters_and_its_coordinator() {
     let fixture = Fixture::new(3).await;
-    let (dead, is_halted) = (fixture.cluster.topic("dead", 1, &[]), Arc::new(AtomicBool::new(false)));
+    let dead = fixture.cluster.topic("dead", 1, &[]);
+    let is_halted = Arc::new(AtomicBool::new(false));
     let job = |fixture: &Fixture, halts: bool| {
         let is_halted = is_halted.clone();
         let halt = move |step| {
@@ -102,7 +103,9 @@ async fn accept_continues_a_group_whose_last_commit_has_lost_its_letters_and_its
     fixture.cluster.empty_topic(&format!("{dead}.staging"), 16).await;
 
     let mut lost = Fixture::new(1).await;
-    (lost.job, lost.input, lost.output) = (fixture.job.clone(), fixture.input.clone(), fixture.output.clone());
+    lost.job = fixture.job.clone();
+    lost.input = fixture.input.clone();
+    lost.output = fixture.output.clone();
     fixture.spread(9..12, 3);
     job(&lost, false).execute(Command::Accept, CommandOptions::default()).await.unwrap();
     let running = Running::start(job(&lost, false));

@@ -19,7 +19,8 @@ use crate::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_has_moved_to_another_table_does_not_miss_the_earlier_one() {
-    let (fixture, server) = (Fixture::new(2).await, Postgres::start());
+    let fixture = Fixture::new(2).await;
+    let server = Postgres::start();
     server.sql(TABLES);
     let run = async |table: &str, copies: usize, numbers: Range<u64>| {
         let job = || {
@@ -47,7 +48,8 @@ async fn a_group_that_has_moved_to_another_table_does_not_miss_the_earlier_one()
     assert!(has_numbers(&server, 12));
 
     let mut lost = Fixture::new(1).await;
-    (lost.job, lost.input) = (fixture.job.clone(), fixture.input.clone());
+    lost.job = fixture.job.clone();
+    lost.input = fixture.input.clone();
     lost.to_table(&server).execute(Command::Accept, CommandOptions::default()).await.unwrap();
     fixture.spread(12..16, 2);
     let running = Running::start(lost.to_table(&server));
@@ -57,7 +59,8 @@ async fn a_group_that_has_moved_to_another_table_does_not_miss_the_earlier_one()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_in_one_partition_passes_and_an_unreadable_topic_does_not() {
-    let (fixture, rejects) = (Fixture::new(2).await, tempfile::tempdir().unwrap());
+    let fixture = Fixture::new(2).await;
+    let rejects = tempfile::tempdir().unwrap();
     let other = fixture.cluster.topic("other", 1, &[]);
     let job = || {
         let group = KafkaGroup::new(short_sessions(&fixture.cluster.brokers), [&fixture.input, &other]).unwrap();

@@ -17,8 +17,10 @@ async fn an_old_commit_is_proved_after_compaction_and_an_old_abort_is_not() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("proved", 1, &[]);
     let sink = || KafkaSink::builder(cluster.connection(), [&topic]).prefix(&topic).build().unwrap();
-    let (first, markers) = (sink(), format!("{topic}.markers"));
-    let (committer, mut handles) = (first.committer().await.unwrap(), Vec::new());
+    let first = sink();
+    let markers = format!("{topic}.markers");
+    let committer = first.committer().await.unwrap();
+    let mut handles = Vec::new();
     for n in 0..u32::try_from(KEPT_COMMITS).unwrap() + 5 {
         let handle = stage(&first, &txn(n), &topic, &[&n.to_string()]).await;
         match n {
@@ -54,20 +56,23 @@ async fn a_commit_that_left_a_marker_without_a_range_is_found_in_older_markers()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_half_messages_arrives_in_order_beside_eager_replicas_and_after_its_sender_is_gone() {
-    let (cluster, dir) = (Cluster::shared(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::shared();
+    let dir = tempfile::tempdir().unwrap();
     let topic = cluster.topic("burst", 1, &[]);
     let coordinator = Coordinator::start(Config::local(dir.path())).await.unwrap();
     let open = async |instance| {
-        let (sink, api) =
-            (cluster.sink(&topic).build().unwrap(), CoordinatorApi::new(&coordinator.base_url()).unwrap());
+        let sink = cluster.sink(&topic).build().unwrap();
+        let api = CoordinatorApi::new(&coordinator.base_url()).unwrap();
         HalfMessages::builder("shop".parse().unwrap(), instance, sink, api)
             .takeover(Duration::from_secs(2))
             .open()
             .await
             .unwrap()
     };
-    let (sender, replicas) = (open("a").await, [open("b").await, open("c").await]);
-    let (values, mut staged) = (numbered("", 2 * KEPT_COMMITS), Vec::new());
+    let sender = open("a").await;
+    let replicas = [open("b").await, open("c").await];
+    let values = numbered("", 2 * KEPT_COMMITS);
+    let mut staged = Vec::new();
     for value in &values {
         staged.push(sender.send(vec![KafkaRecord::new(topic.as_str(), value.clone())]).await.unwrap());
     }

@@ -13,7 +13,8 @@ async fn keys_headers_timestamps_and_partitions_arrive_as_they_were_given() {
     let cluster = Cluster::shared();
     // The records have old timestamps, so retention would remove them.
     let no_retention = [("retention.ms", "-1")];
-    let (topic, other) = (cluster.topic("whole", 3, &no_retention), cluster.topic("other", 1, &[]));
+    let topic = cluster.topic("whole", 3, &no_retention);
+    let other = cluster.topic("other", 1, &[]);
     let sink =
         KafkaSink::builder(cluster.connection(), [&topic, &other].map(String::as_str)).name(&topic).build().unwrap();
     let mut writer = sink.writer().await.unwrap();
@@ -94,7 +95,8 @@ async fn added_partitions_get_their_keys_and_their_share_of_keyless_records() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("spread", 1, &[]);
     let sink = cluster.sink(&topic).build().unwrap();
-    let (committer, observer) = (sink.committer().await.unwrap(), Observer::new(&cluster.brokers));
+    let committer = sink.committer().await.unwrap();
+    let observer = Observer::new(&cluster.brokers);
     let publish = async |n, record| {
         let handle = stage_records(&sink, &txn(n), vec![record]).await;
         assert_eq!(committer.commit(&txn(n), &handle).await.unwrap(), Committed::Now);

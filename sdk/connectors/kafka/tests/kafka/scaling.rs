@@ -97,7 +97,8 @@ impl Setup {
     }
 
     async fn run<J: JobSource, const FIRST: bool>(&self, outputs: Pipeline<J, (usize, u64, u64), FIRST>) {
-        let (brokers, on_point) = (short_sessions(&self.brokers), self.hook());
+        let brokers = short_sessions(&self.brokers);
+        let on_point = self.hook();
         outputs
             .sink(
                 KafkaSink::json(brokers.clone(), &self.output)
@@ -112,7 +113,8 @@ impl Setup {
     }
 
     fn hook<T: std::fmt::Debug>(&self) -> impl Fn(T) + Send + Sync + use<T> {
-        let (faults, id) = (self.faults.clone(), std::process::id());
+        let faults = self.faults.clone();
+        let id = std::process::id();
         move |point| {
             if std::fs::remove_file(faults.join(format!("{id}-{point:?}"))).is_ok() {
                 process::pause(id);
@@ -142,10 +144,13 @@ impl Setup {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", &self.brokers).set("enable.idempotence", "true");
         let producer: BaseProducer = config.create().unwrap();
-        let (mut counts, mut outputs, mut invalid) = ([0; 64], Vec::new(), Vec::new());
+        let mut counts = [0; 64];
+        let mut outputs = Vec::new();
+        let mut invalid = Vec::new();
         while !controls.is_done.load(Ordering::SeqCst) {
             for (stream, count) in counts.iter_mut().enumerate().take(controls.streams.load(Ordering::SeqCst)) {
-                let (topic, partition) = (&self.inputs[stream % 2], stream as i32 / 2);
+                let topic = &self.inputs[stream % 2];
+                let partition = stream as i32 / 2;
                 while *count == 0
                     && producer.client().fetch_metadata(Some(topic), TIMEOUT).unwrap().topics()[0].partitions().len()
                         <= stream / 2
@@ -211,7 +216,8 @@ async fn workers_share_64_partitions_of_avro_through_a_schema_change_and_a_regis
 }
 
 async fn scale(partitions: u32, avro: Option<(Gateway, [u32; 2])>) {
-    let (fixture, faults) = (Fixture::new(partitions / 2).await, tempfile::tempdir().unwrap());
+    let fixture = Fixture::new(partitions / 2).await;
+    let faults = tempfile::tempdir().unwrap();
     let setup = Setup {
         brokers: fixture.cluster.brokers.clone(),
         coordinator: fixture.url(),
@@ -226,7 +232,8 @@ async fn scale(partitions: u32, avro: Option<(Gateway, [u32; 2])>) {
     controls.streams.store(partitions as usize - 1, Ordering::SeqCst);
     controls.schemas[0].store(avro.as_ref().map_or(0, |(_, ids)| ids[0]), Ordering::SeqCst);
     let feeder = thread::spawn({
-        let (setup, controls) = (setup.clone(), controls.clone());
+        let setup = setup.clone();
+        let controls = controls.clone();
         move || setup.feed(&controls)
     });
 

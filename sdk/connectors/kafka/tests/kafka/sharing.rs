@@ -67,14 +67,15 @@ pub(crate) fn has_numbers(server: &Postgres, count: u64) -> bool {
 async fn one_copy_loads_256_partitions_with_few_connections_threads_and_files() {
     if let Ok(arguments) = env::var(WORKER) {
         let [brokers, topic, coordinator, url]: [String; 4] = serde_json::from_str(&arguments).unwrap();
-        let (database, group) =
-            (Database::new(&url).unwrap(), KafkaGroup::new(connection_to(&brokers), [&topic]).unwrap());
+        let database = Database::new(&url).unwrap();
+        let group = KafkaGroup::new(connection_to(&brokers), [&topic]).unwrap();
         let job = Job::named(&topic).source(group.json::<u64>()).map(|k| Row { k, v: 0 });
         let job =
             job.sink(PostgresSink::table(&database, "rows")).dead_letters(PostgresSink::table(&database, "rejects"));
         return drop(job.coordinator(coordinator).checkpoint_records(2560).run().await.unwrap());
     }
-    let (fixture, server) = (Fixture::new(256).await, Postgres::start());
+    let fixture = Fixture::new(256).await;
+    let server = Postgres::start();
     server.sql(TABLES);
     fixture.spread(0..2560, 256);
     let mut command = process::Command::new(env::current_exe().unwrap());
@@ -147,7 +148,8 @@ async fn a_stateful_relay_needs_threads_only_for_its_open_partitions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_budget_covers_all_partitions_and_a_letter_keeps_its_whole_record() {
-    let (fixture, rejects) = (Fixture::new(6).await, tempfile::tempdir().unwrap());
+    let fixture = Fixture::new(6).await;
+    let rejects = tempfile::tempdir().unwrap();
     let job =
         || fixture.grouped().dead_letters(FileSink::json(rejects.path())).checkpoint_interval(Duration::from_secs(2));
     let producer: BaseProducer =
@@ -185,7 +187,8 @@ async fn the_budget_covers_all_partitions_and_a_letter_keeps_its_whole_record() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_that_start_together_upsert_the_same_keys_to_their_newest_version() {
-    let (fixture, server) = (Fixture::new(6).await, Postgres::start());
+    let fixture = Fixture::new(6).await;
+    let server = Postgres::start();
     server.sql("CREATE TABLE rows (k bigint PRIMARY KEY, v bigint NOT NULL)");
     let start = || {
         let sink =
@@ -241,7 +244,8 @@ async fn commands_find_the_offsets_that_a_failed_copy_left_with_its_lead() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_and_a_lost_coordinator_return_every_partition_to_the_destination() {
-    let (fixture, mut server) = (Fixture::new(4).await, Postgres::start());
+    let fixture = Fixture::new(4).await;
+    let mut server = Postgres::start();
     server.sql(TABLES);
     let run = async |fixture: &Fixture, server: &Postgres, copies: usize, numbers: Range<u64>| {
         let running = Vec::from_iter((0..copies).map(|_| Running::start(fixture.to_table(server))));
@@ -270,14 +274,16 @@ async fn a_failover_and_a_lost_coordinator_return_every_partition_to_the_destina
     run(&fixture, &standby, 2, 16..24).await;
 
     let mut lost = Fixture::new(1).await;
-    (lost.job, lost.input) = (fixture.job.clone(), fixture.input.clone());
+    lost.job = fixture.job.clone();
+    lost.input = fixture.input.clone();
     recover(&lost, &standby).await;
     run(&lost, &standby, 1, 24..32).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stateful_partitions_take_turns() {
-    let (fixture, server) = (Fixture::new(6).await, Postgres::start());
+    let fixture = Fixture::new(6).await;
+    let server = Postgres::start();
     server.sql(TABLES);
     let job = Job::named(&fixture.job)
         .source(fixture.group().max_open_partitions(2).json::<u64>())

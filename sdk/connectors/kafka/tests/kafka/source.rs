@@ -383,7 +383,8 @@ async fn a_job_without_a_disk_continues_a_group_into_a_destination_with_rows() {
         prelude::{Database, Job, PostgresSink},
     };
 
-    let (cluster, server) = (Cluster::shared(), ratified_servers::Postgres::start());
+    let cluster = Cluster::shared();
+    let server = ratified_servers::Postgres::start();
     let topic = cluster.topic("inherited", 1, &[]);
     produce(&cluster, &topic, 0, Delivery::Plain, &numbered("a", 3));
     let mut predecessor = opened(source(&cluster, &topic), None).await;

@@ -53,10 +53,12 @@ async fn run_worker(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_workers_then_three_then_one_move_every_record_once() {
-    let (cluster, dir) = (Cluster::shared(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::shared();
+    let dir = tempfile::tempdir().unwrap();
     let topic = cluster.topic("moved", PARTITIONS, &[]);
     let coordinator = Coordinator::start(Config::local(dir.path().join("data"))).await.unwrap();
-    let (url, mut expected) = (coordinator.base_url(), Vec::new());
+    let url = coordinator.base_url();
+    let mut expected = Vec::new();
     for (round, workers) in [2, 3, 1].into_iter().enumerate() {
         for partition in 0..PARTITIONS {
             let values = numbered(&format!("{round}-{partition}-"), RECORDS_PER_PARTITION);
@@ -82,8 +84,10 @@ async fn two_workers_then_three_then_one_move_every_record_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_that_the_sink_rejects_is_found_among_several_partitions() {
-    let (cluster, dir) = (Cluster::shared(), tempfile::tempdir().unwrap());
-    let (from, to) = (cluster.topic("mixed", 3, &[]), cluster.topic("short", 1, &[("max.message.bytes", "1000")]));
+    let cluster = Cluster::shared();
+    let dir = tempfile::tempdir().unwrap();
+    let from = cluster.topic("mixed", 3, &[]);
+    let to = cluster.topic("short", 1, &[("max.message.bytes", "1000")]);
     let long = "x".repeat(2000);
     for partition in 0..3 {
         let mut values = numbered(&format!("{partition}-"), 8);

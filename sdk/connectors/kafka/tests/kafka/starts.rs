@@ -40,7 +40,8 @@ async fn latest_survives_a_crash_before_the_first_output() {
 #[tokio::test]
 async fn a_timestamp_selects_the_first_record_at_or_after_it() {
     let cluster = Cluster::shared();
-    let (topic, now) = (cluster.topic("times", 3, &[]), SystemTime::now());
+    let topic = cluster.topic("times", 3, &[]);
+    let now = SystemTime::now();
     let now_ms = i64::try_from(now.duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
     let mut config = ClientConfig::new();
     let producer: BaseProducer =
@@ -68,7 +69,8 @@ async fn a_timestamp_selects_the_first_record_at_or_after_it() {
 #[tokio::test]
 async fn topics_can_be_added_removed_and_added_back() {
     let cluster = Cluster::shared();
-    let (a, b) = (cluster.topic("a", 1, &[]), cluster.topic("b", 1, &[]));
+    let a = cluster.topic("a", 1, &[]);
+    let b = cluster.topic("b", 1, &[]);
     let mut position = None;
     for (round, topics, expected) in
         [(1, &[&a][..], "a1"), (2, &[&a, &b], "a2 b1 b2"), (3, &[&b], "b3"), (4, &[&b, &a], "a3 a4 b4")]

@@ -39,7 +39,8 @@ async fn staged_rows_are_removed_once_they_are_done_and_none_before() {
     let topic = cluster.topic("swept", 1, &[]);
     let sink = isolated_sink(&cluster, &topic).sweep_every(Duration::ZERO).build().unwrap();
     let committer = sink.committer().await.unwrap();
-    let (observer, staging) = (Observer::new(&cluster.brokers), format!("{topic}.staging"));
+    let observer = Observer::new(&cluster.brokers);
+    let staging = format!("{topic}.staging");
     let partition = sink.partition_of(&client());
     let begins_at =
         |first| wait_for("rows to be removed", || (observer.first(&staging, partition) == first).then_some(()));
@@ -100,7 +101,8 @@ async fn a_recreated_marker_topic_duplicates_nothing() {
 fn the_last_rows_are_swept_when_the_job_is_idle_or_ends() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("idle", 1, &[]);
-    let (observer, staging) = (Observer::new(&cluster.brokers), format!("{topic}.staging"));
+    let observer = Observer::new(&cluster.brokers);
+    let staging = format!("{topic}.staging");
     let every = |seconds| isolated_sink(&cluster, &topic).sweep_every(Duration::from_secs(seconds)).build().unwrap();
     let partition = every(1).partition_of(&client());
     let swept = || observer.first(&staging, partition);
@@ -126,7 +128,8 @@ async fn a_topic_that_changed_after_staging_is_named_and_the_rows_arrive_once_it
     let topic = cluster.topic("changed", 2, &[]);
     let sink = cluster.sink(&topic).build().unwrap();
     let record = KafkaRecord::new(topic.as_str(), "x".repeat(3000)).partition(1).timestamp_ms(1);
-    let (handle, committer) = (stage_records(&sink, &txn(1), vec![record]).await, sink.committer().await.unwrap());
+    let handle = stage_records(&sink, &txn(1), vec![record]).await;
+    let committer = sink.committer().await.unwrap();
     let fails_with = async |cause| {
         let error = permanent(committer.commit(&txn(1), &handle).await);
         assert!(error.contains(&topic) && error.contains(cause), "{error}");

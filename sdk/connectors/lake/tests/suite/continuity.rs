@@ -17,7 +17,9 @@ async fn keys(claims: &Claims) -> Vec<String> {
 }
 
 pub(crate) async fn records(lake: &Lake<impl Fixture>) {
-    let (committer, txn, claims) = (lake.sink().committer().await.unwrap(), new_txn(), open(lake).await);
+    let committer = lake.sink().committer().await.unwrap();
+    let txn = new_txn();
+    let claims = open(lake).await;
     assert_eq!(committer.list_staged(&txn.client).await.unwrap(), []);
     assert_eq!(committer.list_visible(&txn.client).await.unwrap(), Some(Vec::new()));
     assert_eq!(claims.store().get("a").await.unwrap(), None);
@@ -46,7 +48,8 @@ pub(crate) async fn records(lake: &Lake<impl Fixture>) {
 pub(crate) async fn cleaned_directory(lake: &Lake<impl Fixture>) {
     let first = lake.append(1).await;
     std::fs::remove_dir_all(lake.directory().await.join("_ratified")).unwrap();
-    let (claims, proof) = (open(lake).await, records_of_commit(first.0.txn_id));
+    let claims = open(lake).await;
+    let proof = records_of_commit(first.0.txn_id);
     assert_eq!(keys(&claims).await, proof);
     verify(lake, &first).await.unwrap();
     claims.store().put("owner", &[]).await.unwrap();
@@ -69,7 +72,8 @@ pub(crate) async fn restored_table(lake: &Lake<impl Fixture>) {
     let lost = lake.append(2).await;
     lake.run("lose_history");
 
-    let (claims, committer) = (open(lake).await, lake.sink().committer().await.unwrap());
+    let claims = open(lake).await;
+    let committer = lake.sink().committer().await.unwrap();
     assert_eq!(keys(&claims).await, ["first"]);
     assert_eq!(claims.store().get("second").await.unwrap(), None);
     assert_eq!(committer.list_visible(&kept.0.client).await.unwrap(), Some(vec![kept.0.txn_id]));
@@ -127,7 +131,9 @@ pub(crate) async fn recreated_table(lake: &Lake<impl Fixture>) {
 }
 
 pub(crate) async fn another_table(lake: &Lake<impl Fixture>) {
-    let (committed, pending, earlier) = (lake.append(1).await, lake.stage(2).await, lake.table().place());
+    let committed = lake.append(1).await;
+    let pending = lake.stage(2).await;
+    let earlier = lake.table().place();
     lake.next_table();
     // The new table is missing at first, and then has a commit.
     for id in [3, 4] {

@@ -115,7 +115,8 @@ pub(crate) async fn file_sizes(lake: &Lake<impl Fixture>) {
 
 pub(crate) async fn large_partitions(lake: &Lake<impl Fixture>) {
     let sink = lake.sink().partition_by(["id"]).memory_bytes(4 << 20).compression(Compression::UNCOMPRESSED);
-    let (mut writer, txn) = (sink.writer().await.unwrap(), new_txn());
+    let mut writer = sink.writer().await.unwrap();
+    let txn = new_txn();
     let mut handle = writer.begin(&txn).await.unwrap();
     // One partition is encoded at once, and the other is spilled.
     for start in (0..10_000).step_by(250) {
@@ -134,7 +135,8 @@ pub(crate) async fn many_partitions(lake: &Lake<impl Fixture>) {
     const MEMORY: u64 = 8 << 20;
     const ROWS: u64 = 11_000;
     let sink = lake.sink().partition_by(["id"]).memory_bytes(MEMORY as usize).compression(Compression::UNCOMPRESSED);
-    let (mut writer, txn) = (sink.writer().await.unwrap(), new_txn());
+    let mut writer = sink.writer().await.unwrap();
+    let txn = new_txn();
     let mut handle = writer.begin(&txn).await.unwrap();
     let partition = |number: u64| number % 1000;
     for start in (0..ROWS).step_by(1000) {

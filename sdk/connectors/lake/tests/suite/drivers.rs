@@ -44,7 +44,9 @@ pub(crate) async fn composite_job_with_dead_letters(lake: &Lake<impl Fixture>) {
 pub(crate) async fn rescaled_engine(lake: &Lake<impl Fixture>) {
     let dir = tempfile::tempdir().unwrap();
     let coordinator = Coordinator::start(Config::local(dir.path())).await.unwrap();
-    let (mut restored, mut state, mut written) = (None, Vec::<SnapshotElement>::new(), 0);
+    let mut restored = None;
+    let mut state = Vec::<SnapshotElement>::new();
+    let mut written = 0;
     for (run, parallelism) in [(1, 2), (2, 3), (3, 1), (4, 2)] {
         let mut workers = Vec::new();
         for index in 0..parallelism {
@@ -56,8 +58,10 @@ pub(crate) async fn rescaled_engine(lake: &Lake<impl Fixture>) {
             workers.push(worker.await.unwrap());
         }
         assert_eq!(lake.ids(), (0..written).collect::<Vec<_>>());
-        let (stored, abandoned) = (CheckpointId::new(2 * run), CheckpointId::new(2 * run + 1));
-        (restored, state) = (Some(stored), Vec::new());
+        let stored = CheckpointId::new(2 * run);
+        let abandoned = CheckpointId::new(2 * run + 1);
+        restored = Some(stored);
+        state = Vec::new();
         for worker in &mut workers {
             worker.write(row(written)).await.unwrap();
             written += 1;
@@ -84,7 +88,8 @@ pub(crate) async fn copy_with_another_record_type<X: Fixture>(lake: &Lake<X>) {
         region: &'static str,
     }
     let mut input = tempfile::NamedTempFile::new().unwrap();
-    let (path, directory) = (input.path().to_owned(), std::env::temp_dir());
+    let path = input.path().to_owned();
+    let directory = std::env::temp_dir();
     let ids = |follows| Job::named("job").source(JsonLinesSource::<u64>::new(&path).follow(follows));
     let (sender, mut commits) = tokio::sync::watch::channel(0);
     let healthy =

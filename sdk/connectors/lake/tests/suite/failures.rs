@@ -68,7 +68,8 @@ pub(crate) async fn racing_committers(lake: &Lake<impl Fixture>) {
     }
     let mut racers = JoinSet::new();
     for order in [[0, 1, 2, 3], [3, 2, 1, 0], [0, 3, 1, 2]] {
-        let (committer, all) = (lake.sink().committer().await.unwrap(), all.clone());
+        let committer = lake.sink().committer().await.unwrap();
+        let all = all.clone();
         racers.spawn(async move {
             for (txn, handle) in order.map(|index| &all[index]) {
                 while let Err(error) = committer.commit(txn, handle).await {
@@ -82,7 +83,9 @@ pub(crate) async fn racing_committers(lake: &Lake<impl Fixture>) {
 }
 
 pub(crate) async fn maintenance_during_an_outage(lake: &Lake<impl Fixture>) {
-    let (settled, unobserved, copied) = (lake.append(1).await, lake.stage(2).await, lake.stage(3).await);
+    let settled = lake.append(1).await;
+    let unobserved = lake.stage(2).await;
+    let copied = lake.stage(3).await;
     drop(unsent_request(lake, &copied).await);
     unsent_request(lake, &unobserved).await.await.unwrap();
     lake.foreign_append(4);
@@ -100,7 +103,9 @@ pub(crate) async fn maintenance_during_an_outage(lake: &Lake<impl Fixture>) {
 /// In Delta Lake, the sleeper successfully creates a log version that cleanup has removed and that no reader sees.
 pub(crate) async fn sleeping_committer<X: Fixture>(lake: &Lake<X>) {
     let staged = lake.stage(1).await;
-    let (asleep, wake, attempts) = (Arc::new(Notify::new()), Arc::new(Notify::new()), Arc::new(Mutex::new(Vec::new())));
+    let asleep = Arc::new(Notify::new());
+    let wake = Arc::new(Notify::new());
+    let attempts = Arc::new(Mutex::new(Vec::new()));
     let shared = (asleep.clone(), wake.clone(), attempts.clone());
     let sink = lake.sink().on_request(move |request| {
         let (asleep, wake, attempts) = shared.clone();
@@ -167,7 +172,8 @@ pub(crate) async fn rollback(lake: &Lake<impl Fixture>) {
 pub(crate) async fn lost_history(lake: &Lake<impl Fixture>) {
     lake.append(1).await;
     lake.run("save_history");
-    let (lost, pending) = (lake.stage(2).await, lake.stage(3).await);
+    let lost = lake.stage(2).await;
+    let pending = lake.stage(3).await;
     let running = lake.sink().committer().await.unwrap();
     assert_eq!(running.commit(&lost.0, &lost.1).await.unwrap(), Now);
     lake.run("lose_history");
@@ -191,8 +197,11 @@ pub(crate) async fn lost_history(lake: &Lake<impl Fixture>) {
 
 pub(crate) async fn recreated_table(lake: &Lake<impl Fixture>) {
     let id = async || lake.table().load().await.unwrap().unwrap().id();
-    let (committed, pending, old_id) = (lake.append(1).await, lake.stage(2).await, id().await);
-    let (running, unaware) = (lake.sink(), lake.sink().committer().await.unwrap());
+    let committed = lake.append(1).await;
+    let pending = lake.stage(2).await;
+    let old_id = id().await;
+    let running = lake.sink();
+    let unaware = lake.sink().committer().await.unwrap();
     running.committer().await.unwrap();
     lake.run("drop");
     assert_stops(running.committer().await, "no longer exists");
@@ -221,7 +230,8 @@ pub(crate) async fn outside_prefix(lake: &Lake<impl Fixture>) {
 pub(crate) async fn separate_location(lake: &Lake<impl Fixture>) {
     let outside = tempfile::tempdir().unwrap();
     let sink = || lake.sink().staging_location(outside.path().to_str().unwrap());
-    let (first, second) = (append(&sink(), vec![row(1)]).await, stage(&sink(), vec![row(2)]).await.unwrap());
+    let first = append(&sink(), vec![row(1)]).await;
+    let second = stage(&sink(), vec![row(2)]).await.unwrap();
     assert_stops(lake.commit(&second).await, "staging_location");
     lake.run("maintain");
     assert_eq!((commit(&sink(), &second).await.unwrap(), commit(&sink(), &first).await.unwrap()), (Now, Already));
@@ -231,12 +241,15 @@ pub(crate) async fn separate_location(lake: &Lake<impl Fixture>) {
 }
 
 pub(crate) async fn schema_changes(lake: &Lake<impl Fixture>) {
-    let (first, second, third) = (lake.stage(1).await, lake.stage(2).await, lake.stage(3).await);
+    let first = lake.stage(1).await;
+    let second = lake.stage(2).await;
+    let third = lake.stage(3).await;
     lake.tool.call("add_column", json!(["optional", false]));
     assert_eq!(lake.commit(&first).await.unwrap(), Now);
     assert_eq!(lake.tool.lines(), ["1,l1,None"]);
 
-    let (mut writer, txn) = (lake.sink().writer().await.unwrap(), new_txn());
+    let mut writer = lake.sink().writer().await.unwrap();
+    let txn = new_txn();
     let mut handle = writer.begin(&txn).await.unwrap();
     writer.write(&txn, &mut handle, vec![row(4)]).await.unwrap();
     lake.tool.call("add_column", json!(["mandatory", true]));
@@ -253,7 +266,8 @@ pub(crate) async fn schema_changes(lake: &Lake<impl Fixture>) {
 
 pub(crate) async fn changed_partitioning<X: Fixture>(lake: &Lake<X>) {
     lake.append(1).await;
-    let (staged, version) = (lake.stage(2).await, lake.run("version"));
+    let staged = lake.stage(2).await;
+    let version = lake.run("version");
     lake.tool.call("repartition", json!(["label"]));
     if X::NAME == "delta" {
         assert_stops(lake.commit(&staged).await, "partition columns");

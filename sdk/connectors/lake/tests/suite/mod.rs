@@ -157,7 +157,8 @@ impl<X: Fixture> Lake<X> {
 
     /// The local table's files whose paths contain `part`.
     pub(crate) async fn files(&self, part: &str) -> Vec<PathBuf> {
-        let (mut unvisited, mut found) = (vec![self.directory().await], Vec::new());
+        let mut unvisited = vec![self.directory().await];
+        let mut found = Vec::new();
         while let Some(path) = unvisited.pop() {
             if path.is_dir() {
                 unvisited.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
@@ -179,7 +180,8 @@ pub(crate) async fn stage<S: TwoPhaseSink<Handle = LakeHandle>>(
     sink: &S,
     records: Vec<S::Record>,
 ) -> Result<Staged, SinkError> {
-    let (mut writer, txn) = (sink.writer().await?, new_txn());
+    let mut writer = sink.writer().await?;
+    let txn = new_txn();
     let mut handle = writer.begin(&txn).await?;
     writer.write(&txn, &mut handle, records).await?;
     writer.pre_commit(&txn, &mut handle).await?;

@@ -46,7 +46,8 @@ pub(crate) async fn stop_reject_or_ignore(lake: &Lake<impl Fixture>) {
 pub(crate) async fn columns_are_added_within_a_transaction(lake: &Lake<impl Fixture>) {
     let sink = sink(lake, UnknownFields::Add).partition_by(["id"]).column_type("day", DataType::Date32);
     let earlier = stage(&sink, vec![json!({"id": 0})]).await.unwrap();
-    let (mut writer, txn) = (sink.writer().await.unwrap(), new_txn());
+    let mut writer = sink.writer().await.unwrap();
+    let txn = new_txn();
     let mut handle = writer.begin(&txn).await.unwrap();
     for (mut records, is_accepted) in [
         (vec![json!({"id": 1, "never": null})], true),
@@ -116,7 +117,8 @@ pub(crate) async fn an_open_transaction_follows_an_added_column<X: Fixture>(lake
     lake.append(1).await;
     let sink = LakeSink::<X::Format, Value>::records(lake.table());
     for (column, is_repartitioned) in [("a", false), ("b", true)] {
-        let (mut writer, txn) = (sink.writer().await.unwrap(), new_txn());
+        let mut writer = sink.writer().await.unwrap();
+        let txn = new_txn();
         let mut handle = writer.begin(&txn).await.unwrap();
         writer.write(&txn, &mut handle, vec![json!({"id": 2, "label": "x"})]).await.unwrap();
         lake.tool.call("add_column", json!([column, false]));
@@ -159,7 +161,8 @@ pub(crate) async fn a_rejected_record_adds_no_column<X: Fixture>(lake: &Lake<X>)
     assert_eq!(columns().await, 2);
 
     // Columns that another writer adds during the transaction do not count.
-    let (mut writer, txn) = (adding.writer().await.unwrap(), new_txn());
+    let mut writer = adding.writer().await.unwrap();
+    let txn = new_txn();
     let mut handle = writer.begin(&txn).await.unwrap();
     stage(&sink(lake, UnknownFields::Add), vec![fields(0..500)]).await.unwrap();
     writer.write(&txn, &mut handle, vec![fields(0..501)]).await.unwrap();

@@ -22,9 +22,11 @@ fn sink<X: Fixture>(lake: &Lake<X>, columns: Vec<(&str, DataType)>) -> LakeSink<
 
 pub(crate) async fn declared_types<X: Fixture>(lake: &Lake<X>) {
     const SECONDS: i64 = 1_704_164_645;
-    let (local, utc) = ("2024-01-02 03:04:05", "2024-01-02 03:04:05+00:00");
+    let local = "2024-01-02 03:04:05";
+    let utc = "2024-01-02 03:04:05+00:00";
     let times = Field::new("t", DataType::new_large_list(Timestamp(Second, None), true), true);
-    let (key, value) = (Field::new("k", Utf8, false), Field::new_struct("v", vec![times], true));
+    let key = Field::new("k", Utf8, false);
+    let value = Field::new_struct("v", vec![times], true);
     let map = Field::new_map("", "pairs", key, value, false, true).data_type().clone();
     let mut cases = vec![
         ("s", Timestamp(Second, None), json!(SECONDS), local),

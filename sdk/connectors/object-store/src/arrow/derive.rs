@@ -112,7 +112,8 @@ impl Tracer<'_> {
         if request == Request::Option {
             return Ok((self.child(Step::Some, name, full_name)?.0.with_nullable(true), Sample::Null));
         }
-        let (declared, is_tuple) = (self.declared.remove(full_name), matches!(request, Request::Tuple(_)));
+        let declared = self.declared.remove(full_name);
+        let is_tuple = matches!(request, Request::Tuple(_));
         // A JSON value may be null without being an `Option`.
         let is_nullable = matches!(request, Request::Unsupported(_));
         let (kind, sample) = match (self.kind(request, full_name), declared) {
@@ -149,7 +150,8 @@ impl Tracer<'_> {
                 (DataType::Map(Arc::new(entries), false), Sample::Map(Vec::new()))
             }
             Request::Tuple(length) => {
-                let (mut fields, mut samples) = (Vec::new(), Vec::new());
+                let mut fields = Vec::new();
+                let mut samples = Vec::new();
                 for name in (0..length).map(|index| index.to_string()) {
                     let (field, sample) = self.child(Step::Element(samples.clone()), &name, &below(&name))?;
                     fields.push(field);

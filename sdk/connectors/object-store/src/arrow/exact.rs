@@ -38,7 +38,8 @@ pub(crate) fn plain_decimal(text: &str) -> Option<Cow<'_, str>> {
     let digits = format!("{zeros}{whole}{fraction}{zeros}");
     let (whole, fraction) =
         digits.split_at_checked((zeros.len() + whole.len()).checked_add_signed(exponent.into())?)?;
-    let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+    let whole = whole.trim_start_matches('0');
+    let fraction = fraction.trim_end_matches('0');
     Some(format!("{}{whole:0>1}.{fraction:0>1}", if text.starts_with('-') { "-" } else { "" }).into())
 }
 

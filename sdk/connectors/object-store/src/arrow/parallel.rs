@@ -56,7 +56,8 @@ impl FileWriter {
         if properties.content_defined_chunking().is_some() || properties.max_row_group_bytes().is_some() {
             return Ok(Self::Serial(Box::new(writer)));
         }
-        let ((file, factory), max_rows) = (writer.into_serialized_writer()?, properties.max_row_group_row_count());
+        let (file, factory) = writer.into_serialized_writer()?;
+        let max_rows = properties.max_row_group_row_count();
         let plain = dictionaries.map(|dictionaries| {
             let properties = properties.clone().into_builder().set_dictionary_enabled(false).build();
             let unused = ArrowWriter::try_new_with_options(
@@ -143,7 +144,8 @@ impl Parallel {
             self.columns = self.new_columns()?;
         }
         let bytes = data_bytes(batch);
-        (self.rows, self.bytes) = (self.rows + batch.num_rows(), self.bytes + bytes);
+        self.rows = self.rows + batch.num_rows();
+        self.bytes = self.bytes + bytes;
         if bytes < MIN_PARALLEL_BYTES {
             self.columns.iter_mut().zip(&leaves).try_for_each(|(column, leaf)| column.write(leaf))?;
             return self.wait();

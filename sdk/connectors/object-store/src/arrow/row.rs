@@ -92,7 +92,8 @@ impl<'a> ArrowValue<'a> {
     }
 
     fn timestamp<S: Serializer>(self, unit: TimeUnit, suffix: &str, serializer: S) -> Result<S::Ok, S::Error> {
-        let (array, index) = (self.array, self.index);
+        let array = self.array;
+        let index = self.index;
         let time = match unit {
             TimeUnit::Second => array.as_primitive::<TimestampSecondType>().value_as_datetime(index),
             TimeUnit::Millisecond => array.as_primitive::<TimestampMillisecondType>().value_as_datetime(index),
@@ -145,8 +146,10 @@ impl<'a> ArrowValue<'a> {
 
 /// Arrow's own formatter cuts a value that exceeds its column's precision.
 fn decimal(units: i128, scale: i8) -> String {
-    let (mut buffer, places) = (itoa::Buffer::new(), usize::from(scale.unsigned_abs()));
-    let (digits, mut text) = (buffer.format(units.unsigned_abs()), String::with_capacity(42));
+    let mut buffer = itoa::Buffer::new();
+    let places = usize::from(scale.unsigned_abs());
+    let digits = buffer.format(units.unsigned_abs());
+    let mut text = String::with_capacity(42);
     text.extend((units < 0).then_some('-'));
     if scale > 0 {
         text.extend(std::iter::repeat_n('0', (places + 1).saturating_sub(digits.len())));

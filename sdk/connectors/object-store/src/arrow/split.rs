@@ -9,7 +9,8 @@ use ratified_runtime::{SinkError, author::Partition};
 
 /// Returns each partition's path and rows. The rows keep their order.
 pub(crate) fn by_columns(batch: &RecordBatch, names: &[String]) -> Result<Vec<(String, RecordBatch)>, SinkError> {
-    let (options, mut columns) = (FormatOptions::new().with_display_error(false), Vec::new());
+    let options = FormatOptions::new().with_display_error(false);
+    let mut columns = Vec::new();
     for name in names {
         let missing = || SinkError::unusable(format!("the batch has no column {name:?}; correct partition_by_columns"));
         let column = batch.column_by_name(name).ok_or_else(missing)?;

@@ -156,7 +156,8 @@ impl Text<'_> {
             self.0 = "";
             return Some(local);
         }
-        let (sign, mut parsed) = (if self.0.contains('-') { -1 } else { 1 }, Parsed::new());
+        let sign = if self.0.contains('-') { -1 } else { 1 };
+        let mut parsed = Parsed::new();
         self.take(&OFFSET, &mut parsed)?;
         // chrono does not read an offset's seconds, which PostgreSQL prints for times before time zones existed.
         if self.0.starts_with(':') {

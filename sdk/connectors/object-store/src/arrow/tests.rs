@@ -29,7 +29,8 @@ fn stored(kind: DataType, v: impl Serialize) -> Result<String, ErrorScope> {
 
 #[test]
 fn a_value_is_stored_exactly_or_rejected() {
-    let (money, millis) = (|| Decimal128(5, 2), || Timestamp(TimeUnit::Millisecond, None));
+    let money = || Decimal128(5, 2);
+    let millis = || Timestamp(TimeUnit::Millisecond, None);
     for (result, expected) in [
         (stored(money(), 0.29), "0.29"),
         (stored(money(), "-1.500"), "-1.50"),

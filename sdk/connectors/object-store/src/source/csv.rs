@@ -21,7 +21,8 @@ use crate::{arrow::temporal::Temporal, shown::quoted};
 
 pub(super) fn convert(format: &ArrowFormat, rows: &CsvRows<'_>) -> Result<RecordBatch, BatchError> {
     let fields = format.schema.fields();
-    let (mut bound, mut arrays) = (Vec::with_capacity(fields.len()), vec![None; fields.len()]);
+    let mut bound = Vec::with_capacity(fields.len());
+    let mut arrays = vec![None; fields.len()];
     let by_name = || fields.iter().enumerate().rev().map(|(slot, field)| (field.name().as_str(), (slot, field)));
     let mut slots: Option<HashMap<&str, (usize, &FieldRef)>> = None;
     let mut is_bound = vec![false; fields.len()];
@@ -137,7 +138,8 @@ impl Column<'_> {
 
     /// `None` if a cell needs the general rules.
     fn decimals(&self, precision: u8, scale: i8) -> Option<ArrayRef> {
-        let (limit, places) = (10_u128.checked_pow(precision.into())?, u32::try_from(scale).ok()?);
+        let limit = 10_u128.checked_pow(precision.into())?;
+        let places = u32::try_from(scale).ok()?;
         let parse = |text: &str| {
             let number = PlainDecimal::parse(text.as_bytes()).filter(|_| !self.rows.has_decimal_comma())?;
             let units = i128::from(number.units) * i128::from(10_i64.checked_pow(places.checked_sub(number.scale)?)?);

@@ -57,7 +57,8 @@ async fn an_object_that_was_deleted_externally_is_reported_as_lost() {
 async fn a_successful_completion_that_leaves_no_object_is_reported_as_lost() {
     let store = Forgiving(InMemory::new());
     let sink = ObjectStoreSink::multipart(store.clone(), target("a"), Raw).prefix("p").build().unwrap();
-    let (committer, handle) = (committer(&sink).await, stage(&sink, 1, &["a1"]).await);
+    let committer = committer(&sink).await;
+    let handle = stage(&sink, 1, &["a1"]).await;
     assert_eq!(committer.commit(&txn(1), &handle).await.unwrap(), Committed::Now);
     store.delete(&Path::from(key("a", 1, 0))).await.unwrap();
     let error = committer.commit(&txn(1), &handle).await.unwrap_err();
@@ -107,7 +108,8 @@ async fn an_object_of_another_upload_or_length_is_reported() {
     let first = stage(&fixture.sink(), 1, &["a1"]).await;
     let second = stage(&fixture.sink(), 1, &["a2"]).await;
     assert_eq!(committer.commit(&txn(1), &second).await.unwrap(), Committed::Now);
-    let (path, id) = (key("a", 1, 0), id(1));
+    let path = key("a", 1, 0);
+    let id = id(1);
     let error = committer.commit(&txn(1), &first).await.unwrap_err();
     assert_eq!(
         rejected(&error),
@@ -136,7 +138,8 @@ async fn a_staged_file_that_was_changed_externally_is_not_published() {
 #[tokio::test]
 async fn a_handle_of_another_transaction_or_kind_of_store_is_rejected() {
     for (kind, other) in [(Kind::Memory, Kind::Local), (Kind::Local, Kind::Memory)] {
-        let (fixture, elsewhere) = (Fixture::new(kind), Fixture::new(other));
+        let fixture = Fixture::new(kind);
+        let elsewhere = Fixture::new(other);
         let handle = stage(&fixture.sink(), 1, &["a1"]).await;
         let committer = committer(&elsewhere.sink()).await;
         let error = committer.commit(&txn(1), &handle).await.unwrap_err();

@@ -50,7 +50,8 @@ async fn foreign_keys_hide_no_object() {
         ["p//x", "p/a/", "p/a//x", "p/a/../x", "p/a/tmp//x", "p/b\tc", "p/c/", "p/c/\n", "p/zz//y"].map(String::from);
     let between = [600, 4200].map(|second| key_at("a", second) + "\t");
     let keys = ours.iter().cloned().chain(foreign).chain(between).chain((0..5000).map(|n| format!("p/logs//{n}")));
-    let (bucket, mut seen) = (Bucket { keys: keys.collect(), requests: 0.into() }, BTreeSet::new());
+    let bucket = Bucket { keys: keys.collect(), requests: 0.into() };
+    let mut seen = BTreeSet::new();
     let mut visit = |key: &str, _| {
         seen.insert(key.to_owned());
         None

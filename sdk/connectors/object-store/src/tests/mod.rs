@@ -96,7 +96,8 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn new(kind: Kind) -> Self {
-        let (dir, memory) = (TempDir::new().unwrap(), InMemory::new());
+        let dir = TempDir::new().unwrap();
+        let memory = InMemory::new();
         Self { dir, memory, kind, steps: Arc::default(), failing: Arc::default() }
     }
 
@@ -105,7 +106,8 @@ impl Fixture {
             Kind::Memory => ObjectStoreSink::multipart(self.memory.clone(), target("o"), Raw),
             Kind::Local => ObjectStoreSink::local(self.dir.path(), target("o"), Raw),
         };
-        let (steps, failing) = (self.steps.clone(), self.failing.clone());
+        let steps = self.steps.clone();
+        let failing = self.failing.clone();
         builder.prefix("p").route(|record: &String| target(&record[..1])).on_step(move |step| {
             let step = short(step);
             steps.lock().unwrap().push(step.clone());

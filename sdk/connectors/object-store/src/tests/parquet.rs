@@ -42,7 +42,8 @@ fn format(like: &RecordBatch, batch: RecordBatch) -> Parquet<()> {
 }
 
 fn round_trip(format: &Parquet<()>) -> Result<RecordBatch, SinkError> {
-    let (mut encoder, mut file) = (format.encoder().map_err(SinkError::Rejected)?, Vec::new());
+    let mut encoder = format.encoder().map_err(SinkError::Rejected)?;
+    let mut file = Vec::new();
     encoder.write((), &mut file).and_then(|()| encoder.finish(&mut file)).map_err(SinkError::Rejected)?;
     Ok(ParquetRecordBatchReader::try_new(bytes::Bytes::from(file), 1).unwrap().next().unwrap().unwrap())
 }
@@ -122,7 +123,8 @@ async fn interleaved_records_reach_their_files_in_order_and_the_batch_is_kept() 
     let store = InMemory::new();
     let sink = ObjectStoreSink::multipart(store.clone(), target("t"), format).route(partition).build().unwrap();
     let original: Vec<_> = (0..500).map(Some).chain([None]).collect();
-    let (mut writer, mut records) = (sink.writer().await.unwrap(), original.clone());
+    let mut writer = sink.writer().await.unwrap();
+    let mut records = original.clone();
 
     let mut handle = writer.begin(&txn(1)).await.unwrap();
     let error = writer.write_borrowed(&txn(1), &mut handle, &mut records).await.unwrap_err();

@@ -57,7 +57,8 @@ async fn a_commit_is_recognised_after_a_thousand_later_ones() {
     let fixture = Fixture::new(Kind::Memory);
     let (committer, first) = staged_partitions(&fixture, 250).await;
     assert_eq!(committer.commit(&txn(1), &first).await.unwrap(), Committed::Now);
-    let (mut later, mut writer) = (txn(2), fixture.sink().writer().await.unwrap());
+    let mut later = txn(2);
+    let mut writer = fixture.sink().writer().await.unwrap();
     for number in 0..=1000 {
         later.txn_id = format!("0190f2c5-7a61-7c3e-9d0a-{number:012x}").parse().unwrap();
         let mut handle = writer.begin(&later).await.unwrap();

@@ -186,7 +186,8 @@ async fn a_call_that_was_cancelled_half_way_counts_as_failed() {
 async fn an_invalid_json_record_is_named_and_the_batch_is_kept() {
     let sink = ObjectStoreSink::multipart(InMemory::new(), target("o"), JsonLines::new()).build().unwrap();
     let mut writer = sink.writer().await.unwrap();
-    let (mut handle, mut records) = (writer.begin(&txn(1)).await.unwrap(), vec![1.0, f64::INFINITY, 3.0]);
+    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let mut records = vec![1.0, f64::INFINITY, 3.0];
     let error = writer.write_borrowed(&txn(1), &mut handle, &mut records).await.unwrap_err();
     assert_eq!((error.scope(), error.record_index()), (ErrorScope::Record, Some(1)));
     assert_eq!(

@@ -172,7 +172,8 @@ async fn complete(store: &AmazonS3, path: &Path, id: &String, tag: &str) -> Resp
 /// Returns the store's responses to three completions: a repeated one, one after the object was deleted, and one after
 /// an abort.
 async fn completion_responses(address: SocketAddr) -> [Response; 3] {
-    let (store, path) = (bucket(address), Path::from("answers/x"));
+    let store = bucket(address);
+    let path = Path::from("answers/x");
     let id = store.create_multipart(&path).await.unwrap();
     let tag = store.put_part(&path, &id, 0, "x".into()).await.unwrap().content_id;
     assert_eq!(complete(&store, &path, &id, &tag).await, Response::Success);
@@ -188,7 +189,8 @@ async fn completion_responses(address: SocketAddr) -> [Response; 3] {
 /// Asserts that the sink reports, with the key, a committed object that another program deleted or replaced.
 async fn assert_external_changes_are_reported(address: SocketAddr) {
     let key = format!("back/even/00000-{ID}-{:08x}-00000.jsonl", crc32fast::hash(b"shop.sink.0"));
-    let (store, path) = (bucket(address), Path::from(key.as_str()));
+    let store = bucket(address);
+    let path = Path::from(key.as_str());
     let sink = sink(address, "back").build().unwrap();
     let handle = stage(&sink, &txn(), &[2]).await.unwrap();
     assert_eq!(handle.keys(), [key.as_str()]);
@@ -210,7 +212,8 @@ async fn assert_external_changes_are_reported(address: SocketAddr) {
 async fn commit_after_external_abort(address: SocketAddr) -> [SinkError; 2] {
     let sink = sink(address, "aborted").build().unwrap();
     let handle = stage(&sink, &txn(), &[2]).await.unwrap();
-    let (store, path) = (bucket(address), Path::from(handle.keys().remove(0)));
+    let store = bucket(address);
+    let path = Path::from(handle.keys().remove(0));
     let encoded = serde_json::to_value(&handle).unwrap();
     let id = encoded["files"][0]["upload"]["id"].as_str().unwrap().to_owned();
     store.abort_multipart(&path, &id).await.unwrap();
@@ -276,8 +279,10 @@ async fn moto_commits_are_verified_by_the_object_and_not_by_the_response() {
 /// Runs one transaction and kills the server before the n-th step. Returns whether that step was reached, and whether
 /// the transaction was decided by then.
 async fn with_a_crash_at(server: &Arc<Mutex<SeaweedFs>>, nth: usize) -> (bool, bool) {
-    let (address, prefix) = (server.lock().unwrap().address(), format!("crash/{nth}"));
-    let (steps, killed) = (Arc::new(AtomicUsize::new(0)), server.clone());
+    let address = server.lock().unwrap().address();
+    let prefix = format!("crash/{nth}");
+    let steps = Arc::new(AtomicUsize::new(0));
+    let killed = server.clone();
     let counted = steps.clone();
     let watch = move |_: &ObjectStep<'_>| {
         if counted.fetch_add(1, Ordering::SeqCst) == nth {
@@ -345,10 +350,13 @@ async fn a_server_killed_and_restarted_at_any_step_loses_and_duplicates_nothing(
 /// Runs one transaction through connections that are cut once `side` has sent `bytes`. Returns whether the cut
 /// happened.
 async fn with_a_cut_at(address: SocketAddr, side: Side, bytes: u64) -> bool {
-    let (txn, prefix) = (txn(), format!("cut/{side:?}/{bytes}"));
+    let txn = txn();
+    let prefix = format!("cut/{side:?}/{bytes}");
     let cutter = Cutter::start(address);
-    let (direct, cut) = (sink(address, &prefix), sink(cutter.address(), &prefix));
-    let (direct, cut) = (direct.build().unwrap().committer().await.unwrap(), cut.build().unwrap());
+    let direct = sink(address, &prefix);
+    let cut = sink(cutter.address(), &prefix);
+    let direct = direct.build().unwrap().committer().await.unwrap();
+    let cut = cut.build().unwrap();
     cutter.cut_after(side, bytes);
     let expected = match stage(&cut, &txn, &[1, 2, 3, 4]).await {
         Ok(handle) => {
@@ -389,7 +397,8 @@ fn assert_permanent(error: &SinkError, remedy: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missing_bucket_and_invalid_parts_are_permanent_and_foreign_keys_are_harmless() {
     let server = Moto::start();
-    let (address, sink) = (server.address(), sink(server.address(), "shop").build().unwrap());
+    let address = server.address();
+    let sink = sink(server.address(), "shop").build().unwrap();
     let committer = sink.committer().await.unwrap();
     assert_permanent(&committer.list_visible(&client()).await.unwrap_err(), "create the bucket");
     assert_permanent(&stage(&sink, &txn(), &[1]).await.unwrap_err(), "create the bucket");

@@ -161,7 +161,8 @@ pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(),
 /// The WAL holds the identity of `table`, but the stream labels it as that of the published table.
 fn check_identity(catalog: &Catalog, table: &Table, whole_rows: bool) -> Result<(), String> {
     let published = catalog.table(table.published_as).unwrap_or(table);
-    let (own_key, published_key) = (key(table), key(published));
+    let own_key = key(table);
+    let published_key = key(published);
     let is_compatible = match (table.has_full_identity, published.has_full_identity) {
         (true, is_full) => is_full || !published_key.is_empty(),
         (false, _) => own_key.is_empty() || own_key == published_key,

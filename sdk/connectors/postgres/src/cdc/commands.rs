@@ -53,7 +53,8 @@ async fn accept_change(settings: &Settings, committed: &CdcPosition) -> Result<O
 /// Reads up to the present as the job would, and confirms nothing to the slot.
 async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Cause> {
     let mut settings = settings.clone();
-    (settings.until_caught_up, settings.is_rehearsal) = (true, true);
+    settings.until_caught_up = true;
+    settings.is_rehearsal = true;
     if settings.feeds_mirror() {
         settings.accepted.extend_from_slice(&committed.accepted);
         let control = Control::open(&settings.publication).await?;
@@ -79,7 +80,8 @@ async fn take_over_slot(
     }
     let control = Control::open(&settings.publication).await?;
     Ok(Slot::released(&control.session, settings).await?.map(|_| {
-        let (name, position) = (&settings.slot, CdcPosition { slot: settings.slot.clone(), ..CdcPosition::default() });
+        let name = &settings.slot;
+        let position = CdcPosition { slot: settings.slot.clone(), ..CdcPosition::default() };
         let effect = format!("takes over replication slot {name} for a new snapshot; no other job can resume from it");
         Relocation::forward(position, effect)
     }))
@@ -87,7 +89,8 @@ async fn take_over_slot(
 
 /// Drops the slot if the committed position shows that it is this job's.
 pub(super) async fn release(settings: &Settings, committed: &CdcPosition) -> Result<(), Cause> {
-    let (control, name) = (Control::open(&settings.publication).await?, &settings.slot);
+    let control = Control::open(&settings.publication).await?;
+    let name = &settings.slot;
     let Some(found) = Slot::read(&control.session, name).await? else { return Ok(()) };
     // Another process may still move the slot, so it is checked again once that has ended.
     if is_own(settings, &control, &found, committed).await?

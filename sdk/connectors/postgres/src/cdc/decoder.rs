@@ -89,7 +89,8 @@ impl Decoder {
         match &parsed.as_ref().map_err(malformed)?.message {
             Message::Begin { final_lsn, timestamp, xid } => {
                 let unix_micros = timestamp.saturating_add(EPOCH_MICROS);
-                (self.commit, self.next_index) = (Commit { lsn: Lsn(*final_lsn), xid: Some(*xid), unix_micros }, 0);
+                self.commit = Commit { lsn: Lsn(*final_lsn), xid: Some(*xid), unix_micros };
+                self.next_index = 0;
                 Ok(Event::Begin(self.commit))
             }
             Message::Commit { end_lsn, .. } => Ok(Event::Commit(Lsn(*end_lsn))),
@@ -178,7 +179,8 @@ impl Decoder {
         }
         if let Some(new) = new {
             let (text, has_unchanged) = definition.line(new, old)?;
-            (change.after, change.has_unchanged) = (Some(text), has_unchanged);
+            change.after = Some(text);
+            change.has_unchanged = has_unchanged;
         }
         self.next_index += 1;
         Ok(Event::Row(change))

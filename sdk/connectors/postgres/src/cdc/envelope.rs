@@ -65,7 +65,8 @@ impl Change {
         let message = |key, envelope: Envelope<'_>| {
             serde_json::to_vec(&envelope).map(|value| Message { key, value: Some(value) }).map_err(Cause::new)
         };
-        let (old_key, new_key) = (key(envelope.before)?, key(envelope.after)?);
+        let old_key = key(envelope.before)?;
+        let new_key = key(envelope.after)?;
         if self.operation == Operation::Alter {
             return Ok(Vec::new());
         }

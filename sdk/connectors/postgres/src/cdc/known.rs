@@ -65,7 +65,8 @@ pub(super) fn shape(relation: &Relation) -> Digest {
 
 impl KnownTable {
     fn joined(table: &Table) -> Self {
-        let (membership, versions) = (digest(&table.membership), Self::versions_of(table));
+        let membership = digest(&table.membership);
+        let versions = Self::versions_of(table);
         Self { membership, file: table.file, versions, name: table.to_string(), ..Self::default() }
     }
 
@@ -115,7 +116,8 @@ impl KnownTable {
         });
         self.columns = columns.chain(self.unpublished().cloned()).collect();
         self.name = format!("{}.{}", relation.schema, relation.name);
-        (self.shape, self.numbers) = (Some(shape(relation)), None);
+        self.shape = Some(shape(relation));
+        self.numbers = None;
     }
 
     /// Describes how a relation with another shape differs.
@@ -199,13 +201,14 @@ impl Known {
         self.version = digest(&catalog.version);
         self.tables.retain(|oid, _| catalog.table(*oid).is_some());
         for table in &catalog.tables {
-            let (now, known) =
-                (KnownTable::of(table), self.tables.entry(table.oid).or_insert_with(|| KnownTable::joined(table)));
+            let now = KnownTable::of(table);
+            let known = self.tables.entry(table.oid).or_insert_with(|| KnownTable::joined(table));
             if known.replacement(&now).is_some() {
                 known.numbers = None;
                 known.columns.iter_mut().for_each(|column| column.number = None);
             }
-            (known.membership, known.versions) = (now.membership, now.versions);
+            known.membership = now.membership;
+            known.versions = now.versions;
             known.file = if suspects.contains(&table.oid) { UNEXPLAINED } else { now.file };
         }
     }
@@ -217,7 +220,8 @@ impl Known {
         let mut has_explained = false;
         for table in catalog.storage_of(oid).filter(|table| !needs_match || Some(table.version) == xid) {
             if let Some(known) = self.tables.get_mut(&table.oid).filter(|known| known.file == UNEXPLAINED) {
-                (known.file, has_explained) = (table.file, true);
+                known.file = table.file;
+                has_explained = true;
             }
         }
         has_explained

@@ -38,8 +38,8 @@ impl LagProbe<CdcPosition> for WalLag {
                 Session::connect(&self.settings.publication.database, APPLICATION).await.map_err(Failure::into_cause)?
             }
         };
-        let (name, progress) =
-            (&self.settings.slot, SourceProgress::default().lag_records(*self.snapshot_rows.borrow()));
+        let name = &self.settings.slot;
+        let progress = SourceProgress::default().lag_records(*self.snapshot_rows.borrow());
         let slot = Slot::read(&session, name).await?;
         *idle = Some(session);
         // A paused or parked job has no monitor, while its slot keeps growing.
@@ -82,7 +82,8 @@ mod tests {
 
     #[test]
     fn the_age_grows_while_the_commit_stands_still_and_memory_does_not() {
-        let (mut sightings, start) = (Sightings::default(), Instant::now());
+        let mut sightings = Sightings::default();
+        let start = Instant::now();
         let mut age = |committed, end, second| {
             sightings.oldest_after(Lsn(committed), Lsn(end), start + Duration::from_secs(second)).as_secs()
         };

@@ -53,7 +53,8 @@ impl Layout {
         let is_unaltered =
             |column: &Attribute| mark.is_some_and(|mark| !mark.precedes(column.version, &catalog.reading));
         let numbers = identify(relation, &slots(old, new, is_unaltered))?;
-        let (mut layout, mut converted) = (Self::unchanged(relation.columns.len()), new.relation());
+        let mut layout = Self::unchanged(relation.columns.len());
+        let mut converted = new.relation();
         layout.cells.clear();
         for (column, described) in new.published_columns().zip(&mut converted.columns) {
             let index = numbers.iter().position(|number| *number == Some(column.number));
@@ -140,7 +141,8 @@ mod tests {
 
     #[test]
     fn columns_are_identified_only_if_no_other_history_fits() {
-        let (id, renamed) = (Slot::Kept(1, Some("id")), Slot::Kept(3, None));
+        let id = Slot::Kept(1, Some("id"));
+        let renamed = Slot::Kept(3, None);
         assert_eq!(numbers("id b a", &[id, Slot::Kept(2, None), renamed]), Some(vec![Some(1), Some(2), Some(3)]));
         assert_eq!(numbers("id gone x", &[id, Slot::Dropped, renamed]), Some(vec![Some(1), None, Some(3)]));
         assert_eq!(numbers("id x", &[id, Slot::Dropped, renamed, Slot::Added(4)]), Some(vec![Some(1), Some(3)]));

@@ -91,7 +91,8 @@ impl Memory {
     /// Notes that a span has been read.
     pub(super) fn finish(&mut self, span: &Span, exported: Option<Box<Snapshot>>) {
         self.doubts.clear();
-        (self.is_history_behind, self.postponed) = (false, None);
+        self.is_history_behind = false;
+        self.postponed = None;
         let Some(migration) = &span.migration else { return };
         self.unsettled = span.is_announced.then(|| (migration.clone(), span.end()));
         self.history = Some(migration.current.clone());

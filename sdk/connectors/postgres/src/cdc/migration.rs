@@ -109,7 +109,8 @@ pub(crate) fn widens(from: &str, to: &str) -> bool {
             None => (kind, Vec::new()),
         }
     }
-    let ((from, old), (to, new)) = (parse(from), parse(to));
+    let (from, old) = parse(from);
+    let (to, new) = parse(to);
     match (from, old.as_slice(), to, new.as_slice()) {
         ("smallint" | "integer", _, "integer" | "bigint", _)
         | ("smallint" | "integer" | "bigint" | "numeric", _, "numeric", [])

@@ -132,7 +132,9 @@ impl Control {
         }
         let sql = format!("{members}{READING}");
         let reading = session.within(DOING, session.client().prepare(&sql)).await.map_err(Failure::into_cause)?;
-        let (publication, types, streamed_types) = (publication.clone(), HashMap::new(), HashMap::new());
+        let publication = publication.clone();
+        let types = HashMap::new();
+        let streamed_types = HashMap::new();
         Ok(Self { session, server, publication, is_for_mirror: false, members, reading, types, streamed_types })
     }
 
@@ -160,7 +162,8 @@ impl Control {
     }
 
     pub(super) async fn catalog(&self) -> Result<Catalog, Cause> {
-        let (flushed, sql) = (self.flushed().await?, format!("{}{}", self.members, include_str!("catalog.sql")));
+        let flushed = self.flushed().await?;
+        let sql = format!("{}{}", self.members, include_str!("catalog.sql"));
         let values: [(&(dyn ToSql + Sync), Type); 2] =
             [(&self.publication.name, Type::NAME), (&self.is_for_mirror, Type::BOOL)];
         let mut catalog: Catalog = query_json(&self.session, &sql, &values).await?.ok_or_else(|| {

@@ -168,7 +168,8 @@ impl Repair {
         let scopes = review.scopes(&findings, self.settings.allow_removed_tables);
         let suspects =
             findings.iter().filter(|finding| finding.kind == Kind::NewFile).map(|finding| finding.oid).collect();
-        let (is_exact, reading) = (frozen.is_some(), frozen.unwrap_or_else(|| catalog.reading.clone()));
+        let is_exact = frozen.is_some();
+        let reading = frozen.unwrap_or_else(|| catalog.reading.clone());
         let span = Span {
             baseline: self.baseline.clone(),
             catalog,
@@ -253,7 +254,8 @@ async fn any_holds(control: &Control, conditions: &[String]) -> Result<bool, Cau
 async fn settled(control: &Control, first: &Reading) -> Result<Option<Reading>, Cause> {
     let deadline = Instant::now() + control.server.async_commit_delay();
     loop {
-        let (is_late, reading) = (Instant::now() >= deadline, control.reading().await?);
+        let is_late = Instant::now() >= deadline;
+        let reading = control.reading().await?;
         if reading.fingerprint != first.fingerprint {
             return Ok(None);
         } else if is_late || reading.flushed >= first.inserted {

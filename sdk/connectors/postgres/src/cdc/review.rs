@@ -78,7 +78,8 @@ pub(super) struct Review<'a> {
 
 impl Review<'_> {
     pub(super) fn findings(&self, publication: &str) -> Vec<Finding> {
-        let (known, version) = (&self.baseline.known, digest(&self.catalog.version));
+        let known = &self.baseline.known;
+        let version = digest(&self.catalog.version);
         let mut findings = Vec::new();
         if known.version != version {
             findings.push(Finding::gap(0, format!("publication {publication:?} was altered or replaced"), version));

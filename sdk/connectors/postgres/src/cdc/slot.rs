@@ -77,7 +77,8 @@ impl Slot {
 
     /// Waits until no process streams from the slot.
     pub(super) async fn released(session: &Session, settings: &Settings) -> Result<Option<Self>, Cause> {
-        let (name, started) = (&settings.slot, Instant::now());
+        let name = &settings.slot;
+        let started = Instant::now();
         loop {
             match Self::read(session, name).await? {
                 Some(Self { is_suitable: false, .. }) => {
@@ -139,7 +140,8 @@ pub(super) async fn create(
     options: &str,
     max_wait: Option<Duration>,
 ) -> Result<Lsn, Cause> {
-    let (pid, limit) = (connection.pid, control.publication.database.timeout / 2);
+    let pid = connection.pid;
+    let limit = control.publication.database.timeout / 2;
     let command = format!("CREATE_REPLICATION_SLOT {} {options}", identifier(name));
     let mut created = pin!(connection.query_without_limit(&command));
     let mut blocked = (None, Instant::now());
@@ -180,7 +182,8 @@ pub(super) async fn create(
 
 /// Creates the job's slot, unless a snapshot that did not finish has left it.
 pub(super) async fn ensure(settings: &Settings, control: &Control, connection: &mut Connection) -> Result<(), Cause> {
-    let (name, mut existing) = (&settings.slot, Slot::released(&control.session, settings).await?);
+    let name = &settings.slot;
+    let mut existing = Slot::released(&control.session, settings).await?;
     if existing.take_if(|_| settings.follows_gap).is_some() {
         remove(&control.session, name).await?;
     }
@@ -220,7 +223,8 @@ pub(super) async fn advance(session: &Session, settings: &Settings, lsn: Lsn) {
 
 /// Fails if the slot exists: a snapshot would discard the changes that it holds for its owner.
 pub(super) async fn check_unused(settings: &Settings) -> Result<(), Cause> {
-    let (control, name) = (Control::open(&settings.publication).await?, &settings.slot);
+    let control = Control::open(&settings.publication).await?;
+    let name = &settings.slot;
     if Slot::read(&control.session, name).await?.is_none() {
         return Ok(());
     }

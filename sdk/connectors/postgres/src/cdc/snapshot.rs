@@ -46,8 +46,8 @@ impl Frozen {
         control: &Control,
         max_wait: Option<Duration>,
     ) -> Result<Option<Self>, Cause> {
-        let (mut connection, name) =
-            (slot::connect(settings, control).await?, format!("ratified_snapshot_{}", uuid::Uuid::new_v4().simple()));
+        let mut connection = slot::connect(settings, control).await?;
+        let name = format!("ratified_snapshot_{}", uuid::Uuid::new_v4().simple());
         connection.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
         let options = "TEMPORARY LOGICAL pgoutput USE_SNAPSHOT";
         let flushed = slot::create(&mut connection, control, &name, options, max_wait).await?;
@@ -129,7 +129,8 @@ impl Snapshot {
         slot::ensure(&settings, &control, &mut connection).await?;
         for _ in 0..ATTEMPTS {
             let Some(mut frozen) = Frozen::begin(&settings, &control, None).await? else { continue };
-            let (catalog, lsn) = (frozen.catalog.clone(), frozen.reading.flushed);
+            let catalog = frozen.catalog.clone();
+            let lsn = frozen.reading.flushed;
             checks::check_tables(&catalog, &settings).map_err(Cause::new)?;
             let scopes: BTreeMap<_, _> = catalog.published().map(|table| (table.oid, scope.clone())).collect();
             if !frozen.lock(&settings, &control, &scopes).await? {
@@ -187,7 +188,8 @@ impl Snapshot {
                 filters.insert(row.get(0)?, row.get(1)?);
             }
         }
-        let (mut tables, mut oids) = (VecDeque::new(), vec!["0".to_owned()]);
+        let mut tables = VecDeque::new();
+        let mut oids = vec!["0".to_owned()];
         for table in copied(&catalog, scopes) {
             let partitions = scopes.get(&table.oid).and_then(|scope| scope.condition(table, ""));
             let conditions: Vec<_> = filters.remove(&table.oid).into_iter().chain(partitions).collect();
@@ -246,7 +248,9 @@ impl Snapshot {
     }
 
     fn log(&mut self) {
-        let (rows, estimated_rows, tables_left) = (self.rows, self.estimated_rows, self.tables.len());
+        let rows = self.rows;
+        let estimated_rows = self.estimated_rows;
+        let tables_left = self.tables.len();
         match self.tables.front() {
             Some((table, _)) => {
                 tracing::info!(table = ?table.to_string(), rows, estimated_rows, tables_left, "copying the snapshot")
@@ -287,7 +291,9 @@ impl Snapshot {
 
     /// Returns the text of some rows, the end of each, and whether the table is complete.
     async fn receive(&mut self, max_records: usize) -> Result<(String, Vec<usize>, bool), Cause> {
-        let (mut text, mut ends, mut is_done) = (Vec::new(), Vec::with_capacity(max_records.min(4096)), false);
+        let mut text = Vec::new();
+        let mut ends = Vec::with_capacity(max_records.min(4096));
+        let mut is_done = false;
         while !is_done && ends.len() < max_records && text.len() < BATCH_BYTES {
             match self.connection.reader.next_data()? {
                 Received::Data(line) => {
@@ -303,7 +309,8 @@ impl Snapshot {
     }
 
     fn changes(&mut self, table: &Arc<TableSchema>, text: String, ends: Vec<usize>) -> Vec<Change> {
-        let (text, mut start) = (Arc::new(text), 0);
+        let text = Arc::new(text);
+        let mut start = 0;
         self.rows += ends.len() as u64;
         let change = |end| {
             let row = Text::part(&text, std::mem::replace(&mut start, end)..end);

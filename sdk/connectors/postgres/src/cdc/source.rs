@@ -299,7 +299,9 @@ impl CdcSource {
                 Some((notes, migration)) if snapshot.is_empty() => notes.start_without_rows(&migration).await?,
                 sent => self.memory.unsettled = sent.map(|(_, migration)| (migration, initial.1.lsn)),
             }
-            (self.position, self.memory.history, self.phase) = (initial.1, Some(initial.2), Phase::Disconnected);
+            self.position = initial.1;
+            self.memory.history = Some(initial.2);
+            self.phase = Phase::Disconnected;
         } else {
             self.phase = Phase::Snapshot(initial);
         }
@@ -347,7 +349,8 @@ impl CdcSource {
     async fn advance_slot(&mut self) {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Stream(stream) if stream.is_due_to_close() => {
-                let (has_ended, control) = (stream.has_ended(), Box::new(stream.close()));
+                let has_ended = stream.has_ended();
+                let control = Box::new(stream.close());
                 slot::advance(&control.session, &self.settings, self.acknowledged).await;
                 if has_ended { Phase::Ended(control) } else { Phase::Disconnected }
             }
@@ -372,7 +375,8 @@ impl Source for CdcSource {
     type Position = CdcPosition;
 
     async fn seek(&mut self, position: Option<&CdcPosition>) -> Result<(), Cause> {
-        (self.phase, self.acknowledged) = (Phase::Closed, Lsn::default());
+        self.phase = Phase::Closed;
+        self.acknowledged = Lsn::default();
         self.position = position.cloned().unwrap_or_default();
         self.settings.follows_gap = self.position.follows_gap;
         self.rejects_quoted_json = self.job.sink_takes_json_text().await?;

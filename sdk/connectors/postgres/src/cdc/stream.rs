@@ -123,7 +123,8 @@ impl Stream {
         signals: Arc<Signals>,
         memory: &Memory,
     ) -> Result<Self, Cause> {
-        let (name, mut settings) = (&settings.slot, settings.clone());
+        let name = &settings.slot;
+        let mut settings = settings.clone();
         check_slot_name(&position, name)?;
         settings.accepted.extend_from_slice(&position.accepted);
         let control = Control::open(&settings.publication).await?;
@@ -145,7 +146,8 @@ impl Stream {
         let tracker = Tracker::open(control, &settings, &position, memory).await?;
         // Replication commands have no escape string syntax.
         let publication = identifier(&settings.publication.name).replace('\'', "''");
-        let (slot, start) = (identifier(name), position.last_commit.0);
+        let slot = identifier(name);
+        let start = position.last_commit.0;
         let options = format!("proto_version '1', publication_names '{publication}'");
         connection.query(&format!("START_REPLICATION SLOT {slot} LOGICAL {start} ({options})")).await?;
         let (reader, feedback) = Feedback::start(connection, signals.clone());
@@ -272,7 +274,8 @@ impl Stream {
     }
 
     async fn fill(&mut self, max_records: usize, memory: &mut Memory) -> Result<(), Cause> {
-        let (deadline, had_overlap) = (Instant::now() + MAX_READ_TIME, self.overlap.is_some());
+        let deadline = Instant::now() + MAX_READ_TIME;
+        let had_overlap = self.overlap.is_some();
         let is_postponed = memory.postponed.is_some_and(|(xid, _)| !self.tracker.has_passed(xid));
         let is_due = |request: &Request| !(is_postponed && request.is_verification());
         let is_requested = !memory.doubts.is_empty() || memory.requests().iter().any(is_due);
@@ -371,7 +374,8 @@ impl Stream {
     }
 
     fn apply(&mut self, event: Event) -> Result<Option<Need>, Cause> {
-        let (horizon, span) = (self.tracker.horizon(), self.span.as_ref());
+        let horizon = self.tracker.horizon();
+        let span = self.span.as_ref();
         match event {
             Event::Other | Event::Partition { .. } => {}
             Event::Type(oid, name) => drop(self.tracker.control.streamed_types.insert(oid, name)),
@@ -405,7 +409,8 @@ impl Stream {
             }
             Event::Commit(end) => {
                 let commit = self.decoder.commit;
-                (self.is_in_transaction, self.last_commit) = (false, (commit.lsn, Some(commit.unix_micros)));
+                self.is_in_transaction = false;
+                self.last_commit = (commit.lsn, Some(commit.unix_micros));
                 match span.map(Span::is_for_mirror) {
                     None => self.mark_boundary(end)?,
                     Some(false) => self.mark_transaction(end),
@@ -418,7 +423,8 @@ impl Stream {
 
     /// A boundary that keeps the position's state of the publication.
     fn mark_transaction(&mut self, lsn: Lsn) {
-        (self.position.lsn, self.position.last_commit) = (lsn, self.last_commit);
+        self.position.lsn = lsn;
+        self.position.last_commit = self.last_commit;
         self.batch.mark_boundary();
     }
 

@@ -72,9 +72,10 @@ impl Tracker {
         position: &CdcPosition,
         memory: &Memory,
     ) -> Result<Self, Cause> {
-        let (catalog, history) = (Arc::new(control.catalog().await?), memory.history.as_deref());
-        let (known, is_mirror) =
-            (Known::decode(&position.tables)?.without_control_tables(&catalog), settings.feeds_mirror());
+        let catalog = Arc::new(control.catalog().await?);
+        let history = memory.history.as_deref();
+        let known = Known::decode(&position.tables)?.without_control_tables(&catalog);
+        let is_mirror = settings.feeds_mirror();
         let behind = memory.history.clone().filter(|_| memory.is_history_behind);
         let restored = behind.or_else(|| is_mirror.then(|| Arc::new(known.definitions(history, &catalog))));
         let latest = Checked { reading: catalog.reading.clone(), catalog, at: Instant::now() };
@@ -156,7 +157,8 @@ impl Tracker {
 
     /// Takes a new reading. `is_at_horizon` tells whether the stream has passed everything before the last one.
     pub(super) async fn advance(&mut self, is_at_horizon: bool) -> Result<(), Cause> {
-        let (is_reached, read) = (is_at_horizon && self.is_pending_reached(), self.read().await?);
+        let is_reached = is_at_horizon && self.is_pending_reached();
+        let read = self.read().await?;
         self.review(read).await?;
         self.is_settled = is_reached && self.pending.reading.flushed == self.horizon();
         if is_reached && !self.needs_span {
@@ -164,7 +166,8 @@ impl Tracker {
             if self.needs_comparison() && self.first_writers.values().all(|xid| self.pending.reading.sees(*xid)) {
                 self.compare_definitions(&self.pending.catalog.clone())?;
             }
-            (self.pending, self.has_caught_up) = (self.latest.clone(), true);
+            self.pending = self.latest.clone();
+            self.has_caught_up = true;
         }
         Ok(())
     }
@@ -234,7 +237,8 @@ impl Tracker {
 
     /// Adopts the state at the end of a span, before any of its records is delivered.
     pub(super) fn enter(&mut self, span: &Span) {
-        let (catalog, is_mirror) = (&span.catalog, self.baseline.history.is_some());
+        let catalog = &span.catalog;
+        let is_mirror = self.baseline.history.is_some();
         self.baseline.known.follow(catalog, &span.suspects);
         for table in catalog.tables.iter().filter(|_| is_mirror) {
             let file = if span.suspects.contains(&table.oid) && !span.is_copied(table.published_as) {
@@ -247,7 +251,10 @@ impl Tracker {
         self.baseline.mark = Some(Mark::of(catalog, &span.reading));
         self.baseline.history = is_mirror.then(|| catalog.clone());
         self.latest = Checked { reading: span.reading.clone(), catalog: catalog.clone(), at: Instant::now() };
-        (self.pending, self.needs_span, self.is_dirty, self.is_settled) = (self.latest.clone(), false, true, false);
+        self.pending = self.latest.clone();
+        self.needs_span = false;
+        self.is_dirty = true;
+        self.is_settled = false;
         self.control.forget_types();
     }
 
@@ -330,7 +337,8 @@ impl Tracker {
         if !self.is_changed(relation) {
             return Ok(());
         }
-        let (known, name) = (&self.baseline.known, format!("{}.{}", relation.schema, relation.name));
+        let known = &self.baseline.known;
+        let name = format!("{}.{}", relation.schema, relation.name);
         if let Some(reused) = known.reused_name(relation.oid, &name, catalog) {
             let change = format!("table {reused} was renamed, and another table has its name");
             tokens::require_allowed(&self.settings, &change, catalog)?;

@@ -216,7 +216,8 @@ impl Database {
 
     /// The configuration for a new connection, and the reason if a password file has no password for it.
     pub(crate) async fn current_config(&self) -> Result<(Config, Option<String>), Failure> {
-        let (doing, mut config) = ("get the password of the database", self.config.clone());
+        let doing = "get the password of the database";
+        let mut config = self.config.clone();
         set_network_defaults(&mut config, self.timeout);
         let Some(password) = &self.password else { return Ok((config, None)) };
         match tokio::time::timeout(self.timeout, password.fetch(&self.config)).await {

@@ -303,7 +303,8 @@ pub(crate) fn is_working<'a>(
              WHERE pid = $1 AND state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'";
         let Ok(session) = Session::connect(database, "ratified-progress").await else { return false };
         let Ok(Some(row)) = session.query_opt("check a slow statement", sql, &[&pid]).await else { return false };
-        let (seconds, waits_for) = (row.try_get::<_, i64>(0).ok(), row.try_get::<_, &str>(1).ok());
+        let seconds = row.try_get::<_, i64>(0).ok();
+        let waits_for = row.try_get::<_, &str>(1).ok();
         tracing::info!(doing, seconds, waits_for, "the database is still working");
         true
     })

@@ -127,19 +127,21 @@ fn integer(cell: &[u8]) -> Option<i64> {
 
 /// The number of digits in base 10,000, the weight of the first, the sign, the scale, and those digits.
 fn numeric(number: PlainDecimal, out: &mut Vec<u8>) -> Option<()> {
-    let (magnitude, unit) = (number.units.unsigned_abs(), 10_u64.pow(number.scale));
+    let magnitude = number.units.unsigned_abs();
+    let unit = 10_u64.pow(number.scale);
     let places = number.scale.div_ceil(4) as usize;
-    let (mut whole, mut fraction) = (
-        magnitude / unit,
-        (magnitude % unit).checked_mul(10_u64.pow(number.scale.next_multiple_of(4) - number.scale))?,
-    );
-    let (mut digits, mut count) = ([0_u16; 10], 0);
+    let mut whole = magnitude / unit;
+    let mut fraction = (magnitude % unit).checked_mul(10_u64.pow(number.scale.next_multiple_of(4) - number.scale))?;
+    let mut digits = [0_u16; 10];
+    let mut count = 0;
     while count < places || whole > 0 {
         let rest = if count < places { &mut fraction } else { &mut whole };
-        (*digits.get_mut(count)?, *rest) = ((*rest % 10_000) as u16, *rest / 10_000);
+        *digits.get_mut(count)? = (*rest % 10_000) as u16;
+        *rest = *rest / 10_000;
         count += 1;
     }
-    let (weight, sign) = (((count - places) as u16).wrapping_sub(1), if number.units < 0 { 0x4000 } else { 0 });
+    let weight = ((count - places) as u16).wrapping_sub(1);
+    let sign = if number.units < 0 { 0x4000 } else { 0 };
     out.extend_from_slice(&(8 + 2 * count as u32).to_be_bytes());
     for word in [count as u16, weight, sign, number.scale as u16].iter().chain(digits.get(..count)?.iter().rev()) {
         out.extend_from_slice(&word.to_be_bytes());
@@ -150,18 +152,21 @@ fn numeric(number: PlainDecimal, out: &mut Vec<u8>) -> Option<()> {
 /// Passes each cell of these rows to `visit`, with the index of its column. `None` if a row has another width.
 #[inline]
 fn for_each_cell(rows: &[u8], width: usize, mut visit: impl FnMut(usize, &[u8]) -> Option<()>) -> Option<()> {
-    let (mut start, mut column) = (0, 0);
+    let mut start = 0;
+    let mut column = 0;
     for end in memchr::memchr2_iter(b'\t', b'\n', rows) {
         let is_last = column + 1 == width;
         visit(column, rows.get(start..end).filter(|_| is_last == (rows.get(end) == Some(&b'\n')))?)?;
-        (start, column) = (end + 1, if is_last { 0 } else { column + 1 });
+        start = end + 1;
+        column = if is_last { 0 } else { column + 1 };
     }
     Some(())
 }
 
 /// The tuples of a binary COPY, without its header and trailer.
 pub(super) fn tuples(rows: &[u8], wires: &[Wire]) -> Option<Bytes> {
-    let (mut out, width) = (Vec::with_capacity(rows.len() * 5 / 4), i16::try_from(wires.len()).ok()?.to_be_bytes());
+    let mut out = Vec::with_capacity(rows.len() * 5 / 4);
+    let width = i16::try_from(wires.len()).ok()?.to_be_bytes();
     for_each_cell(rows, wires.len(), |column, cell| {
         if column == 0 {
             out.extend_from_slice(&width);
@@ -202,7 +207,9 @@ impl Array {
 
 impl ToSql for Array {
     fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, BoxError> {
-        let (dimensions, may_have_nulls, lower_bound) = (1, 1, 1);
+        let dimensions = 1;
+        let may_have_nulls = 1;
+        let lower_bound = 1;
         for word in [dimensions, may_have_nulls, self.wire.sql_type().oid(), self.length, lower_bound] {
             out.extend_from_slice(&word.to_be_bytes());
         }

@@ -55,7 +55,8 @@ impl Fault {
     pub(super) fn of<'a>(failure: Failure, targets: impl IntoIterator<Item = &'a Target>) -> Self {
         let Some(error) = failure.db_error().filter(|_| failure.certainty().is_none()) else { return failure.into() };
         let mut targets: Vec<_> = targets.into_iter().collect();
-        let (scope, row) = (scope_of(error, &targets), copy_line(error).and_then(|(line, _)| line.checked_sub(1)));
+        let scope = scope_of(error, &targets);
+        let row = copy_line(error).and_then(|(line, _)| line.checked_sub(1));
         if targets.iter().any(|target| target.behaviour.has_triggers) {
             targets.retain(|target| target.behaviour.has_triggers);
         }

@@ -39,7 +39,8 @@ pub(super) struct ClaimRows {
 
 impl ClaimRows {
     pub(super) fn new(committer: &PostgresCommitter, client: &ClientName) -> Self {
-        let (table, sink) = (committer.settings.own("staged"), Kind::Claims.of(&committer.settings, client));
+        let table = committer.settings.own("staged");
+        let sink = Kind::Claims.of(&committer.settings, client);
         Self { committer: committer.clone(), client: client.clone(), table, sink, oldest: Mutex::default() }
     }
 
@@ -58,7 +59,9 @@ impl ClaimRows {
     async fn list_from(&self, txn: &str) -> Result<Vec<String>, SinkError> {
         let keys = format!("SELECT client FROM {} WHERE sink = $1 AND client", self.table);
         let sql = format!("{keys} < '{COMMIT}' UNION ALL {keys} >= $2 AND client < '{DONE}' UNION ALL {keys} >= $3");
-        let (doing, commits, dones) = ("list the claims", format!("{COMMIT}{txn}"), format!("{DONE}{txn}"));
+        let doing = "list the claims";
+        let commits = format!("{COMMIT}{txn}");
+        let dones = format!("{DONE}{txn}");
         let rows =
             self.query(doing, &sql, &[(&self.sink, Type::TEXT), (&commits, Type::TEXT), (&dones, Type::TEXT)]).await?;
         rows.iter().map(|row| row.try_get(0).map_err(|error| Failure::new(doing, error).into())).collect()
@@ -124,7 +127,8 @@ impl ClaimStore for ClaimRows {
     }
 
     async fn forget_commits(&self) -> Result<(), SinkError> {
-        let (mut lease, settings) = (self.committer.lease().await?, &self.committer.settings);
+        let mut lease = self.committer.lease().await?;
+        let settings = &self.committer.settings;
         lease.seen().forget(&self.client);
         identity::forget(lease.session(), settings, &self.client).await?;
         markers::forget(lease.session(), settings, &self.client).await?;

@@ -75,7 +75,8 @@ impl Column {
 
     fn from_row(row: &Row) -> Result<Self, Error> {
         let is = |name: &str| row.try_get::<_, bool>(name);
-        let (scalar, category) = (row.try_get("scalar")?, row.try_get("category")?);
+        let scalar = row.try_get("scalar")?;
+        let category = row.try_get("category")?;
         let delimiter = row.try_get::<_, Option<i8>>("delimiter")?.map(i8::cast_unsigned);
         let is_plain =
             category == "E" || matches!(scalar, "int2" | "int4" | "int8" | "uuid" | "text" | "varchar" | "bpchar");

@@ -85,7 +85,8 @@ impl PostgresCommitter {
     }
 
     fn check_name(&self, txn: &TxnContext, handle: &PostgresHandle) -> Result<(), SinkError> {
-        let (theirs, ours) = (&handle.sink, self.settings.sink.as_str());
+        let theirs = &handle.sink;
+        let ours = self.settings.sink.as_str();
         if theirs == ours {
             return Ok(());
         }

@@ -449,7 +449,8 @@ impl<R> PostgresSinkBuilder<R> {
     /// [`Staging::Ledger`] if the server or a pooler does not support prepared transactions.
     #[must_use]
     pub fn staging(mut self, staging: Staging) -> Self {
-        (self.settings.staging, self.settings.has_chosen_staging) = (staging, true);
+        self.settings.staging = staging;
+        self.settings.has_chosen_staging = true;
         self
     }
 
@@ -616,7 +617,8 @@ mod tests {
                 .capabilities()
                 .places
         };
-        let (url, same) = ("postgresql://u@h:5432/d", "host=h port=5432 user=other dbname=d");
+        let url = "postgresql://u@h:5432/d";
+        let same = "host=h port=5432 user=other dbname=d";
         assert_eq!(place(url, "main"), place(same, "main"));
         assert_ne!(place(url, "main"), place(url, "sums"));
         assert_ne!(place(url, "main"), place("postgresql://u@h:5432/e", "main"));

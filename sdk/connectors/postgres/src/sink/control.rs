@@ -199,13 +199,15 @@ const OWN_TABLE: &str = "SELECT c.relkind = 'r' AND EXISTS (SELECT FROM pg_index
 /// Checks that the control tables have the expected definitions, and that the role has the permissions it needs on
 /// them. Otherwise a commit or an abort would fail only after the decision.
 async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> {
-    let (doing, schema) = ("check the control tables", identifier(&settings.schema));
+    let doing = "check the control tables";
+    let schema = identifier(&settings.schema);
     let query = "SELECT has_schema_privilege($1, 'USAGE'), quote_ident(current_user)";
     let row = session.query_one(doing, query, &[&settings.schema]).await.map_err(Failure::into_determinate)?;
     let read = |error| SinkError::from(Failure::new(doing, error));
     let role: String = row.try_get(1).map_err(read)?;
     // One remedy has all grants.
-    let (mut problem, mut grants) = (None, Vec::new());
+    let mut problem = None;
+    let mut grants = Vec::new();
     if !row.try_get::<_, bool>(0).map_err(read)? {
         problem = Some(format!("the role may not use schema {schema}"));
         grants.push(format!("GRANT USAGE ON SCHEMA {schema} TO {role}"));
@@ -215,7 +217,9 @@ async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> 
         let names: Vec<_> = columns.split(", ").filter_map(|column| column.split(' ').next()).collect();
         let row = session.query_one(doing, OWN_TABLE, &[&settings.schema, table, privileges, &names]).await;
         let row = row.map_err(Failure::into_determinate)?;
-        let (is_table, is_logged, is_secured) = (row.try_get(0), row.try_get(1), row.try_get(2));
+        let is_table = row.try_get(0);
+        let is_logged = row.try_get(1);
+        let is_secured = row.try_get(2);
         let (has, lacks): (Option<String>, Option<String>) =
             (row.try_get(3).map_err(read)?, row.try_get(4).map_err(read)?);
         let has = has.unwrap_or_default();

@@ -69,7 +69,8 @@ impl Line {
         last: Option<TxnId>,
     ) -> Result<(), SinkError> {
         let Some(last) = last.filter(|_| !settings.is_direct) else { return Ok(()) };
-        let (last, deadline) = (TxnContext::new(txn.client.clone(), last, txn.epoch), Instant::now() + COMMIT_WAIT);
+        let last = TxnContext::new(txn.client.clone(), last, txn.epoch);
+        let deadline = Instant::now() + COMMIT_WAIT;
         while Instant::now() < deadline {
             let is_pending = match settings.staging {
                 Staging::Prepared => commit::is_prepared(&self.connected, settings, &last).await,
@@ -120,7 +121,8 @@ impl Line {
     ) -> BoxFuture<'a, Result<Vec<u64>, (usize, Failure)>> {
         Box::pin(async move {
             self.run_queued().await.map_err(|failure| (0, failure))?;
-            let (session, mut prepared) = (&self.connected.session, Vec::new());
+            let session = &self.connected.session;
+            let mut prepared = Vec::new();
             for (index, (sql, rows)) in statements.iter().enumerate() {
                 let statement = prepare(session, &mut self.statements, sql).await;
                 prepared.push((statement.map_err(|failure| (index, failure))?, rows));

@@ -92,7 +92,8 @@ pub(super) async fn settle(
     txn: &TxnContext,
     written_in: &str,
 ) -> Result<Outcome, SinkError> {
-    let (session, TxnContext { client, txn_id, .. }) = (&connected.session, txn);
+    let session = &connected.session;
+    let TxnContext { client, txn_id, .. } = txn;
     if origin(connected, settings).await? != written_in {
         // A copy of the marker still proves the commit, but its absence here proves nothing.
         if markers::is_there(session, settings, txn).await? {

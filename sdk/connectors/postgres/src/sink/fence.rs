@@ -76,8 +76,10 @@ pub(super) async fn fence(
          since = CASE WHEN excluded.epoch > o.epoch THEN now() ELSE o.since END RETURNING epoch::text",
         settings.own("owner")
     );
-    let (doing, sink, name, own) =
-        ("raise the owner's epoch", settings.sink.as_str(), client.as_str(), epoch.to_string());
+    let doing = "raise the owner's epoch";
+    let sink = settings.sink.as_str();
+    let name = client.as_str();
+    let own = epoch.to_string();
     let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&name, Type::TEXT), (&own, Type::TEXT)];
     for row in control::write(session, settings, doing, &raise, values).await? {
         reject_older(client, epoch, row.try_get(0).map_err(|error| Failure::new(doing, error))?)?;
@@ -132,7 +134,8 @@ async fn end_older(
     client: &ClientName,
     epoch: Epoch,
 ) -> Result<usize, Failure> {
-    let (doing, prefix) = ("end the sessions of older owners", session_prefix(&settings.sink, client));
+    let doing = "end the sessions of older owners";
+    let prefix = session_prefix(&settings.sink, client);
     let query = "SELECT pid, application_name FROM pg_stat_activity \
          WHERE datname = current_database() AND starts_with(application_name, $1)";
     // Terminate the process only if it still runs that session. CASE is needed because the planner may reorder

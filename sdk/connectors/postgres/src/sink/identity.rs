@@ -66,7 +66,9 @@ impl FilledTables {
             origin(connected, settings),
             last_record(settings)
         );
-        let (sink, id, names) = (Kind::Tables.of(settings, &txn.client), txn.txn_id.as_uuid(), Vec::from_iter(&self.0));
+        let sink = Kind::Tables.of(settings, &txn.client);
+        let id = txn.txn_id.as_uuid();
+        let names = Vec::from_iter(&self.0);
         let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&id, Type::UUID), (&names, Type::TEXT_ARRAY)];
         connected.session.query_typed("record the target tables", &sql, values).await.map(drop)
     }
@@ -74,7 +76,8 @@ impl FilledTables {
 
 /// After a dump and restore, records the tables' new OIDs, so that they are guarded before the next commit.
 pub(super) async fn renew(connected: &Connected, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
-    let (table, origin) = (settings.own("staged"), origin(connected, settings));
+    let table = settings.own("staged");
+    let origin = origin(connected, settings);
     // The role may lack UPDATE.
     let sql = format!(
         "WITH outdated AS (DELETE FROM {table} WHERE sink = $1 AND client = '' \
@@ -121,7 +124,8 @@ impl IntactTables {
         if self.0.is_empty() {
             return Ok(());
         }
-        let (table, recorded) = (settings.own("staged"), Self::RECORDED);
+        let table = settings.own("staged");
+        let recorded = Self::RECORDED;
         // The role may lack UPDATE.
         let sql = format!(
             "WITH outdated AS (DELETE FROM {table} WHERE starts_with(sink, $1) \
@@ -187,8 +191,9 @@ impl Displaced {
             last_record(settings),
             origin(connected, settings)
         );
-        let (doing, sink, id) =
-            ("check the target tables", Kind::Tables.of(settings, &txn.client), txn.txn_id.as_uuid());
+        let doing = "check the target tables";
+        let sink = Kind::Tables.of(settings, &txn.client);
+        let id = txn.txn_id.as_uuid();
         let unqualified = settings.tables.iter().filter(|table| table.schema.is_none());
         let unqualified: Vec<&str> = unqualified.map(|table| table.name.as_str()).collect();
         let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&id, Type::UUID), (&unqualified, Type::TEXT_ARRAY)];
@@ -243,9 +248,11 @@ pub(super) async fn check(
 
 /// Removes the records that this published transaction has outdated.
 pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
-    let (table, last) = (settings.own("staged"), last_record(settings));
+    let table = settings.own("staged");
+    let last = last_record(settings);
     let sql = format!("DELETE FROM {table} WHERE sink = $1 AND txn_id < (SELECT txn_id {last})");
-    let (sink, id) = (Kind::Tables.of(settings, &txn.client), txn.txn_id.as_uuid());
+    let sink = Kind::Tables.of(settings, &txn.client);
+    let id = txn.txn_id.as_uuid();
     session.query_typed("remove old table records", &sql, &[(&sink, Type::TEXT), (&id, Type::UUID)]).await.map(drop)
 }
 

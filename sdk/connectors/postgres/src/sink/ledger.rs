@@ -94,7 +94,9 @@ pub(super) async fn note_staged(
     let insert =
         format!("INSERT INTO {} (sink, client, txn_id, id, parts) VALUES ($1, $2, $3, $4, $5)", settings.own("staged"));
     let parts = serde_json::to_string(parts).map_err(|error| SinkError::Rejected(Cause::new(error)))?;
-    let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
+    let sink = settings.sink.as_str();
+    let client = txn.client.as_str();
+    let txn_id = txn.txn_id.as_uuid();
     session.execute("record the staged transaction", &insert, &[&sink, &client, &txn_id, &id, &parts]).await?;
     Ok(())
 }
@@ -102,7 +104,9 @@ pub(super) async fn note_staged(
 /// Whether something is staged under this id.
 pub(super) async fn is_staged(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT 1 FROM {} WHERE sink = $1 AND client = $2 AND txn_id = $3", settings.own("staged"));
-    let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
+    let sink = settings.sink.as_str();
+    let client = txn.client.as_str();
+    let txn_id = txn.txn_id.as_uuid();
     Ok(or_empty(session.query_opt("find the staged transaction", &query, &[&sink, &client, &txn_id]).await)?.is_some())
 }
 
@@ -131,7 +135,8 @@ pub(super) async fn commit(session: &Session, settings: &Settings, txn: &TxnCont
 }
 
 fn lost(settings: &Settings, txn: &TxnContext) -> SinkError {
-    let (staged, marker) = (settings.own("staged"), settings.own("marker"));
+    let staged = settings.own("staged");
+    let marker = settings.own("marker");
     SinkError::lost(format!(
         "{} of {} is lost: it is not staged in {staged}, and has no commit marker in {marker}. A manual deletion, a \
          failover or a restore removed it after the commit decision",
@@ -157,7 +162,8 @@ pub(super) async fn abort(session: &Session, settings: &Settings, txn: &TxnConte
 /// The ids of this sink and client that are staged.
 pub(super) async fn list(session: &Session, settings: &Settings, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
     let query = format!("SELECT txn_id FROM {} WHERE sink = $1 AND client = $2", settings.own("staged"));
-    let (doing, sink) = ("list staged transactions", settings.sink.as_str());
+    let doing = "list staged transactions";
+    let sink = settings.sink.as_str();
     let rows = or_empty(session.query(doing, &query, &[&sink, &client.as_str()]).await)?;
     rows.iter().map(|row| markers::id_of(row, doing, &settings.own("staged"))).collect()
 }
@@ -168,9 +174,12 @@ async fn take_note(
     settings: &Settings,
     txn: &TxnContext,
 ) -> Result<Option<(i64, Vec<Part>)>, SinkError> {
-    let (table, doing) = (settings.own("staged"), "claim the staged transaction");
+    let table = settings.own("staged");
+    let doing = "claim the staged transaction";
     let delete = format!("DELETE FROM {table} WHERE sink = $1 AND client = $2 AND txn_id = $3 RETURNING id, parts");
-    let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
+    let sink = settings.sink.as_str();
+    let client = txn.client.as_str();
+    let txn_id = txn.txn_id.as_uuid();
     let Some(row) = session.query_opt(doing, &delete, &[&sink, &client, &txn_id]).await? else { return Ok(None) };
     let read = |error| SinkError::from(Failure::new(doing, error));
     let parts: String = row.try_get(1).map_err(read)?;
@@ -193,7 +202,8 @@ pub(super) async fn remove_rows(session: &Session, settings: &Settings, id: i64,
 
 /// Returns how many rows there were.
 async fn move_rows(session: &Session, settings: &Settings, id: i64, part: &Part) -> Result<i64, Failure> {
-    let (staged, insert) = (part.selection(settings), part.insert("FROM moved"));
+    let staged = part.selection(settings);
+    let insert = part.insert("FROM moved");
     let statement =
         format!("WITH moved AS (DELETE {staged} RETURNING *), put AS ({insert}) SELECT count(*) FROM moved");
     count(session, &format!("move staged rows to {}", part.target), &statement, id).await
@@ -211,7 +221,8 @@ async fn check_complete(
     part: &Part,
     moved: i64,
 ) -> Result<(), SinkError> {
-    let (stage, rows) = (settings.own(&part.stage), part.rows);
+    let stage = settings.own(&part.stage);
+    let rows = part.rows;
     if u64::try_from(moved) == Ok(rows) {
         return Ok(());
     }

@@ -51,7 +51,9 @@ async fn insert(session: &Session, settings: &Settings, txn: &TxnContext, confli
          WHERE {IN_OWNERS_TRANSACTION}{conflict} RETURNING 1"
     );
     let checkpoint = txn.checkpoint.map(|checkpoint| checkpoint.to_string());
-    let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
+    let sink = settings.sink.as_str();
+    let client = txn.client.as_str();
+    let txn_id = txn.txn_id.as_uuid();
     let values: TypedValues<'_> =
         &[(&sink, Type::TEXT), (&client, Type::TEXT), (&txn_id, Type::UUID), (&checkpoint, Type::TEXT)];
     Ok(!session.query_typed("write the marker", &insert, values).await?.is_empty())
@@ -60,7 +62,9 @@ async fn insert(session: &Session, settings: &Settings, txn: &TxnContext, confli
 /// Whether the transaction is committed, as far as this database knows.
 pub(super) async fn is_there(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT 1 FROM {} WHERE sink = $1 AND client = $2 AND txn_id = $3", settings.own("marker"));
-    let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
+    let sink = settings.sink.as_str();
+    let client = txn.client.as_str();
+    let txn_id = txn.txn_id.as_uuid();
     Ok(or_empty(session.query_opt("look for the marker", &query, &[&sink, &client, &txn_id]).await)?.is_some())
 }
 
@@ -68,14 +72,17 @@ pub(super) async fn is_there(session: &Session, settings: &Settings, txn: &TxnCo
 pub(super) async fn touch(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
     let table = settings.own("marker");
     let update = format!("UPDATE {table} SET seen_at = seen_at WHERE sink = $1 AND client = $2 AND txn_id = $3");
-    let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
+    let sink = settings.sink.as_str();
+    let client = txn.client.as_str();
+    let txn_id = txn.txn_id.as_uuid();
     session.execute("confirm the marker", &update, &[&sink, &client, &txn_id]).await.map(drop)
 }
 
 /// Whether pruning has reached this transaction, so that a missing marker does not prove an abort.
 pub(super) async fn may_be_pruned(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT FROM {} WHERE sink = $1 AND txn_id >= $2 LIMIT 1", settings.own("staged"));
-    let (note, txn_id) = (Kind::Pruned.of(settings, &txn.client), txn.txn_id.as_uuid());
+    let note = Kind::Pruned.of(settings, &txn.client);
+    let txn_id = txn.txn_id.as_uuid();
     Ok(session.query_opt("find the pruned markers", &query, &[&note, &txn_id]).await?.is_some())
 }
 
@@ -109,7 +116,9 @@ async fn proof(
     txn_id: TxnId,
     query: &str,
 ) -> Result<Row, SinkError> {
-    let (sink, name, id) = (settings.sink.as_str(), client.as_str(), txn_id.as_uuid());
+    let sink = settings.sink.as_str();
+    let name = client.as_str();
+    let id = txn_id.as_uuid();
     let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&name, Type::TEXT), (&id, Type::UUID)];
     or_empty(session.query_typed(FIND_COMMIT, query, values).await)?.pop().ok_or_else(|| {
         SinkError::lost(format!(
@@ -122,7 +131,9 @@ async fn proof(
 }
 
 pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
-    let (markers, notes, note) = (settings.own("marker"), settings.own("staged"), Kind::Pruned.of(settings, client));
+    let markers = settings.own("marker");
+    let notes = settings.own("staged");
+    let note = Kind::Pruned.of(settings, client);
     let delete = format!(
         "WITH note AS (DELETE FROM {notes} WHERE sink = $3) DELETE FROM {markers} WHERE sink = $1 AND client = $2"
     );
@@ -136,7 +147,8 @@ pub(super) async fn list(session: &Session, settings: &Settings, client: &Client
         "SELECT txn_id FROM {} WHERE sink = $1 AND client = $2 ORDER BY txn_id DESC LIMIT $3",
         settings.own("marker")
     );
-    let (doing, sink) = ("list the markers", settings.sink.as_str());
+    let doing = "list the markers";
+    let sink = settings.sink.as_str();
     let most = i64::try_from(MAX_VISIBLE).unwrap_or(i64::MAX);
     let rows = session.query(doing, &query, &[&sink, &client.as_str(), &most]).await;
     let rows = or_empty(rows).map_err(Failure::into_determinate)?;
@@ -181,7 +193,9 @@ impl Pruner {
 /// removes, or else `after`.
 async fn prune(session: &Session, settings: &Settings, txn: &TxnContext, after: Uuid) -> Result<Uuid, Failure> {
     let client = txn.client.as_str();
-    let (table, doing, sink) = (settings.own("marker"), "remove old markers", settings.sink.as_str());
+    let table = settings.own("marker");
+    let doing = "remove old markers";
+    let sink = settings.sink.as_str();
     // A week of prompt commits would leave millions of markers, and a job repeats only its last commit.
     let default_age = if txn.record.is_some() { Duration::ZERO } else { DEFAULT_KEEP_MARKERS_FOR };
     let seconds = settings.keep_markers_for.unwrap_or(default_age).as_secs_f64();
@@ -196,7 +210,8 @@ async fn prune(session: &Session, settings: &Settings, txn: &TxnContext, after: 
         CommitOrder::Concurrent => ("seen_at", settings.keep_markers.max(MIN_KEPT_CONCURRENT)),
         _ => ("txn_id", settings.keep_markers),
     };
-    let (notes, note) = (settings.own("staged"), Kind::Pruned.of(settings, &txn.client));
+    let notes = settings.own("staged");
+    let note = Kind::Pruned.of(settings, &txn.client);
     let remove = format!(
         "WITH removed AS (DELETE FROM {table} WHERE sink = $1 AND client = $2 AND txn_id IN (SELECT txn_id FROM {table} \
          WHERE sink = $1 AND client = $2 AND txn_id > $7 AND {is_old} \

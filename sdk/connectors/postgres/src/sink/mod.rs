@@ -218,7 +218,9 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
 
     fn capabilities(&self) -> Capabilities {
         let is_direct = !self.settings.has_chosen_staging;
-        let (sink, staging, settings) = (self.clone(), self.clone(), self.settings.clone());
+        let sink = self.clone();
+        let staging = self.clone();
+        let settings = self.settings.clone();
         let keyed = self.settings.clone();
         let typed = self.clone();
         let for_text = self.settings.clone();

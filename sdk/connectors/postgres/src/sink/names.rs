@@ -62,7 +62,8 @@ impl Gid {
     /// Returns the transaction id in an identifier, if the identifier belongs to this sink and client.
     pub(super) fn parse(text: &str, sink: &SinkId, database: u32, client: &ClientName) -> Option<TxnId> {
         let mut parts = text.strip_prefix(PREFIX)?.splitn(4, ':');
-        let (of_sink, of_database) = (parts.next()?, parts.next()?);
+        let of_sink = parts.next()?;
+        let of_database = parts.next()?;
         let txn_id = parts.next()?.parse().ok()?;
         // A transaction has exactly one spelling, so compare the whole identifier.
         let is_ours = of_sink == sink.0 && of_database == database.to_string();
@@ -136,7 +137,8 @@ mod tests {
 
     #[test]
     fn gids_of_the_longest_names_fit_and_stay_distinct() {
-        let (name, longest) = ("s".repeat(24), "c".repeat(200));
+        let name = "s".repeat(24);
+        let longest = "c".repeat(200);
         let gids: Vec<_> = [longest.clone(), format!("{}d", "c".repeat(199)), "c".repeat(199)]
             .iter()
             .map(|client| gid(&name, u32::MAX, client))
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn the_bound_between_whole_and_cut_clients_is_exact() {
-        let (fits, does_not) = ("c".repeat(117), "c".repeat(118));
+        let fits = "c".repeat(117);
+        let does_not = "c".repeat(118);
         assert!(gid("main", 5, &fits).ends_with(&format!(":{fits}")));
         let cut = gid("main", 5, &does_not);
         let (kept, hashed) = cut.rsplit_once('/').unwrap();

@@ -46,7 +46,8 @@ impl Kind {
 /// Statements that remove the notes `replaced` of `sink`, and add the note `key` with the SQL expression `value`. The role
 /// may lack UPDATE.
 pub(super) fn replace(settings: &Settings, sink: &str, replaced: &[&str], key: &str, value: &str) -> String {
-    let (table, sink) = (settings.own("staged"), literal(sink));
+    let table = settings.own("staged");
+    let sink = literal(sink);
     format!(
         "DELETE FROM {table} WHERE sink = {sink} AND client IN ({}); \
          INSERT INTO {table} (sink, client, txn_id, parts, id, staged_at) \

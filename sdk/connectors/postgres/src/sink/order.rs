@@ -18,7 +18,8 @@ impl Dependencies {
             others.map(|(at, _)| at).collect()
         };
         let after: Vec<Vec<usize>> = tables.iter().enumerate().map(of).collect();
-        let (mut left, mut sorted) = (after.iter().enumerate().collect::<Vec<_>>(), Vec::new());
+        let mut left = after.iter().enumerate().collect::<Vec<_>>();
+        let mut sorted = Vec::new();
         let mut placed = HashSet::new();
         while !left.is_empty() {
             let ready = left.iter().position(|(_, parents)| parents.iter().all(|parent| placed.contains(parent)));

@@ -100,7 +100,9 @@ pub(super) async fn check_tables(
 pub(super) async fn replace(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
     let Some(changes) = txn.record.as_ref().map(|record| record.changes()) else { return Ok(()) };
     let table = settings.own("staged");
-    let (mut keys, mut values, mut removals) = (Vec::new(), Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut values = Vec::new();
+    let mut removals = Vec::new();
     for (key, value) in changes {
         match value {
             Some(value) => {

@@ -113,7 +113,9 @@ mod tests {
         let extension = AtomicU32::new(0);
         let mut times = Vec::new();
         for _ in 0..3 {
-            let (start, rolled_back, resumed) = (Instant::now(), Notify::new(), Notify::new());
+            let start = Instant::now();
+            let rolled_back = Notify::new();
+            let resumed = Notify::new();
             let commit = async {
                 rolled_back.notified().await;
                 times.push(start.elapsed().as_millis());

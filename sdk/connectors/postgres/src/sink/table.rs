@@ -59,7 +59,8 @@ impl Table {
     }
 
     pub(super) fn named(schema: Option<&str>, name: &str) -> Self {
-        let (schema, name) = (schema.map(str::to_owned), name.to_owned());
+        let schema = schema.map(str::to_owned);
+        let name = name.to_owned();
         Self { schema, name, columns: Vec::new(), mode: Mode::Append, key: Vec::new(), version: None, kept: Vec::new() }
     }
 

@@ -111,7 +111,8 @@ impl Targets {
                 } else {
                     None
                 };
-                let (columns, filled) = (table.column_list(), table.columns().to_vec());
+                let columns = table.column_list();
+                let filled = table.columns().to_vec();
                 self.tables.push(Target {
                     index,
                     table: found.table,
@@ -230,7 +231,8 @@ fn column(row: &Row) -> Result<(String, String), tokio_postgres::Error> {
 async fn ensure_stage(session: &Session, settings: &Settings, found: &Found) -> Result<String, SinkError> {
     let hashed = hash(&[&found.table, &found.likeness]);
     let stage = format!("staged_{}", hashed.get(..STAGE_HASH_CHARS).unwrap_or(&hashed));
-    let (quoted, doing) = (settings.own(&stage), format!("create a staging table for {}", found.table));
+    let quoted = settings.own(&stage);
+    let doing = format!("create a staging table for {}", found.table);
     if may_stage(session, settings, found, &stage).await? {
         return Ok(stage);
     }
@@ -263,7 +265,9 @@ const STAGE: &str = "SELECT s.oid IS NOT NULL, s.relpersistence IS DISTINCT FROM
 /// Returns whether the staging table exists. Fails if the role may not use it or, if it is missing, may not create it.
 async fn may_stage(session: &Session, settings: &Settings, found: &Found, stage: &str) -> Result<bool, SinkError> {
     let numbers = settings.own("staged_id");
-    let (doing, target, quoted) = ("find the staging table", &found.table, settings.own(stage));
+    let doing = "find the staging table";
+    let target = &found.table;
+    let quoted = settings.own(stage);
     let row = session.query_one(doing, STAGE, &[&settings.schema, &stage, target, &numbers]).await;
     let row = row.map_err(Failure::into_determinate)?;
     let is =

@@ -100,7 +100,9 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
                 self.store_stage(Stage::Prepared(open.rows), prepared)?;
                 self.settings.step(PostgresStep::Prepared);
                 self.lines.prepared(open.line, txn);
-                (self.targets, self.filled, self.is_full) = (open.targets, open.filled, false);
+                self.targets = open.targets;
+                self.filled = open.filled;
+                self.is_full = false;
                 open.rows
             }
         };

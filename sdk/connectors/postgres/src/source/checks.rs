@@ -124,7 +124,8 @@ impl Scope<'_> {
 
     /// Ties the position to the current query and tables.
     pub(super) fn adopt(&self, position: &mut PostgresPosition, has_new_row: bool) {
-        let (tables, (exact, query)) = (&self.tables, self.query.digests(position));
+        let tables = &self.tables;
+        let (exact, query) = self.query.digests(position);
         position.origin = Origin { query: exact, files: tables.files };
         let rows = self.query.rows_digest(position);
         if has_new_row {

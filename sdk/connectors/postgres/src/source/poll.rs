@@ -123,7 +123,8 @@ impl Connection {
     /// Starts the transaction and finds the position columns. This also loads unknown types into the driver, which
     /// cannot look them up while a large result is arriving.
     async fn begin(&mut self, query: &Query) -> Result<Vec<Column>, Trouble> {
-        let (session, describe) = (&self.session, query.describe());
+        let session = &self.session;
+        let describe = query.describe();
         let (begun, row) =
             futures_util::future::join(session.run(DOING, &self.begin), session.query_typed_one(DOING, &describe, &[]))
                 .await;
@@ -146,7 +147,8 @@ impl Connection {
             let doing = format!("order the source query by {} of type {}", query.names(), kinds.join(", "));
             let no_rows = query.batch(&Key::new(), &Key::new(), 0).text;
             session.query_typed(&doing, &no_rows, &[]).await?;
-            (self.types, self.state) = (types, State::default());
+            self.types = types;
+            self.state = State::default();
         }
         Ok(columns)
     }
@@ -157,9 +159,11 @@ impl State {
     async fn validate(&mut self, scope: &Scope<'_>, position: &mut PostgresPosition) -> Result<Key, Trouble> {
         scope.check_query(position)?;
         scope.check_settings(position).await?;
-        let (key, files) = (self.key(scope, &position.values()).await?, scope.tables.files);
+        let key = self.key(scope, &position.values()).await?;
+        let files = scope.tables.files;
         if std::mem::replace(&mut self.files, files) != files {
-            (self.watermark, self.has_backlog) = (Watermark::default(), false);
+            self.watermark = Watermark::default();
+            self.has_backlog = false;
         }
         if !scope.must_check(position) || (position.origin.files != files && scope.check_tables(position, &key).await?)
         {

@@ -103,7 +103,9 @@ impl PostgresPosition {
         }
         end.clone_from(&values);
         let mut values = values.into_iter();
-        (self.after, self.then, self.row) = (values.next(), values.collect(), hash);
+        self.after = values.next();
+        self.then = values.collect();
+        self.row = hash;
     }
 }
 

@@ -107,8 +107,11 @@ impl Query {
 
     /// Rows in `(after, until]`, each followed by whether it repeats a position, and by its hash.
     pub(super) fn batch<'a>(&self, after: &'a Key, until: &'a Key, limit: usize) -> Sql<'a> {
-        let (mut sql, names, from) = (Sql::default(), self.names(), &self.from);
-        let (after, until) = (self.compare(&mut sql, ">", after), self.compare(&mut sql, "<=", until));
+        let mut sql = Sql::default();
+        let names = self.names();
+        let from = &self.from;
+        let after = self.compare(&mut sql, ">", after);
+        let until = self.compare(&mut sql, "<=", until);
         // Only the server knows that 1.0 equals 1.00.
         let repeats = self.list(usize::MAX, " AND ", |name| format!("{name} = lag({name}) OVER (ORDER BY {names})"));
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
@@ -121,15 +124,19 @@ impl Query {
 
     /// The first position after a key in `ASC` or `DESC` order.
     pub(super) fn first<'a>(&self, after: &'a Key, direction: &str) -> Sql<'a> {
-        let (mut sql, names, from) = (Sql::default(), self.names(), &self.from);
-        let (after, has_null) = (self.compare(&mut sql, ">", after), self.has_null(usize::MAX));
+        let mut sql = Sql::default();
+        let names = self.names();
+        let from = &self.from;
+        let after = self.compare(&mut sql, ">", after);
+        let has_null = self.has_null(usize::MAX);
         let order = self.list(usize::MAX, ", ", |name| format!("{name} {direction}"));
         sql.with(format!("SELECT {names} FROM {from} WHERE {after} AND NOT ({has_null}) ORDER BY {order} LIMIT 1"))
     }
 
     /// Whether a position is NULL, how many rows are at `key`, and how many are in `(start, key]`.
     pub(super) fn audit<'a>(&self, start: &'a Key, key: &'a Key) -> Sql<'a> {
-        let (mut sql, from) = (Sql::default(), &self.from);
+        let mut sql = Sql::default();
+        let from = &self.from;
         let mut nulls = format!("EXISTS (SELECT FROM {from} WHERE {})", self.has_null(1));
         if self.columns.len() > 1 {
             // The bound lets an index on the position columns serve this.
@@ -147,7 +154,8 @@ impl Query {
 
     /// Whether the leading `columns` of the row at `key` have this hash.
     pub(super) fn has_row<'a>(&self, key: &'a Key, columns: usize, hash: i64) -> Sql<'a> {
-        let (mut sql, from) = (Sql::default(), &self.from);
+        let mut sql = Sql::default();
+        let from = &self.from;
         let at = self.compare(&mut sql, "=", key);
         let names = (0..columns).map(|index| format!("ratified_{index}")).collect::<Vec<_>>().join(", ");
         sql.with(format!(
@@ -157,8 +165,10 @@ impl Query {
     }
 
     pub(super) fn count<'a>(&self, after: &'a Key, until: &'a Key) -> Sql<'a> {
-        let (mut sql, from) = (Sql::default(), &self.from);
-        let (after, until) = (self.compare(&mut sql, ">", after), self.compare(&mut sql, "<=", until));
+        let mut sql = Sql::default();
+        let from = &self.from;
+        let after = self.compare(&mut sql, ">", after);
+        let until = self.compare(&mut sql, "<=", until);
         sql.with(format!(
             "SELECT count(*) FROM (SELECT FROM {from} WHERE {after} AND {until} LIMIT {MAX_COUNTED}) AS q"
         ))
@@ -166,16 +176,19 @@ impl Query {
 
     /// The hash of the row at `key`, as [`batch`](Self::batch) computes it.
     pub(super) fn hash_at<'a>(&self, key: &'a Key) -> Sql<'a> {
-        let (mut sql, from) = (Sql::default(), &self.from);
+        let mut sql = Sql::default();
+        let from = &self.from;
         let at = self.compare(&mut sql, "=", key);
         sql.with(format!("SELECT pg_catalog.hashtextextended({ROWS}::text, 0) FROM {from} WHERE {at} LIMIT 1"))
     }
 
     /// The last position whose first column is before this time.
     pub(super) fn last_before<'a>(&self, time: &'a SystemTime) -> Sql<'a> {
-        let (names, from, has_null) = (self.names(), &self.from, self.has_null(usize::MAX));
-        let (first, order) =
-            (self.list(1, "", str::to_owned), self.list(usize::MAX, ", ", |name| format!("{name} DESC")));
+        let names = self.names();
+        let from = &self.from;
+        let has_null = self.has_null(usize::MAX);
+        let first = self.list(1, "", str::to_owned);
+        let order = self.list(usize::MAX, ", ", |name| format!("{name} DESC"));
         let text =
             format!("SELECT {names} FROM {from} WHERE {first} < $1 AND NOT ({has_null}) ORDER BY {order} LIMIT 1");
         Sql { text, values: vec![(time, Type::TIMESTAMPTZ)] }
@@ -183,7 +196,8 @@ impl Query {
 
     /// The age in seconds of the first position after a key, whose first column is a time. Zero if there is none.
     pub(super) fn age_after<'a>(&self, after: &'a Key) -> Sql<'a> {
-        let (mut sql, first) = (self.first(after, "ASC"), self.list(1, "", str::to_owned));
+        let mut sql = self.first(after, "ASC");
+        let first = self.list(1, "", str::to_owned);
         sql.text = format!(
             "SELECT greatest(0, (SELECT extract(epoch FROM now()) - extract(epoch FROM {first}::timestamptz) FROM ({}) AS q))::float8",
             sql.text

@@ -18,7 +18,8 @@ type Moved = Option<Relocation<PostgresPosition>>;
 
 impl Scope<'_> {
     pub(super) async fn relocate(&self, request: &Relocate, committed: &PostgresPosition) -> Result<Moved, Trouble> {
-        let (values, start) = (committed.values(), Key::new());
+        let values = committed.values();
+        let start = Key::new();
         let target = match request {
             Relocate::Start => Key::new(),
             Relocate::End => self.key_from(&self.query.first(&start, "DESC")).await?,

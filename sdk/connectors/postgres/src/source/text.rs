@@ -102,7 +102,8 @@ fn quoted_length(bytes: &[u8], quote: u8, has_escapes: bool) -> Option<usize> {
 
 /// Block comments nest.
 fn comment_length(bytes: &[u8]) -> Option<usize> {
-    let (mut at, mut depth) = (2, 1_usize);
+    let mut at = 2;
+    let mut depth = 1_usize;
     while depth > 0 {
         (at, depth) = match bytes.get(at..)? {
             [b'/', b'*', ..] => (at + 2, depth + 1),

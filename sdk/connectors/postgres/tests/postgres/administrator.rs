@@ -157,7 +157,8 @@ async fn a_transaction_staged_in_one_mode_is_finished_by_a_sink_in_the_other_mod
     let place = Place::new();
     let [prepared, ledger] = STAGINGS.map(|staging| place.sink(staging));
     let (of_prepared, mut writer) = open(&prepared).await;
-    let (first, aborted) = (stage(&mut writer, &txn(1), &[1]).await, stage(&mut writer, &txn(2), &[2]).await);
+    let first = stage(&mut writer, &txn(1), &[1]).await;
+    let aborted = stage(&mut writer, &txn(2), &[2]).await;
     let (of_ledger, mut writer) = open(&ledger).await;
     let second = stage(&mut writer, &txn(3), &[3]).await;
     stage(&mut writer, &txn(4), &[4]).await;

@@ -49,7 +49,8 @@ async fn a_role_with_only_the_permissions_that_earlier_releases_checked_keeps_cl
     let builder = || place.builder_at(&place.server.url().replace("tester@", "job@"), Staging::Prepared);
     let (committer, mut writer) = open(&builder().build().unwrap()).await;
     let claims = committer.claims(&client()).remove(0);
-    let (store, largest) = (claims.store(), (0..=u8::MAX).cycle().take(100 * 1024).collect::<Vec<_>>());
+    let store = claims.store();
+    let largest = (0..=u8::MAX).cycle().take(100 * 1024).collect::<Vec<_>>();
     for value in [&largest[..], b"", br#"{"a":"\\"}"#] {
         store.put("claim_1", value).await.unwrap();
         assert_eq!(store.get("claim_1").await.unwrap().as_deref(), Some(value));

@@ -126,7 +126,8 @@ async fn a_ledger_commit_that_fails_after_the_decision_loses_nothing_and_succeed
         let run = |statements: &str| drop(place.server.sql(&format!("SET search_path = {}; {statements}", place.name)));
         let count = || place.server.sql(&format!("SELECT count(*) FROM {}.t WHERE n = 11", place.name));
         let sink = sink(&place, Staging::Ledger);
-        let (committer, mut writer) = (sink.committer().await.unwrap(), sink.writer().await.unwrap());
+        let committer = sink.committer().await.unwrap();
+        let mut writer = sink.writer().await.unwrap();
         let handle = stage(&mut writer, &txn(1), &[11]).await;
         run(after);
         for _ in 0..2 {

@@ -42,7 +42,8 @@ fn require(server: &mut Postgres, method: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tls_modes_verify_the_server_and_present_a_client_certificate() {
     let mut server = Postgres::start();
-    let (dir, authority) = (server.dir().to_owned(), Authority::new("provider"));
+    let dir = server.dir().to_owned();
+    let authority = Authority::new("provider");
     authority.write(&dir.join("ca.pem"));
     Authority::new("other").write(&dir.join("other.pem"));
     authority.issue(&dir, "tester", &[]);
@@ -53,7 +54,8 @@ async fn tls_modes_verify_the_server_and_present_a_client_certificate() {
         server.set(key, value);
     }
     require(&mut server, "hostssl all all 127.0.0.1/32 cert");
-    let (port, path) = (server.address().port(), dir.display());
+    let port = server.address().port();
+    let path = dir.display();
     let url = |host: &str, mode: &str, roots: &str| {
         let roots = if roots.is_empty() { String::new() } else { format!("&sslrootcert={path}/{roots}") };
         let identity = format!("sslcert={path}/tester.pem&sslkey={path}/tester.key");
@@ -126,7 +128,8 @@ async fn a_rotated_password_is_fetched_again_and_a_rejection_during_the_rotation
     let secret = Arc::new(Mutex::new(Ok(String::new())));
     let shared = secret.clone();
     let fetch = move || std::future::ready(shared.lock().unwrap().clone());
-    let (from_file, from_callback) = (Database::new(&url).unwrap(), Database::new(&url).unwrap().password_from(fetch));
+    let from_file = Database::new(&url).unwrap();
+    let from_callback = Database::new(&url).unwrap().password_from(fetch);
     let log_in = async |database: &Database| DecisionRow::new(database.clone(), "app").unwrap().make().await;
     for (old, new) in [("first", "second"), ("second", "third")] {
         fs::write(&file, format!("127.0.0.1:*:postgres:tester:{old}\n")).unwrap();
@@ -153,7 +156,8 @@ async fn a_transaction_pool_is_left_unchanged() {
          CREATE TABLE t AS SELECT 'ok'::ext.mood AS mood, generate_series(1, 3000) AS id, repeat('x', 200) AS note",
     );
     let pooler = place.server.pooler("pool_mode = transaction\ndefault_pool_size = 1");
-    let (database, neighbour) = (Database::new(&pooler.url()).unwrap(), client(&pooler.url()).await);
+    let database = Database::new(&pooler.url()).unwrap();
+    let neighbour = client(&pooler.url()).await;
     let state = async || {
         let query = "SELECT pg_backend_pid()::text UNION SELECT name FROM pg_prepared_statements WHERE name LIKE 's%' \
              UNION SELECT name || setting FROM pg_settings WHERE source = 'session' AND name <> 'application_name' ORDER BY 1";

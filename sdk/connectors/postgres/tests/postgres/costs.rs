@@ -61,7 +61,8 @@ async fn a_large_state_is_written_only_when_it_has_changed_and_at_a_bounded_rate
     let unchanged = wal(&place.server) - before;
     assert!(unchanged < 50_000, "five commits without a change wrote {unchanged} bytes");
 
-    let (before, start) = (wal(&place.server), Instant::now());
+    let before = wal(&place.server);
+    let start = Instant::now();
     for position in 6..66 {
         sender.send(position, 1).await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -129,7 +130,8 @@ impl StateStore for Watchful {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_is_stored_while_no_transaction_is_open() {
-    let (place, open) = (Place::new(), Arc::new(Mutex::new(Vec::new())));
+    let place = Place::new();
+    let open = Arc::new(Mutex::new(Vec::new()));
     let url = place.server.url();
     let store = Watchful(PostgresStateStore::new(&Database::new(&url).unwrap()), place.server.clone(), open.clone());
     let job =
@@ -144,7 +146,8 @@ async fn a_pause_of_the_pooler_between_the_rows_and_their_dead_letters_completes
     place.server.sql("CREATE TABLE letters (position text, content text, reason text)");
     let pooler = place.server.pooler("pool_mode = transaction\nadmin_users = tester\nquery_wait_timeout = 0");
     let database = Database::new(&pooler.url()).unwrap().timeout(Duration::from_secs(3600)).unwrap();
-    let (console, pause) = (pooler.url().replace("/postgres?", "/pgbouncer?"), Arc::new(Mutex::new(None)));
+    let console = pooler.url().replace("/postgres?", "/pgbouncer?");
+    let pause = Arc::new(Mutex::new(None));
     let started = pause.clone();
     let letters = PostgresSink::<DeadLetter>::table(&database, "letters").on_step(move |step| {
         let mut started = started.lock().unwrap();

@@ -149,10 +149,12 @@ async fn a_dead_instances_messages_are_decided_by_the_database_and_rows_are_comp
     let messages = async |instance: &str| {
         let sink = FileSink::json_lines(&out, "payments".parse().unwrap()).build().unwrap();
         let api = CoordinatorApi::new(&coordinator.base_url()).unwrap();
-        let (decisions, has_begun) = (shop.decisions.clone(), has_begun.clone());
+        let decisions = shop.decisions.clone();
+        let has_begun = has_begun.clone();
         let builder =
             HalfMessages::builder("payments".parse().unwrap(), instance, sink, api).serve_checks(move |check| {
-                let (decisions, has_begun) = (decisions.clone(), has_begun.load(Ordering::SeqCst));
+                let decisions = decisions.clone();
+                let has_begun = has_begun.load(Ordering::SeqCst);
                 async move { if has_begun { decisions.answer(&check).await } else { Ok(Verdict::Unknown) } }
             });
         let often = Duration::from_millis(20);
@@ -160,12 +162,14 @@ async fn a_dead_instances_messages_are_decided_by_the_database_and_rows_are_comp
     };
     let mut client = shop.client().await;
     let dead = messages("a").await;
-    let (charged, lost) = (dead.send(vec!["charged"]).await.unwrap(), dead.send(vec!["lost"]).await.unwrap());
+    let charged = dead.send(vec!["charged"]).await.unwrap();
+    let lost = dead.send(vec!["lost"]).await.unwrap();
     let local = client.transaction().await.unwrap();
     shop.decisions.commit_in(&local, charged.id()).await.unwrap();
     local.commit().await.unwrap();
     has_begun.store(true, Ordering::SeqCst);
-    let (charged, lost) = (charged.id().clone(), lost.id().clone());
+    let charged = charged.id().clone();
+    let lost = lost.id().clone();
     drop(dead);
 
     let other = messages("b").await;

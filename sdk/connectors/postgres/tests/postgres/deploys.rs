@@ -109,7 +109,8 @@ async fn rows_without_the_jobs_state_are_not_loaded_again_unasked() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_does_not_forget_a_restore_after_which_input_files_may_be_missing() {
-    let (place, inbox) = (place(), tempfile::tempdir().unwrap());
+    let place = place();
+    let inbox = tempfile::tempdir().unwrap();
     let job = |follow| {
         let source = DirectorySource::new(JsonLinesSource::<u64>::new(inbox.path()).follow(follow));
         Job::named("load").source(source).map(number).sink(sink(&place, "march", "low")).state_in_destination()

@@ -75,7 +75,8 @@ async fn an_ordinary_role_ends_a_frozen_owner_behind_a_pooler_and_a_dropped_one_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settling_never_presumes_an_outcome() {
     let place = place();
-    let (url, cutter) = (place.server.url(), Cutter::start(place.server.address()));
+    let url = place.server.url();
+    let cutter = Cutter::start(place.server.address());
     let (committer, mut writer) = open(builder(&place, &url)).await;
 
     // The response to the commit is lost.
@@ -89,10 +90,11 @@ async fn settling_never_presumes_an_outcome() {
     let holder = client(&url).await;
     let marker = format!("INSERT INTO own.marker VALUES ('main', '{}', '{}')", txn(2).client, txn(2).txn_id);
     holder.batch_execute(&format!("BEGIN; {marker}")).await.unwrap();
-    let (second, commits_late) = (txn(2), async {
+    let second = txn(2);
+    let commits_late = async {
         until(&place.server, "SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await;
         holder.batch_execute("COMMIT").await.unwrap();
-    });
+    };
     assert_eq!(join(committer.settle(&second, &first), commits_late).await.0.unwrap(), Some(Outcome::Committed));
 
     let (elsewhere, _) = open(builder(&place, &url).schema("other")).await;

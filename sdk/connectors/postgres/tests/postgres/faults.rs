@@ -85,7 +85,8 @@ async fn cut_everywhere(staging: Staging, side: Side) {
     let place = Place::new();
     let direct = place.sink(staging).committer().await.unwrap();
     // The caller's bytes are mostly SQL text, and all cuts within one statement have the same effect.
-    let (mut cuts, stride) = (0_u32, if side == Side::Caller { 263 } else { 89 });
+    let mut cuts = 0_u32;
+    let stride = if side == Side::Caller { 263 } else { 89 };
     while cut_at(&place, &direct, staging, (side, 1 + u64::from(cuts) * stride), cuts + 1).await {
         cuts += 1;
     }

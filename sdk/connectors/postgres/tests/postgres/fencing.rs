@@ -108,7 +108,8 @@ async fn after_concurrent_takeovers_only_the_newest_owner_can_stage() {
 async fn suspended_while_moving(place: &Place, timeout: Duration) -> (PostgresHandle, Suspended) {
     let (moving, moves) = mpsc::channel();
     let (wake, woken) = mpsc::channel();
-    let (moving, woken) = (Mutex::new(moving), Mutex::new(woken));
+    let moving = Mutex::new(moving);
+    let woken = Mutex::new(woken);
     let database = Database::new(&place.server.url()).unwrap().timeout(timeout).unwrap();
     let sink = place.builder_on(database, Staging::Ledger).on_step(move |step| {
         if step == PostgresStep::Moved {

@@ -36,7 +36,8 @@ async fn every_row_of_four_concurrent_writers_is_read_once_across_restarts() {
             }
         });
     }
-    let (mut all, mut position) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut position = None;
     while all.last().is_none_or(|last| last != "1000") {
         let mut source = source(&server, "SELECT id, id::text AS note FROM t", "id").follow(true);
         source.seek(position.as_ref()).await.unwrap();
@@ -53,7 +54,8 @@ async fn every_row_of_four_concurrent_writers_is_read_once_across_restarts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_wait_for_earlier_writers_but_not_for_later_ones() {
     let server = server();
-    let (slow, later) = (client(&server.url()).await, client(&server.url()).await);
+    let slow = client(&server.url()).await;
+    let later = client(&server.url()).await;
     // The reader needs no permission beyond SELECT.
     server.sql("CREATE ROLE reader; GRANT SELECT ON t TO reader; ALTER ROLE tester SET role = reader");
     let mut source = default_source(&server, "TABLE t", "id");

@@ -26,7 +26,8 @@ fn markers(place: &Place) -> Vec<u32> {
 async fn a_marker_is_deleted_only_when_it_is_old_and_has_enough_newer_ones() {
     for staging in STAGINGS {
         let place = Place::new();
-        let (day, none) = (Duration::from_secs(86_400), Duration::ZERO);
+        let day = Duration::from_secs(86_400);
+        let none = Duration::ZERO;
         for n in 1..=4 {
             commit_one(&place, staging, (2, day), n).await;
         }

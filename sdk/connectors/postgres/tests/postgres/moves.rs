@@ -21,7 +21,8 @@ fn running_totals(inputs: Range<u64>) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_state_returns_to_the_last_commit_that_survived_a_failover() {
-    let (primary, dir) = (Place::new(), tempfile::tempdir().unwrap());
+    let primary = Place::new();
+    let dir = tempfile::tempdir().unwrap();
     let job = |place: &Place, end| {
         let totals = Job::named("totals").source(MemorySource::new(0..end)).stateful(State::version(1), add);
         totals.sink(low(place, &place.server.url())).checkpoint_records(1).state_dir(dir.path())
@@ -51,8 +52,8 @@ async fn the_primary_is_found_behind_a_standby_in_the_url() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_with_and_without_a_disk_continue_in_the_target_of_a_cutover() {
     let start = |settings| Arc::new(Postgres::start_with(settings));
-    let (source, dir) =
-        (Place::in_server(start(&[("wal_level", "logical"), ("fsync", "off")])), tempfile::tempdir().unwrap());
+    let source = Place::in_server(start(&[("wal_level", "logical"), ("fsync", "off")]));
+    let dir = tempfile::tempdir().unwrap();
     let target = Place { server: start(&[("fsync", "off")]), name: source.name.clone() };
     target.server.sql(&source.server.schema());
     source.server.sql("CREATE PUBLICATION everything FOR ALL TABLES");
@@ -95,9 +96,11 @@ async fn a_copy_whose_record_type_does_not_fit_the_table_fences_no_owner() {
         id: u64,
         region: &'static str,
     }
-    let (server, dir) = (Postgres::start_with(&[("fsync", "off")]), tempfile::tempdir().unwrap());
+    let server = Postgres::start_with(&[("fsync", "off")]);
+    let dir = tempfile::tempdir().unwrap();
     server.sql("CREATE TABLE orders (id bigint)");
-    let (input, database) = (dir.path().join("in"), Database::new(&server.url()).unwrap());
+    let input = dir.path().join("in");
+    let database = Database::new(&server.url()).unwrap();
     let ids = |follows| Job::named("orders").source(JsonLinesSource::<u64>::new(&input).follow(follows));
     fs::write(&input, "1\n").unwrap();
     let healthy = ids(true).map(|id| Row { id }).sink(PostgresSink::table(&database, "orders"));
@@ -118,8 +121,10 @@ async fn a_new_copy_runs_no_step_on_committed_input() {
     struct Row {
         id: u64,
     }
-    let (server, dir) = (Postgres::start_with(&[("fsync", "off")]), tempfile::tempdir().unwrap());
-    let (input, database) = (dir.path().join("in"), Database::new(&server.url()).unwrap());
+    let server = Postgres::start_with(&[("fsync", "off")]);
+    let dir = tempfile::tempdir().unwrap();
+    let input = dir.path().join("in");
+    let database = Database::new(&server.url()).unwrap();
     fs::write(&input, "1\n2\n").unwrap();
     for name in ["stateless", "stateful"] {
         server.sql(&format!("CREATE TABLE {name} (id bigint)"));

@@ -103,7 +103,8 @@ impl Site<'_> {
     }
 
     async fn job(&mut self, state: &str, command: Option<Command>) -> Result<String, String> {
-        let (poison, is_known) = (self.poison, self.is_poison_known);
+        let poison = self.poison;
+        let is_known = self.is_poison_known;
         let check = move |order: Order| match order.id == poison {
             true if !is_known => Err("poison".into()),
             is_poison => Ok((!is_poison).then_some(order)),
@@ -232,7 +233,8 @@ impl Site<'_> {
 
     /// Runs the job, and the first remedy of each error. Returns all that was printed.
     async fn operate(&mut self, state: &str) -> String {
-        let (mut printed, mut command) = (String::new(), None);
+        let mut printed = String::new();
+        let mut command = None;
         for _ in 0..=2 {
             let mut result = self.job(state, command.clone()).await;
             if let Some(report) = result.as_ref().ok().filter(|_| command.is_some()) {
@@ -258,7 +260,8 @@ impl Site<'_> {
     }
 
     async fn cause(&mut self, incident: Incident) {
-        let (out, backup) = (self.path("out"), self.path("backup"));
+        let out = self.path("out");
+        let backup = self.path("backup");
         match incident {
             Incident::Restore => {
                 self.change("CREATE TABLE $backup AS TABLE $table;", |_| copy(&out, &backup));
@@ -305,7 +308,8 @@ impl Site<'_> {
         let printed = self.operate("state").await;
         self.is_poison_known = true;
         self.expected.remove(&self.poison);
-        let (rows, history) = (self.rows(), self.history.join("\n"));
+        let rows = self.rows();
+        let history = self.history.join("\n");
         let found = BTreeSet::from_iter(rows.iter().copied());
         let missing = &self.expected - &found;
         assert_eq!(rows.len(), found.len(), "duplicates\n{history}");
@@ -424,7 +428,8 @@ impl Site<'_> {
 }
 
 async fn play_developer(server: Option<&Postgres>, rounds: usize) {
-    let (seed, mut all) = (seed(), developer_edits());
+    let seed = seed();
+    let mut all = developer_edits();
     all.shuffle(&mut StdRng::seed_from_u64(seed));
     for (edits, offset) in all.into_iter().take(rounds).zip(0..) {
         let mut site = fresh_site(server, Input::Log, 100 * seed + offset);

@@ -185,7 +185,8 @@ async fn columns_of_every_kind_in_any_order_take_rows_in_both_staging_modes() {
         let database = Database::new(&place.server.url().replace("tester@", "job@")).unwrap();
         let table = Table::new("odd", ["a", "s", "Mo od"]).unwrap().in_schema(&name).unwrap();
         let sink = PostgresSink::builder(database, [table]).name(&name).schema("own").staging(staging).build().unwrap();
-        let (committer, mut writer) = (sink.committer().await.unwrap(), sink.writer().await.unwrap());
+        let committer = sink.committer().await.unwrap();
+        let mut writer = sink.writer().await.unwrap();
         let mut handle = writer.begin(&txn(n)).await.unwrap();
         writer.write(&txn(n), &mut handle, vec![Odd("happy", n.into())]).await.unwrap();
         writer.pre_commit(&txn(n), &mut handle).await.unwrap();

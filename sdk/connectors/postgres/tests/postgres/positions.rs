@@ -77,7 +77,8 @@ fn kept(position: &PostgresPosition) -> PostgresPosition {
 
 /// Reads one row at a time, each from a stored position.
 async fn one_by_one(new: impl Fn() -> PostgresSource<String>) -> Result<Vec<String>, String> {
-    let (mut notes, mut position) = (Vec::new(), None);
+    let mut notes = Vec::new();
+    let mut position = None;
     loop {
         let mut source = new();
         source.seek(position.as_ref()).await.map_err(|error| error.to_string())?;

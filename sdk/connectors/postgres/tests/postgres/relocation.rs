@@ -36,8 +36,8 @@ async fn rest(mut source: PostgresSource<String>, position: Option<&PostgresPosi
 async fn a_seek_reports_how_many_rows_it_skips_or_repeats() {
     let server = server();
     let new = || source(&server, "TABLE t", "at").then_by("id").unwrap();
-    let (committed, time) =
-        (after(new(), 2).await, |seconds| Relocate::Time(UNIX_EPOCH + Duration::from_secs(seconds)));
+    let committed = after(new(), 2).await;
+    let time = |seconds| Relocate::Time(UNIX_EPOCH + Duration::from_secs(seconds));
     for (request, effect, expected) in [
         (Relocate::Start, "repeats 2 rows", "10 20 30 40 50"),
         (Relocate::End, "skips 3 rows", ""),

@@ -32,7 +32,8 @@ async fn a_table_with_rows_that_is_recreated_or_swapped_is_a_loss_however_long_a
     ];
     for (staging, (change, expected)) in STAGINGS.into_iter().flat_map(|staging| changes.map(|one| (staging, one))) {
         let place = Place::in_server(server.clone());
-        let (sink, run) = (place.sink(staging), |sql| server.sql(&format!("SET search_path = {}; {sql}", place.name)));
+        let sink = place.sink(staging);
+        let run = |sql| server.sql(&format!("SET search_path = {}; {sql}", place.name));
         let first = commit(&sink, 1, &[1]).await;
         let second = commit(&sink, 2, &[]).await;
         run("CREATE TABLE new (LIKE high INCLUDING ALL); DROP TABLE high; ALTER TABLE new RENAME TO high");

@@ -114,7 +114,8 @@ impl Drop for Registration {
         }
         // If this abort is lost, the next commit repeats it.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let (coordinators, id) = (self.session.coordinators.clone(), self.id);
+            let coordinators = self.session.coordinators.clone();
+            let id = self.id;
             runtime.spawn(async move { coordinators.abort(id).await });
         }
     }

@@ -66,7 +66,8 @@ impl Chunks {
     /// Returns an entry that is no chunk, or the whole message in place of its last chunk.
     pub(super) fn add(&mut self, mut entry: Entry) -> Option<Entry> {
         let metadata = &entry.metadata;
-        let (number, count) = (metadata.chunk_id(), metadata.num_chunks_from_msg());
+        let number = metadata.chunk_id();
+        let count = metadata.num_chunks_from_msg();
         if count <= 1 {
             return Some(entry);
         }

@@ -169,7 +169,9 @@ impl<T: Send + 'static> SourceHooks<PulsarPosition> for PulsarSource<T> {
     }
 
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<PulsarPosition>>> {
-        let (client, topic, subscription) = (self.client.clone(), self.topic.clone(), self.subscription.clone()?);
+        let client = self.client.clone();
+        let topic = self.topic.clone();
+        let subscription = self.subscription.clone()?;
         Some(Arc::new(Lag { client, topic, subscription, caught_up_at: Default::default() }))
     }
 

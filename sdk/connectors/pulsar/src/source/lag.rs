@@ -35,10 +35,13 @@ impl LagProbe<PulsarPosition> for Lag {
         let Some(committed) = committed.filter(|_| !self.client.admin.is_absent()) else {
             return Ok(SourceProgress::default());
         };
-        let (admin, mut caught_up_at, mut bytes, mut millis) =
-            (&self.client.admin, self.caught_up_at.lock().await, 0, 0);
+        let admin = &self.client.admin;
+        let mut caught_up_at = self.caught_up_at.lock().await;
+        let mut bytes = 0;
+        let mut millis = 0;
         for (index, (topic, cursor)) in partitions.iter().zip(&committed.partitions).enumerate() {
-            let (now, last) = (unix_millis(SystemTime::now()), admin.get(topic, "lastMessageId").await?);
+            let now = unix_millis(SystemTime::now());
+            let last = admin.get(topic, "lastMessageId").await?;
             let part = |name| last.get(name).and_then(Value::as_i64).unwrap_or(-1);
             if cursor.has_reached(EntryId(part("ledgerId"), part("entryId"))) {
                 caught_up_at.insert(index, now);

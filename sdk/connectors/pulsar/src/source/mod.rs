@@ -245,8 +245,8 @@ impl<T> PulsarSource<T> {
                 "the Pulsar source has no subscription; name one with PulsarSource::subscription".to_owned(),
             )
         };
-        let (subscription, partitions) =
-            (self.subscription.as_ref().ok_or_else(unnamed)?, self.client.partitions(&self.topic).await?);
+        let subscription = self.subscription.as_ref().ok_or_else(unnamed)?;
+        let partitions = self.client.partitions(&self.topic).await?;
         if partitions.len() > MAX_PARTITIONS {
             let why = format!(
                 "{} has {} partitions, more than {MAX_PARTITIONS}; run a job for each, on TOPIC-partition-N",

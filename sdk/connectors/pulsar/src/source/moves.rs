@@ -79,7 +79,8 @@ pub(super) async fn relocate(
 
 /// Parses `0=12:3,2=14:0`: for some partitions, the next entry to read.
 fn at(text: &str, old: &[Cursor], ends: &[Cursor]) -> Result<Vec<Cursor>> {
-    let (mut cursors, count) = (old.to_vec(), ends.len());
+    let mut cursors = old.to_vec();
+    let count = ends.len();
     cursors.resize(count, Cursor::new(EntryId::EARLIEST));
     for part in text.split(',') {
         let (index, id) = part.trim().split_once('=').unwrap_or(("0", part));
@@ -107,7 +108,8 @@ async fn past_loss(
     empty: PulsarPosition,
     old: &[Cursor],
 ) -> Result<Option<Relocation<PulsarPosition>>> {
-    let (mut partitions, mut lost) = (Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut lost = Vec::new();
     for (index, (place, cursor)) in places.iter().zip(old).enumerate() {
         partitions.push(match place.verify(cursor.retained(), None).await {
             Err(Error::Lost(_)) => {

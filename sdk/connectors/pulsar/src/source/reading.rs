@@ -51,7 +51,8 @@ impl Reading {
     /// Opens the partitions that are not open yet.
     pub(super) async fn open(&mut self, places: Vec<Place>) -> Result<()> {
         if places.len() < self.cursors.len() {
-            let (before, now) = (self.cursors.len(), places.len());
+            let before = self.cursors.len();
+            let now = places.len();
             return Err(Error::Lost(format!("the topic was recreated: it had {before} partitions, and now has {now}")));
         }
         self.cursors.resize(places.len(), Cursor::new(EntryId::EARLIEST));

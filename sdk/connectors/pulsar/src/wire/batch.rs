@@ -140,14 +140,15 @@ mod tests {
 
     #[test]
     fn a_damaged_batch_is_unreadable_as_a_whole() {
-        let (sent, mut batch) =
-            (PulsarMessage::new("value ".repeat(20)).key("k").property("a", "b").event_time(7), Vec::new());
+        let sent = PulsarMessage::new("value ".repeat(20)).key("k").property("a", "b").event_time(7);
+        let mut batch = Vec::new();
         (0..3).for_each(|_| append(&mut batch, &mut sent.metadata(), sent.value.as_ref().unwrap()));
         for compression in
             [Compression::None, Compression::Lz4, Compression::Zlib, Compression::Zstd, Compression::Snappy]
         {
             let (kind, payload) = compression.apply(&batch).unwrap_or((CompressionType::None, batch.clone()));
-            let (compression, uncompressed_size) = (Some(kind.into()), Some(batch.len() as u32));
+            let compression = Some(kind.into());
+            let uncompressed_size = Some(batch.len() as u32);
             let metadata = MessageMetadata {
                 compression,
                 uncompressed_size,

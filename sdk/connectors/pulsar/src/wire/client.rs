@@ -107,7 +107,8 @@ impl Client {
     }
 
     pub(super) async fn broker_of(&self, topic: &Topic) -> Result<Arc<Connection>> {
-        let ((service, mut connection), mut authoritative) = (self.service().await?, None);
+        let (service, mut connection) = self.service().await?;
+        let mut authoritative = None;
         for _ in 0..MAX_REDIRECTS {
             let request_id = connection.new_id();
             let lookup =
@@ -127,7 +128,8 @@ impl Client {
             })?;
             let route =
                 if response.proxy_through_service_url() { (service.to_owned(), Some(broker)) } else { (broker, None) };
-            (connection, authoritative) = (self.connect(route).await?, response.authoritative);
+            connection = self.connect(route).await?;
+            authoritative = response.authoritative;
             if response.response() == LookupType::Connect {
                 return Ok(connection);
             }

@@ -56,10 +56,13 @@ impl Connection {
             opened.unwrap_or_else(|_| Err(Error::Unavailable(format!("no response within {:?}", pulsar.timeout))));
         let (stream, connected) =
             opened.map_err(|error| error.during(format!("cannot connect to Pulsar at {host}")))?;
-        let ((frames, queued), routes) = (mpsc::unbounded_channel(), Arc::<Mutex<Routes>>::default());
-        let (pulsar, shared, replies) = (pulsar.clone(), routes.clone(), frames.downgrade());
-        let (timeout, max_message_bytes) =
-            (pulsar.timeout, connected.max_message_size.unwrap_or(DEFAULT_MAX_MESSAGE_BYTES) as usize);
+        let (frames, queued) = mpsc::unbounded_channel();
+        let routes = Arc::<Mutex<Routes>>::default();
+        let pulsar = pulsar.clone();
+        let shared = routes.clone();
+        let replies = frames.downgrade();
+        let timeout = pulsar.timeout;
+        let max_message_bytes = connected.max_message_size.unwrap_or(DEFAULT_MAX_MESSAGE_BYTES) as usize;
         tokio::spawn(async move {
             let (reader, writer) = tokio::io::split(stream);
             let (Err(error) | Ok(error)) = tokio::select! {
@@ -176,7 +179,8 @@ async fn write_all(
     writer: impl AsyncWrite + Unpin,
     mut queued: mpsc::UnboundedReceiver<Bytes>,
 ) -> std::io::Result<Error> {
-    let (mut writer, mut pings) = (BufWriter::new(writer), tokio::time::interval(PING_INTERVAL));
+    let mut writer = BufWriter::new(writer);
+    let mut pings = tokio::time::interval(PING_INTERVAL);
     pings.reset();
     pings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -198,7 +202,8 @@ async fn read_all(
     routes: &Mutex<Routes>,
     replies: mpsc::WeakUnboundedSender<Bytes>,
 ) -> Result<Error> {
-    let (mut reader, silence) = (BufReader::with_capacity(64 << 10, reader), PING_INTERVAL + pulsar.timeout);
+    let mut reader = BufReader::with_capacity(64 << 10, reader);
+    let silence = PING_INTERVAL + pulsar.timeout;
     let reply = |command: &BaseCommand| replies.upgrade().map(|frames| frames.send(frame::encode(command, None)));
     while let Ok(frame) = timeout(silence, frame::read(&mut reader)).await {
         let (command, payload) = frame?;

@@ -110,7 +110,8 @@ impl Consumer {
         let attempt = || async {
             let connection = client.broker_of(topic).await?;
             let (sender, entries) = mpsc::unbounded_channel();
-            let (id, request_id) = (connection.new_id(), connection.new_id());
+            let id = connection.new_id();
+            let request_id = connection.new_id();
             let buffer = Arc::<Buffer>::default();
             connection.routes().consumers.insert(id, Inbox { entries: sender, buffer: buffer.clone() });
             let after = subscribe.start_message_id.as_ref().map_or(EntryId::EARLIEST, EntryId::from);

@@ -38,8 +38,9 @@ impl Producer {
     pub(crate) async fn open(client: &Client, topic: &Topic, schema: Option<&PulsarSchema>) -> Result<Self> {
         let attempt = || async {
             let connection = client.broker_of(topic).await?;
-            let (id, request_id, name) =
-                (connection.new_id(), connection.new_id(), format!("ratified-{}", uuid::Uuid::new_v4().simple()));
+            let id = connection.new_id();
+            let request_id = connection.new_id();
+            let name = format!("ratified-{}", uuid::Uuid::new_v4().simple());
             connection.routes().producers.insert(id, VecDeque::new());
             let request = pb::CommandProducer {
                 topic: topic.to_string(),
@@ -69,12 +70,14 @@ impl Producer {
 
     /// Queues an entry. After one has failed, so do all later ones.
     pub(crate) fn send(&mut self, txn: Option<TxnId>, mut metadata: MessageMetadata, payload: &[u8]) -> Receipt {
-        let (sequence_id, count) = (self.next_sequence, metadata.num_messages_in_batch());
+        let sequence_id = self.next_sequence;
+        let count = metadata.num_messages_in_batch();
         self.next_sequence += u64::from(count.unsigned_abs());
         let highest_sequence_id = metadata.num_messages_in_batch.map(|_| self.next_sequence - 1);
         let (txnid_most_bits, txnid_least_bits) = txn.map(|txn| (txn.coordinator, txn.number)).unzip();
         metadata.uncompressed_size.get_or_insert(payload.len() as u32);
-        let (producer_name, publish_time) = (self.name.clone(), unix_millis(SystemTime::now()));
+        let producer_name = self.name.clone();
+        let publish_time = unix_millis(SystemTime::now());
         let metadata = MessageMetadata {
             producer_name,
             sequence_id,
@@ -93,8 +96,8 @@ impl Producer {
             txnid_least_bits,
             ..Default::default()
         };
-        let ((reply, receipt), frame) =
-            (oneshot::channel(), frame::encode(&command!(Send, send: send), Some((&metadata, payload))));
+        let (reply, receipt) = oneshot::channel();
+        let frame = frame::encode(&command!(Send, send: send), Some((&metadata, payload)));
         if let Some(pending) = self.connection.routes().producers.get_mut(&self.id) {
             pending.push_back((sequence_id, reply));
             self.connection.send_frame(frame);

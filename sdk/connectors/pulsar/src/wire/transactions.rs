@@ -158,7 +158,8 @@ impl Coordinators {
     }
 
     pub(crate) async fn begin(&self, timeout: Duration) -> Result<TxnId> {
-        let (tc_id, txn_ttl_millis) = (self.own().await?, Some(timeout.as_millis() as u64));
+        let tc_id = self.own().await?;
+        let txn_ttl_millis = Some(timeout.as_millis() as u64);
         let request = |request_id| command!(NewTxn, new_txn: pb::CommandNewTxn { request_id, txn_ttl_millis, tc_id: Some(tc_id), scalable: None });
         let read = |response: BaseCommand| {
             let response = response.new_txn_response.unwrap_or_default();
@@ -170,7 +171,8 @@ impl Coordinators {
 
     /// Must precede the transaction's first message to each partition.
     pub(crate) async fn add_partitions(&self, txn: TxnId, partitions: Vec<String>) -> Result<()> {
-        let (txnid_most_bits, txnid_least_bits) = (Some(txn.coordinator), Some(txn.number));
+        let txnid_most_bits = Some(txn.coordinator);
+        let txnid_least_bits = Some(txn.number);
         let request = |request_id| {
             let partitions = partitions.clone();
             let add = pb::CommandAddPartitionToTxn {
@@ -192,8 +194,9 @@ impl Coordinators {
     }
 
     async fn end(&self, txn: TxnId, action: TxnAction) -> Result<()> {
-        let (txnid_most_bits, txnid_least_bits, txn_action) =
-            (Some(txn.coordinator), Some(txn.number), Some(action.into()));
+        let txnid_most_bits = Some(txn.coordinator);
+        let txnid_least_bits = Some(txn.number);
+        let txn_action = Some(action.into());
         let request = |request_id| command!(EndTxn, end_txn: pb::CommandEndTxn { request_id, txnid_most_bits, txnid_least_bits, txn_action, scalable: None });
         let read = |response: BaseCommand| {
             let response = response.end_txn_response.unwrap_or_default();

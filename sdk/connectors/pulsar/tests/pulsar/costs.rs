@@ -12,7 +12,8 @@ mod method;
 
 async fn measure(idles: bool) {
     let broker = Broker::shared();
-    let (topic, admin) = (broker.create_topic(0), broker.admin_url().replace("http://", "").parse().unwrap());
+    let topic = broker.create_topic(0);
+    let admin = broker.admin_url().replace("http://", "").parse().unwrap();
     let meters = [relay(&broker, |_| true), admin].map(|server| Meter::start(server, Duration::ZERO));
     let pulsar = Pulsar::new(&format!("pulsar://{}", meters[0].address()), &format!("http://{}", meters[1].address()));
     let pulsar = pulsar.unwrap();

@@ -32,8 +32,10 @@ fn sink<T: Serialize + Send + Sync + 'static>(broker: &Broker, topic: &str) -> P
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_relay_rejects_a_quoted_document_at_its_source() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
-    let ([from, to], rejects) = (topics(&broker), dir.path().join("rejects"));
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
+    let [from, to] = topics(&broker);
+    let rejects = dir.path().join("rejects");
     let job = Job::named("relay").source(PulsarSource::<Value>::typed(&connect(&broker), &from).unwrap().until_end());
     let job = job.sink(sink(&broker, &to)).dead_letters(FileSink::json(&rejects));
     job.state_dir(dir.path().join("state")).run().await.unwrap();

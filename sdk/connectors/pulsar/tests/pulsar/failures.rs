@@ -34,7 +34,8 @@ fn wait_until_gone(broker: &Broker, most: u64, least: u64) {
 fn losing_a_commit(is_delivered: bool) -> impl Fn(&mut BaseCommand) -> bool + Send + Sync {
     const HAS_ROWS: u32 = 1;
     const IS_SENT: u32 = 2;
-    let (state, broker) = (AtomicU32::new(0), Broker::shared());
+    let state = AtomicU32::new(0);
+    let broker = Broker::shared();
     let step = move |from: u32| state.compare_exchange(from, from + 1, SeqCst, SeqCst).is_ok();
     move |command| match (&command.send, &command.end_txn) {
         (Some(send), _) => {
@@ -66,7 +67,8 @@ async fn pulsar_cannot_tell_committed_from_timed_out_and_a_job_can() {
         assert!(retried.contains("TransactionNotFoundException"), "{retried}");
         assert_eq!(broker.count(&topic), u64::from(has_committed));
 
-        let (topic, dir) = (broker.create_topic(2), tempdir().unwrap());
+        let topic = broker.create_topic(2);
+        let dir = tempdir().unwrap();
         let sink = PulsarSink::json(&proxied(&broker, losing_a_commit(has_committed)), &topic).unwrap();
         let job = write((0..100).collect(), sink.transaction_timeout(Duration::from_secs(5)), dir.path());
         let summary = job.checkpoint_records(50).checkpoint_interval(Duration::from_secs(3)).run().await.unwrap();
@@ -91,12 +93,16 @@ async fn a_successor_aborts_the_transaction_of_a_writer_that_died_while_publishi
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_marker_that_arrives_after_its_abort_does_not_block_the_job() {
-    let (broker, admin, dir, markers) = (Broker::shared(), Broker::shared(), tempdir().unwrap(), AtomicU32::new(0));
+    let broker = Broker::shared();
+    let admin = Broker::shared();
+    let dir = tempdir().unwrap();
+    let markers = AtomicU32::new(0);
     let topic = broker.create_topic(0);
     let aborting = move |command: &mut BaseCommand| {
         let marker = command.send.as_ref().filter(|send| send.txnid_least_bits.is_some());
         if let Some(send) = marker.filter(|_| markers.fetch_add(1, SeqCst) == 0) {
-            let (most, least) = (send.txnid_most_bits(), send.txnid_least_bits());
+            let most = send.txnid_most_bits();
+            let least = send.txnid_least_bits();
             admin.admin("POST", &format!("v3/transactions/abortTransaction/{most}/{least}"), "");
             wait_until_gone(&admin, most, least);
         }
@@ -114,7 +120,9 @@ async fn an_evicted_first_marker_does_not_wait_for_an_unrelated_transaction() {
     let successor = Arc::new(PulsarSink::<u64>::json(&connect(&broker), &topic).unwrap());
     let unrelated = successor.begin("other").await.unwrap();
 
-    let (evictor, runtime, markers) = (successor.clone(), tokio::runtime::Handle::current(), AtomicU32::new(0));
+    let evictor = successor.clone();
+    let runtime = tokio::runtime::Handle::current();
+    let markers = AtomicU32::new(0);
     let evicting = move |command: &mut BaseCommand| {
         let is_marker = command.send.as_ref().is_some_and(|send| send.txnid_least_bits.is_some());
         if is_marker && markers.fetch_add(1, SeqCst) == 0 {
@@ -133,7 +141,9 @@ async fn an_evicted_first_marker_does_not_wait_for_an_unrelated_transaction() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_receipt_for_a_dropped_duplicate_fails_the_transaction() {
-    let (broker, dir, rows) = (Broker::shared(), tempdir().unwrap(), AtomicU32::new(0));
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
+    let rows = AtomicU32::new(0);
     let topic = broker.create_topic(0);
     broker.topic_admin("POST", &topic, "/deduplicationEnabled", "true");
     wait_for("deduplication", || {
@@ -164,7 +174,8 @@ async fn a_receipt_for_a_dropped_duplicate_fails_the_transaction() {
 async fn a_commit_is_one_transaction() {
     let broker = Broker::shared();
     let transactions = async |commits: u64| {
-        let (topic, dir) = (broker.create_topic(0), tempdir().unwrap());
+        let topic = broker.create_topic(0);
+        let dir = tempdir().unwrap();
         let begun = Arc::new(AtomicU32::new(0));
         let counted = begun.clone();
         let counting = move |command: &mut BaseCommand| {
@@ -254,7 +265,8 @@ async fn slow_the_sink_passes_the_testkit_with_a_spool() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn racing_committers_apply_each_staged_transaction_once() {
-    let (contract, frames) = (Contract(Broker::shared()), AtomicU32::new(0));
+    let contract = Contract(Broker::shared());
+    let frames = AtomicU32::new(0);
     let at = contract.fresh().await.unwrap();
     static IS_RACING: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
     let flaky = proxied(&contract.0, move |command| {
@@ -296,7 +308,8 @@ async fn racing_committers_apply_each_staged_transaction_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_a_broker_without_transactions_is_rejected_by_name_and_can_be_a_source() {
-    let (broker, dir) = (Broker::start(&["transactionCoordinatorEnabled=false"]), tempdir().unwrap());
+    let broker = Broker::start(&["transactionCoordinatorEnabled=false"]);
+    let dir = tempdir().unwrap();
     let topic = broker.create_topic(0);
     let error =
         write(vec![1], PulsarSink::json(&connect(&broker), &topic).unwrap(), dir.path()).run().await.unwrap_err();
@@ -307,11 +320,15 @@ async fn slow_a_broker_without_transactions_is_rejected_by_name_and_can_be_a_sou
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_a_job_follows_its_topics_and_coordinator_between_two_brokers() {
-    let (mut brokers, dir) = (Broker::cluster(), tempdir().unwrap());
-    let (from, to, pulsar) = (brokers.create_topic(0), brokers.create_topic(0), connect(&brokers));
+    let mut brokers = Broker::cluster();
+    let dir = tempdir().unwrap();
+    let from = brokers.create_topic(0);
+    let to = brokers.create_topic(0);
+    let pulsar = connect(&brokers);
     let source = PulsarSource::<u64>::json(&pulsar, &from).unwrap();
     let job = Job::named("relay").source(source).sink(PulsarSink::json(&pulsar, &to).unwrap()).state_dir(dir.path());
-    let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
+    let stop = job.stop_handle();
+    let running = tokio::spawn(job.run());
     for (round, node) in (1..).zip([1, 0, 1, 1]) {
         brokers.produce(&from, 7, 100 * round - 100..100 * round);
         if round == 4 {

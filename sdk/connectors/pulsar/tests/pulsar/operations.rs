@@ -155,7 +155,9 @@ impl World<'_> {
 
 async fn mix(broker: &mut Broker, has_two_brokers: bool, seed: u64, rounds: u32) {
     println!("seed {seed}");
-    let (topic, dir, random) = (bare_topic(broker, 0), tempdir().unwrap(), StdRng::seed_from_u64(seed));
+    let topic = bare_topic(broker, 0);
+    let dir = tempdir().unwrap();
+    let random = StdRng::seed_from_u64(seed);
     let mut world = World {
         broker,
         has_two_brokers,

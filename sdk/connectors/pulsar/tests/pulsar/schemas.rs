@@ -77,8 +77,10 @@ where
 
 #[tokio::test(flavor = "multi_thread")]
 async fn avro_versions_are_resolved_and_copied_with_tombstones_and_delays() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
-    let ([from, raw, typed], pulsar) = (enforced(&broker), connect(&broker));
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
+    let [from, raw, typed] = enforced(&broker);
+    let pulsar = connect(&broker);
     let old = json!({"id": 500, "customer": "Zoë", "paid_at": 1_700_000_000_000_000_i64});
     produce(&broker, &from, schema("AVRO", 1), json!([{"key": "a", "value": old.to_string()}]));
     let delayed = json!({"key": "b", "value": json!(order(2)).to_string(), "deliver_at": 4_000_000_000_000_u64});
@@ -100,7 +102,8 @@ async fn avro_versions_are_resolved_and_copied_with_tombstones_and_delays() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reader_schema_stays_across_restarts() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let [topic] = enforced(&broker);
     #[derive(Deserialize, Serialize)]
     struct Old {
@@ -117,7 +120,8 @@ async fn the_reader_schema_stays_across_restarts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sink_follows_the_schema_of_its_topic_and_other_types_are_rejected_by_name() {
     let broker = Broker::shared();
-    let ([avro, json, text, numbers], pulsar) = (enforced(&broker), connect(&broker));
+    let [avro, json, text, numbers] = enforced(&broker);
+    let pulsar = connect(&broker);
     for (topic, kind) in [(&avro, "AVRO"), (&json, "JSON")] {
         let dir = tempdir().unwrap();
         produce(&broker, topic, schema(kind, 2), json!([{"value": json!(order(1)).to_string()}]));
@@ -147,7 +151,8 @@ async fn a_derived_schema_rejects_other_records_only_where_it_is_enforced() {
     let broker = Broker::shared();
     let [strict] = enforced(&broker);
     for (topic, count) in [(strict, 1), (broker.create_topic(0), 2)] {
-        let (dir, pulsar) = (tempdir().unwrap(), connect(&broker));
+        let dir = tempdir().unwrap();
+        let pulsar = connect(&broker);
         write(vec![order(1)], PulsarSink::json(&pulsar, &topic).unwrap(), dir.path()).run().await.unwrap();
         assert_eq!(decoded(&broker, &topic), json!([[null, order(1), 0]]));
         let changed = vec![json!(order(1)), json!({"id": "x"})];

@@ -13,8 +13,10 @@ fn secured(broker: &Broker, credential: Credential) -> Pulsar {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_permissions_suffice_and_a_token_is_renewed_in_place() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
-    let (namespace, file) = (broker.create_namespace(), dir.path().join("token"));
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
+    let namespace = broker.create_namespace();
+    let file = dir.path().join("token");
     let [from, to] = ["from", "to"].map(|name| format!("{namespace}/{name}"));
     [&from, &to].iter().for_each(|topic| broker.create_named_topic(topic, 2));
     let role = namespace.replace('/', "-");
@@ -37,7 +39,8 @@ async fn the_documented_permissions_suffice_and_a_token_is_renewed_in_place() {
     let short = broker.token(&role, 10);
     std::fs::write(&file, &short).unwrap();
     let job = job();
-    let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
+    let stop = job.stop_handle();
+    let running = tokio::spawn(job.run());
     let relay = |number: u64| {
         broker.produce(&from, 1, [number]);
         wait_for("the message", || (running.is_finished() || broker.count(&to) > number).then_some(()));
@@ -54,8 +57,10 @@ async fn the_documented_permissions_suffice_and_a_token_is_renewed_in_place() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_token_or_an_unknown_authority_stops_the_job() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
-    let (topic, wrong) = (broker.create_topic(0), secured(&broker, Credential::token("not.a.token")));
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
+    let topic = broker.create_topic(0);
+    let wrong = secured(&broker, Credential::token("not.a.token"));
     for (pulsar, expected) in [(wrong.clone(), "check the credential"), (wrong.tls(Tls::default()), "Pulsar::tls")] {
         let error =
             write(vec![1], PulsarSink::json(&pulsar, &topic).unwrap(), dir.path()).run().await.unwrap_err().to_string();

@@ -14,10 +14,8 @@ use crate::{Broker, connect, lines, numbers, write};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_equal_those_of_the_java_client_and_have_the_same_partitions() {
-    let (broker, keys) = (
-        Broker::shared(),
-        ["", "a", "customer-17", "né", "😀 日本", "polygenelubricants", "a much longer key than the others"],
-    );
+    let broker = Broker::shared();
+    let keys = ["", "a", "customer-17", "né", "😀 日本", "polygenelubricants", "a much longer key than the others"];
     let message = |n: usize| {
         PulsarMessage::new(format!("value {n} ").repeat(9))
             .key(keys[n % 7])
@@ -43,10 +41,8 @@ async fn messages_equal_those_of_the_java_client_and_have_the_same_partitions() 
                 .hashing(hashing)
                 .compression(*compression)
                 .batch_messages(9);
-            let (dir, job) = (
-                tempdir().unwrap(),
-                Job::named(format!("{compression:?}")).source(MemorySource::new(messages.clone())),
-            );
+            let dir = tempdir().unwrap();
+            let job = Job::named(format!("{compression:?}")).source(MemorySource::new(messages.clone()));
             job.sink(sink).state_dir(dir.path()).run().await.unwrap();
         }
         assert_eq!(broker.read(&ours), broker.read(&theirs));
@@ -55,7 +51,8 @@ async fn messages_equal_those_of_the_java_client_and_have_the_same_partitions() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_is_too_large_is_a_dead_letter_and_the_largest_one_can_be_read() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let topic = broker.create_topic(0);
     let records = [1, (5 << 20) - 300, 5 << 20, 2].map(|bytes| "x".repeat(bytes));
     let sink = PulsarSink::json(&connect(&broker), &topic)
@@ -96,7 +93,8 @@ async fn settings_that_would_delete_the_marker_are_rejected_by_name() {
         ),
         ("subscriptionExpirationTime", "60", "subscriptionExpirationTime"),
     ] {
-        let (namespace, dir) = (broker.create_namespace(), tempdir().unwrap());
+        let namespace = broker.create_namespace();
+        let dir = tempdir().unwrap();
         let topic = format!("{namespace}/out");
         broker.admin("POST", &format!("v2/namespaces/{namespace}/{path}"), body);
         let sink = || PulsarSink::json(&connect(&broker), &topic).unwrap();
@@ -112,7 +110,8 @@ async fn settings_that_would_delete_the_marker_are_rejected_by_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_marker_topic_is_trimmed_but_keeps_the_proof_and_its_loss_stops_the_job() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let namespace = broker.create_namespace();
     let topic = format!("{namespace}/out");
     broker.admin(
@@ -165,7 +164,8 @@ async fn a_job_without_a_disk_or_markers_does_not_append_to_a_topic_with_message
 async fn each_key_reaches_one_consumer_of_a_key_shared_subscription() {
     let broker = Broker::shared();
     for by_key in [None, Some(false)] {
-        let (topic, dir) = (broker.create_topic(0), tempdir().unwrap());
+        let topic = broker.create_topic(0);
+        let dir = tempdir().unwrap();
         broker.call(&json!({"command": "share", "topic": topic, "consumers": 3}));
         let sink = PulsarSink::json(&connect(&broker), &topic).unwrap().key(|n: &u64| (n % 23).to_string());
         let sink = by_key.into_iter().fold(sink.batch_messages(100), PulsarSink::batch_by_key);
@@ -179,7 +179,8 @@ async fn each_key_reaches_one_consumer_of_a_key_shared_subscription() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_output_stops_the_job_and_reset_removes_the_marker_topic() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let namespace = broker.create_namespace();
     let topic = format!("{namespace}/out");
     let create = || {

@@ -97,7 +97,8 @@ async fn every_position_resumes_exactly_in_compressed_batches_and_past_aborted_m
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_subscription_retains_unread_messages_and_a_skipped_backlog_stops_the_job() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let topic = bare_topic(&broker, 0);
     let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
     job().run().await.unwrap();
@@ -126,7 +127,8 @@ async fn the_subscription_retains_unread_messages_and_a_skipped_backlog_stops_th
 async fn before_the_first_message_a_cleared_backlog_stops_the_job_and_a_new_ledger_does_not() {
     let broker = Broker::shared();
     for (start, earlier) in [(PulsarStart::Earliest, 0..0), (PulsarStart::Latest, 90..93)] {
-        let (topic, dir) = (bare_topic(&broker, 0), tempdir().unwrap());
+        let topic = bare_topic(&broker, 0);
+        let dir = tempdir().unwrap();
         let job = || copy(&broker, &topic, &dir, start);
         broker.produce(&topic, 1, earlier);
         for _ in 0..3 {
@@ -175,7 +177,8 @@ fn delete_acknowledged(broker: &Broker, topic: &str) {
 async fn messages_that_expire_without_a_trace_stop_the_job() {
     let broker = Broker::shared();
     for read in [0, 2] {
-        let (topic, dir) = (bare_topic(&broker, 0), tempdir().unwrap());
+        let topic = bare_topic(&broker, 0);
+        let dir = tempdir().unwrap();
         broker.topic_admin("POST", &topic, "/messageTTL?messageTTL=1", "");
         let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
         job().run().await.unwrap();
@@ -204,7 +207,8 @@ async fn an_empty_partition_may_move_once_under_a_short_ttl_and_often_without_on
     // The position must be older than the TTL. A longer wait changes nothing.
     tokio::time::sleep(Duration::from_secs(1)).await;
     trim(&broker, &topic);
-    let (start, mut source) = (source.position(), reader(&broker, &topic));
+    let start = source.position();
+    let mut source = reader(&broker, &topic);
     source.seek(Some(&start)).await.expect("one move cannot hide expiry");
     broker.topic_admin("POST", &topic, "/messageTTL?messageTTL=0", "");
     source.seek(Some(&source.position())).await.unwrap();
@@ -219,7 +223,8 @@ async fn an_empty_partition_may_move_once_under_a_short_ttl_and_often_without_on
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caught_up_job_has_no_backlog_and_a_cleared_one_is_read_while_it_exists() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let topic = broker.create_topic(0);
     let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
     let backlog =
@@ -235,7 +240,8 @@ async fn a_caught_up_job_has_no_backlog_and_a_cleared_one_is_read_while_it_exist
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_job_reads_the_keys_that_only_the_compacted_ledger_has() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let topic = bare_topic(&broker, 0);
     let produce = |numbers: std::ops::Range<u64>| {
         let messages: Value = numbers.map(|n| json!({"key": (n % 10).to_string(), "value": n.to_string()})).collect();
@@ -279,7 +285,8 @@ async fn large_messages_after_small_ones_arrive_once_and_in_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chunked_message_fits_a_file_sink_with_default_settings() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let topic = broker.create_topic(0);
     let text = json!("x".repeat(2 << 20));
     let messages = json!([{"value": text.to_string()}]);
@@ -294,7 +301,8 @@ async fn a_chunked_message_fits_a_file_sink_with_default_settings() {
 async fn a_recreated_topic_stops_the_job_whether_or_not_it_has_read_anything() {
     let broker = Broker::shared();
     for (read, partitions) in [(0, 2), (4, 2), (4, 1)] {
-        let (topic, dir) = (broker.create_topic(2), tempdir().unwrap());
+        let topic = broker.create_topic(2);
+        let dir = tempdir().unwrap();
         let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
         broker.produce(&topic, 1, 0..read);
         job().run().await.unwrap();
@@ -362,7 +370,8 @@ async fn added_partitions_are_found_and_the_lag_is_reported() {
     broker.produce(&topic, 1, [0]);
     let mut source = reader(&broker, &topic).start_at(PulsarStart::Latest);
     source.seek(None).await.unwrap();
-    let (start, probe) = (source.position(), source.lag_probe().unwrap());
+    let start = source.position();
+    let probe = source.lag_probe().unwrap();
     broker.topic_admin("POST", &topic, "/partitions", "2");
     (0..2).for_each(|index| broker.produce(&format!("{topic}-partition-{index}"), 1, [index + 1]));
     assert!(probe.lag(Some(&start)).await.unwrap().lag_bytes > Some(0));
@@ -374,7 +383,8 @@ async fn added_partitions_are_found_and_the_lag_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn start_times_seek_and_reset_move_the_job() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let topic = broker.create_topic(2);
     broker.produce(&topic, 1, 0..4);
     let produced = SystemTime::now();
@@ -407,8 +417,10 @@ async fn start_times_seek_and_reset_move_the_job() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unreadable_messages_are_dead_letters_and_skip_and_redrive_work() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
-    let (topic, path) = (broker.create_topic(0), |name| dir.path().join(name));
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
+    let topic = broker.create_topic(0);
+    let path = |name| dir.path().join(name);
     let messages = json!([{"value": "1"}, {"value": "two", "key": "k", "properties": {"a": "b"}}, {"value": "13"}, {"value": "3"}]);
     broker.call(&json!({"command": "produce", "topic": topic, "batch": 10, "messages": messages}));
     broker.call(&json!({"command": "produce", "topic": topic, "chunk_bytes": 1000, "messages": [{"value": format!("{:<1500}", 4)}]}));
@@ -441,7 +453,9 @@ async fn unreadable_messages_are_dead_letters_and_skip_and_redrive_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deployment_of_the_same_name_leaves_the_subscription_alone() {
-    let (broker, real, trial) = (Broker::shared(), tempdir().unwrap(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let real = tempdir().unwrap();
+    let trial = tempdir().unwrap();
     let topic = bare_topic(&broker, 2);
     let job = |dir| copy(&broker, &topic, dir, PulsarStart::Earliest);
     // It has not read a message yet.
@@ -462,7 +476,8 @@ async fn a_deployment_of_the_same_name_leaves_the_subscription_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expiry_by_hand_stops_the_job_after_one_move_of_the_topic() {
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
     let topic = bare_topic(&broker, 0);
     let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
     job().run().await.unwrap();
@@ -481,7 +496,8 @@ async fn an_expiry_by_hand_stops_the_job_after_one_move_of_the_topic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_a_rebuilt_cluster_that_reuses_message_ids_stops_the_job() {
-    let (dir, topic) = (tempdir().unwrap(), "public/default/orders");
+    let dir = tempdir().unwrap();
+    let topic = "public/default/orders";
     let run = async |numbers: std::ops::Range<u64>| {
         let broker = Broker::start(&[]);
         broker.create_named_topic(topic, 0);
@@ -496,7 +512,8 @@ async fn slow_a_rebuilt_cluster_that_reuses_message_ids_stops_the_job() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_without_a_disk_keeps_its_dead_letters_in_a_topic_if_a_store_has_their_spool() {
-    let (broker, bucket) = (Broker::shared(), InMemory::new());
+    let broker = Broker::shared();
+    let bucket = InMemory::new();
     let [input, output, dead] = [0; 3].map(|partitions| broker.create_topic(partitions));
     broker.produce(&input, 1, ["1", "bad", "2"]);
     let pulsar = connect(&broker);
@@ -517,7 +534,8 @@ async fn a_successor_evicts_a_frozen_reader_and_disconnect_frees_the_subscriptio
     let broker = Broker::shared();
     let topic = broker.create_topic(0);
     broker.produce(&topic, 1, [1, 2]);
-    let (mut frozen, mut successor) = (reader(&broker, &topic), reader(&broker, &topic));
+    let mut frozen = reader(&broker, &topic);
+    let mut successor = reader(&broker, &topic);
     frozen.seek(None).await.unwrap();
     let (_, position) = take(&mut frozen, 1).await.unwrap().remove(0);
     successor.seek(Some(&position)).await.unwrap();

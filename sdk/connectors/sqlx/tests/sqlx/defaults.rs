@@ -318,7 +318,8 @@ async fn a_serialization_failure_without_its_error_is_no_dead_letter<DB: Db>(ban
 }
 
 async fn check_handler_runs_after_commit_and_names_a_kept_statement<DB: Db>(bank: Bank<DB>) {
-    let (commits, keeps) = (Arc::new(AtomicUsize::new(0)), AtomicBool::new(false));
+    let commits = Arc::new(AtomicUsize::new(0));
+    let keeps = AtomicBool::new(false);
     let sink = || {
         let commits = commits.clone();
         let sink = if keeps.load(Relaxed) {

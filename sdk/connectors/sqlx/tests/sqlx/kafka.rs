@@ -13,7 +13,8 @@ use crate::drivers::Pool;
 on_every_driver!(groups: two_copies_book_each_payment_once);
 
 async fn two_copies_book_each_payment_once<DB: Db>(bank: Bank<DB>) {
-    let (kafka, coordinator) = (Kafka::shared(), TestCoordinator::start().await);
+    let kafka = Kafka::shared();
+    let coordinator = TestCoordinator::start().await;
     let name = format!("payments-{}", uuid::Uuid::new_v4());
     kafka.create_topic(&name, 4, &[]);
     let brokers = Brokers::new(&kafka.brokers()).unwrap();

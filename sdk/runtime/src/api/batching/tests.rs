@@ -102,7 +102,8 @@ impl Fixture {
     }
 
     fn commit(&self, name: &str) -> JoinHandle<Result<Txn, ApiError>> {
-        let (api, name) = (self.api.clone(), name.parse::<ClientName>().unwrap());
+        let api = self.api.clone();
+        let name = name.parse::<ClientName>().unwrap();
         tokio::spawn(async move { api.commit(&name, id(), &CommitRequest::default(), None).await })
     }
 
@@ -429,7 +430,8 @@ async fn batch_is_limited_to_a_thousand_calls_and_eight_mebibytes() {
     let (first, _calls) = fixture.queue_behind_first(&[]).await;
     let request = PrepareRequest { payload: Some(Payload::new(vec![7; 65_536])), ..PrepareRequest::default() };
     for name in names(0..216) {
-        let (api, request) = (fixture.api.clone(), request.clone());
+        let api = fixture.api.clone();
+        let request = request.clone();
         let name: ClientName = name.parse().unwrap();
         tokio::spawn(async move { api.prepare(&name, id(), &request).await });
     }
@@ -483,7 +485,8 @@ async fn calls_are_sent_alone_if_batching_is_disabled_or_they_long_poll() {
     drop(calls);
     let mut fixture = Fixture::new(options());
     let (_held, _calls) = fixture.queue_behind_first(&[]).await;
-    let (api, name) = (fixture.api.clone(), "a".parse::<ClientName>().unwrap());
+    let api = fixture.api.clone();
+    let name = "a".parse::<ClientName>().unwrap();
     tokio::spawn(async move { api.get(&name, id(), Some(Duration::from_secs(5))).await });
     assert_eq!(fixture.all_sent().await.len(), 1, "a long poll goes alone");
 }

@@ -269,7 +269,9 @@ impl<'a> Chain<'a> {
             }
             None => (Loss::OutputMissing, "it has no earlier one either".to_owned(), "deleted, recreated or restored"),
         };
-        let (txn, client, place) = (write.txn, self.claim.client(), Escaped(&place));
+        let txn = write.txn;
+        let client = self.claim.client();
+        let place = Escaped(&place);
         let fact = format!(
             "commit {txn} of {client} is missing from {place}: {found}, so it was {happened}. Resuming would leave a gap"
         );

@@ -104,7 +104,9 @@ impl DynEngineSink {
                 checked => drop(checked?),
             }
             let attempt = |builder| {
-                let (driver, name, named) = (driver.clone(), name.clone(), named.clone());
+                let driver = driver.clone();
+                let name = name.clone();
+                let named = named.clone();
                 boxed(async move {
                     let context = OpenContext::connect(builder, &name.client(driver.worker.slot())?).await?;
                     let rules = rules(&driver, restored, &named);

@@ -39,7 +39,8 @@ impl Unnamed {
         if left.is_empty() || policy == UnnamedPolicy::LeaveAlone {
             return None;
         }
-        let (woken, status) = (Arc::new(Notify::new()), session.status.clone());
+        let woken = Arc::new(Notify::new());
+        let status = session.status.clone();
         let wake = Some(woken.clone());
         let task = OwnedTask::spawn(async move {
             woken.notified().await;

@@ -106,7 +106,8 @@ mod tests {
     type Step<'a> = (u64, Option<&'a [&'a str]>, &'a [(&'a str, u8)], bool);
 
     fn check(steps: &[Step<'_>]) {
-        let (start, mut signs) = (Instant::now(), Signs::new(Duration::from_secs(30)));
+        let start = Instant::now();
+        let mut signs = Signs::new(Duration::from_secs(30));
         for (second, keys, heartbeats, is_free) in steps {
             let now = start + Duration::from_secs(*second);
             match keys {

@@ -27,7 +27,8 @@ impl Transactions {
 
     /// Adds the index of the first record that fails after those before it.
     pub(super) async fn name_record(&mut self, error: RuntimeError) -> RuntimeError {
-        let (mut records, count) = (std::mem::take(self.kept.get_mut()), self.records);
+        let mut records = std::mem::take(self.kept.get_mut());
+        let count = self.records;
         if !error.blames_a_record() || records.is_empty() || records.len() as u64 != count {
             return error;
         }
@@ -42,7 +43,8 @@ impl Transactions {
         // No record may be blamed for a commit that is not visible yet.
         self.session.status.until_fewer_than(1).await.ok()?;
         let count = records.len();
-        let (mut passing, mut failing) = (0, if count == 1 { 1 } else { count + 1 });
+        let mut passing = 0;
+        let mut failing = if count == 1 { 1 } else { count + 1 };
         while passing + 1 < failing {
             let end = match error.record_index().filter(|index| (passing..failing).contains(index)) {
                 Some(index) => index.max(passing + 1),

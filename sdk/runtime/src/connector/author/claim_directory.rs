@@ -51,7 +51,9 @@ impl ClaimStore for ClaimDirectory {
 
     // The runtime tolerates a value that a crash cut short, so the sync can come last.
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
-        let (dir, path, value) = (self.0.clone(), self.file(key), value.to_vec());
+        let dir = self.0.clone();
+        let path = self.file(key);
+        let value = value.to_vec();
         on_disk(move || {
             let dir = check_local(&dir).and_then(|()| std::path::absolute(&dir)).map_err(at("resolve", &dir))?;
             let created = dir.ancestors().take_while(|dir| !dir.exists()).count();

@@ -94,7 +94,8 @@ impl SinkCommitter for CompositeCommitter {
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        let (mut failures, mut staged) = (Failures::default(), BTreeSet::new());
+        let mut failures = Failures::default();
+        let mut staged = BTreeSet::new();
         for member in &*self.members {
             staged.extend(failures.note(&member.name, member.committer.list_staged(client).await).unwrap_or_default());
         }
@@ -103,7 +104,9 @@ impl SinkCommitter for CompositeCommitter {
 
     /// The transactions published in any member. `None` if there are none and a member cannot list its own.
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
-        let (mut failures, mut newest, mut all_can_list) = (Failures::default(), Newest::default(), true);
+        let mut failures = Failures::default();
+        let mut newest = Newest::default();
+        let mut all_can_list = true;
         for member in &*self.members {
             match failures.note(&member.name, member.committer.list_visible(client).await) {
                 Some(Some(visible)) => newest.extend(visible),

@@ -31,7 +31,9 @@ impl<S: DirectSink> DirectCommitter<S> {
     }
 
     fn missing(&self, txn: &TxnContext) -> SinkError {
-        let (id, client, place) = (txn.txn_id, &txn.client, self.0.place());
+        let id = txn.txn_id;
+        let client = &txn.client;
+        let place = self.0.place();
         SinkError::lost(format!(
             "commit {id} of {client} is missing from the marker in {place}: the destination was restored, recreated or \
              has failed over"
@@ -75,7 +77,9 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
 
     async fn settle(&self, txn: &TxnContext, handle: &DirectHandle) -> Result<Option<Outcome>, SinkError> {
         let Mode::Direct { revision } = handle.mode else { return Ok(None) };
-        let (id, client, place) = (txn.txn_id, &txn.client, self.0.place());
+        let id = txn.txn_id;
+        let client = &txn.client;
+        let place = self.0.place();
         let mut state = self.state(client).await?;
         if state.as_ref().is_some_and(|state| state.revision == revision) {
             // The transaction can still commit. Either that or this write of the marker wins.
@@ -132,7 +136,9 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
                 .is_recreated(handle.target.as_deref(), target_id(self.0.sink(), txn.client.as_str()).await?.as_deref())
                 .await?
         {
-            let (place, id, client) = (self.0.place(), txn.txn_id, &txn.client);
+            let place = self.0.place();
+            let id = txn.txn_id;
+            let client = &txn.client;
             return Err(SinkError::lost(format!(
                 "{place} was recreated after commit {id} of {client}, so it lacks the records up to that commit"
             )));

@@ -163,7 +163,9 @@ impl State {
 
     /// Removes all commits. The new id keeps their handles from being settled as aborted.
     pub(super) fn forget_commits(&mut self) {
-        (self.id, self.pruned, self.commits) = (Uuid::new_v4(), None, Vec::new());
+        self.id = Uuid::new_v4();
+        self.pruned = None;
+        self.commits = Vec::new();
     }
 
     pub(super) fn claim_keys(&self) -> Vec<String> {

@@ -144,7 +144,8 @@ impl<S: DirectSink> Direct<S> {
         handle: &DirectHandle,
         spooled: Spooled,
     ) -> Result<Committed, SinkError> {
-        let (id, commit) = (txn.txn_id, Commit { txn: txn.txn_id, tag: spooled.tag });
+        let id = txn.txn_id;
+        let commit = Commit { txn: txn.txn_id, tag: spooled.tag };
         let _writing = self.markers.writing.lock().await;
         // This precedes the read of the marker, because another process may apply the commit and remove its spool.
         let is_first_at_new_address = self.is_spool_inside
@@ -189,7 +190,8 @@ impl<S: DirectSink> Direct<S> {
     }
 
     fn check_applicable(&self, txn: &TxnContext, stored: &Stored, commit: Commit) -> Result<(), SinkError> {
-        let (id, client) = (txn.txn_id, &txn.client);
+        let id = txn.txn_id;
+        let client = &txn.client;
         // Half messages commit in any order of ids. There, a pruned commit is recognized by its missing spool.
         if stored.state.proof(commit) == Proof::Expired && txn.commit_order != CommitOrder::Concurrent {
             return Err(SinkError::lost(format!(

@@ -75,7 +75,8 @@ impl<S: DirectSink> DirectWriter<S> {
 
 impl<S: DirectSink> Direct<S> {
     async fn begin_live(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
-        let (markers, client) = (self.markers.clone(), txn.client.clone());
+        let markers = self.markers.clone();
+        let client = txn.client.clone();
         let _writing = self.markers.writing.lock().await;
         let (base, mut transaction) = match self.begin_after_own_write(txn).await {
             Some(begun) => begun,

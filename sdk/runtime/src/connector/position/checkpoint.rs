@@ -64,7 +64,8 @@ impl<'a> Checkpoint<'a> {
     }
 
     fn decode_parts(version: u8, mut rest: &'a [u8]) -> Option<Self> {
-        let (_description, position) = (take_counted(&mut rest)?, take_counted(&mut rest)?);
+        let _description = take_counted(&mut rest)?;
+        let position = take_counted(&mut rest)?;
         let mut number = || rest.split_off(..8)?.try_into().ok().map(u64::from_le_bytes);
         let recent = match version {
             VERSION => RecentRejections::default(),
@@ -93,10 +94,8 @@ mod tests {
 
     #[test]
     fn a_checkpoint_is_these_bytes() {
-        let (stateful, bytes) = (
-            Checkpoint { position: b"\x02\x03\x07", recent: RecentRejections::default(), state: b"S" },
-            b"\x03\x05\0\0\0row 7\x03\0\0\0\x02\x03\x07S",
-        );
+        let stateful = Checkpoint { position: b"\x02\x03\x07", recent: RecentRejections::default(), state: b"S" };
+        let bytes = b"\x03\x05\0\0\0row 7\x03\0\0\0\x02\x03\x07S";
         assert_eq!(stateful.encode("row 7"), bytes);
         assert_eq!(Checkpoint::decode(bytes).unwrap(), stateful);
         assert!(decode_position::<u64>(bytes).unwrap_err().to_string().contains("state"));

@@ -59,7 +59,9 @@ pub(crate) fn find_loss(stored: &[u8], kept: &[u8]) -> Result<Option<String>, St
     if digest(stored)? == digest(kept)? {
         return Ok(None);
     }
-    let (mut unmatched, mut lost_keys, mut lost_values) = (HashMap::<u64, i64>::new(), Vec::new(), Vec::new());
+    let mut unmatched = HashMap::<u64, i64>::new();
+    let mut lost_keys = Vec::new();
+    let mut lost_values = Vec::new();
     walk(kept, |scalar| *unmatched.entry(scalar.fingerprint()).or_default() += 1)?;
     walk(stored, |scalar| {
         let count = unmatched.entry(scalar.fingerprint()).or_default();

@@ -94,7 +94,8 @@ impl<'de> Reader<'de> {
     }
 
     fn number(&mut self) -> Result<u64, CodecError> {
-        let (mut number, mut shift) = (0_u64, 0_u32);
+        let mut number = 0_u64;
+        let mut shift = 0_u32;
         loop {
             let byte = self.byte()?;
             let part = u64::from(byte & 0x7f);

@@ -137,7 +137,8 @@ impl<R: Clone + Send + 'static> Run<R> {
         inputs: u64,
     ) -> Result<Summary, RunError> {
         let checkpoints = if crash.point == Point::PreCommitted { FINE_CHECKPOINTS } else { CHECKPOINTS };
-        let (checkpoint_records, max_starts) = (inputs.div_ceil(checkpoints), checkpoints + SPARE_STARTS);
+        let checkpoint_records = inputs.div_ceil(checkpoints);
+        let max_starts = checkpoints + SPARE_STARTS;
         for start in 0..max_starts {
             let crashed = StopHandle::default();
             let mut job = self.job(build, &crashed);

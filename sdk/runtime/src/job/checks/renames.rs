@@ -31,7 +31,8 @@ pub(in crate::job) struct OtherName {
 
 impl OtherName {
     pub(in crate::job) fn error(&self, own: &ClientName) -> RuntimeError {
-        let (position, destination) = (described(&self.found).unwrap_or_default(), &self.found.lineage.destination);
+        let position = described(&self.found).unwrap_or_default();
+        let destination = &self.found.lineage.destination;
         let fact =
             format!("a job named {} has already loaded this input into {destination}, up to {position}", self.client);
         Conflict::Renamed.error(own, fact)

@@ -50,7 +50,8 @@ pub(super) fn read_letters(path: &Path) -> io::Result<Vec<Exported>> {
         });
         files.sort();
     }
-    let (mut letters, mut bytes) = (Vec::new(), 0);
+    let mut letters = Vec::new();
+    let mut bytes = 0;
     for file in files {
         let metadata = fs::metadata(&file)?;
         bytes += metadata.len();

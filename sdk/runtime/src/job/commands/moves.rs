@@ -158,7 +158,8 @@ impl Operator {
             Some(gaps) => self.plan_shared_return(inspector, parts, has_records, gaps).await?,
             None => None,
         };
-        let (is_shared_return, mut shared) = (shared.is_some(), shared.into_iter().flatten());
+        let is_shared_return = shared.is_some();
+        let mut shared = shared.into_iter().flatten();
         for part in &mut *parts {
             self.prepare_move(inspector, part, command).await?;
             let takes_over = matches!(command, Command::Accept | Command::Seek(SeekTarget::Destination));
@@ -453,7 +454,8 @@ pub(super) fn resolving(part: &Part, planned: Option<Move>, starts_over: bool) -
 
 /// The move of `redrive`'s client, when it can no longer tell which letters the destination has.
 pub(super) fn plan_doubt(part: &Part, is_replay: bool) -> Result<Option<Move>, JobError> {
-    let (stored, problem) = (part.checkpoint()?, part.found.problem.as_ref());
+    let stored = part.checkpoint()?;
+    let problem = part.found.problem.as_ref();
     if problem.is_none() && !(is_replay && stored.is_some()) {
         return Ok(resolving(part, None, false));
     }

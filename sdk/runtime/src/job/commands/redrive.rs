@@ -81,8 +81,8 @@ impl Operator {
         source.restore_choices(committed.as_ref());
         let memory = Memory::of(own.checkpoint()?.as_ref())?;
         let stored = own.checkpoint()?.map(|stored| stored.state.to_vec());
-        let (mut state, mut delivered) =
-            (self.load_state(own, stored.as_deref()).await?, StateCell::new(State::version(1).allow_missing()));
+        let mut state = self.load_state(own, stored.as_deref()).await?;
+        let mut delivered = StateCell::new(State::version(1).allow_missing());
         state.restore(vec![&mut delivered]).await.map_err(JobError::State)?;
         let sorted = self.read_sorted(path, &names).await?;
         let sharing = sorted.describe(&self.job.name);
@@ -177,7 +177,8 @@ impl Operator {
             contents.insert(content);
             *is_current |= !is_outdated(letter, notes);
         }
-        let (mut selected, mut repeated) = (Vec::new(), 0);
+        let mut selected = Vec::new();
+        let mut repeated = 0;
         for letter in letters {
             let Some((contents, is_current)) = versions.remove(&identity(&letter).0) else { continue };
             let why = match memory.classify(delivered, &letter, !is_current) {

@@ -43,7 +43,8 @@ impl Operator {
             SeekTarget::Start | SeekTarget::Initial | SeekTarget::Destination => Relocate::Start,
         };
         // Another kind of source may have stored the position. Any move may then repeat input.
-        let (committed, is_start) = (part.position().ok(), request == Relocate::Start);
+        let committed = part.position().ok();
+        let is_start = request == Relocate::Start;
         let mut relocation = match &mut part.source {
             Some(source) => {
                 source.relocate(&request, committed.as_ref().and_then(Option::as_ref)).await.map_err(move_error)?

@@ -169,7 +169,8 @@ impl Operator {
             for part in parts.iter_mut().filter(|part| part.is_lead == is_lead) {
                 let Some(planned) = write_back(part) else { continue };
                 self.apply(part, planned, false).await?;
-                (part.found, part.resolved) = (inspector.inspect(&part.client).await?, None);
+                part.found = inspector.inspect(&part.client).await?;
+                part.resolved = None;
             }
         }
         Ok(())
@@ -184,7 +185,8 @@ impl Operator {
         gaps: Gaps,
     ) -> Result<Option<Vec<Option<Move>>>, JobError> {
         let Some(shared) = self.shared.clone().filter(|_| parts.iter().any(has_diverged)) else { return Ok(None) };
-        let (mut records, mut commits) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut commits = Vec::new();
         for part in parts.iter_mut().filter(|part| part.source.is_some()) {
             let published = published(inspector, &part.client, &part.found, has_records).await?;
             let published = if gaps == Gaps::Kept { published } else { Published::verified(published) };

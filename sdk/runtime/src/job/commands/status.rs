@@ -139,7 +139,8 @@ impl Operator {
 
     async fn status_of(&mut self, inspector: Option<&Inspector>, mut part: Part) -> ClientStatus {
         let problem = self.problem_of(inspector, &mut part).await;
-        let (position, Part { client, mut source, found, .. }) = (part.position().ok(), part);
+        let position = part.position().ok();
+        let Part { client, mut source, found, .. } = part;
         let present = source
             .as_mut()
             .zip(position.as_ref().and_then(Option::as_ref))

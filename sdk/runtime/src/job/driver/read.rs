@@ -282,7 +282,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_wait_for_a_commit_counts_towards_the_idle_pause() {
-        let (config, source) = (JobConfig::for_sink(Default::default()), Arc::new(Mutex::new(erase_source(Empty))));
+        let config = JobConfig::for_sink(Default::default());
+        let source = Arc::new(Mutex::new(erase_source(Empty)));
         let pace = Arc::new(Pace::new(&config, None, false));
         let mut reader = Reader::new(source, config, pace, StopHandle::new());
         let start = Instant::now();

@@ -108,8 +108,8 @@ impl DeadLetterBudget {
         if self.max_percent >= 100 {
             return Verdict::Commit(RecentRejections::default());
         }
-        let (inputs, rejected) =
-            (recent.inputs.saturating_add(tally.inputs), recent.rejected.saturating_add(tally.rejected));
+        let inputs = recent.inputs.saturating_add(tally.inputs);
+        let rejected = recent.rejected.saturating_add(tally.rejected);
         if self.is_over_share(tally.rejected, tally.inputs) && inputs >= self.limit(tally.is_burst) {
             return Verdict::Stop { rejected, records: inputs };
         }
@@ -206,8 +206,8 @@ mod tests {
 
     #[test]
     fn filtered_inputs_do_not_hide_a_sink_that_accepts_nothing() {
-        let (budget, half) =
-            (DeadLetterBudget::default(), Tally { inputs: 2, rejected: 1, rejected_by_sink: 1, ..Tally::default() });
+        let budget = DeadLetterBudget::default();
+        let half = Tally { inputs: 2, rejected: 1, rejected_by_sink: 1, ..Tally::default() };
         assert_eq!(stops_at(budget, [half; 200]), Some(9));
         assert_eq!(stops_at(budget, [Tally { is_explained: true, ..half }; 200]), Some(99));
         assert_eq!(stops_at(budget, [half, unreadable(0, 1)].repeat(200)), None);

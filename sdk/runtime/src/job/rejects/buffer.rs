@@ -67,7 +67,8 @@ impl ReplayBuffer {
 
     pub(super) fn account(&mut self, inputs: usize, bytes: usize, record_bytes: usize) {
         self.record_bytes = record_bytes;
-        (self.inputs, self.output_bytes) = (self.inputs + inputs, self.output_bytes.saturating_add(bytes));
+        self.inputs = self.inputs + inputs;
+        self.output_bytes = self.output_bytes.saturating_add(bytes);
         if inputs == 0 {
             self.retired.pop_front();
         }
@@ -86,6 +87,7 @@ impl ReplayBuffer {
     /// Starts the next checkpoint.
     pub(super) fn clear(&mut self) {
         self.retired = mem::take(&mut self.outputs).into_batches().into();
-        (self.inputs, self.output_bytes) = (0, 0);
+        self.inputs = 0;
+        self.output_bytes = 0;
     }
 }

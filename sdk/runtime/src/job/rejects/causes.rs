@@ -53,7 +53,9 @@ impl DeadLetterLog {
         self.total += count;
         if count > 0 && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
             self.warned_at = Some(Instant::now());
-            let (job, total, error) = (&config.client, self.total, causes.most_common());
+            let job = &config.client;
+            let total = self.total;
+            let error = causes.most_common();
             let destination = config.letter_destination.as_deref().unwrap_or("the dead-letter sink");
             let last = (!last.is_empty()).then_some(tracing::field::display(Escaped(last)));
             tracing::warn!(%job, total, last, kind = kind_of(&error), "rejected records were passed to {destination}");

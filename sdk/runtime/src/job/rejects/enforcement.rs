@@ -91,7 +91,8 @@ impl Rejects {
             Verdict::Commit(recent) => Ok(Some(recent)),
             Verdict::Postpone => Ok(None),
             Verdict::Stop { rejected, records } => {
-                let (cause, position) = (causes().most_common(), self.last_rejected.clone());
+                let cause = causes().most_common();
+                let position = self.last_rejected.clone();
                 Err(JobError::TooManyRejected { rejected, records, cause, position })
             }
         }

@@ -165,7 +165,8 @@ impl Inputs {
     /// Registers the next batch, and takes its copies.
     pub(in crate::job) fn push(&mut self, read: &mut ReadInfo, keeps_copies: bool) {
         let first = self.count();
-        let (inputs, end) = (first..first + read.count, read.end.position.clone());
+        let inputs = first..first + read.count;
+        let end = read.end.position.clone();
         let fingerprints = read.fingerprints.clone();
         self.batches.push(Span { inputs, requested: read.requested, end, fingerprints, is_verified: false });
         let size = |letter: &DeadLetter| size_of::<DeadLetter>() + letter.position.len() + letter.content.len();
@@ -191,7 +192,9 @@ impl Inputs {
         if let Some((head, source)) = self.paused.as_mut().filter(|_| self.has_rewound) {
             source.seek(Some(head)).await?;
         }
-        (self.paused, self.has_rewound, self.cursor) = (None, false, None);
+        self.paused = None;
+        self.has_rewound = false;
+        self.cursor = None;
         Ok(())
     }
 
@@ -200,7 +203,10 @@ impl Inputs {
         self.release().await?;
         self.base += inputs;
         self.letters.clear();
-        (self.start, self.is_at_beginning, self.copies, self.copied_bytes) = (position, false, None, 0);
+        self.start = position;
+        self.is_at_beginning = false;
+        self.copies = None;
+        self.copied_bytes = 0;
         self.batches.clear();
         Ok(())
     }

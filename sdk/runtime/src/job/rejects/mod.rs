@@ -351,7 +351,8 @@ impl Rejects {
         let Some(error) = self.error.clone() else { return Ok(true) };
         self.buffer.retention = self.buffer.retention.after(open.records_in, true, self.traits.step.is_repeatable);
         self.buffer.clean_checkpoints = 0;
-        let (groups, load) = (self.buffer.take_groups(), self.load(timing));
+        let groups = self.buffer.take_groups();
+        let load = self.load(timing);
         let Some(groups) = Search::new(self, checkpoints, groups, end, open, error).run(load).await? else {
             return Ok(true);
         };

@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn a_split_is_evaluated_with_the_inputs_of_the_others_during_its_checkpoint() {
         let job = Siblings::default();
-        let (first, second) = (job.member(), job.member());
+        let first = job.member();
+        let second = job.member();
         second.receive(7, 7);
         first.start_checkpoint();
         first.receive(120, 120);

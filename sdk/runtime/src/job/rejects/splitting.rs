@@ -54,7 +54,9 @@ mod tests {
     #[test]
     fn a_rejected_row_is_approached_in_few_commits_whatever_the_batch_size() {
         for (batch, bad_row) in [(2000, 0), (2000, 499_999), (2000, 999_999), (1, 777_777), (300_000, 650_000)] {
-            let (mut state, mut committed, mut attempts) = (Splitting::BATCHES, 0, 0);
+            let mut state = Splitting::BATCHES;
+            let mut committed = 0;
+            let mut attempts = 0;
             while let Splitting::Batches { max_rows, .. } = state {
                 let rows = max_rows.min(1_000_000).next_multiple_of(batch);
                 (state, committed) = match committed + rows > bad_row {

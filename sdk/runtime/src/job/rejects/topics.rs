@@ -115,7 +115,8 @@ mod tests {
 
     /// The number of the repetition that exceeds the budget.
     fn stops_at(runs: &[(&str, u32, usize, bool)], is_shared: bool) -> Option<usize> {
-        let (mut topics, budget) = (Topics::default(), DeadLetterBudget::default());
+        let mut topics = Topics::default();
+        let budget = DeadLetterBudget::default();
         (1..=2000).find(|_| {
             let finding = topics.evaluate(&checkpoint(runs, is_shared), budget);
             topics.commit(checkpoint(runs, is_shared), budget);

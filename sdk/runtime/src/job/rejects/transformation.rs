@@ -191,7 +191,8 @@ impl Transformation {
             Ok(emitted) => emitted,
             Err(Failure { input, cause }) => return Err(self.failed(inputs, first + input, cause).await),
         };
-        let (rejected, mut letters) = (std::mem::take(&mut emitted.failures), EmittedBatch::default());
+        let rejected = std::mem::take(&mut emitted.failures);
+        let mut letters = EmittedBatch::default();
         for (input, cause) in rejected.iter().map(|(input, cause)| (first + input, cause.clone())) {
             if self.letters.is_none() {
                 self.drop_output(inputs, input, cause).await?;

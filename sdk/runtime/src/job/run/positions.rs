@@ -131,7 +131,9 @@ impl SplitPositions {
         let StoredPosition { client, recent, state, .. } = seen;
         let checkpoint = Checkpoint { position: &encode_position(&position)?, recent: *recent, state };
         let revision = self.0.replace(client, seen.revision, checkpoint.encode(description), state).await?;
-        let (client, state, position) = (client.clone(), state.clone(), Some(position));
+        let client = client.clone();
+        let state = state.clone();
+        let position = Some(position);
         Ok(StoredPosition { client, position, revision, state, is_settled: true, ..*seen })
     }
 
@@ -267,7 +269,8 @@ impl JobStore {
 impl Split {
     /// A partition that runs only if its client has not been opened since this position was read or written.
     pub fn continuing<P>(stored: &StoredPosition<P>, stop: StopHandle) -> Self {
-        let (epoch, has_resumed) = (stored.revision.epoch, Some(stored.has_resumed));
+        let epoch = stored.revision.epoch;
+        let has_resumed = Some(stored.has_resumed);
         Self { epoch, has_resumed, ..Self::new(stored.client.clone(), stop) }
     }
 }

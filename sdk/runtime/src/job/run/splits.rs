@@ -134,7 +134,8 @@ impl Splits {
         split: Option<Split>,
     ) -> Result<(), JobError> {
         source.exclude(&self.job.own_files());
-        let (capabilities, is_whole_job) = (source.capabilities(), split.is_none());
+        let capabilities = source.capabilities();
+        let is_whole_job = split.is_none();
         let has_resumed = split.as_ref().and_then(|split| split.has_resumed);
         let (client, stop) = split.as_ref().map_or((&self.job.name, &self.stop), |split| (&split.client, &split.stop));
         let client = client.clone();

@@ -74,7 +74,9 @@ impl Supervisor {
     /// Returns the report of the last attempt, or `None` if a stop left it nothing to report.
     pub(in crate::job) async fn run(&mut self) -> Result<Option<JobReport<Position>>, JobError> {
         let Driver { client, sink, reporter, .. } = &self.driver;
-        let (client, sink, work) = (client.clone(), sink.clone(), reporter.sink_work.clone());
+        let client = client.clone();
+        let sink = sink.clone();
+        let work = reporter.sink_work.clone();
         let servers = || {
             let mut servers = sink.sink.capabilities().described();
             if sink.authority.coordinator().is_some() && !sink.authority.is_exclusive() {
@@ -100,13 +102,16 @@ impl Supervisor {
     }
 
     async fn run_attempts(&mut self) -> Result<Option<JobReport<Position>>, JobError> {
-        let (client, stop) = (self.driver.client.clone(), self.driver.stop.clone());
+        let client = self.driver.client.clone();
+        let stop = self.driver.stop.clone();
         // An alert on an increase needs the series to exist before its first event.
         restarts_counter(client.as_str()).increment(0);
         // `outage` is the failure that the next `open` recovers from. Commits may be unpublished until it has.
-        let (mut restarts, mut outage) = (0, None);
+        let mut restarts = 0;
+        let mut outage = None;
         loop {
-            let (started, commits) = (Instant::now(), self.driver.reporter.checkpoints);
+            let started = Instant::now();
+            let commits = self.driver.reporter.checkpoints;
             let result = tokio::select! {
                 biased;
                 () = stop.stopped() => return outage.map_or(Ok(None), Err),
@@ -143,7 +148,8 @@ impl Supervisor {
                 } else if restarts >= RESTARTS_AT_FULL_SIZE {
                     self.driver.read_size.halve();
                 }
-                (restarts, outage) = (restarts + 1, Some(error));
+                restarts = restarts + 1;
+                outage = Some(error);
                 delay
             } else {
                 return Err(self.final_error(error).await);
@@ -192,7 +198,8 @@ impl Supervisor {
         // restarting this process.
         let may_hide_fencing = self.is_continuing
             || matches!(error, JobError::Source(_) | JobError::State(_) | JobError::Runtime(RuntimeError::Sink { .. }));
-        let (sink, client) = (&self.driver.sink, &self.driver.client);
+        let sink = &self.driver.sink;
+        let client = &self.driver.client;
         let fenced = if may_hide_fencing { self.ownership.find_successor(sink, client).await } else { None };
         fenced.map_or(error, JobError::Runtime)
     }

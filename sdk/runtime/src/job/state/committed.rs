@@ -239,7 +239,9 @@ impl CommittedState {
         let (Some(store), Some(_)) = (&self.store, &self.last) else { return };
         let spares = if self.keeps_spares { spare_count(self.bytes()) } else { 0 };
         let removal = async {
-            let (names, needed, now) = (store.list().await?, self.needed(), SystemTime::now());
+            let names = store.list().await?;
+            let needed = self.needed();
+            let now = SystemTime::now();
             if names.iter().filter_map(|name| hold::expiry(name)).any(|expires| expires > now) {
                 return Ok(());
             }

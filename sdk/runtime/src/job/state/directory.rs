@@ -36,7 +36,8 @@ impl StateDirectory {
 #[async_trait]
 impl StateStore for StateDirectory {
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause> {
-        let (dir, path) = (self.0.clone(), self.file(name)?);
+        let dir = self.0.clone();
+        let path = self.file(name)?;
         on_disk(move || {
             let dir = check_local(&dir).and_then(|()| std::path::absolute(&dir)).map_err(at("resolve", &dir))?;
             let created = dir.ancestors().take_while(|dir| !dir.exists()).count();

@@ -81,7 +81,8 @@ pub(in crate::job) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8
 /// Whether two snapshots hold equal states.
 pub(in crate::job) fn is_same(first: &[u8], second: &[u8]) -> bool {
     let contents = |snapshot: &[u8]| {
-        let (mut rest, mut states) = (without_header(snapshot).ok()?, Vec::new());
+        let mut rest = without_header(snapshot).ok()?;
+        let mut states = Vec::new();
         while take::<4>(&mut rest).is_ok() {
             states.push(digest(take_counted(&mut rest)?).ok()?);
         }
@@ -156,7 +157,8 @@ impl Reference {
     pub(super) fn decode(bytes: &[u8]) -> Result<Option<Self>, &'static str> {
         let Some(mut rest) = Clock::split(bytes)?.1.strip_prefix(&[REFERENCE]) else { return Ok(None) };
         let mut number = || take(&mut rest).map(u64::from_le_bytes);
-        let (sequence, length) = ((number()?, number()?), number()?);
+        let sequence = (number()?, number()?);
+        let length = number()?;
         Ok(Some(Self { sequence, length, checksum: u32::from_le_bytes(take(&mut rest)?) }))
     }
 

@@ -118,16 +118,20 @@ impl<I: Send + 'static, M: Send + 'static> Upstream<'_, I, M> {
 #[async_trait]
 impl<I: Send + 'static, M: Send + 'static> Refetch<M> for Upstream<'_, I, M> {
     async fn fetch(&mut self, wanted: Vec<usize>) -> Result<Refetched<M>, Cause> {
-        let (ends, properties) = (self.counts.ends(), self.step.properties);
+        let ends = self.counts.ends();
+        let properties = self.step.properties;
         let mut owners: Vec<_> = wanted.into_iter().map(|output| owner(&ends, output)).collect();
         owners.dedup();
         let repeated =
             if properties.is_stateful { self.repeat_with_state().await } else { self.repeat(owners.clone()).await };
         let Some((inputs, emitted)) = repeated? else { return Ok(None) };
-        let (mut indexes, mut outputs, mut records) = (Vec::new(), Vec::new(), emitted.records.into_iter());
+        let mut indexes = Vec::new();
+        let mut outputs = Vec::new();
+        let mut records = emitted.records.into_iter();
         for (input, count) in inputs.into_iter().zip(emitted.counts.iter()) {
             let end_of = |input: Option<usize>| input.and_then(|input| ends.get(input)).copied().unwrap_or(0);
-            let (first_run, own) = (end_of(input.checked_sub(1))..end_of(Some(input)), records.by_ref().take(count));
+            let first_run = end_of(input.checked_sub(1))..end_of(Some(input));
+            let own = records.by_ref().take(count);
             if first_run.len() != count {
                 // An async call may get another response the second time.
                 return if properties.concurrency.is_some() { Ok(None) } else { Err(Cause::new(DIVERGED)) };
@@ -207,8 +211,10 @@ fn merge<O, E>(emitted: Emitted<O>, errors: Vec<(usize, E)>) -> Emitted<Result<O
     if errors.is_empty() {
         return Emitted { records: values.collect(), counts: emitted.counts, failures: emitted.failures };
     }
-    let (mut records, mut counts) = (Vec::with_capacity(values.len() + errors.len()), Counts::default());
-    let (mut value_counts, mut errors) = (emitted.counts.iter(), errors.into_iter().peekable());
+    let mut records = Vec::with_capacity(values.len() + errors.len());
+    let mut counts = Counts::default();
+    let mut value_counts = emitted.counts.iter();
+    let mut errors = errors.into_iter().peekable();
     for input in 0..emitted.counts.inputs() + errors.len() {
         let before = records.len();
         match errors.next_if(|(index, _)| *index == input) {

@@ -42,7 +42,8 @@ impl Counts {
             ([(1, _)], _) => next,
             (_, [(1, _)]) => self,
             _ => {
-                let (mut combined, mut next) = (Self::default(), next.iter());
+                let mut combined = Self::default();
+                let mut next = next.iter();
                 self.iter().for_each(|count| combined.push(next.by_ref().take(count).sum(), 1));
                 combined
             }

@@ -66,7 +66,8 @@ impl EmittedBatch {
 
     /// Adds the outputs of `new` to those of these ascending inputs.
     pub(in crate::job) fn extend(mut self, inputs: &[usize], mut new: Self) -> Self {
-        let (mut own, mut added) = (Slots::default(), Slots::default());
+        let mut own = Slots::default();
+        let mut added = Slots::default();
         let portion = |(input, count)| Portion { slot: Some(input), count };
         own.put(self.counts.iter().enumerate().map(portion), vec![std::mem::take(&mut self.records)]);
         added.put(inputs.iter().copied().zip(new.counts.iter()).map(portion), vec![std::mem::take(&mut new.records)]);

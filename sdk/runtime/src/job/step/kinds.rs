@@ -23,7 +23,8 @@ fn for_each<I, O>(
     is_retried: bool,
     mut call: impl FnMut(I, &mut Vec<O>) -> Result<(), Cause>,
 ) -> Result<Emitted<O>, Failure> {
-    let (mut emitted, mut emit) = (Emitted::with_capacity(inputs.len()), Vec::new());
+    let mut emitted = Emitted::with_capacity(inputs.len());
+    let mut emit = Vec::new();
     for (index, input) in inputs.enumerate() {
         if let Err(cause) = catch(|| call(input, &mut emit)).flatten() {
             if !(cause.is_invalid_record() || (is_retried && cause.is_temporary())) {
@@ -164,8 +165,10 @@ where
 {
     /// Sorts the results afterwards, so that one slow call does not keep later ones from starting.
     async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
-        let (mut running, mut finished) = (FuturesUnordered::new(), Vec::with_capacity(inputs.len()));
-        let (mut inputs, mut breaker) = (inputs.into_iter().enumerate(), Breaker::default());
+        let mut running = FuturesUnordered::new();
+        let mut finished = Vec::with_capacity(inputs.len());
+        let mut inputs = inputs.into_iter().enumerate();
+        let mut breaker = Breaker::default();
         loop {
             while running.len() < self.limit
                 && let Some((index, input)) = inputs.next()

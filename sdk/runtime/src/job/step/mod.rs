@@ -157,7 +157,8 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
 
     /// Passes this step's outputs to `next`.
     pub(super) fn then<P: Send + 'static>(self, next: Step<O, P>) -> Step<I, P> {
-        let (first, second) = (self.properties, next.properties);
+        let first = self.properties;
+        let second = next.properties;
         let properties = Properties {
             is_chain: true,
             is_repeatable: first.is_repeatable && second.is_repeatable,

@@ -105,7 +105,8 @@ impl<A> Retried<A> {
 impl<I: Send + 'static, O: Send + 'static, A: Apply<I, O>> Apply<I, O> for Retried<A> {
     async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
         let mut emitted = self.inner.apply(inputs, source).await?;
-        let (mut fewest, mut retries) = (usize::MAX, 0);
+        let mut fewest = usize::MAX;
+        let mut retries = 0;
         loop {
             let temporary = emitted.failures.iter().filter(|(_, cause)| cause.is_temporary());
             let failed: Vec<_> = temporary.clone().map(|(input, _)| *input).collect();

@@ -99,7 +99,8 @@ mod tests {
 
     /// The steps that were complete at each cancellation.
     async fn sweep(run: impl AsyncFn(&Cell<usize>)) -> Vec<usize> {
-        let (mut point, mut seen) = (AwaitPoint::default(), Vec::new());
+        let mut point = AwaitPoint::default();
+        let mut seen = Vec::new();
         loop {
             let steps = Cell::new(0);
             let Err(Cancelled(reached)) = cancel_at(point, run(&steps)).await else { return seen };

@@ -24,7 +24,8 @@ type Topic<'a> = (&'a str, u64);
 
 impl Bench {
     fn run(&self, mode: &str, (topic, rows): Topic<'_>, url: Option<&str>) -> Result<Sample> {
-        let (dir, name) = (tempfile::tempdir()?, format!("job-{}", self.runs.replace(self.runs.get() + 1)));
+        let dir = tempfile::tempdir()?;
+        let name = format!("job-{}", self.runs.replace(self.runs.get() + 1));
         let mut job = Command::new(&self.program);
         job.args([mode, &self.kafka.brokers(), topic, &rows.to_string(), &self.coordinator.url, &name]);
         measure(job.args(url).current_dir(&dir))
@@ -38,7 +39,8 @@ impl Bench {
 
     fn loaded(&self, rows: u64, load: impl FnOnce() -> Result<Sample>) -> Result<Sample> {
         self.server.sql(RESET);
-        let (sample, totals) = (load()?, self.server.sql("SELECT count(*), sum(id) FROM payments"));
+        let sample = load()?;
+        let totals = self.server.sql("SELECT count(*), sum(id) FROM payments");
         ensure!(totals == format!("{rows}|{}", rows * (rows - 1) / 2), "wrong rows and checksum: {totals}");
         Ok(sample)
     }
@@ -57,7 +59,9 @@ impl Bench {
 
 fn main() -> Result<()> {
     let options = Options::with_parts(&["flink"]);
-    let (rows, rounds, mut report) = (options.rows.unwrap_or(5_000_000), options.rounds, Report::default());
+    let rows = options.rows.unwrap_or(5_000_000);
+    let rounds = options.rounds;
+    let mut report = Report::default();
     ensure!(Kafka::install(), "cannot install Kafka; it needs Java and Maven");
     let bench = Bench {
         program: release_bin("ratified-loads", "kafka_load", &["kafka"])?,

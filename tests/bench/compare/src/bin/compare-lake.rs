@@ -121,12 +121,15 @@ impl Bench {
     }
 
     fn commit_times(&self, format: &str, upkeep: Upkeep) -> Result<Vec<f64>> {
-        let (table, rows) = (self.table(format), LATENCY_COMMITS * LATENCY_COMMIT_ROWS);
+        let table = self.table(format);
+        let rows = LATENCY_COMMITS * LATENCY_COMMIT_ROWS;
         let mut command = self.ours(&table, &self.input(rows)?, LATENCY_COMMIT_ROWS);
         command.args((upkeep == Upkeep::Merging).then_some("--merge-manifests"));
         let mut job = Background(command.arg("--stepwise").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
         let (mut steps, printed) = job.0.stdin.take().zip(job.0.stdout.take()).context("the job has no pipes")?;
-        let (mut lines, mut times, mut tool) = (BufReader::new(printed).lines(), Vec::new(), None);
+        let mut lines = BufReader::new(printed).lines();
+        let mut times = Vec::new();
+        let mut tool = None;
         let [catalog, name] = &table.address;
         let config = json!({"uri": if catalog.is_empty() { name } else { catalog }, "table": name});
         for commit in 1..=LATENCY_COMMITS {

@@ -75,7 +75,8 @@ impl Files {
     fn run(&self, command: &mut Command, input: &Input, extension: &str) -> Result<Sample> {
         let dir = tempfile::tempdir()?;
         fs::create_dir(dir.path().join("out"))?;
-        let (sample, mut check) = (measure(command.current_dir(&dir))?, Command::new(&self.python));
+        let sample = measure(command.current_dir(&dir))?;
+        let mut check = Command::new(&self.python);
         let found = output(check.args(["-c", TOTALS, input.shape.first_column(), extension]).current_dir(&dir))?;
         ensure!(found == input.totals, "the count and the sum of the keys are {found} instead of {}", input.totals);
         Ok(sample)

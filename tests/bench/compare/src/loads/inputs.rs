@@ -120,9 +120,11 @@ fn scramble(seed: u64) -> u64 {
 }
 
 fn payment(file: &mut impl Write, id: u64, flaw: Option<Flaw>) -> io::Result<()> {
-    let (basket, random) = (scramble(id), scramble(id << 32));
+    let basket = scramble(id);
+    let random = scramble(id << 32);
     let key = if flaw == Some(Flaw::DuplicateKey) { (random % (id / 2)) * 2 + 1 } else { id };
-    let (cents, sign) = (random % 50_000 + 1, if flaw == Some(Flaw::NegativeAmount) { "-" } else { "" });
+    let cents = random % 50_000 + 1;
+    let sign = if flaw == Some(Flaw::NegativeAmount) { "-" } else { "" };
     let note = match id % 4 {
         1 => "leave at the door",
         3 => r#""ring ""twice""""#,
@@ -169,7 +171,8 @@ fn event(file: &mut impl Write, id: u64) -> io::Result<()> {
 fn wide(file: &mut impl Write, id: u64) -> io::Result<()> {
     write!(file, "{id},2024-{:02}-{:02}", id / 100_000 % 12 + 1, id / 3000 % 28 + 1)?;
     for group in 0..12 {
-        let (random, range) = (scramble(id * 12 + group), 10_u64.pow(group as u32 % 6 + 1));
+        let random = scramble(id * 12 + group);
+        let range = 10_u64.pow(group as u32 % 6 + 1);
         let reading =
             if random.is_multiple_of(10) { String::new() } else { format!("{}.{:03}", random % 997, random % 991) };
         write!(file, ",{},{reading},tag-{},{}", random % range, (random >> 20) % range, random & 2 == 0)?;

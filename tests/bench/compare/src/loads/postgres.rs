@@ -26,7 +26,8 @@ impl Tables {
 
     /// With this build of `load`. `records` is its first argument.
     pub fn job(&self, load: &Path, records: &str, input: &Input, is_upsert: bool) -> Result<Sample> {
-        let (dir, mut job) = (tempfile::tempdir()?, Command::new(load));
+        let dir = tempfile::tempdir()?;
+        let mut job = Command::new(load);
         job.args([records, &input.shape.name()]).arg(&input.path).arg(if is_upsert { "upsert" } else { "append" });
         let sample = self.load(job.arg(self.server.url()).current_dir(&dir), input, is_upsert)?;
         let letters = format!(" {} dead letter", input.rejected);

@@ -53,7 +53,9 @@ where
         take(meters)
     };
     run(1).await;
-    let (start, one, more) = (run(0).await, run(1).await, run(1 + COMMITS).await);
+    let start = run(0).await;
+    let one = run(1).await;
+    let more = run(1 + COMMITS).await;
     let commit = Cost {
         requests: (more.requests - one.requests + COMMITS / 2) / COMMITS,
         bytes: (more.bytes - one.bytes) / COMMITS,

@@ -145,7 +145,8 @@ impl Input {
             let before = self.taken.length;
             self.take(usize::try_from(to.offset - before).unwrap_or(usize::MAX).min(self.ahead().len()));
             if before / PROGRESS_BYTES != self.taken.length / PROGRESS_BYTES {
-                let (path, done) = (self.path().display(), self.taken.length);
+                let path = self.path().display();
+                let done = self.taken.length;
                 tracing::info!(path = %escaped(&path), done, total = to.offset, "verifying the bytes before the resume position");
             }
         }
@@ -167,7 +168,8 @@ impl Input {
     fn rewind(&mut self, target: Prefix) -> std::io::Result<()> {
         let mut last = None;
         self.file.scan(target.length.saturating_sub(1)..target.length, |byte| last = byte.last().copied())?;
-        let (mut prefix, mut between) = (target, LineEnds { count: 0, last });
+        let mut prefix = target;
+        let mut between = LineEnds { count: 0, last };
         self.file.scan(target.length..self.taken.length, |chunk| {
             prefix.extend(chunk);
             between.extend(chunk);
@@ -392,7 +394,8 @@ impl Input {
             self.buffer.drain(..self.start);
             self.start = 0;
             // Doubling keeps the repeated parsing of a long record linear.
-            let (offset, wanted) = (self.taken.length + self.buffer.len() as u64, self.buffer.len().max(CHUNK_BYTES));
+            let offset = self.taken.length + self.buffer.len() as u64;
+            let wanted = self.buffer.len().max(CHUNK_BYTES);
             let known_length = self.file.length();
             let allowed = self.limit.map_or(wanted, |limit| limit.saturating_sub(offset).min(wanted as u64) as usize);
             let read = self
@@ -518,7 +521,8 @@ impl Input {
     }
 
     pub(crate) fn take_plain_line(&mut self, kept: usize) -> Result<Option<Taken>, FileSourceError> {
-        let (start, mut line) = (self.position(), Taken::default());
+        let start = self.position();
+        let mut line = Taken::default();
         loop {
             let end = memchr2(b'\n', b'\r', self.ahead());
             let (text, _) = self.ahead().split_at(end.unwrap_or(self.ahead().len()));

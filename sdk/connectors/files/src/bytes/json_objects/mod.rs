@@ -67,7 +67,9 @@ pub(crate) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Optio
         Frame::Object(length) | Frame::Broken(length) => length,
     };
     let (object, rest) = input.ahead().split_at(length);
-    let (mut text, after, line) = (Vec::new(), After::of(rest), input.position().lines + 1);
+    let mut text = Vec::new();
+    let after = After::of(rest);
+    let line = input.position().lines + 1;
     if found == Frame::Broken(length) || line_end(object).is_none() || !compact(object, &mut text) {
         text = object.to_vec();
     }
@@ -112,7 +114,9 @@ fn last_frame(input: &mut Input) -> Result<Frame, FileSourceError> {
 
 /// Consumes an object or a line above the limit. Only one line among others is not a [document](Taken::is_document).
 fn take_oversized(input: &mut Input, spans_lines: bool, kept: usize) -> Result<Option<Taken>, FileSourceError> {
-    let (start, follows_object, mut braces) = (input.position(), input.follows_object(), Braces::default());
+    let start = input.position();
+    let follows_object = input.follows_object();
+    let mut braces = Braces::default();
     let is_array = spans_lines && input.ahead().trim_ascii_start().starts_with(b"[");
     let is_closed = loop {
         let ahead = input.ahead();
@@ -160,7 +164,8 @@ impl BufferedObjects {
         let mut objects = Self { text: Vec::with_capacity(input.len().min(max_bytes)), ..Self::default() };
         let mut taken = 0;
         while objects.spans.len() < max_objects && taken < max_bytes {
-            let (start, rest) = (objects.text.len(), input.split_at(taken).1);
+            let start = objects.text.len();
+            let rest = input.split_at(taken).1;
             let Some(length) = objects.push(rest.get(..limit.saturating_add(1)).unwrap_or(rest)) else { break };
             taken += length;
             objects.spans.push(LineSpan { start, end: objects.text.len(), next: objects.text.len() });

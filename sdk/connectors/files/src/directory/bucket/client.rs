@@ -123,10 +123,13 @@ async fn list(
     selection: Selection,
     above: Arc<Tables>,
 ) -> Result<Listing, Cause> {
-    let (started, url) = (Instant::now(), selection.root.to_string_lossy());
+    let started = Instant::now();
+    let url = selection.root.to_string_lossy();
     let (_, folder) = split_url(&url);
     let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
-    let (mut objects, mut keys, mut tables) = (Vec::new(), 0_usize, BTreeSet::new());
+    let mut objects = Vec::new();
+    let mut keys = 0_usize;
+    let mut tables = BTreeSet::new();
     let mut visit = |object: BucketObject| {
         keys += 1;
         if keys.is_multiple_of(PROGRESS_KEYS) {

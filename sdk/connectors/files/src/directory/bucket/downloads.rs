@@ -91,7 +91,8 @@ impl Downloads {
             |error| Cause::new(format!("cannot create a temporary file: {error}; set TMPDIR to a writable directory"));
         let file = Scratch::new().map_err(unwritable)?;
         let bucket = self.bucket.clone();
-        let (own_name, own_etag) = (name.to_owned(), etag.map(str::to_owned));
+        let own_name = name.to_owned();
+        let own_etag = etag.map(str::to_owned);
         let request = Request::send(async move {
             let Some(mut object) = bucket.download(&own_name, own_etag.as_deref(), &file.file).await? else {
                 return Ok(None);

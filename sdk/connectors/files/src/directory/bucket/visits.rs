@@ -85,7 +85,8 @@ impl Objects {
         let listing = self.client.listing(&self.settings, Duration::ZERO)?;
         let others = listing.objects.iter().rev().filter(|object| object.name != denied);
         for object in others.step_by(listing.objects.len().div_ceil(MAX_PROBES).max(1)) {
-            let (bucket, key) = (self.client.bucket.clone(), object.name.clone());
+            let bucket = self.client.bucket.clone();
+            let key = object.name.clone();
             let request = Request::send(async move { bucket.may_download(&key).await });
             if request.and_then(Request::wait).map_err(failed(&self.root.join(&object.name)))? {
                 return Ok(true);
@@ -103,7 +104,8 @@ impl Objects {
 
     /// A removed object needs no entry, because its key stays known. Also returns when to list again.
     pub(in super::super) fn survey(&self, finished: &Finished) -> Result<(Survey, Instant), FileSourceError> {
-        let (listing, mut survey) = (self.client.listing(&self.settings, Duration::ZERO)?, Survey::default());
+        let listing = self.client.listing(&self.settings, Duration::ZERO)?;
+        let mut survey = Survey::default();
         for object in &listing.objects {
             survey.total_bytes += object.size;
             match finished.last(&object.name).filter(|known| self.settings.is_unchanged(known, object.stamp)) {
@@ -176,7 +178,8 @@ impl Objects {
                 // Blank lines may follow the last record.
                 content.length = text_length(files, listed, &old.end).unwrap_or(content.length);
             }
-            let (path, lines) = (files.path(&listed.name), old.end.lines);
+            let path = files.path(&listed.name);
+            let lines = old.end.lines;
             match files.settings.on_rewrite.classify_object(&old, content) {
                 Verdict::Continue => at = old.end,
                 Verdict::Ambiguous => return Err(FileSourceError::Redelivered { path, lines }),

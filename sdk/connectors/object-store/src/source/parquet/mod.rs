@@ -202,7 +202,8 @@ impl ParquetSource {
     /// # Errors
     /// There is no readable file.
     pub fn schema(&self) -> Result<SchemaRef, Cause> {
-        let (mut first_error, mut found) = (None, None::<Vec<FieldRef>>);
+        let mut first_error = None;
+        let mut found = None::<Vec<FieldRef>>;
         self.files.visit_row_files(|path, file| {
             let open = |file: &File| file.try_clone().and_then(|file| ParquetFile::open(path, file, &self.path));
             let opened =

@@ -29,7 +29,8 @@ struct Sender {
 
 impl Sender {
     async fn send(&mut self) -> io::Result<()> {
-        let (mut status, mut message) = (vec![b'r'], BytesMut::new());
+        let mut status = vec![b'r'];
+        let mut message = BytesMut::new();
         // Written, flushed and applied. A client without a flushed position is never a synchronous standby.
         let flushed = if self.signals.abstains.load(Ordering::Relaxed) { 0 } else { self.confirmed.0 };
         status.extend([self.confirmed.0, flushed, flushed].map(u64::to_be_bytes).as_flattened());

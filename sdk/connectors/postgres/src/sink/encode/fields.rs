@@ -48,7 +48,9 @@ impl Fields {
         self.order.clear();
         self.row.clear();
         self.new_fields.start_record();
-        (self.is_delete, self.may_vary, self.is_untyped) = (is_delete, false, false);
+        self.is_delete = is_delete;
+        self.may_vary = false;
+        self.is_untyped = false;
     }
 
     #[inline]

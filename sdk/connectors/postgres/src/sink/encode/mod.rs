@@ -114,7 +114,8 @@ impl<R: 'static> Encoder<R> {
         settings: &Settings,
         mapping: Arc<Mapping<R>>,
     ) -> Result<(Self, Arc<Targets>), SinkError> {
-        let (mut tables, mut deletes) = (settings.tables.clone(), Vec::new());
+        let mut tables = settings.tables.clone();
+        let mut deletes = Vec::new();
         for table in &settings.tables {
             let has_deletes = mapping.is_delete.is_some() && table.is_keyed();
             deletes.push(has_deletes.then_some(tables.len()));

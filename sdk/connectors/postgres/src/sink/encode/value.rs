@@ -154,14 +154,16 @@ impl<'a> Cell<'a> {
             Kind::Interval if json.starts_with(b"[") => {
                 let (seconds, nanos): (i64, i32) = parse(&json, found)?;
                 let total = i128::from(seconds) * 1_000_000_000 + i128::from(nanos);
-                let (sign, length) = (if total < 0 { "-" } else { "" }, total.unsigned_abs());
+                let sign = if total < 0 { "-" } else { "" };
+                let length = total.unsigned_abs();
                 let time = clock((length / 1_000_000_000) as u64, (length % 1_000_000_000) as u32);
                 self.text(format!("{sign}{time}").as_bytes())
             }
             Kind::Timestamp if json.starts_with(b"{") => {
                 let time = parse::<SystemTime>(&json, found)?.duration_since(SystemTime::UNIX_EPOCH);
                 let time = time.map_err(Problem::custom)?;
-                let (day, second) = (JULIAN_DAY_OF_1970 + time.as_secs() / 86_400, time.as_secs() % 86_400);
+                let day = JULIAN_DAY_OF_1970 + time.as_secs() / 86_400;
+                let second = time.as_secs() % 86_400;
                 self.text(format!("J{day}T{}+00", clock(second, time.subsec_nanos())).as_bytes())
             }
             _ => Err(Problem::Unexpected(found)),
@@ -209,7 +211,8 @@ impl<'a> Cell<'a> {
                 return Ok(());
             }
         }
-        let (start, wide) = (self.out.len(), value.into());
+        let start = self.out.len();
+        let wide = value.into();
         write!(self.out, "{value}").map_err(Problem::custom)?;
         if !matches!(self.coercion, Coercion::Numeric(_)) {
             return Ok(());

@@ -228,7 +228,8 @@ mod tests {
 
     #[test]
     fn targets_that_swap_their_oids_in_a_restore_keep_their_own_tables() {
-        let (orders, refunds) = (target("orders", "1"), target("refunds", "2"));
+        let orders = target("orders", "1");
+        let refunds = target("refunds", "2");
         for tables in [[linked(&orders, "before"), linked(&refunds, "before")], [unlinked(&orders), unlinked(&refunds)]]
         {
             assert_eq!(chosen(target("orders", "2"), true, &tables), name_of("1"));

@@ -55,8 +55,8 @@ impl Index {
             let defect = |index: &Self| {
                 format!("; index {:?} {}", index.name, index.defect.as_deref().unwrap_or("has other columns"))
             };
-            let (defects, key) =
-                (indexes.iter().map(defect).collect::<String>(), list(key.iter().map(|name| identifier(name))));
+            let defects = indexes.iter().map(defect).collect::<String>();
+            let key = list(key.iter().map(|name| identifier(name)));
             let why = format!(
                 "it has no unique index on exactly ({key}){defects}. Run CREATE UNIQUE INDEX ON {table} ({key})"
             );

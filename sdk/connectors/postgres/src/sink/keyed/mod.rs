@@ -41,8 +41,11 @@ pub(super) async fn check_hazards(
     table: &Table,
     events: &[&str],
 ) -> Result<(), SinkError> {
-    let (doing, query, name) = (format!("check table {table}"), include_str!("hazards.sql"), table.quoted());
-    let (is_mirror, may_skip) = (settings.is_mirror(), settings.allows_skipped_rows);
+    let doing = format!("check table {table}");
+    let query = include_str!("hazards.sql");
+    let name = table.quoted();
+    let is_mirror = settings.is_mirror();
+    let may_skip = settings.allows_skipped_rows;
     let row =
         session.query_opt(&doing, query, &[&name, &table.key, &table.columns, &events, &is_mirror, &may_skip]).await;
     let Some(row) = row.map_err(Failure::into_determinate)? else { return Ok(()) };
@@ -59,7 +62,8 @@ fn typed_batch<'a>(types: impl IntoIterator<Item = &'a str>, wires: &[Wire]) -> 
     let casts: Vec<_> = types.into_iter().enumerate().map(|(at, kind)| format!("c{at}::{kind} AS c{at}")).collect();
     let array =
         |at: usize| format!("${}::pg_catalog.{}[]", at + 1, wires.get(at).unwrap_or(&Wire::Text).sql_type().name());
-    let (arrays, names) = (list((0..casts.len()).map(array)), values(0..casts.len()));
+    let arrays = list((0..casts.len()).map(array));
+    let names = values(0..casts.len());
     let rows = format!("unnest({arrays}) WITH ORDINALITY AS texts ({names}, n)");
     format!("(SELECT {}, n FROM {rows} WHERE {IN_OWNERS_TRANSACTION}) u", list(casts))
 }
@@ -150,7 +154,8 @@ impl Keyed {
         name: &str,
         behaviour: &Behaviour,
     ) -> Result<Self, SinkError> {
-        let (all, indexes) = (Column::read_all(session, table).await?, Index::read_all(session, table).await?);
+        let all = Column::read_all(session, table).await?;
+        let indexes = Index::read_all(session, table).await?;
         let find = |name: &String| {
             let column = all.iter().find(|column| column.name == *name);
             column.ok_or_else(|| unsafe_table(table, &format!("it has no column {name:?}; correct the key")))
@@ -299,9 +304,13 @@ fn check_column(table: &Table, column: &Column) -> Result<(), SinkError> {
 
 /// Starts a new piece at each row whose `compared` values may equal those of an earlier row of the piece.
 fn split_at_repeats(rows: &Bytes, compared: &[usize]) -> Vec<Bytes> {
-    let (mut pieces, mut seen, mut start, mut end) = (Vec::new(), HashSet::new(), 0, 0);
+    let mut pieces = Vec::new();
+    let mut seen = HashSet::new();
+    let mut start = 0;
+    let mut end = 0;
     for line in text::lines(rows) {
-        let (mut hasher, mut value) = (DefaultHasher::new(), Vec::new());
+        let mut hasher = DefaultHasher::new();
+        let mut value = Vec::new();
         for cell in compared.iter().filter_map(|at| text::cells(line).nth(*at)) {
             text::unescape(cell, &mut value);
             let significant = value.drain(..).filter(|byte| byte.is_ascii_alphanumeric() || !byte.is_ascii());
@@ -310,7 +319,8 @@ fn split_at_repeats(rows: &Bytes, compared: &[usize]) -> Vec<Bytes> {
         }
         if !seen.insert(hasher.finish()) {
             pieces.push(rows.slice(start..end));
-            (seen, start) = (HashSet::from([hasher.finish()]), end);
+            seen = HashSet::from([hasher.finish()]);
+            start = end;
         }
         end += line.len() + 1;
     }

@@ -165,7 +165,8 @@ impl Schema<'_> {
 
     /// Staged rows are not mirrored, and may belong to a commit that is decided.
     async fn check_finished(&self, writer: &Writer) -> Result<(), Failure> {
-        let (staged, rows) = (self.table("staged"), writer.rows());
+        let staged = self.table("staged");
+        let rows = writer.rows();
         let sql = format!(
             "SELECT FROM {staged} WHERE {rows} AND id > 0 UNION ALL SELECT FROM pg_prepared_xacts \
              WHERE database = current_database() AND starts_with(gid, {}) AND starts_with(reverse(gid), reverse({}))",

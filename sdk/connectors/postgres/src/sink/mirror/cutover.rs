@@ -98,7 +98,8 @@ impl MirrorSink {
         if !cutover.is_ready() {
             return Ok(cutover);
         }
-        let (published, session) = (source.begin(None).await?, source.session());
+        let published = source.begin(None).await?;
+        let session = source.session();
         session.allow_slow_calls(self.mirrored.publication.database()).await.map_err(Failure::into_cause)?;
         if let Some(table) =
             find_write(session, &published, &cutover.verification, &is_newer).await.map_err(Failure::into_cause)?
@@ -140,7 +141,8 @@ async fn find_write(
     is_newer: &str,
 ) -> Result<Option<String>, Failure> {
     for table in catalog.published() {
-        let (name, filter) = (table.to_string(), filters.get(&table.oid).map_or("true", String::as_str));
+        let name = table.to_string();
+        let filter = filters.get(&table.oid).map_or("true", String::as_str);
         tracing::info!(table = ?name, "checking that writes have stopped");
         let sql = format!("SELECT count(*), bool_or({is_newer}) IS TRUE FROM {} WHERE {filter}", table.own_rows());
         let row = source.query_one(&format!("read table {table}"), &sql, &[]).await?;
@@ -203,14 +205,16 @@ async fn differences(
     catalog: &Catalog,
     extra_columns: &[String],
 ) -> Result<(Vec<Definition>, Vec<Definition>), Failure> {
-    let (doing, sql) = ("compare the definitions", include_str!("definitions.sql"));
+    let doing = "compare the definitions";
+    let sql = include_str!("definitions.sql");
     let tables: Vec<_> = catalog.tables.iter().filter(|table| !table.is_hidden()).map(|table| table.quoted()).collect();
     let schemas = texts(&source.query(doing, SCHEMAS, &[&tables]).await?)?;
     let wanted = source.query(doing, sql, &[&tables, &schemas, &extra_columns]).await?;
     let present = target.query(doing, sql, &[&tables, &schemas, &extra_columns]).await?;
     let (wanted_keys, present_keys): (HashSet<_>, HashSet<_>) =
         (texts(&wanted)?.into_iter().collect(), texts(&present)?.into_iter().collect());
-    let (mut outdated, mut missing) = (Vec::new(), Vec::new());
+    let mut outdated = Vec::new();
+    let mut missing = Vec::new();
     for row in &wanted {
         if !present_keys.contains(&get::<String>(row, 0)?) {
             missing.push(Definition { name: get(row, 1)?, statement: get(row, 2)? });

@@ -68,7 +68,8 @@ impl Migrator {
     }
 
     pub(super) async fn plan(&self, session: &Session, migration: &Migration) -> Result<Changes, SinkError> {
-        let (doing, policy) = ("read the target's catalog", &self.mirrored.policy);
+        let doing = "read the target's catalog";
+        let policy = &self.mirrored.policy;
         let tables = migration.previous.tables.iter().chain(&migration.current.tables);
         let (schemas, names): (Vec<_>, Vec<_>) = tables.map(|table| table.key()).unzip();
         let types: Vec<_> =
@@ -233,7 +234,8 @@ pub(super) fn stop(mut reasons: Vec<&str>, remedy: &str, steps: &[&Step]) -> Sin
         let steps = steps.iter().filter(|step| step.is_separate == is_separate);
         steps.flat_map(|step| step.obstacles.iter().chain([&step.sql])).map(|sql| format!(" {sql};")).collect()
     };
-    let (first, mut rest) = (script(true), script(false));
+    let first = script(true);
+    let mut rest = script(false);
     if steps.iter().any(|step| step.sql.starts_with("DELETE")) {
         // Foreign keys must not pass the deletion on to other tables.
         rest.insert_str(0, " SET LOCAL session_replication_role = replica;");

@@ -81,7 +81,8 @@ mod tests {
         fn the_net_changes_give_the_same_table(is_unique: bool, steps in vec((0..7usize, 0..6u8, 0..4u8), 0..40)) {
             let key: &[usize] = if is_unique { &[0] } else { &[0, 1] };
             let mut target = vec![b"0\t1".to_vec(), b"1\t2".to_vec(), b"2\t3".to_vec()];
-            let (mut source, mut net) = (target.clone(), NetChanges::default());
+            let mut source = target.clone();
+            let mut net = NetChanges::default();
             for (at, id, value) in steps {
                 let old = (at < source.len()).then(|| source.remove(at));
                 let is_free = !is_unique || source.iter().all(|row| row[0] != b'0' + id);

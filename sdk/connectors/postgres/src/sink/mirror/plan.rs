@@ -61,10 +61,10 @@ impl Plan {
         version: &Arc<TableSchema>,
     ) -> Result<Self, SinkError> {
         let mut table = Table::named(Some(&version.schema), &version.name);
-        let (doing, query) =
-            ("find the target table", "SELECT relkind = 'p' FROM pg_class WHERE oid = to_regclass($1)");
-        let (row, columns) =
-            (session.query_opt(doing, query, &[&table.quoted()]).await?, Column::read_all(session, &table).await?);
+        let doing = "find the target table";
+        let query = "SELECT relkind = 'p' FROM pg_class WHERE oid = to_regclass($1)";
+        let row = session.query_opt(doing, query, &[&table.quoted()]).await?;
+        let columns = Column::read_all(session, &table).await?;
         let matched = row.ok_or_else(|| format!("table {version} does not exist in the target"));
         let (row, filled) = match matched
             .and_then(|row| Ok((row, counterparts(version, &columns, &migrator.mirrored.policy.extra_columns)?)))
@@ -98,14 +98,15 @@ impl Plan {
             Err(_) if table.key.is_empty() => (layout.by_whole_row(), Vec::new()),
             Err(error) => return Err(error),
         };
-        let (is_partial, changes) = (outside_copy("").is_some(), NetChanges::default());
+        let is_partial = outside_copy("").is_some();
+        let changes = NetChanges::default();
         Ok(Self { version: version.clone(), table, key, statements, is_partial, is_incomplete: false, changes })
     }
 
     /// Buffers a change from the stream, and returns its estimated memory.
     pub(super) fn add(&mut self, change: &Change) -> usize {
-        let (before, mut after) =
-            (change.before().map(|row| row.copy_text()), change.after().map(|row| row.copy_text().to_vec()));
+        let before = change.before().map(|row| row.copy_text());
+        let mut after = change.after().map(|row| row.copy_text().to_vec());
         if let Some((new, old)) = after.as_mut().zip(before).filter(|(new, _)| has_unchanged(new)) {
             *new = fill_unchanged(new, old);
         }
@@ -149,7 +150,8 @@ impl Plan {
     }
 
     pub(super) async fn flush(&mut self, line: &mut Line, migrator: &Migrator) -> Result<(), SinkError> {
-        let (changes, version) = (std::mem::take(&mut self.changes), self.version.clone());
+        let changes = std::mem::take(&mut self.changes);
+        let version = self.version.clone();
         let is_truncated = changes.is_truncated;
         let Some(batches) = self.batches(changes).filter(|_| !self.is_incomplete) else {
             let reason = format!(
@@ -180,8 +182,8 @@ impl Plan {
         is_truncated: bool,
         batches: [Bytes; 4],
     ) -> Result<Option<(u64, u64)>, Failure> {
-        let (Statements { insert, truncate, delete, update, replace, .. }, [deletes, updates, replacements, inserts]) =
-            (&self.statements, batches);
+        let Statements { insert, truncate, delete, update, replace, .. } = &self.statements;
+        let [deletes, updates, replacements, inserts] = batches;
         if is_truncated {
             line.queue(truncate.clone());
         }

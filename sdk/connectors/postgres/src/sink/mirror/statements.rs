@@ -41,7 +41,8 @@ impl Layout<'_> {
 
     fn without_key(&self) -> Statements {
         let columns = if self.filled.is_empty() { String::new() } else { format!("({})", self.table.column_list()) };
-        let (copy, condition) = (format!("COPY {} {columns} FROM STDIN", self.table), self.condition("WHERE", ""));
+        let copy = format!("COPY {} {columns} FROM STDIN", self.table);
+        let condition = self.condition("WHERE", "");
         // TRUNCATE would block readers until the transaction commits.
         let truncate = format!("DELETE FROM {}{condition}", self.own_rows);
         Statements { insert: format!("{copy}{condition}"), copy, truncate, ..Statements::default() }
@@ -49,12 +50,11 @@ impl Layout<'_> {
 
     pub(super) fn by_key(&self, index: &Index, is_only_index: bool) -> Statements {
         let Self { table, own_rows, filled, key, extra, .. } = self;
-        let (keys, matches) = (
-            batch(key.iter().map(|column| column.cast_type.as_str())),
-            index.matches(key) + &self.condition("AND", "t."),
-        );
+        let keys = batch(key.iter().map(|column| column.cast_type.as_str()));
+        let matches = index.matches(key) + &self.condition("AND", "t.");
         let rows = batch(key.iter().chain(filled).map(|column| column.cast_type.as_str()).chain(["text"]));
-        let (first, mask) = (key.len(), key.len() + filled.len());
+        let first = key.len();
+        let mask = key.len() + filled.len();
         let new_value = |(at, column): (usize, &&Column)| {
             format!(
                 "CASE substr(u.c{mask}, {}, 1) WHEN 'u' THEN t.{} ELSE u.c{} END",
@@ -90,8 +90,8 @@ impl Layout<'_> {
     pub(super) fn by_whole_row(&self) -> Statements {
         let Self { own_rows, filled, .. } = self;
         let rows = batch(filled.iter().map(|column| column.type_name.as_str()));
-        let (sent, stored) =
-            (values(0..filled.len()), list(filled.iter().map(|column| format!("s.{}", column.quoted()))));
+        let sent = values(0..filled.len());
+        let stored = list(filled.iter().map(|column| format!("s.{}", column.quoted())));
         let delete = format!(
             "DELETE FROM {own_rows} t USING (\
                  SELECT s.tableoid AS part, s.ctid AS place, w.copies, row_number() OVER (PARTITION BY w.n) AS copy \

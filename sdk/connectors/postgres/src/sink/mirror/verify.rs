@@ -104,7 +104,8 @@ impl MirrorSink {
         };
         source.session().allow_slow_calls(self.mirrored.publication.database()).await.map_err(Failure::into_cause)?;
         target.allow_slow_calls(&self.target).await.map_err(Failure::into_cause)?;
-        let (mut tables, count) = (Vec::new(), catalog.published().count());
+        let mut tables = Vec::new();
+        let count = catalog.published().count();
         for table in catalog.published() {
             let comparison = Box::pin(compare(source.session(), &target, table, filters.get(&table.oid))).await?;
             progress(&comparison, count - tables.len() - 1);
@@ -119,7 +120,8 @@ impl MirrorSink {
     /// # Errors
     /// A table is not published, the job has never run, or a database is unreachable.
     pub async fn copy_again(&self, tables: &[impl AsRef<str> + Sync]) -> Result<bool, Cause> {
-        let (notes, catalog) = (self.notes().map_err(target_error)?, self.mirrored.publication.catalog().await?);
+        let notes = self.notes().map_err(target_error)?;
+        let catalog = self.mirrored.publication.catalog().await?;
         let mut reasons = BTreeMap::new();
         for name in tables.iter().map(AsRef::as_ref) {
             let mut found: Vec<_> = catalog.published().filter(|table| table.to_string() == name).collect();
@@ -172,7 +174,8 @@ async fn await_snapshot(
     target: &Session,
     request: &Request,
 ) -> Result<Option<String>, Cause> {
-    let (mut seen_at, mut logged_at) = (Instant::now(), Instant::now());
+    let mut seen_at = Instant::now();
+    let mut logged_at = Instant::now();
     loop {
         if let Some(name) = notes.response(target, request.id).await.map_err(Failure::into_cause)? {
             return Ok(Some(name));
@@ -228,8 +231,8 @@ async fn compare(
 
 /// The number of rows and their checksum, or `None` if the table no longer is what the snapshot describes.
 async fn checksum(session: &Session, table: &Table, filter: Option<&String>) -> Result<Option<(u64, String)>, Failure> {
-    let (doing, columns) =
-        (format!("read table {table}"), list(table.published_columns().map(|column| identifier(&column.name))));
+    let doing = format!("read table {table}");
+    let columns = list(table.published_columns().map(|column| identifier(&column.name)));
     let only =
         "SELECT CASE (SELECT relkind FROM pg_class WHERE oid = to_regclass($1)) WHEN 'p' THEN '' ELSE 'ONLY' END";
     // Unlike a query of pg_class, these functions see the present. After a rewrite, the snapshot would see no rows.

@@ -324,7 +324,8 @@ impl Connection {
         for plan in &mut self.known.plans {
             plan.flush(&mut self.line, &self.migrator).await?;
         }
-        (self.copying, self.window_bytes) = (None, 0);
+        self.copying = None;
+        self.window_bytes = 0;
         Ok(())
     }
 
@@ -332,7 +333,8 @@ impl Connection {
         self.flush().await?;
         std::mem::take(&mut self.used).iter().for_each(|table| filled.add(table));
         self.line.close_statements();
-        let (connected, settings) = (&self.line.connected, &self.migrator.settings);
+        let connected = &self.line.connected;
+        let settings = &self.migrator.settings;
         if settings.is_direct {
             let check = self.unchecked.as_ref().map(|txn| record::check_tables(connected, settings, txn));
             let (marked, checked) =

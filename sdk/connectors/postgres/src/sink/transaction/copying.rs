@@ -36,7 +36,8 @@ impl Transaction {
             self.finish_copy().await?;
             self.find_wires(target).await?;
         }
-        let (tuples, current) = (self.tuples(table, &bytes), self.copying.filter(|copying| copying.table == table));
+        let tuples = self.tuples(table, &bytes);
+        let current = self.copying.filter(|copying| copying.table == table);
         let is_new = current.is_none_or(|copying| copying.is_binary != tuples.is_some());
         if is_new {
             self.finish_copy().await?;

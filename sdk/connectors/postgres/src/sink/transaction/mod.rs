@@ -171,7 +171,8 @@ impl Transaction {
     }
 
     fn buffer(&mut self, table: usize, row: &[u8]) -> Result<usize, SinkError> {
-        let (added, limit) = (row.len() + 1, self.settings.max_row_bytes);
+        let added = row.len() + 1;
+        let limit = self.settings.max_row_bytes;
         if added > limit {
             return Err(SinkError::invalid_record(format!(
                 "a row for {} of {added} bytes is longer than {limit}; shorten it or raise max_row_bytes",
@@ -189,7 +190,8 @@ impl Transaction {
     fn flush(&mut self) -> BoxFuture<'_, Result<(), Fault>> {
         Box::pin(async move {
             self.buffered_bytes = 0;
-            let (targets, mut keyed) = (self.targets.clone(), Vec::new());
+            let targets = self.targets.clone();
+            let mut keyed = Vec::new();
             for (table, rows) in self.buffers.take() {
                 let target = targets.get(table)?;
                 self.filled.add(&target.table);
@@ -293,9 +295,11 @@ impl Transaction {
         if !moves.iter().any(may_fail) {
             return Ok(());
         }
-        let (session, doing) = (self.line.session(), "check the staged rows");
+        let session = self.line.session();
+        let doing = "check the staged rows";
         session.run(doing, "SAVEPOINT rehearsal").await?;
-        let (mut suspects, mut skips) = (moves, Vec::new());
+        let mut suspects = moves;
+        let mut skips = Vec::new();
         let inserted = async {
             for one @ (target, part) in moves {
                 suspects = std::slice::from_ref(one);

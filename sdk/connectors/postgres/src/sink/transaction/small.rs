@@ -83,7 +83,8 @@ impl Transaction {
     }
 
     fn checked(&self, txn_id: TxnId) -> Checked {
-        let (filled, fingerprint) = (self.filled.clone(), self.targets.fingerprint.clone());
+        let filled = self.filled.clone();
+        let fingerprint = self.targets.fingerprint.clone();
         Checked { txn_id, connection: self.line.connected.id, filled, fingerprint }
     }
 

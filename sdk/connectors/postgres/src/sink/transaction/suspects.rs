@@ -48,7 +48,8 @@ impl Suspects {
         row: &[u8],
         error: &SinkError,
     ) {
-        let (key, mut hasher) = ((target.table.clone(), column.to_owned()), DefaultHasher::new());
+        let key = (target.table.clone(), column.to_owned());
+        let mut hasher = DefaultHasher::new();
         hasher.write(row);
         let mut excused = settings.excused_rows.lock().unwrap_or_else(PoisonError::into_inner);
         // Programs that implement `PgRecord` rely on a lone bad row becoming a dead letter.

@@ -181,7 +181,8 @@ impl Transaction {
     ) -> Result<Vec<Run>, Fault> {
         let is_first = self.trial.is_none();
         let tables = self.buffer_batch(encoder, records).await?;
-        let (targets, mut runs) = (self.targets.clone(), Vec::<Run>::new());
+        let targets = self.targets.clone();
+        let mut runs = Vec::<Run>::new();
         // The first batch's savepoint is still queued.
         if is_first
             && let Some((table, _)) = tables.get(MIN_BINARY_ROWS).filter(|_| self.stage_id.is_none())
@@ -192,7 +193,8 @@ impl Transaction {
         let can_screen = targets.can_screen() && !self.settings.has_screen_failed.load(Relaxed);
         let is_screening = *self.trial.get_or_insert_default().is_screening.get_or_insert(can_screen);
         for (table, rows) in self.buffers.take() {
-            let (target, bytes) = (targets.get(table)?, Bytes::from(rows.bytes));
+            let target = targets.get(table)?;
+            let bytes = Bytes::from(rows.bytes);
             let tried = match target.behaviour.screen().filter(|_| is_screening && can_screen) {
                 Some(filter) => self.screen_run(target, bytes.clone(), filter).await,
                 None => self.try_run(target, bytes.clone(), rows.count).await,
@@ -288,7 +290,8 @@ impl Transaction {
         self.line.finish().await?;
         let mut span = Span::default();
         span.extend(self.rows..self.rows + count as u64);
-        let (session, part) = (self.line.session(), Part::new(target, span));
+        let session = self.line.session();
+        let part = Part::new(target, span);
         let skipped = ledger::insert_rows(session, &self.settings, id, &part).await?;
         ledger::remove_rows(session, &self.settings, id, &part).await.map(|()| skipped)
     }
@@ -319,7 +322,8 @@ impl Transaction {
     pub(super) fn end_trial(&mut self) -> BoxFuture<'_, Result<(), Fault>> {
         Box::pin(async move {
             let Some(mut trial) = self.trial.take() else { return Ok(()) };
-            let (settle, doing) = (trial.next_batch(), "release the savepoints");
+            let settle = trial.next_batch();
+            let doing = "release the savepoints";
             trial.check_doubts()?;
             let is_ledger = self.stage_id.is_some();
             let sends_again = is_ledger || trial.is_screening == Some(true);

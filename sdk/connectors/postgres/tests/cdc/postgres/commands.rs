@@ -108,7 +108,8 @@ fn lines(dir: &Path) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_log_continues_after_its_slot_is_lost() {
     for (copies, expected) in [(true, "r1 t0 r1 r2 c3"), (false, "r1 c3")] {
-        let (server, dir) = (server(&format!("{TABLE} INSERT INTO t VALUES (1)")), tempfile::tempdir().unwrap());
+        let server = server(&format!("{TABLE} INSERT INTO t VALUES (1)"));
+        let dir = tempfile::tempdir().unwrap();
         let job = || log(source(&server).copy_tables(copies), dir.path());
         job().run().await.unwrap();
         source(&server).retire().await.unwrap();
@@ -126,7 +127,8 @@ async fn a_change_log_continues_after_its_slot_is_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn skip_passes_the_failing_changes_of_one_transaction_or_of_the_snapshot() {
-    let (server, dir) = (server(&format!("{TABLE} INSERT INTO t VALUES (1), (-1), (2)")), tempfile::tempdir().unwrap());
+    let server = server(&format!("{TABLE} INSERT INTO t VALUES (1), (-1), (2)"));
+    let dir = tempfile::tempdir().unwrap();
     let job = || log(source(&server), dir.path());
     for (sql, letters) in
         [("SELECT", 1), ("INSERT INTO t VALUES (3), (-2), (-3), (4)", 3), ("INSERT INTO t VALUES (-4)", 4)]
@@ -144,7 +146,8 @@ async fn skip_passes_the_failing_changes_of_one_transaction_or_of_the_snapshot()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn skip_finds_a_change_that_the_sink_rejects_and_makes_it_a_dead_letter() {
-    let (server, dir) = (server(TABLE), tempfile::tempdir().unwrap());
+    let server = server(TABLE);
+    let dir = tempfile::tempdir().unwrap();
     let job = || {
         let value = |change: Change| serde_json::to_value(&change).unwrap()["after"]["id"].as_i64().unwrap();
         // JSON has no NaN.

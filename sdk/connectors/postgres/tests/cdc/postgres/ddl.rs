@@ -45,7 +45,8 @@ async fn column_changes_stop_the_job_by_name_even_without_later_rows() {
 #[tokio::test]
 async fn a_running_job_stops_for_ddl_on_a_quiet_table() {
     let server = server(TABLE);
-    let (mut reader, mut running) = (Reader::after_snapshot(&server).await, source(&server));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let mut running = source(&server);
     reader.resume(&mut running).await.unwrap();
     server.sql("INSERT INTO t VALUES (1); SET synchronous_commit = off; ALTER TABLE t ADD c int DEFAULT 7");
     assert!(reader.finish(&mut running).await.unwrap_err().to_string().contains("column \"c\" was added"));
@@ -66,7 +67,8 @@ async fn rows_before_a_schema_change_commit_and_each_row_has_the_columns_of_its_
 #[tokio::test]
 async fn publication_changes_stop_the_job_before_it_advances() {
     let server = server(&format!("{TABLE} CREATE TABLE u AS SELECT 1 AS id"));
-    let (mut reader, mut running) = (Reader::after_snapshot(&server).await, source(&server));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let mut running = source(&server);
     reader.resume(&mut running).await.unwrap();
     server.sql("ALTER PUBLICATION p ADD TABLE u; INSERT INTO t VALUES (1)");
     assert!(reader.finish(&mut running).await.unwrap_err().to_string().contains("public.u joined"));
@@ -180,7 +182,8 @@ fn operations(reader: &Reader) -> String {
 #[tokio::test]
 async fn a_restart_between_the_changes_and_the_copy_repeats_no_change_and_still_copies() {
     let server = server(TABLE);
-    let (mut reader, mut running) = (Reader::after_snapshot(&server).await, source(&server).copy_tables(true));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let mut running = source(&server).copy_tables(true);
     server.sql("INSERT INTO t VALUES (1); ALTER TABLE t ALTER id TYPE int USING id + 1");
     reader.resume(&mut running).await.unwrap();
     until(async || !reader.step(&mut running).await.unwrap() && !reader.committed.is_empty()).await;
@@ -204,7 +207,8 @@ async fn changes_that_cannot_be_decoded_stop_a_log_after_the_earlier_ones() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_gives_way_to_a_migration_and_finishes_afterwards() {
     let server = server(&format!("{TABLE} INSERT INTO t SELECT generate_series(1, 1000)"));
-    let (mut reader, copying) = (Reader::after_snapshot(&server).await, || source(&server).copy_tables(true));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let copying = || source(&server).copy_tables(true);
     server.sql("ALTER TABLE t ALTER id TYPE int USING -id");
     let mut stalled = copying();
     reader.resume(&mut stalled).await.unwrap();
@@ -220,7 +224,8 @@ async fn a_copy_gives_way_to_a_migration_and_finishes_afterwards() {
 #[tokio::test]
 async fn a_partition_that_was_attached_empty_is_captured_and_one_with_rows_is_not() {
     let server = server(&format!("{PARTITIONS}; CREATE ROLE app LOGIN REPLICATION; GRANT SELECT ON t TO app"));
-    let (mut reader, app) = (Reader::default(), || source_at(&server.url().replace("tester", "app")));
+    let mut reader = Reader::default();
+    let app = || source_at(&server.url().replace("tester", "app"));
     reader.run(app()).await.unwrap();
     let cases = [
         ("$create; $attach; $insert", true),

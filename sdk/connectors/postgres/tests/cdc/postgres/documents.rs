@@ -40,7 +40,8 @@ where
     T: Serialize + DeserializeOwned + Debug + Clone + Send + Sync + 'static,
 {
     let target = Database::new(&mirror.server.url().replace("/postgres?", "/target?"));
-    let (sink, rejects) = (PostgresSink::table(&target.unwrap(), "t"), tempfile::tempdir().unwrap());
+    let sink = PostgresSink::table(&target.unwrap(), "t");
+    let rejects = tempfile::tempdir().unwrap();
     let job = Job::named("documents").source(source(&mirror.server).until_caught_up(true));
     let row = |change: Change| change.after().map(|row| row.deserialize::<T>()).transpose();
     let job = job.try_flat_map(move |change| Ok(row(change).map_err(Cause::invalid_record)?));

@@ -59,7 +59,8 @@ async fn a_restored_forked_or_different_server_is_rejected() {
     let mut server = server(TABLE);
     let mut early = Reader::after_snapshot(&server).await;
     server.kill();
-    let (mut restored, mut forked) = (server.duplicate(), server.duplicate());
+    let mut restored = server.duplicate();
+    let mut forked = server.duplicate();
     server.start_again();
     server.sql("SELECT pg_switch_wal(); INSERT INTO t VALUES (1)");
     let mut late = early.clone();
@@ -92,7 +93,8 @@ async fn a_restored_forked_or_different_server_is_rejected() {
 async fn a_broken_connection_is_reopened_at_a_boundary_and_ends_the_run_inside_a_transaction() {
     let server = server(TABLE);
     let proxy = Cutter::start(server.address());
-    let (mut reader, mut running) = (Reader::after_snapshot(&server).await, source_at(&server.url_at(proxy.address())));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let mut running = source_at(&server.url_at(proxy.address()));
     reader.resume(&mut running).await.unwrap();
     for id in 1..=2 {
         server.sql(&format!("INSERT INTO t VALUES ({id})"));
@@ -116,7 +118,8 @@ async fn a_broken_connection_is_reopened_at_a_boundary_and_ends_the_run_inside_a
 #[tokio::test]
 async fn an_old_owner_is_awaited_and_then_named() {
     let server = server(TABLE);
-    let (mut reader, mut old) = (Reader::after_snapshot(&server).await, source(&server));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let mut old = source(&server);
     reader.resume(&mut old).await.unwrap();
     let remedy = server.sql("SELECT format('pg_terminate_backend(%s)', active_pid) FROM pg_replication_slots");
     let (run, retired) = tokio::join!(reader.run(with_short_timeout(&server)), with_short_timeout(&server).retire());

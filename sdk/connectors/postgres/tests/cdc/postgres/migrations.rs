@@ -54,7 +54,8 @@ async fn changes_that_keep_the_values_copy_nothing() {
         INSERT INTO t DEFAULT VALUES; CREATE PUBLICATION p FOR ALL TABLES",
     )
     .await;
-    let (first, row) = (mirror.target(FIRST_ROW), "INSERT INTO t DEFAULT VALUES");
+    let first = mirror.target(FIRST_ROW);
+    let row = "INSERT INTO t DEFAULT VALUES";
     for ddl in [
         "ALTER TABLE t ADD at timestamptz NOT NULL DEFAULT now()",
         "ALTER TABLE t RENAME v TO w; INSERT INTO t (w) VALUES ('a'); ALTER TABLE t RENAME w TO x",
@@ -95,7 +96,8 @@ async fn changes_without_row_events_are_copied() {
 #[tokio::test]
 async fn partition_maintenance_copies_only_its_partitions() {
     let mirror = Mirror::following(&format!("{PARTITIONS}; {BY_ROOT}")).await;
-    let (first, rows) = (mirror.target(FIRST_ROW), "TABLE t ORDER BY id");
+    let first = mirror.target(FIRST_ROW);
+    let rows = "TABLE t ORDER BY id";
     for sql in [
         "CREATE TABLE t2 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21)",
         "CREATE TABLE t3 (LIKE t); INSERT INTO t3 VALUES (31), (32); ALTER TABLE t ATTACH PARTITION t3 FOR VALUES FROM (30) TO (40);
@@ -309,7 +311,8 @@ async fn a_type_that_gains_a_field_during_a_copy_is_followed() {
         CREATE TYPE pair AS (f int); CREATE TABLE second (id int PRIMARY KEY, v pair); INSERT INTO second VALUES (1, ROW(3));
         CREATE PUBLICATION p FOR TABLE first, second",
     );
-    let (shared, once) = (mirror.clone(), Once::new());
+    let shared = mirror.clone();
+    let once = Once::new();
     let alter_once = move |_: &_| {
         once.call_once(|| drop(shared.server.sql("ALTER TYPE pair ADD ATTRIBUTE g int")));
         true

@@ -30,7 +30,8 @@ pub(super) struct Mirror {
 
 impl Mirror {
     pub(super) async fn new(schema: &str) -> Self {
-        let (server, dir) = (server(schema), tempfile::tempdir().unwrap());
+        let server = server(schema);
+        let dir = tempfile::tempdir().unwrap();
         server.sql(&format!("CREATE DATABASE target;\n{IN_TARGET}{}", server.schema()));
         Self {
             server,
@@ -90,8 +91,8 @@ async fn assert_mirrors(schema: &str, publication: &str, changes: &[&str]) {
 
 #[tokio::test]
 async fn an_ordinary_role_mirrors_through_a_transaction_pooler_and_a_job_can_also_prepare() {
-    let (source, dir) =
-        (server(&format!("{TABLE} INSERT INTO t VALUES (1, 'a'), (2, 'b')")), tempfile::tempdir().unwrap());
+    let source = server(&format!("{TABLE} INSERT INTO t VALUES (1, 'a'), (2, 'b')"));
+    let dir = tempfile::tempdir().unwrap();
     let mut target = Postgres::start_with(&[("fsync", "off"), ("max_prepared_transactions", "0")]);
     target.sql(&format!(
         "CREATE TABLE t (id int PRIMARY KEY, v text); CREATE ROLE {JOB_ROLE} LOGIN; \
@@ -302,7 +303,8 @@ async fn only_nullable_columns_without_a_default_are_carried_over() {
 async fn existing_rows_get_the_sources_value_in_an_added_column() {
     let schema =
         "CREATE TABLE t (id serial PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE t1 PARTITION OF t DEFAULT";
-    let (mirror, row) = (Mirror::new(schema).await, "INSERT INTO t DEFAULT VALUES");
+    let mirror = Mirror::new(schema).await;
+    let row = "INSERT INTO t DEFAULT VALUES";
     mirror.assert_equal_after(&format!("{ALL} WITH (publish_via_partition_root); {row}")).await;
     for (ddl, after) in [
         ("ADD a int DEFAULT 5; ALTER TABLE t ALTER a DROP DEFAULT", row),

@@ -92,7 +92,8 @@ async fn messages_are_keyed_for_compaction() {
     let parse = |bytes: Option<Vec<u8>>| bytes.map_or(json!(null), |bytes| serde_json::from_slice(&bytes).unwrap());
     let messages = reader.committed.iter().flat_map(|change| change.messages().unwrap());
     let found: Vec<_> = messages.map(|message| json!([parse(message.key), parse(message.value)["op"]])).collect();
-    let (old, new) = (json!({"id": 1}), json!({"id": 2}));
+    let old = json!({"id": 1});
+    let new = json!({"id": 2});
     let expected =
         json!([[old, "c"], [old, "u"], [old, "d"], [old, null], [new, "c"], [new, "d"], [new, null], [null, "t"]]);
     assert_eq!(json!([found[..8], found[8..]]), json!([expected, expected]));

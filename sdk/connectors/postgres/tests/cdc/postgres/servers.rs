@@ -15,7 +15,8 @@ async fn the_slot_follows_a_promoted_standby_on_postgres18() {
     primary.sql(&format!("{TABLE} INSERT INTO t VALUES (1); SELECT pg_create_physical_replication_slot('standby')"));
     standby.sql("ALTER SYSTEM SET primary_slot_name = 'standby'; ALTER SYSTEM SET sync_replication_slots = on; SELECT pg_reload_conf()");
     primary.sql("ALTER SYSTEM SET synchronized_standby_slots = 'standby'; SELECT pg_reload_conf()");
-    let (url, mut reader) = (primary.url_with(&standby), Reader::default());
+    let url = primary.url_with(&standby);
+    let mut reader = Reader::default();
     until(async || {
         primary.sql("SELECT pg_log_standby_snapshot()");
         reader.run(source_at(&url)).await.unwrap();
@@ -34,7 +35,8 @@ async fn the_slot_follows_a_promoted_standby_on_postgres18() {
 async fn a_standby_is_a_source_before_and_after_its_promotion_on_postgres18() {
     let mut primary = Postgres::start_18(&SETTINGS);
     primary.sql(&format!("{TABLE} INSERT INTO t VALUES (1)"));
-    let (standby, mut reader) = (primary.standby(), Reader::default());
+    let standby = primary.standby();
+    let mut reader = Reader::default();
     let mut running = source(&standby);
     // An idle primary does not log the record that a new slot waits for.
     tokio::select! {
@@ -55,7 +57,8 @@ async fn a_standby_is_a_source_before_and_after_its_promotion_on_postgres18() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_job_is_never_a_synchronous_standby_and_still_releases_wal() {
     let server = server(TABLE);
-    let (mut reader, _standby) = (Reader::after_snapshot(&server).await, server.standby());
+    let mut reader = Reader::after_snapshot(&server).await;
+    let _standby = server.standby();
     server.sql("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'; SELECT pg_reload_conf()");
     let mut running = source(&server);
     reader.resume(&mut running).await.unwrap();
@@ -77,7 +80,8 @@ async fn the_job_is_never_a_synchronous_standby_and_still_releases_wal() {
 async fn a_quiet_publication_is_not_described_again() {
     let server =
         server(&format!("{TABLE} CREATE TABLE other (n int); ALTER DATABASE postgres SET log_statement = 'all'"));
-    let (mut reader, mut running) = (Reader::after_snapshot(&server).await, source(&server));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let mut running = source(&server);
     reader.resume(&mut running).await.unwrap();
     let descriptions = || server.log().matches("AS is_created_in_place").count();
     let before = descriptions();

@@ -41,7 +41,8 @@ async fn every_url_form_and_authentication_method_of_the_sink_works() {
         "{TABLE} CREATE USER cert SUPERUSER; CREATE USER scram SUPERUSER PASSWORD 'p@ss'; CREATE USER plain SUPERUSER \
          PASSWORD 'p@ss'; SET password_encryption = md5; CREATE USER hashed SUPERUSER PASSWORD 'p@ss'"
     ));
-    let (dir, authority) = (server.dir().to_owned(), Authority::new("provider"));
+    let dir = server.dir().to_owned();
+    let authority = Authority::new("provider");
     authority.write(&dir.join("ca.pem"));
     authority.issue(&dir, "cert", &[]);
     server.give(&authority.issue(&dir, "db", &["localhost"]).key);
@@ -55,7 +56,8 @@ async fn every_url_form_and_authentication_method_of_the_sink_works() {
     std::fs::write(dir.join("data/pg_hba.conf"), rules).unwrap();
     std::fs::write(dir.join("passwords"), "localhost:*:postgres:scram:p@ss").unwrap();
     server.crash();
-    let (port, dir) = (server.address().port(), dir.display());
+    let port = server.address().port();
+    let dir = dir.display();
     let tcp = format!("host=localhost hostaddr=127.0.0.1 sslrootcert={dir}/ca.pem password=p@ss");
     let with = |parameters: &str| source_at(&format!("port={port} dbname=postgres {parameters}"));
     let mut reader = Reader::default();

@@ -38,7 +38,8 @@ async fn the_handover_has_no_gap_or_overlap_under_concurrent_writes() {
 #[tokio::test]
 async fn a_table_rewritten_before_it_is_locked_restarts_the_snapshot() {
     let server = server(&format!("{TABLE} INSERT INTO t VALUES (1)"));
-    let (proxy, mut reader) = (Cutter::start(server.address()), Reader::default());
+    let proxy = Cutter::start(server.address());
+    let mut reader = Reader::default();
     proxy.hold_from("DROP_REPLICATION_SLOT");
     let (result, ()) = tokio::join!(reader.run(source_at(&server.url_at(proxy.address()))), async {
         until(async || proxy.is_holding()).await;
@@ -52,7 +53,8 @@ async fn a_table_rewritten_before_it_is_locked_restarts_the_snapshot() {
 #[tokio::test]
 async fn boundaries_fall_only_between_transactions() {
     let server = server(&format!("{TABLE} INSERT INTO t SELECT generate_series(1, 250)"));
-    let (mut reader, mut source) = (Reader::default(), source(&server).until_caught_up(true));
+    let mut reader = Reader::default();
+    let mut source = source(&server).until_caught_up(true);
     reader.resume(&mut source).await.unwrap();
     let ends = [0, 250, 251, 350, 450, 551, 552, 900, 903];
     for pair in ends[1..].windows(2) {
@@ -72,7 +74,8 @@ async fn boundaries_fall_only_between_transactions() {
 #[tokio::test]
 async fn a_quiet_publication_releases_wal_without_losing_an_open_transaction() {
     let server = server(TABLE);
-    let (mut reader, mut running) = (Reader::after_snapshot(&server).await, source(&server));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let mut running = source(&server);
     reader.resume(&mut running).await.unwrap();
     server.sql("BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'open'");
     let end = server.sql("CREATE TABLE other AS SELECT generate_series(1, 1000); SELECT pg_current_wal_lsn()");
@@ -89,7 +92,8 @@ async fn a_quiet_publication_releases_wal_without_losing_an_open_transaction() {
 async fn a_blocked_job_stays_connected_reports_retained_wal_and_lets_the_server_shut_down() {
     let metrics = metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
     let mut server = server(TABLE);
-    let (mut reader, mut blocked) = (Reader::after_snapshot(&server).await, source(&server));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let mut blocked = source(&server);
     reader.resume(&mut blocked).await.unwrap();
     server.sql("INSERT INTO t SELECT n, repeat('x', 1500) FROM generate_series(1, 700) AS n");
     let start = blocked.position().lsn();

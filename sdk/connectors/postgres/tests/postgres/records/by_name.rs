@@ -61,7 +61,8 @@ everything! {
 }
 
 async fn commit<R: Send + 'static>(sink: PostgresSinkBuilder<R>, n: u32, records: Vec<R>) -> Result<(), SinkError> {
-    let (sink, txn) = (sink.build().unwrap(), txn(n));
+    let sink = sink.build().unwrap();
+    let txn = txn(n);
     let mut writer = sink.writer().await?;
     let mut handle = writer.begin(&txn).await?;
     writer.write(&txn, &mut handle, records).await?;
@@ -165,8 +166,8 @@ async fn null_in_an_untyped_record_is_null_wherever_a_json_column_allows_it() {
 async fn a_table_that_takes_no_record_stops_the_job_instead_of_making_dead_letters() {
     let mut shop = Shop::start().await;
     let records = [json!({"id": 1, "v": "x", "w": null})];
-    let (table, date) =
-        ("CREATE TABLE t (id int PRIMARY KEY, v text, w int)", "ALTER TABLE t ALTER v TYPE date USING NULL");
+    let table = "CREATE TABLE t (id int PRIMARY KEY, v text, w int)";
+    let date = "ALTER TABLE t ALTER v TYPE date USING NULL";
     let routing = format!("CREATE TABLE u (LIKE t); {}", trigger("t", "INSERT INTO u VALUES (NEW.*); RETURN NULL"));
     for (change, sink, cause) in [
         (date, shop.table(), "column \"v\" of table"),

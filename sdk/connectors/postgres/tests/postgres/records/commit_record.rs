@@ -122,8 +122,11 @@ fn watched(server: SocketAddr, watch: impl Fn(&str) + Send + Sync + 'static) -> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_is_slow_to_open_leaves_the_claim_of_a_higher_epoch() {
     let (shop, _) = two_coordinators().await;
-    let (has_epoch, barrier, once) = (Arc::new(AtomicBool::new(false)), Arc::new(Barrier::new(2)), Once::new());
-    let (noted, frozen) = (has_epoch.clone(), barrier.clone());
+    let has_epoch = Arc::new(AtomicBool::new(false));
+    let barrier = Arc::new(Barrier::new(2));
+    let once = Once::new();
+    let noted = has_epoch.clone();
+    let frozen = barrier.clone();
     let address = shop.coordinator.base_url().trim_start_matches("http://").parse().unwrap();
     let coordinator = watched(address, move |text| {
         noted.fetch_or(text.contains("/job/open"), SeqCst);

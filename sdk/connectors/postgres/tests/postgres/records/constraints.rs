@@ -72,7 +72,8 @@ async fn a_trigger_may_filter_or_route_rows_only_if_the_program_allows_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn valid_parents_and_children_never_meet_a_foreign_key_error() {
-    let (mut shop, inputs) = (Shop::start().await, singly((0..100).flat_map(|id| [order(id), item(id, id)])));
+    let mut shop = Shop::start().await;
+    let inputs = singly((0..100).flat_map(|id| [order(id), item(id, id)]));
     for staging in STAGINGS {
         shop.reset(FOREIGN_KEY);
         let sink = shop.sink(staging, 20).buffer_bytes(50).build().unwrap();
@@ -96,7 +97,8 @@ async fn other_rows_of_the_checkpoint_resolve_forward_references_and_vouch_for_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_table_stops_the_job_and_every_row_arrives_after_the_repair() {
-    let (drop_trigger, drop_column) = ("DROP TRIGGER t ON orders", "ALTER TABLE orders DROP extra");
+    let drop_trigger = "DROP TRIGGER t ON orders";
+    let drop_column = "ALTER TABLE orders DROP extra";
     let cases = [
         (trigger("orders", "NOTIFY orders"), "NOTIFY", drop_trigger),
         (trigger("orders", "RAISE 'closed'"), "closed", drop_trigger),
@@ -114,7 +116,8 @@ async fn a_broken_table_stops_the_job_and_every_row_arrives_after_the_repair() {
         ),
         (PARTITIONED.into(), "no partition", "CREATE TABLE rest PARTITION OF orders DEFAULT"),
     ];
-    let (mut shop, inputs) = (Shop::start().await, singly((0..20).map(order)));
+    let mut shop = Shop::start().await;
+    let inputs = singly((0..20).map(order));
     for (schema, cause, repair) in cases {
         for staging in STAGINGS.into_iter().filter(|staging| cause != "NOTIFY" || *staging == Staging::Prepared) {
             shop.reset(&schema);

@@ -76,7 +76,8 @@ async fn follow(shop: &Shop, url: &str, errors: &[String]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_to_a_lagging_standby_stops_a_running_job() {
-    let (shop, mut primary) = (Shop::start().await, Postgres::start_with(&[("fsync", "off")]));
+    let shop = Shop::start().await;
+    let mut primary = Postgres::start_with(&[("fsync", "off")]);
     shop.server.sql("CREATE TABLE input (id int)");
     primary.sql(&create_tables());
     let standby = primary.standby();
@@ -98,7 +99,8 @@ async fn a_failover_to_a_lagging_standby_stops_a_running_job() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recreated_table_stops_a_running_job_and_a_declared_new_table_does_not() {
     let shop = Shop::start().await;
-    let (server, url) = (&shop.server, shop.server.url());
+    let server = &shop.server;
+    let url = shop.server.url();
     server.sql(&format!("CREATE TABLE input (id int); CREATE TABLE later (id int); {}", create_tables()));
     let errors = stopped_by(&shop, &url, async {
         write(&shop, 1, server, "{1}").await;
@@ -120,7 +122,8 @@ async fn a_recreated_table_stops_a_running_job_and_a_declared_new_table_does_not
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_table_of_the_same_name_earlier_in_the_search_path_stops_a_running_job() {
     let shop = Shop::start().await;
-    let (server, url) = (&shop.server, shop.server.url());
+    let server = &shop.server;
+    let url = shop.server.url();
     server.sql(&format!("CREATE TABLE input (id int); {}", create_tables()));
     let errors = stopped_by(&shop, &url, async {
         write(&shop, 1, server, "{1}").await;

@@ -135,7 +135,8 @@ async fn a_job_that_appended_remembers_its_later_deletes() {
 async fn a_renamed_job_keeps_its_choice() {
     use ratified::{job::JsonLinesSource, prelude::JobExt as _};
 
-    let (mut shop, dir) = (Shop::start().await, tempfile::tempdir().unwrap());
+    let mut shop = Shop::start().await;
+    let dir = tempfile::tempdir().unwrap();
     shop.create(TABLE);
     let input = dir.path().join("in.jsonl");
     let job = |name, sink| {

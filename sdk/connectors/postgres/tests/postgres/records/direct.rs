@@ -72,7 +72,8 @@ async fn an_ordinary_role_appends_upserts_and_deletes_on_a_default_server_with_a
     }
 
     // Open transactions make the pooler lend each of its server sessions.
-    let (mut borrowers, mut state) = (Vec::new(), Vec::new());
+    let mut borrowers = Vec::new();
+    let mut state = Vec::new();
     for _ in 0..8 {
         let borrower = client(&pooler.url_as(JOB_ROLE)).await;
         borrower.batch_execute("BEGIN").await.unwrap();
@@ -106,7 +107,8 @@ async fn clients_that_share_keys_retry_a_deadlock_and_store_each_key_once() {
             Box::pin(job.dead_letters(PostgresSink::table(&shop.database(), "letters")).run())
         };
         let (left, right) = join(run("left", &[(1, 1), (2, 2), (3, 0)]), run("right", &[(2, 1), (1, 2), (4, 0)])).await;
-        let (left, right) = (left.unwrap(), right.unwrap());
+        let left = left.unwrap();
+        let right = right.unwrap();
         assert!(left.restarts + right.restarts > 0, "there was no deadlock");
         assert!(
             ["(1,1) (2,2) (3,0) (4,0)", "(1,2) (2,1) (3,0) (4,0)"].contains(&shop.rows().as_str()),
@@ -129,8 +131,11 @@ async fn a_job_switches_its_method_with_a_commit_pending() {
         shop.create("CREATE TABLE t (id int, amount int)");
         let name = format!("switch-{}", shop.round);
         let sink = |staging: Option<Staging>| staging.into_iter().fold(shop.table(), PostgresSinkBuilder::staging);
-        let (frozen, (wake, woken), passes) = (Arc::new(Barrier::new(2)), mpsc::channel::<()>(), AtomicU32::new(0));
-        let (freezes, woken) = (frozen.clone(), Mutex::new(woken));
+        let frozen = Arc::new(Barrier::new(2));
+        let (wake, woken) = mpsc::channel::<()>();
+        let passes = AtomicU32::new(0);
+        let freezes = frozen.clone();
+        let woken = Mutex::new(woken);
         let hook = move |passed| {
             if passed == point && passes.fetch_add(1, Ordering::SeqCst) == 0 {
                 block_in_place(|| (freezes.wait(), woken.lock().unwrap().recv())).1.unwrap_err();

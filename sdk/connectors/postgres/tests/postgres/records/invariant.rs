@@ -53,7 +53,9 @@ fn sorted(mut rows: Vec<Row>) -> Vec<Row> {
 /// Rows refer to recent orders and repeat recent items, including those of inputs that are rejected.
 fn generate(rng: &mut StdRng) -> Vec<Vec<Row>> {
     let bad_share = *[0.0, 0.03, 0.1, 0.4].choose(rng).unwrap();
-    let (mut id, mut last_order, mut last_item) = (0, None, 0);
+    let mut id = 0;
+    let mut last_order = None;
+    let mut last_item = 0;
     let mut row = |rng: &mut StdRng| {
         id += 1;
         let mut row = match last_order {
@@ -104,7 +106,8 @@ fn in_tables(shop: &Shop) -> Vec<Row> {
     let query = "SELECT 0, * FROM items UNION ALL SELECT 1, * FROM orders UNION ALL SELECT 2, * FROM rejects";
     let row = |line: &str| {
         let fields: Vec<_> = line.split('|').collect();
-        let (table, id) = (fields[0].parse().unwrap(), fields[1].parse().unwrap());
+        let table = fields[0].parse().unwrap();
+        let id = fields[1].parse().unwrap();
         Row { table, id, parent: fields[2].parse().ok(), amount: fields[3].parse().unwrap() }
     };
     sorted(shop.server.sql(query).lines().map(row).collect())
@@ -114,13 +117,16 @@ async fn check(first_seed: u64, setup: impl Fn(u64) -> Setup) {
     let mut shop = Shop::start().await;
     for seed in first_seed..first_seed + SEEDS {
         println!("seed {seed}");
-        let (rng, setup) = (&mut StdRng::seed_from_u64(seed), setup(seed));
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let setup = setup(seed);
         let timing = ["", "", "DEFERRABLE INITIALLY DEFERRED"].choose(rng).unwrap();
         let keys = format!("{FOREIGN_KEY} {timing}; ALTER TABLE orders ADD FOREIGN KEY (parent) REFERENCES orders");
         shop.reset(if setup.has_keys { &keys } else { NO_KEYS });
-        let (inputs, target) = (generate(rng), || "rows".parse().unwrap());
+        let inputs = generate(rng);
+        let target = || "rows".parse().unwrap();
         let files = FileSink::json_lines(shop.files(), target()).build().unwrap();
-        let (latency, buffer) = (*[0, 5, 20].choose(rng).unwrap(), *[1, 40, 1 << 18].choose(rng).unwrap());
+        let latency = *[0, 5, 20].choose(rng).unwrap();
+        let buffer = *[1, 40, 1 << 18].choose(rng).unwrap();
         let copy = |row: &Row, rows: &mut Vec<Row>| rows.push(row.clone());
         match setup.postgres.map(|staging| shop.sink(staging, latency).buffer_bytes(buffer).build().unwrap()) {
             None => run(&shop, files, &inputs, rng).await,

@@ -85,10 +85,13 @@ async fn pipelined_statements_keep_their_order_and_their_last_rows() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_column_skips_older_upserts_and_deletes() {
-    let (mut random, mut shop) = (StdRng::seed_from_u64(38), Shop::start().await);
+    let mut random = StdRng::seed_from_u64(38);
+    let mut shop = Shop::start().await;
     let mut deleted = [-1; 8];
     let change = |n: u32| {
-        let (id, v, is_gone) = (random.random_range(0..8), random.random_range(0..12), random.random_ratio(1, 6));
+        let id = random.random_range(0..8);
+        let v = random.random_range(0..12);
+        let is_gone = random.random_ratio(1, 6);
         if is_gone {
             deleted[id] = deleted[id].max(v);
         }
@@ -312,7 +315,8 @@ async fn keys_compare_as_their_type_and_values_are_never_truncated() {
         "CREATE SCHEMA hidden; CREATE EXTENSION citext SCHEMA hidden; CREATE DOMAIN short AS varchar(2); \
          CREATE TABLE t (id hidden.citext, at timestamptz(0), v short, w int, PRIMARY KEY (at, id))",
     );
-    let (utc, berlin) = ("2024-01-01T00:00:00Z", "2024-01-01T01:00:00.2+01:00");
+    let utc = "2024-01-01T00:00:00Z";
+    let berlin = "2024-01-01T01:00:00.2+01:00";
     let records = [
         json!({"id": "a", "at": utc, "v": "1", "w": 1}),
         json!({"id": "A", "at": berlin, "v": "2", "w": 2}),

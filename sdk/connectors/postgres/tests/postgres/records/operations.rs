@@ -10,7 +10,8 @@ async fn a_ledger_never_rounds_to_the_old_type_of_a_widened_column() {
     let mut shop = Shop::start().await;
     shop.reset("ALTER TABLE orders ALTER amount TYPE numeric(10, 2)");
     let sink = shop.sink(Staging::Ledger, 0).build().unwrap();
-    let (committer, mut writer) = (sink.committer().await.unwrap(), sink.writer().await.unwrap());
+    let committer = sink.committer().await.unwrap();
+    let mut writer = sink.writer().await.unwrap();
     let rows = || vec![Row { amount: 0.0049, ..order(1) }];
     let mut handle = writer.begin(&txn(1)).await.unwrap();
     shop.server.sql("ALTER TABLE orders ALTER amount TYPE numeric(12, 4)");

@@ -16,10 +16,11 @@ fn source(database: Database, query: &str) -> PostgresSource<Value> {
 async fn a_job_copies_each_row_once_across_crashes_of_its_database() {
     let mut shop = Shop::start().await;
     shop.create("CREATE TABLE input AS SELECT generate_series(1, 400) AS id; CREATE TABLE t (id int)");
-    let (source, sink) = (source(shop.database(), "TABLE input"), shop.table());
+    let source = source(shop.database(), "TABLE input");
+    let sink = shop.table();
     let server = Arc::new(Mutex::new(shop.server));
-    let (crashed, steps) =
-        (server.clone(), Mutex::new(vec![PostgresStep::Prepare, PostgresStep::Commit, PostgresStep::Copy]));
+    let crashed = server.clone();
+    let steps = Mutex::new(vec![PostgresStep::Prepare, PostgresStep::Commit, PostgresStep::Copy]);
     let sink = sink.on_step(move |step| {
         if steps.lock().unwrap().pop_if(|next| *next == step).is_some() {
             tokio::task::block_in_place(|| crashed.lock().unwrap().crash());

@@ -74,7 +74,8 @@ async fn the_rows_of_a_commit_stay_when_its_dead_letters_are_lost() {
     let shop = Shop::start().await;
     shop.server.sql("CREATE TABLE ids (id int)");
     deliver(&shop, "ids", [json!({"id": 1}), json!({"id": "x"}), json!({"id": 2})]);
-    let (rejects, is_lost) = (shop.dir.path().join("ids.rejects"), Arc::new(std::sync::Once::new()));
+    let rejects = shop.dir.path().join("ids.rejects");
+    let is_lost = Arc::new(std::sync::Once::new());
     let lose = move |point| {
         if point == Point::LocallyCommitted {
             is_lost.call_once(|| fs::remove_dir_all(&rejects).unwrap());

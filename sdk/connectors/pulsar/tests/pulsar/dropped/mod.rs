@@ -301,7 +301,8 @@ async fn a_sink_may_run_without_the_admin_api_but_waits_if_it_loses_access() {
             }
             request.send(admin)
         });
-        let (topic, dir) = (broker.create_topic(0), tempfile::tempdir().unwrap());
+        let topic = broker.create_topic(0);
+        let dir = tempfile::tempdir().unwrap();
         let sink = PulsarSink::json(&Pulsar::new(&broker.url(), &proxy.url()).unwrap(), &topic).unwrap();
         let running = tokio::spawn(write(vec![1], sink.allow_unconfirmed(true), dir.path()).run());
         if allowed == 0 {

@@ -133,7 +133,8 @@ impl Limits {
 
     /// Returns the space that a message needs in an item, unless it fits in none.
     fn checked_bytes(&self, message: &Message) -> Result<usize, TooLarge> {
-        let (bytes, max_bytes) = (max_encoded_bytes(message), self.max_message_bytes());
+        let bytes = max_encoded_bytes(message);
+        let max_bytes = self.max_message_bytes();
         if bytes > max_bytes { Err(TooLarge { max_bytes, bytes }) } else { Ok(bytes) }
     }
 

@@ -43,7 +43,8 @@ pub(crate) fn other_job(found: &Recorded, session: &Session) -> Option<String> {
     let own = &session.targets;
     let payload = found.last.as_ref()?.payload.as_ref()?;
     let position = describe_position(payload.as_bytes()).map(|text| format!(" up to {text}")).unwrap_or_default();
-    let (stored, wanted) = (found.targets.join(", "), own.join(", "));
+    let stored = found.targets.join(", ");
+    let wanted = own.join(", ");
     (are_disjoint(&found.targets, own) && !session.allows_new_targets)
         .then(|| format!("a job of this name has written to {stored}{position}, and this one writes to {wanted}"))
 }

@@ -51,7 +51,8 @@ impl SpoolFile {
     /// # Errors
     /// The write failed. Abort the transaction.
     pub async fn write(&self, mut bytes: Vec<u8>) -> Result<Vec<u8>, SinkError> {
-        let (file, path) = (self.file.clone(), self.path.clone());
+        let file = self.file.clone();
+        let path = self.path.clone();
         blocking(move || {
             (&*file).write_all(&bytes).map_err(at("write", &path))?;
             bytes.clear();
@@ -65,7 +66,9 @@ impl SpoolFile {
     /// # Errors
     /// A sync failed. Abort the transaction, because a second sync would prove nothing.
     pub async fn seal(&self) -> Result<(), SinkError> {
-        let (file, path, top) = (self.file.clone(), self.path.clone(), self.top.clone());
+        let file = self.file.clone();
+        let path = self.path.clone();
+        let top = self.top.clone();
         blocking(move || {
             file.sync_all().map_err(at("sync", &path))?;
             let path = std::path::absolute(&path).map_err(at("resolve", &path))?;

@@ -124,7 +124,8 @@ impl FrameReader {
         let frame = match &self.storage {
             Storage::Store(store) => store.get(&self.name.object(index)).await.map_err(of_store)?,
             Storage::Directory(root) => {
-                let (file, path) = (self.file.take(), self.name.path(root));
+                let file = self.file.take();
+                let path = self.name.path(root);
                 let (file, frame) = blocking(move || read_frame(file, path)).await?.unzip();
                 self.file = file;
                 frame

@@ -64,14 +64,16 @@ async fn a_member_without_records_is_not_written_to_and_still_takes_part() {
     let a = Scripted::new("a");
     let b = Scripted::sharing("b", &a);
     stage(&composite(&a, &b), &[2]).await;
-    let (mut calls, expected) = (a.calls(), ["a begin", "a pre_commit", "b begin", "b pre_commit", "b write"]);
+    let mut calls = a.calls();
+    let expected = ["a begin", "a pre_commit", "b begin", "b pre_commit", "b write"];
     calls.sort_unstable();
     assert_eq!(calls, expected);
 }
 
 #[tokio::test]
 async fn a_commit_returns_already_only_if_every_member_does() {
-    let (a, b) = (Scripted::new("a"), Scripted::new("b"));
+    let a = Scripted::new("a");
+    let b = Scripted::new("b");
     let sink = composite(&a, &b);
     let handle = stage(&sink, &[1]).await;
     let committer = sink.committer().await.unwrap();
@@ -86,7 +88,8 @@ async fn a_commit_returns_already_only_if_every_member_does() {
 
 #[tokio::test]
 async fn a_temporary_commit_failure_of_one_member_does_not_block_the_others() {
-    let (a, b) = (Scripted::new("a"), Scripted::new("b"));
+    let a = Scripted::new("a");
+    let b = Scripted::new("b");
     let sink = composite(&a, &b);
     let handle = stage(&sink, &[1]).await;
     a.fail(SinkMethod::Commit, SinkError::determinate("busy"));
@@ -104,7 +107,8 @@ async fn a_temporary_commit_failure_of_one_member_does_not_block_the_others() {
 
 #[tokio::test]
 async fn a_rejection_after_the_decision_names_its_member_once_the_others_have_committed() {
-    let (a, b) = (Scripted::new("a"), Scripted::new("b"));
+    let a = Scripted::new("a");
+    let b = Scripted::new("b");
     let sink = composite(&a, &b);
     let handle = stage(&sink, &[1]).await;
     a.lose_staged();
@@ -124,7 +128,8 @@ async fn an_abort_reaches_every_member_whatever_is_left_of_the_handle() {
     type Left = fn(&CompositeHandle) -> Option<CompositeHandle>;
     let left: [Left; 3] = [|_| None, |all| Some(without(all, "a")), |all| Some(round_trip(all))];
     for left in left {
-        let (a, b) = (Scripted::new("a"), Scripted::new("b"));
+        let a = Scripted::new("a");
+        let b = Scripted::new("b");
         let sink = composite(&a, &b);
         let handle = left(&stage(&sink, &[1]).await);
         let committer = sink.committer().await.unwrap();
@@ -143,7 +148,8 @@ async fn an_abort_reaches_every_member_whatever_is_left_of_the_handle() {
 
 #[tokio::test]
 async fn every_member_is_fenced_and_one_failed_listing_fails_the_whole_listing() {
-    let (a, b) = (Scripted::new("a"), Scripted::new("b"));
+    let a = Scripted::new("a");
+    let b = Scripted::new("b");
     let committer = composite(&a, &b).committer().await.unwrap();
     a.fail(SinkMethod::Fence, SinkError::determinate("busy"));
     let error = committer.fence(&txn().client, Epoch::FIRST).await.unwrap_err();
@@ -155,7 +161,8 @@ async fn every_member_is_fenced_and_one_failed_listing_fails_the_whole_listing()
 
 #[tokio::test]
 async fn only_members_that_failed_are_retried() {
-    let (a, b) = (Scripted::new("a"), Scripted::new("b"));
+    let a = Scripted::new("a");
+    let b = Scripted::new("b");
     let sink = composite(&a, &b);
     let mut writer = sink.writer().await.unwrap();
     b.fail(SinkMethod::Begin, SinkError::determinate("busy"));
@@ -173,7 +180,8 @@ async fn only_members_that_failed_are_retried() {
 
 #[tokio::test]
 async fn a_failed_write_names_its_member() {
-    let (a, b) = (Scripted::new("a"), Scripted::new("b"));
+    let a = Scripted::new("a");
+    let b = Scripted::new("b");
     let mut writer = composite(&a, &b).writer().await.unwrap();
     let mut handle = writer.begin(&txn()).await.unwrap();
     a.fail(SinkMethod::Write, SinkError::rejected("too long"));
@@ -183,7 +191,8 @@ async fn a_failed_write_names_its_member() {
 
 #[tokio::test]
 async fn a_removed_member_is_an_error_and_an_added_one_takes_no_part() {
-    let (a, b) = (Scripted::new("a"), Scripted::new("b"));
+    let a = Scripted::new("a");
+    let b = Scripted::new("b");
     let handle = round_trip(&stage(&composite(&a, &b), &[1]).await);
     let only_b = Composite::builder().member("b", b.sink(), |n: &u64, out| out.push(*n)).build().unwrap();
     let committer = only_b.committer().await.unwrap();
@@ -202,7 +211,8 @@ async fn a_removed_member_is_an_error_and_an_added_one_takes_no_part() {
 
 #[tokio::test]
 async fn handles_that_are_too_large_together_are_rejected_with_their_names() {
-    let (a, b) = (Scripted::new("a"), Scripted::new("b").with_handles_of(30));
+    let a = Scripted::new("a");
+    let b = Scripted::new("b").with_handles_of(30);
     let mut writer = composite(&a.with_handles_of(64_500), &b).writer().await.unwrap();
     let error = writer.begin(&txn()).await.unwrap_err();
     let expected = "over the limit of 64512 (a 64500, b 30): take checkpoints more often";

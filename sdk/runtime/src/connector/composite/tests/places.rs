@@ -30,7 +30,8 @@ fn two_members_in_one_directory_are_rejected_however_it_is_named() {
         ("real/new", "link/new/", "real/new"),
         ("later", "real/../later", "later"),
     ] {
-        let (first, second) = (root.join(first), PathBuf::from(format!("{}/{second}", root.display())));
+        let first = root.join(first);
+        let second = PathBuf::from(format!("{}/{second}", root.display()));
         let message = in_both(&first, &second).map(drop).unwrap_err().to_string();
         let directory = root.join(place);
         let expected = format!(
@@ -45,7 +46,8 @@ fn two_members_in_one_directory_are_rejected_however_it_is_named() {
 #[tokio::test]
 async fn a_link_created_after_the_composite_was_built_is_detected_at_open() {
     let dir = tempfile::tempdir().unwrap();
-    let (real, link) = (dir.path().join("real"), dir.path().join("link"));
+    let real = dir.path().join("real");
+    let link = dir.path().join("link");
     let sink = in_both(&real, &link).unwrap();
     std::fs::create_dir(&real).unwrap();
     symlink(&real, &link).unwrap();

@@ -258,12 +258,14 @@ impl<'a, C: Checkpoints> Search<'a, C> {
             let end = window.map_or(last, |window| last.min(self.piece.passing + window));
             let narrowed = match self.probe(start..end).await {
                 Ok(None) if end < last => {
-                    (self.piece.passing, self.window) = (end, window.map(|window| window * 2));
+                    self.piece.passing = end;
+                    self.window = window.map(|window| window * 2);
                     Ok(())
                 }
                 Ok(None) if self.piece.is_final || self.piece.bisected.is_empty() => return Ok(()),
                 Ok(None) => {
-                    (self.piece.is_final, self.piece.passing) = (true, start);
+                    self.piece.is_final = true;
+                    self.piece.passing = start;
                     self.check_sink_works(last).await
                 }
                 // The missing record may come after the window.
@@ -360,7 +362,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         if self.piece.bisected.insert(input, error.clone()).is_some() {
             return Err(JobError::Rejected(self.rejection(input, error).await?).into());
         }
-        let (found, end) = (self.piece.bisected.len(), input + 1);
+        let found = self.piece.bisected.len();
+        let end = input + 1;
         self.rejected.clone_from(&self.piece.bisected);
         if !self.piece.is_final {
             self.piece.passing = end;
@@ -384,7 +387,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     }
 
     fn should_commit_before(&self, end: usize, tally: Tally) -> bool {
-        let (found, accepted) = (self.piece.bisected.len(), self.accepted_before(end).take(MAX_BISECTED).count());
+        let found = self.piece.bisected.len();
+        let accepted = self.accepted_before(end).take(MAX_BISECTED).count();
         let is_costly = self.piece.sent > Some(FREE_SENDS.max(MAX_SENDS_PER_INPUT * (end - self.piece.inputs.start)));
         if self.rejects.config.budget.is_over_share(tally.rejected, tally.inputs) {
             // Later inputs may bring the checkpoint within the budget. A commit now would probably stop the job.
@@ -432,7 +436,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
 
     /// `end` and its position, or the batch end before it if the source has no position for `end`.
     async fn find_cut(&mut self, end: usize) -> Result<Option<(usize, Position)>, JobError> {
-        let (start, inputs) = (self.piece.inputs.start, &mut self.rejects.inputs);
+        let start = self.piece.inputs.start;
+        let inputs = &mut self.rejects.inputs;
         let cut = inputs.batch_end_before(end).filter(|(at, _)| *at > start);
         if end == self.piece.inputs.end {
             return Ok(None);
@@ -447,11 +452,14 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     }
 
     fn cut(&mut self, (end, position): (usize, Position)) {
-        (self.piece.inputs.end, self.piece.position, self.piece.stop) = (end, position, None);
+        self.piece.inputs.end = end;
+        self.piece.position = position;
+        self.piece.stop = None;
         self.piece.bisected.retain(|input, _| *input < end);
         if self.rejected_outputs(end).next().is_some() {
             // The transform runs again, and its rejected outputs must be found again.
-            (self.piece.passing, self.piece.is_final) = (self.piece.inputs.start, false);
+            self.piece.passing = self.piece.inputs.start;
+            self.piece.is_final = false;
         }
     }
 
@@ -490,8 +498,10 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     }
 
     async fn commit_piece(&mut self, recent: RecentRejections) -> Result<(), JobError> {
-        let (end, records_in) = (self.piece.inputs.end, self.piece.inputs.len() as u64);
-        let (rejected, position) = (self.letters_before(end), self.piece.position.clone());
+        let end = self.piece.inputs.end;
+        let records_in = self.piece.inputs.len() as u64;
+        let rejected = self.letters_before(end);
+        let position = self.piece.position.clone();
         // Rows and bytes are known only for the whole checkpoint, so its last piece reports the remainder.
         let (rows_in, bytes_in, description) = match end == self.groups.len() {
             true => (self.open.rows_in, self.open.bytes_in, self.end.description.clone()),
@@ -506,8 +516,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         };
         self.checkpoints.commit(Commit { position, description, totals, recent, saved: None }).await?;
         self.note_unreported(end);
-        (self.committed_letters, self.open.rows_in) =
-            (self.committed_letters + rejected, self.open.rows_in.saturating_sub(rows_in));
+        self.committed_letters = self.committed_letters + rejected;
+        self.open.rows_in = self.open.rows_in.saturating_sub(rows_in);
         let causes = self.causes();
         let topics = self.topics(end);
         self.rejects.committed(totals, recent, &causes, topics);
@@ -530,7 +540,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         self.checkpoints.note_progress();
         if self.reported_at.elapsed() >= PROGRESS_PERIOD {
             self.reported_at = Instant::now();
-            let (checked, records) = (self.reached.max(self.piece.passing), self.groups.len());
+            let checked = self.reached.max(self.piece.passing);
+            let records = self.groups.len();
             let kind = super::kinds::kind_of(&self.last_error.to_string());
             tracing::info!(checked, records, kind, "searching a checkpoint for rejected records");
         }

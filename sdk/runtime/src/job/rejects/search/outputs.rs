@@ -107,7 +107,8 @@ impl<C: Checkpoints> Search<'_, C> {
         may_postpone: bool,
     ) -> Result<VecDeque<usize>, Interrupt> {
         let may_postpone = may_postpone && !self.checkpoints.sink().sink().capabilities().is_ordered;
-        let (mut stride, mut postponed) = (Stride::new(), VecDeque::new());
+        let mut stride = Stride::new();
+        let mut postponed = VecDeque::new();
         while let Some(&first) = queue.front() {
             self.report_progress();
             let sink = self.checkpoints.sink();
@@ -141,7 +142,8 @@ impl<C: Checkpoints> Search<'_, C> {
 
     /// Replaces the first output of this input that ends the transaction. The inputs before it are known to pass.
     pub(super) async fn divide(&mut self, input: usize, mut error: RuntimeError) -> Result<(), Interrupt> {
-        let (mut passing, mut failing) = (0, self.groups.get(input).map_or(0, |group| group.count));
+        let mut passing = 0;
+        let mut failing = self.groups.get(input).map_or(0, |group| group.count);
         while passing + 1 < failing && self.is_kept(input) {
             let middle = passing.midpoint(failing);
             self.partial = Some((input, middle));
@@ -151,7 +153,8 @@ impl<C: Checkpoints> Search<'_, C> {
                 Ok(()) => passing = middle,
                 Err(Interrupt::Failed(failure)) => (failing, error) = (middle, failure.error),
                 Err(Interrupt::Fatal(JobError::Runtime(found))) if is_of_sink(&found.clone().into()) => {
-                    (failing, error) = (middle, found);
+                    failing = middle;
+                    error = found;
                 }
                 Err(interrupt) => return Err(interrupt),
             }
@@ -176,7 +179,8 @@ impl<C: Checkpoints> Search<'_, C> {
 
     /// Takes an input's outputs, each in a slot of its own.
     fn spread(&mut self, input: usize) -> (Slots, usize) {
-        let (records, mut outputs) = (self.slots.take([input]), Slots::default());
+        let records = self.slots.take([input]);
+        let mut outputs = Slots::default();
         let count = records.len();
         outputs.put((0..count).map(single), vec![records]);
         (outputs, count)
@@ -201,7 +205,8 @@ impl<C: Checkpoints> Search<'_, C> {
         let (Some(items), Some(blamed)) = (self.rejects.traits.output_type, &rejection.input) else {
             return Err(JobError::Rejected(rejection));
         };
-        let (output, is_dropped) = (outputs.take([index]), !self.rejects.traits.has_letter_sink);
+        let output = outputs.take([index]);
+        let is_dropped = !self.rejects.traits.has_letter_sink;
         let is_skipped = self.is_passed_by_output(input);
         let mut letter = match output.get(0).map(items.view) {
             Some(Ok(value)) => match self.services.content_of(value) {

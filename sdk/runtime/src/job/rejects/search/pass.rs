@@ -52,7 +52,9 @@ impl<C: Checkpoints> Search<'_, C> {
         rejected: BTreeMap<usize, RuntimeError>,
     ) -> Result<(), Interrupt> {
         self.checkpoints.sink().discard().await.map_err(JobError::from)?;
-        (self.rejected, self.reached, self.written) = (rejected, inputs.start, Totals::default());
+        self.rejected = rejected;
+        self.reached = inputs.start;
+        self.written = Totals::default();
         self.rewind_state().await?;
         let queue: Vec<_> = inputs.filter(|input| self.piece.is_final || !self.rejected.contains_key(input)).collect();
         // In an ordered sink, a postponed update would overwrite a later one.

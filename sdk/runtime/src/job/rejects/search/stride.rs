@@ -41,7 +41,9 @@ mod tests {
 
     /// Calls needed for 10,000 inputs of which every thousandth is bad.
     fn calls(names_the_record: bool) -> usize {
-        let (mut stride, mut next, mut calls) = (Stride::new(), 0, 0);
+        let mut stride = Stride::new();
+        let mut next = 0;
+        let mut calls = 0;
         while next < 10_000 {
             let count = stride.limit().min(512).min(10_000 - next);
             let bad = (next..next + count).position(|input| input % 1000 == 500);

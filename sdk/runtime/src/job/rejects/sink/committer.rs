@@ -71,7 +71,8 @@ impl DynCommitter for Committer {
         let output = self.output.list_visible(client).await?;
         let Some(letters) = &self.letters else { return Ok(output) };
         let lists = [output, letters.list_visible(client).await?];
-        let (is_complete, mut newest) = (lists.iter().all(Option::is_some), Newest::default());
+        let is_complete = lists.iter().all(Option::is_some);
+        let mut newest = Newest::default();
         newest.extend(lists.into_iter().flatten().flatten());
         Ok(Some(newest.into_ids()).filter(|visible| is_complete || !visible.is_empty()))
     }

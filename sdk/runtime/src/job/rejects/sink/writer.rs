@@ -205,7 +205,8 @@ impl Writer {
 #[async_trait]
 impl DynWriter for Writer {
     async fn begin(&mut self, txn: &TxnContext) -> Result<Handle, SinkError> {
-        (self.has_letters, self.is_output_flushed) = (false, false);
+        self.has_letters = false;
+        self.is_output_flushed = false;
         self.held = self.held.as_ref().map(|_| Held::default());
         Ok(Handle::new(JobHandle { output: self.output.begin(txn).await?, letters: None }))
     }

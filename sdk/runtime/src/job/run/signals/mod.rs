@@ -40,7 +40,8 @@ pub(super) fn register(stop: StopHandle) -> io::Result<Arc<Registration>> {
     if jobs.is_none() {
         start_listener()?;
     }
-    let (jobs, job) = (jobs.get_or_insert_default(), Arc::new(Registration { stop, was_signalled: false.into() }));
+    let jobs = jobs.get_or_insert_default();
+    let job = Arc::new(Registration { stop, was_signalled: false.into() });
     jobs.retain(|job| job.strong_count() > 0);
     jobs.push(Arc::downgrade(&job));
     Ok(job)

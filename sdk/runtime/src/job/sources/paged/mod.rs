@@ -240,7 +240,8 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
     }
 
     async fn fetch_next(&mut self) -> Result<Fetched<R, C>, Cause> {
-        let (start, name) = (self.position.clone(), self.position.page());
+        let start = self.position.clone();
+        let name = self.position.page();
         let page = self.fetch(&start).await?;
         let bytes = record::json_bytes(&page.records, self.max_page_bytes)?.ok_or_else(|| {
             Cause::new(format!(

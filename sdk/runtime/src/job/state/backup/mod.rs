@@ -94,7 +94,8 @@ impl JobBackup {
     /// # Errors
     /// See [`BackupError`]. Once any store is added, a snapshot that is in none of them is an error.
     pub async fn write(&self, api: &CoordinatorApi, file: &Path) -> Result<JobBackupReport, BackupError> {
-        let (unfinished, mut holds) = (with_suffix(file, ".new"), Vec::new());
+        let unfinished = with_suffix(file, ".new");
+        let mut holds = Vec::new();
         let written = self.write_held(api, file, &unfinished, &mut holds).await;
         let _already_renamed = fs::remove_file(&unfinished);
         for (store, name) in self.stores.iter().flat_map(|store| holds.iter().map(move |name| (store, name))) {
@@ -216,7 +217,8 @@ async fn put_if_different(target: &StateDirectory, name: &str, bytes: Vec<u8>) -
 
 /// A hold needs the directory before the job does. The job must own it even if root takes the backup.
 fn create_snapshot_dir(state_dir: &Path) -> Result<(), BackupError> {
-    let (parent, dir) = (fs::metadata(state_dir).map_err(at("open", state_dir))?, state_dir.join(SNAPSHOTS));
+    let parent = fs::metadata(state_dir).map_err(at("open", state_dir))?;
+    let dir = state_dir.join(SNAPSHOTS);
     if parent.is_dir() && private_dirs().create(&dir).is_ok() {
         #[cfg(unix)]
         {

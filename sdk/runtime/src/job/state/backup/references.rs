@@ -32,7 +32,8 @@ struct Commit {
 /// The snapshots of each client's last commit, if they are in a state store. Blocks.
 pub(super) fn read(backup: &Path) -> Result<Vec<Needed>, BackupError> {
     let mut file = File::open(backup).map_err(at("open", backup))?;
-    let (mut reader, mut buffer) = (BackupReader::new(), vec![0; READ_BYTES]);
+    let mut reader = BackupReader::new();
+    let mut buffer = vec![0; READ_BYTES];
     let mut newest: BTreeMap<String, BTreeMap<[u8; 16], Commit>> = BTreeMap::new();
     loop {
         let length = file.read(&mut buffer).map_err(at("read", backup))?;

@@ -35,7 +35,8 @@ print(len(keys))";
 type Gauge = (&'static str, f64, f64);
 
 pub(crate) fn run(server: &Postgres, lines: u64, report: &mut Report) -> Result<()> {
-    let (program, url) = (release_bin("ratified-loads", "follow", &["kafka"])?, server.url());
+    let program = release_bin("ratified-loads", "follow", &["kafka"])?;
+    let url = server.url();
     for (name, mode, args) in [("state directory", "job", &[&*url, "1"][..]), ("20,000 totals", "totals", &[&*url])] {
         let mut stream = Stream::start(server, &program, mode, args)?;
         let mut dump = Postgres::program("psql");
@@ -66,7 +67,8 @@ fn levels_off(name: &str, report: &mut Report, mut period: impl FnMut() -> Resul
 }
 
 fn to_postgres(server: &Postgres, stream: &mut Stream<'_>, lines: u64) -> Result<Vec<Gauge>> {
-    let (latency, peak_mib) = (stream.measure(lines)?, stream.follower.peak_mib()?);
+    let latency = stream.measure(lines)?;
+    let peak_mib = stream.follower.peak_mib()?;
     let rows = server.sql(CONTROL_ROWS).parse()?;
     eprintln!("{} commits", stream.commits()?);
     let start = Instant::now();
@@ -93,7 +95,8 @@ fn to_kafka(broker: &Kafka, follower: &mut Follower, lines: u64) -> Result<Vec<G
     let peak_mib = follower.peak_mib()?;
     let keys =
         output(Command::new(ratified_servers::python()).args(["-c", MARKER_KEYS, &broker.brokers()]))?.parse()?;
-    let (log, start) = (broker.data(0).join("events-0"), Instant::now());
+    let log = broker.data(0).join("events-0");
+    let start = Instant::now();
     let before = disk_mib(&log)?;
     follower.restart()?;
     wait_for("the first record", || disk_mib(&log).ok().filter(|size| *size > before));

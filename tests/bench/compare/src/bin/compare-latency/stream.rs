@@ -96,7 +96,8 @@ impl<'a> Stream<'a> {
         // A query would compete with the last commits.
         thread::sleep(Duration::from_millis(300));
         self.await_last_row();
-        let (count, written) = (self.server.sql("SELECT count(*) FROM events"), self.follower.written);
+        let count = self.server.sql("SELECT count(*) FROM events");
+        let written = self.follower.written;
         ensure!(count == written.to_string(), "the table has {count} rows after {written} lines");
         let percentiles = self.server.sql(&format!(
             "SELECT unnest(percentile_cont(ARRAY[0.5, 0.99]) WITHIN GROUP (ORDER BY \

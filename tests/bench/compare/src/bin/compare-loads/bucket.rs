@@ -50,7 +50,8 @@ impl BucketBench<'_> {
                 let Some(number) = unsent.0.next() else { return Ok(()) };
                 let part = unsent.1.by_ref().take(rows).collect::<Result<Vec<_>, _>>()?;
                 drop(unsent);
-                let (name, text) = (format!("{number:06}.csv"), format!("{header}\n{}\n", part.join("\n")));
+                let name = format!("{number:06}.csv");
+                let text = format!("{header}\n{}\n", part.join("\n"));
                 fs::write(dir.join(&name), &text)?;
                 let response = Request::new("PUT", &format!("/{bucket}/{name}"), text).send_on(&server)?;
                 ensure!(response.status == 200, "cannot upload {name}: {}", response.text());

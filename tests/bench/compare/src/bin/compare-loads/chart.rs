@@ -26,13 +26,17 @@ pub(crate) fn record(dir: &Path, baseline: &str, work: &str, ratio: Ratio) -> Re
 
 fn draw(results: &Results) -> Result<String> {
     let highest = results.values().flat_map(BTreeMap::values).fold(1.0, |most, [.., highest]| highest.max(most));
-    let (x, mut y, mut body) = (|ratio: f64| LABEL_WIDTH + BARS_WIDTH * ratio / highest, 24, String::new());
+    let x = |ratio: f64| LABEL_WIDTH + BARS_WIDTH * ratio / highest;
+    let mut y = 24;
+    let mut body = String::new();
     for (baseline, works) in results {
         y += ROW_HEIGHT + 8;
         writeln!(body, r#"<text x="12" y="{y}" font-weight="bold">{baseline}</text>"#)?;
         for (work, &[median, lowest, highest]) in works {
             y += ROW_HEIGHT;
-            let (top, middle, color) = (y - 12, y - 4, if median >= 1.0 { "#2a7ab9" } else { "#c98a2b" });
+            let top = y - 12;
+            let middle = y - 4;
+            let color = if median >= 1.0 { "#2a7ab9" } else { "#c98a2b" };
             writeln!(body, r#"<text x="24" y="{y}">{work}</text>"#)?;
             writeln!(
                 body,
@@ -48,7 +52,8 @@ fn draw(results: &Results) -> Result<String> {
             writeln!(body, r#"<text x="715" y="{y}">{median:.2} ({lowest:.2} to {highest:.2})</text>"#)?;
         }
     }
-    let (height, one) = (y + 16, x(1.0));
+    let height = y + 16;
+    let one = x(1.0);
     Ok(format!(
         r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 860 {height}" font-family="sans-serif" font-size="13">
 <title>Speed relative to each baseline: the median of the rounds, and their range</title>

@@ -33,7 +33,8 @@ struct Bench {
 fn main() -> Result<()> {
     let options =
         Options::with_parts(&["ingest", "parquet", "events", "append", "upsert", "rejects", "memory", "bucket"]);
-    let (job, rows) = (release_bin("ratified-loads", "load", &[])?, options.rows.unwrap_or(3_000_000).max(1000));
+    let job = release_bin("ratified-loads", "load", &[])?;
+    let rows = options.rows.unwrap_or(3_000_000).max(1000);
     let mut report = Report::default();
     if options.runs("bucket") {
         bucket::compare(&job, options.rounds, &mut report)?;
@@ -91,13 +92,12 @@ impl Bench {
     }
 
     fn parquet(&mut self, input: &Input) -> Result<()> {
-        let (files, name) = (&self.files, input.shape.name());
-        let (mut batches, mut shared, mut strings, mut polars) = (
-            || files.parquet(&self.load, "batches", input),
-            || files.parquet(&self.load, "shared", input),
-            || files.parquet(&self.load, "strings", input),
-            || files.polars(input),
-        );
+        let files = &self.files;
+        let name = input.shape.name();
+        let mut batches = || files.parquet(&self.load, "batches", input);
+        let mut shared = || files.parquet(&self.load, "shared", input);
+        let mut strings = || files.parquet(&self.load, "strings", input);
+        let mut polars = || files.polars(input);
         let [batches, shared, polars] = if input.shape == Shape::Payments {
             let [strings, batches, shared, polars] = interleave(
                 self.rounds,
@@ -132,7 +132,8 @@ impl Bench {
     }
 
     fn write_table(&mut self, baseline: &str, input: &Input, target: f64) -> Result<()> {
-        let (tables, is_upsert) = (&self.tables, baseline == UPSERT);
+        let tables = &self.tables;
+        let is_upsert = baseline == UPSERT;
         let (records, kind) = if input.shape == Shape::Payments {
             ("shared", "structs with SharedText")
         } else {
@@ -150,8 +151,10 @@ impl Bench {
 
     fn rejects(&mut self, rows: u64) -> Result<()> {
         let write = |flaw| Input::write(Shape::Payments, rows, flaw);
-        let (tables, clean) = (&self.tables, write(None)?);
-        let (duplicated, negative) = (write(Some(Flaw::DuplicateKey))?, write(Some(Flaw::NegativeAmount))?);
+        let tables = &self.tables;
+        let clean = write(None)?;
+        let duplicated = write(Some(Flaw::DuplicateKey))?;
+        let negative = write(Some(Flaw::NegativeAmount))?;
         let [duplicated, negative, psql] = interleave(
             self.rounds,
             [
@@ -167,7 +170,9 @@ impl Bench {
     }
 
     fn memory(&mut self, rows: u64) -> Result<()> {
-        let (input, files, tables) = (Input::write(Shape::Payments, rows, None)?, &self.files, &self.tables);
+        let input = Input::write(Shape::Payments, rows, None)?;
+        let files = &self.files;
+        let tables = &self.tables;
         let limits = [("ingest", 64.0), ("structs to Parquet", 192.0), ("batches to Parquet", 192.0), ("append", 64.0)];
         let samples = interleave(
             self.rounds,

@@ -117,7 +117,8 @@ mod tests {
                 () = respond(&broken, "HTTP/1.1 404 Not Found\r\n\r\n{}") => {}
             }
         };
-        let (client, id) = ("caller".parse().unwrap(), TxnId::try_from(uuid::Uuid::now_v7()).unwrap());
+        let client = "caller".parse().unwrap();
+        let id = TxnId::try_from(uuid::Uuid::now_v7()).unwrap();
         let (is_committed, ()) = tokio::join!(checker.is_committed(&client, id), coordinators);
         assert!(is_committed, "the retry went to the same coordinator");
     }

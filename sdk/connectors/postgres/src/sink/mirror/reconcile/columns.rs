@@ -55,7 +55,8 @@ impl Reconciler<'_> {
                 self.add_column(table, id, column);
                 continue;
             };
-            let (name, owner) = (identifier(&column.name), self.model.owner(id, &column.name));
+            let name = identifier(&column.name);
+            let owner = self.model.owner(id, &column.name);
             if stored.generated.is_some() {
                 let reason = format!("column {name} of table {table} is generated only in the target");
                 // PostgreSQL rejects DROP EXPRESSION for a table with two levels of partitions or children.
@@ -76,11 +77,12 @@ impl Reconciler<'_> {
     /// The changes that need an empty table, or the other columns.
     pub(super) fn finish_columns(&mut self, table: &Table, id: u64) {
         for column in table.columns.iter().filter(|column| is_carried(table, column)) {
-            let (name, stored) = (identifier(&column.name), self.model.get(id).column(&column.name).cloned());
+            let name = identifier(&column.name);
+            let stored = self.model.get(id).column(&column.name).cloned();
             let Some(stored) = stored else {
                 if !column.is_published {
-                    let (root, reason) =
-                        (self.model.partition_root(id), format!("table {table} has no column {name} in the target"));
+                    let root = self.model.partition_root(id);
+                    let reason = format!("table {table} has no column {name} in the target");
                     self.provide(Need::Optional, table, &[column.number]);
                     self.alter(
                         Need::Optional,
@@ -112,7 +114,9 @@ impl Reconciler<'_> {
 
     /// Gives a column a type that may not hold its values. Its default and indexes are kept if they suit that type.
     fn convert(&mut self, table: &Table, id: u64, column: &Attribute, stored: &StoredColumn) {
-        let (name, kind, reason) = (identifier(&column.name), &column.type_name, type_reason(table, column, stored));
+        let name = identifier(&column.name);
+        let kind = &column.type_name;
+        let reason = type_reason(table, column, stored);
         let owner = self.model.owner(id, &column.name);
         self.empty(Need::FollowSchema, owner, &reason);
         let mut action = format!("ALTER COLUMN {name} TYPE {kind} USING {name}::text::{kind}");
@@ -190,7 +194,8 @@ impl Reconciler<'_> {
             let Some(stored) = self.model.get(id).column(&was.name).and_then(|stored| stored.generated.as_ref()) else {
                 continue;
             };
-            let (same, named) = (table.column(was.number).filter(|_| oid == table.oid), table.column_named(&was.name));
+            let same = table.column(was.number).filter(|_| oid == table.oid);
+            let named = table.column_named(&was.name);
             let is_redefined = named.is_some_and(|now| {
                 now.generated.is_some() && now.generated != was.generated && now.generated.as_ref() != Some(stored)
             });
@@ -265,7 +270,8 @@ impl Reconciler<'_> {
     }
 
     fn add_column(&mut self, table: &Table, id: u64, column: &Attribute) {
-        let (name, root) = (identifier(&column.name), self.model.partition_root(id));
+        let name = identifier(&column.name);
+        let root = self.model.partition_root(id);
         let initial = self.current.initial_value(table.oid, &column.name);
         let reason = format!("table {table} has no column {name} in the target");
         let is_plain = initial.is_none() && !column.has_default && !column.is_not_null;
@@ -300,7 +306,8 @@ impl Reconciler<'_> {
         if !table.is_published() || !column.is_published || self.is_replaced(table) {
             return;
         }
-        let (name, initial) = (identifier(&column.name), self.current.initial_value(table.oid, &column.name));
+        let name = identifier(&column.name);
+        let initial = self.current.initial_value(table.oid, &column.name);
         let planned = self.added.get(&(id, column.name.clone()));
         if !self.is_added(table, column) {
             if planned.is_some() {
@@ -321,6 +328,8 @@ impl Reconciler<'_> {
 }
 
 fn type_reason(table: &Table, column: &Attribute, stored: &StoredColumn) -> String {
-    let (name, kind, own) = (&column.name, &column.type_name, &stored.type_name);
+    let name = &column.name;
+    let kind = &column.type_name;
+    let own = &stored.type_name;
     format!("column {name:?} of table {table} has type {kind} in the source, but {own} in the target")
 }

@@ -95,7 +95,8 @@ struct Reconciler<'a> {
 }
 
 pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) -> Changes {
-    let (previous, current) = (&*migration.previous, &*migration.current);
+    let previous = &*migration.previous;
+    let current = &*migration.current;
     let mut plan = Reconciler {
         migration,
         previous,
@@ -193,10 +194,8 @@ impl<'a> Reconciler<'a> {
 
     fn create_schema(&mut self, need: Need, schema: &str) {
         if self.model.schemas.insert(schema.to_owned()) {
-            let (sql, reason) = (
-                format!("CREATE SCHEMA IF NOT EXISTS {}", identifier(schema)),
-                format!("the target has no schema {schema}"),
-            );
+            let sql = format!("CREATE SCHEMA IF NOT EXISTS {}", identifier(schema));
+            let reason = format!("the target has no schema {schema}");
             self.changes.steps.push(Step { is_separate: true, ..Step::new(need, sql, reason) });
         }
     }

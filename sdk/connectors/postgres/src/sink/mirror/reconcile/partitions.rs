@@ -38,7 +38,8 @@ impl Reconciler<'_> {
 
     fn detach(&mut self, need: Need, id: u64, reason: String) {
         let Some(parent) = self.model.get(id).partition_of() else { return };
-        let (partition, root) = (self.model.get(id).quoted(), self.model.get(self.model.partition_root(id)));
+        let partition = self.model.get(id).quoted();
+        let root = self.model.get(self.model.partition_root(id));
         let mut sql = format!("ALTER TABLE {} DETACH PARTITION {partition}", self.model.get(parent).quoted());
         if root.dependents.iter().any(|dependent| dependent.kind == DependentKind::Reference) {
             sql = without_references(&root.quoted(), &sql);
@@ -49,7 +50,8 @@ impl Reconciler<'_> {
 
     /// Detaching makes the parent equal to the source's without discarding any rows.
     pub(super) fn detach_partitions(&mut self) {
-        let (previous, current) = (self.previous, self.current);
+        let previous = self.previous;
+        let current = self.current;
         for old in previous.tables.iter().filter(|old| old.parent != 0) {
             let is_attached = |table: &Table| {
                 current.table(table.oid).is_some_and(|now| (now.parent, &now.bound) == (table.parent, &table.bound))
@@ -192,7 +194,9 @@ impl Reconciler<'_> {
         self.alter(Need::FollowSchema, parent, &format!("ATTACH PARTITION {} {}", table.quoted(), table.bound), reason);
         let rules = self.model.get(parent).rules.clone();
         self.model.edit(id, |stored| {
-            (stored.parents, stored.is_partition, stored.bound) = (vec![parent], true, table.bound.clone());
+            stored.parents = vec![parent];
+            stored.is_partition = true;
+            stored.bound = table.bound.clone();
             stored.rules.extend(rules);
         });
     }
@@ -220,7 +224,8 @@ impl Reconciler<'_> {
         if self.counterpart(self.current, table).is_some() || !self.follows(source, parent) {
             return;
         }
-        let (mut name, reason) = (table.name.clone(), format!("the target has no partition {table}"));
+        let mut name = table.name.clone();
+        let reason = format!("the target has no partition {table}");
         let need = if self.original.tables.contains_key(&self.model.partition_root(parent)) {
             Need::Optional
         } else {

@@ -45,7 +45,8 @@ impl Reconciler<'_> {
         ];
         if self.model.find((&table.schema, &old.name)).is_some_and(|other| other != id) {
             actions.swap(0, 1);
-            (actions[0].1, actions[1].1) = ((&old.schema, &table.name), (&table.schema, &table.name));
+            actions[0].1 = (&old.schema, &table.name);
+            actions[1].1 = (&table.schema, &table.name);
         }
         self.create_schema(Need::FollowSchema, &table.schema);
         for (action, (schema, name)) in actions {
@@ -78,7 +79,8 @@ impl Reconciler<'_> {
         // A foreign key depends on a key.
         dropped.sort_by_key(|(_, rule)| rule.is_key);
         for (id, rule) in dropped {
-            let (table, name) = (self.model.get(id).clone(), identifier(&rule.name));
+            let table = self.model.get(id).clone();
+            let name = identifier(&rule.name);
             let reason = format!("the source no longer has constraint {name} of table {}.{}", table.schema, table.name);
             self.clear_way(Need::Optional, id, &reason, |dependent| dependent.rule.as_ref() == Some(&rule.name));
             if rule.is_constraint {
@@ -257,16 +259,16 @@ impl Reconciler<'_> {
     pub(super) fn add_key(&mut self, table: &Table, id: u64) {
         let mut key: Vec<_> = table.columns.iter().filter(|column| column.is_key()).collect();
         key.sort_by_key(|column| column.key_index);
-        let (stored, columns) =
-            (self.model.get(id), key.iter().map(|column| column.name.clone()).collect::<BTreeSet<_>>());
+        let stored = self.model.get(id);
+        let columns = key.iter().map(|column| column.name.clone()).collect::<BTreeSet<_>>();
         let is_stored = columns.iter().all(|column| stored.column(column).is_some());
         if key.is_empty() || !is_stored || stored.rules.iter().any(|rule| rule.is_key && rule.columns == columns) {
             return;
         }
         let has_primary =
             self.model.family(id).iter().any(|below| self.model.get(*below).rules.iter().any(|rule| rule.is_primary));
-        let (is_primary, names) =
-            (table.has_primary_key && !has_primary, list(key.iter().map(|column| identifier(&column.name))));
+        let is_primary = table.has_primary_key && !has_primary;
+        let names = list(key.iter().map(|column| identifier(&column.name)));
         let lacks_key = |part: &Table| {
             let rules = self.model.find(part.key()).map(|id| self.model.get(id).rules.as_slice()).unwrap_or_default();
             !part.has_full_identity && !rules.iter().any(|rule| rule.is_key && rule.columns == columns)

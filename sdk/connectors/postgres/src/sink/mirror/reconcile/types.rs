@@ -12,7 +12,8 @@ use crate::{
 impl Reconciler<'_> {
     pub(super) fn create_types(&mut self) {
         self.rename_types();
-        let (mut seen, mut replaced) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut replaced = BTreeSet::new();
         for column in self.current.tables.iter().flat_map(|table| table.published_columns()) {
             for kind in self.current.types_in(column.type_id.0).into_iter().filter(|kind| seen.insert(kind.oid)) {
                 let mut stored = self.model.types.get(&kind.name).cloned();
@@ -110,7 +111,8 @@ impl Reconciler<'_> {
     }
 
     fn match_labels(&mut self, kind: &UserType, labels: &[Label], mut stored: Vec<String>) {
-        let (name, is_used) = (&kind.name, |text: &String| labels.iter().any(|label| label.text == *text));
+        let name = &kind.name;
+        let is_used = |text: &String| labels.iter().any(|label| label.text == *text);
         let old = self
             .previous
             .types
@@ -120,8 +122,8 @@ impl Reconciler<'_> {
             .unwrap_or_default();
         let committed = stored.clone();
         for (index, label) in labels.iter().enumerate().filter(|(_, label)| !committed.contains(&label.text)) {
-            let (text, reason) =
-                (literal(&label.text), format!("enum {name} has no value {:?} in the target", label.text));
+            let text = literal(&label.text);
+            let reason = format!("enum {name} has no value {:?} in the target", label.text);
             let was = old.iter().find(|was| was.oid == label.oid).map(|was| &was.text);
             if let Some(was) = was.filter(|was| stored.contains(was) && !is_used(was)) {
                 self.push(Need::Optional, format!("ALTER TYPE {name} RENAME VALUE {} TO {text}", literal(was)), reason);
@@ -145,7 +147,8 @@ impl Reconciler<'_> {
 
     /// The text of a composite value has its fields in order, without names.
     fn match_fields(&mut self, kind: &UserType, fields: &[(String, String)], stored: &StoredType) {
-        let (name, reason) = (&kind.name, format!("type {} has other fields in the target", kind.name));
+        let name = &kind.name;
+        let reason = format!("type {} has other fields in the target", kind.name);
         let pairs = || fields.iter().zip(&stored.fields);
         let is_free = |field: &String| stored.fields.iter().all(|(other, _)| other != field);
         if fields.len() == stored.fields.len()

@@ -69,7 +69,8 @@ struct World {
 
 impl World {
     fn advance(mut self, process: usize) -> Self {
-        let (token, heads) = (process as u64, Heads::new(self.store.keys().copied()));
+        let token = process as u64;
+        let heads = Heads::new(self.store.keys().copied());
         self.steps[process] = match self.steps[process].clone() {
             Step::List => Step::Request(heads.request(token, Condition::Always, None).unwrap()),
             Step::Request(request) => {
@@ -107,7 +108,9 @@ impl World {
 #[test]
 fn decided_commits_form_one_history_in_every_interleaving_of_three_copies() {
     let start = World { store: BTreeMap::new(), steps: vec![Step::List; 3], decided: BTreeSet::new() };
-    let (mut seen, mut queue, mut longest) = (BTreeSet::new(), vec![start], 0);
+    let mut seen = BTreeSet::new();
+    let mut queue = vec![start];
+    let mut longest = 0;
     while let Some(world) = queue.pop() {
         let history = world.decided.iter().max_by_key(|commits| commits.len()).cloned().unwrap_or_default();
         assert!(world.decided.iter().all(|commits| history.starts_with(commits)), "{world:?}");
