@@ -13,8 +13,8 @@ use ratified_runtime::{
 /// The job runs once without interruption. It then runs again for each step of a commit, and crashes at that step of
 /// every checkpoint. All runs must write the same records and dead letters, in any order.
 ///
-/// `build` stands for the start of a process, and is called again after each crash. Give it a source that ends, and end it
-/// with the given sink. The test replaces the coordinator, `state_dir` or `state_in_destination`, and the
+/// `build` stands for the start of a process, and is called again after each crash. Give it a source that ends, and end
+/// it with the given sink. The test replaces the coordinator, `state_dir` or `state_in_destination`, and the
 /// dead-letter sink, so the function that builds the production job will do. Timers fire only at the end of the input.
 ///
 /// ```

@@ -11,8 +11,8 @@
 //! * The same message for an `async` block: a function in `map` is async. Use `map_async`.
 //! * Type annotations needed at a source: name the record type, as in `CsvSource::<Order>::new(path)`.
 //! * Type annotations needed in `partition_by`: name the closure's argument type, as in `|order: &Order|`.
-//! * Type mismatch resolving `Record`: the sink expects another type than the last step emits. Change the step, or the argument
-//!   of `partition_by`.
+//! * Type mismatch resolving `Record`: the sink expects another type than the last step emits. Change the step, or the
+//!   argument of `partition_by`.
 //! * No method `parse`: another step precedes it. Move it first, or reject the input in `try_map`.
 //! * No method `state_dir` or `dead_letters`: the call precedes `sink`. Move it after `sink`.
 //! * Expected `Box<dyn Error>`, found `Error` of anyhow: call `.errors::<anyhow::Error>()` before the step.

@@ -19,13 +19,13 @@ mod sealed {
 
 /// More options of a [`JobBuilder`].
 pub trait JobExt: sealed::Sealed {
-    /// Keeps the job's state in this directory, which must survive restarts and belong to this job alone. Unless the job
-    /// has a shared [`coordinator`](JobBuilder::coordinator), it runs one there; that needs the feature `embedded`.
+    /// Keeps the job's state in this directory, which must survive restarts and belong to this job alone. Unless the
+    /// job has a shared [`coordinator`](JobBuilder::coordinator), it runs one there; that needs the feature `embedded`.
     #[must_use]
     fn state_dir(self, dir: impl Into<PathBuf>) -> Self;
 
-    /// Serves `/metrics`, `/healthz` and `/readyz` on this address, such as `0.0.0.0:9464`, without authentication. This
-    /// installs the global `metrics` recorder; a program that has its own uses [`JobBuilder::readiness`] instead.
+    /// Serves `/metrics`, `/healthz` and `/readyz` on this address, such as `0.0.0.0:9464`, without authentication.
+    /// This installs the global `metrics` recorder; a program that has its own uses [`JobBuilder::readiness`] instead.
     ///
     /// Needs the feature `prometheus`.
     #[cfg(feature = "prometheus")]

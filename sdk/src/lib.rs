@@ -1,8 +1,9 @@
 //! Exactly-once sinks for stream-processing jobs.
 //!
-//! A job commits its output together with its source position. After a crash, it looks up the outcome of its last commit,
-//! so it neither loses nor duplicates records. That outcome is stored in the destination itself, or by a coordinator that
-//! runs inside the job or as a server. This crate provides the job runtime, connectors, sink traits and a plain [`Client`].
+//! A job commits its output together with its source position. After a crash, it looks up the outcome of its last
+//! commit, so it neither loses nor duplicates records. That outcome is stored in the destination itself, or by a
+//! coordinator that runs inside the job or as a server. This crate provides the job runtime, connectors, sink traits
+//! and a plain [`Client`].
 //!
 //! # Example
 //!
@@ -41,20 +42,22 @@
 //!
 //! The first two need no server of their own. The others need a coordinator, such as `ratifyd serve --data-dir DIR`.
 //!
-//! For a live feed, see [`job::StreamSource`]. For your own SQL, see `SqlSink` in [`sinks`]. To write a connector, see [`author`].
+//! For a live feed, see [`job::StreamSource`]. For your own SQL, see `SqlSink` in [`sinks`]. To write a connector, see
+//! [`author`].
 //!
 //! # Features
 //!
-//! None are enabled by default. The crate needs Rust 1.89. `pulsar` needs 1.91, sqlx 0.9 needs 1.94, and `embedded`, `parquet`, `delta` and
-//! `iceberg` need 1.95.
+//! None are enabled by default. The crate needs Rust 1.89. `pulsar` needs 1.91, sqlx 0.9 needs 1.94, and `embedded`,
+//! `parquet`, `delta` and `iceberg` need 1.95.
 //!
 //! * Files: `csv`, `gzip`, `zstd`, `object_store`, `parquet`.
 //! * Tables: `postgres`, `cdc`, `delta`, `iceberg`.
-//! * Your own SQL: `sqlx-postgres` and `sqlx-mysql` for sqlx 0.9, `sqlx08-postgres`, `sqlx08-mysql`, `deadpool-postgres`,
-//!   `tokio-postgres`, and `sql` for another driver.
-//! * Streams: `kafka`, `kafka-tls`, `kafka-tls-vendored`, `kafka-oidc`, `kafka-gssapi`, `avro`, `pulsar`, `topic`, `nats`.
-//! * `cli` for a job's commands, `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit`
-//!   for testing sinks and jobs.
+//! * Your own SQL: `sqlx-postgres` and `sqlx-mysql` for sqlx 0.9, `sqlx08-postgres`, `sqlx08-mysql`,
+//!   `deadpool-postgres`, `tokio-postgres`, and `sql` for another driver.
+//! * Streams: `kafka`, `kafka-tls`, `kafka-tls-vendored`, `kafka-oidc`, `kafka-gssapi`, `avro`, `pulsar`, `topic`,
+//!   `nats`.
+//! * `cli` for a job's commands, `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint,
+//!   `testkit` for testing sinks and jobs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(all(feature = "embedded", feature = "testkit"))]
@@ -171,8 +174,9 @@ pub mod embedded {
     }
 }
 
-/// **Feature `testkit`.** Tests for sinks and jobs. See [`SinkHarness`](testkit::SinkHarness) for a sink. With the feature `embedded`, `check_job`
-/// tests a job, `check_client` tests a program with a `Client`, and `TestCoordinator` injects single faults.
+/// **Feature `testkit`.** Tests for sinks and jobs. See [`SinkHarness`](testkit::SinkHarness) for a sink. With the
+/// feature `embedded`, `check_job` tests a job, `check_client` tests a program with a `Client`, and `TestCoordinator`
+/// injects single faults.
 #[cfg(feature = "testkit")]
 pub mod testkit {
     pub use ratified_runtime::testkit::{

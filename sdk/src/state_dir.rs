@@ -90,13 +90,16 @@ async fn lock(dir: &Path) -> Result<File, BoxError> {
             Err(TryLockError::WouldBlock) => {}
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
-        // This lock asks a command that waits at its prompt to give the directory up. It fails while that command tests it.
+        // This lock asks a command that waits at its prompt to give the directory up. It fails while that command tests
+        // it.
         if let Ok(url) = &url {
             let _ = url.try_lock_shared();
         }
         tokio::time::sleep(LOCK_PAUSE).await;
     }
-    Err("another job is running in it, or a command waits at its prompt; stop that process first. Each job needs one directory of its own".into())
+    Err("another job is running in it, or a command waits at its prompt; stop that process first. Each job needs one \
+        directory of its own"
+        .into())
 }
 
 /// The store's commits are only as durable as the directories above it.

@@ -27,7 +27,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The explanation that `accept-restore` prints when it is run without `--yes`.
 const ACCEPT_RESTORE_EXPLANATION: &str = "\
 use this command after etcd was restored from an older snapshot, or PostgreSQL was restored or failed over to a lagging
-standby, which loses all later changes. If a newer snapshot or a server with intact data exists, use that instead. With --yes
+standby, which loses all later changes. If a newer snapshot or a server with intact data exists, use that instead. \
+  With --yes
 the store continues without the lost changes:
   - the store gets a new identity, and each job reports an error until you run `ratify accept CLIENT`
   - known outcomes and PREPARED transactions are kept; OPEN transactions are dropped

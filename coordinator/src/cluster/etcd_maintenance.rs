@@ -115,8 +115,8 @@ impl MemberStatuses {
     fn permission_problem(&self) -> Option<String> {
         let (endpoint, error) = self.errors().find(|(_, error)| error.is_denied())?;
         Some(format!(
-            "the quota guard cannot read the database size of etcd member {endpoint}: {error}; grant etcd_user the root \
-             role, or alert on etcd's own etcd_mvcc_db_total_size_in_bytes"
+            "the quota guard cannot read the database size of etcd member {endpoint}: {error}; grant etcd_user the \
+             root role, or alert on etcd's own etcd_mvcc_db_total_size_in_bytes"
         ))
     }
 
@@ -132,7 +132,10 @@ impl MemberStatuses {
     fn unlisted_members_problem(&self, members: usize) -> Option<String> {
         let listed = self.0.len();
         (listed < members).then(|| {
-            format!("etcd has {members} members but etcd_endpoints lists {listed}; list all so that the quota guard covers them")
+            format!(
+                "etcd has {members} members but etcd_endpoints lists {listed}; list all so that the quota guard covers \
+                 them"
+            )
         })
     }
 }

@@ -119,10 +119,12 @@ impl PeerClient {
         let cause = error_chain(&error.without_url());
         let remedy = match TlsFailure::classify(&cause) {
             Some(TlsFailure::Untrusted) if self.tls_files.ca.is_none() => {
-                "without peers, only the system's CAs are trusted; for a private CA set peers, tls_client_ca and tls_client_auth"
+                "without peers, only the system's CAs are trusted; for a private CA set peers, tls_client_ca and \
+                 tls_client_auth"
             }
             Some(TlsFailure::Untrusted) => {
-                "its certificate must be current, name the host of its advertise_url and be signed by a CA in tls_client_ca"
+                "its certificate must be current, name the host of its advertise_url and be signed by a CA in \
+                 tls_client_ca"
             }
             Some(TlsFailure::Rejected) => {
                 "set peers, and use a tls_certificate that allows clientAuth and is signed by a CA in its tls_client_ca"

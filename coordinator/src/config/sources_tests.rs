@@ -64,7 +64,8 @@ fn error_names_the_file_the_key_and_the_accepted_values() {
         ),
         (
             "transaction_meta_persist_time_in_hour = -1",
-            "r.toml: transaction_meta_persist_time_in_hour: takes a number of hours, 0..=876000, fractions allowed, not -1",
+            "r.toml: transaction_meta_persist_time_in_hour: takes a number of hours, 0..=876000, fractions allowed, \
+             not -1",
         ),
         ("insecure_allow_remote = 1", "r.toml: insecure_allow_remote: takes true or false, not 1"),
         ("listen = \"here\"", "r.toml: listen: takes an address and port such as \"127.0.0.1:7117\", not \"here\""),

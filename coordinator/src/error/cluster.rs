@@ -36,8 +36,8 @@ pub enum ClusterError {
     UrlTaken(String),
     /// etcd has lost acknowledged writes. Nothing is served until an operator restores them or accepts the loss.
     #[error(
-        "the cluster is halted: etcd has lost acknowledged writes, as after a restore from an older snapshot. Restore the newest \
-         etcd data, or run `ratifyd accept-restore` to continue without the lost writes"
+        "the cluster is halted: etcd has lost acknowledged writes, as after a restore from an older snapshot. Restore \
+         the newest etcd data, or run `ratifyd accept-restore` to continue without the lost writes"
     )]
     Halted,
     /// The store is in a state that cannot be served. The message gives the remedy.

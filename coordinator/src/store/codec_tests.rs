@@ -207,7 +207,8 @@ fn golden_records() -> Vec<(Record, &'static str, &'static str)> {
         (
             audit_record(),
             "08000000000000012c",
-            "01b8171e00 0003632e310190f2c47a617c3e9d0a0d0f6b1c2e3f 01036f7073 01026d6b 01033a3a31 00 0104676f6e65 010401",
+            "01b8171e00 0003632e310190f2c47a617c3e9d0a0d0f6b1c2e3f 01036f7073 01026d6b 01033a3a31 00 0104676f6e65 \
+             010401",
         ),
         // Version 1 appends nothing.
         (

@@ -28,7 +28,8 @@ async fn connect_from(source: &str, to: SocketAddr) -> TcpStream {
 /// Declares a body of `declared` bytes, waits until the server is reading it, and sends only `sent` bytes.
 async fn start_upload(mut stream: TcpStream, declared: usize, sent: usize) -> TcpStream {
     let head = format!(
-        "PUT /v1/clients/c/txns/{T1} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: {declared}\r\n\r\n"
+        "PUT /v1/clients/c/txns/{T1} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: \
+         {declared}\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).await.unwrap();
     let mut continue_response = [0; 25];
@@ -42,7 +43,8 @@ async fn start_upload(mut stream: TcpStream, declared: usize, sent: usize) -> Tc
 async fn begin_with_body_size(from: &str, to: SocketAddr, bytes: usize) -> (String, String) {
     let mut stream = connect_from(from, to).await;
     let head = format!(
-        "PUT /v1/clients/c/txns/{T1} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {bytes}\r\n\r\n"
+        "PUT /v1/clients/c/txns/{T1} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {bytes}\r\n\
+         \r\n"
     );
     stream.write_all(format!("{head}{}{{\"epoch\":1}}", " ".repeat(bytes - 11)).as_bytes()).await.unwrap();
     let response = read_until_close(&mut stream).await;
@@ -91,7 +93,9 @@ async fn upload_memory_counts_received_bytes_and_exempts_small_bodies() {
         rejected,
         (
             "429".to_owned(),
-            "too many concurrent uploads from one address (max_reading_bytes_per_address); nothing was changed, retry the request".to_owned()
+            "too many concurrent uploads from one address (max_reading_bytes_per_address); nothing was changed, retry \
+             the request"
+                .to_owned()
         )
     );
     assert_eq!(begin_with_body_size("127.0.0.1", address, 2048).await.0, "200");

@@ -31,7 +31,8 @@ async fn cross_origin_request_changes_nothing() {
         (format!("evil.example:{}", address.port()), ""),
     ] {
         let request = format!(
-            "POST {txn}/abort HTTP/1.1\r\nHost: {host}\r\n{browser_headers}Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+            "POST {txn}/abort HTTP/1.1\r\nHost: {host}\r\n{browser_headers}Content-Length: {}\r\nConnection: close\r\n\
+             \r\n{body}",
             body.len()
         );
         let response = send_raw(address, &request).await;

@@ -22,8 +22,9 @@ async fn files_need_no_token_and_have_security_headers_and_etags() {
         let request = format!("{line} HTTP/1.1\r\nHost: localhost\r\n{headers}Connection: close\r\n\r\n");
         send_raw(handle.local_addr(), &request).await
     };
-    let policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
-                  form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+    let policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+        base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types \
+        'none'";
     for (path, media_type) in [
         ("/ui", "text/html; charset=utf-8"),
         ("/ui/", "text/html; charset=utf-8"),

@@ -81,7 +81,8 @@ async fn oversized_body_is_drained_and_keeps_the_connection() {
     let handle = start(&StoreControl::new(), full).await;
     // The size of a chunked body becomes known only while it is read.
     let chunked = format!(
-        "PUT {txn_path} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n2000\r\n{}\r\n0\r\n\r\n{HEALTH_REQUEST}",
+        "PUT {txn_path} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n2000\r\n{}\r\n0\r\n\r\n\
+         {HEALTH_REQUEST}",
         " ".repeat(0x2000)
     );
     let responses = send_raw(handle.local_addr(), &chunked).await;

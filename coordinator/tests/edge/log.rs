@@ -13,8 +13,8 @@ use crate::{
 };
 
 /// A log injection attempt: a fake field, a fake line, terminal colour and title escapes, and right-to-left text.
-const FORGED: &str = "gone\" to=\"COMMITTED\" x=\"\n2026-01-01T00:00:00.000000Z  INFO transaction client=bank\u{1b}[31m\r\
-                      \u{1b}]0;title\u{7}\u{9b}2J\u{202e}\u{2066}\u{200b}\u{2028}\u{85}";
+const FORGED: &str = "gone\" to=\"COMMITTED\" x=\"\n2026-01-01T00:00:00.000000Z  INFO transaction \
+    client=bank\u{1b}[31m\r\u{1b}]0;title\u{7}\u{9b}2J\u{202e}\u{2066}\u{200b}\u{2028}\u{85}";
 
 /// Sends [`FORGED`] as an owner, a label, a reason and an actor, and sends control characters in a path.
 async fn send_forged_text(process: &Process) {

@@ -164,7 +164,8 @@ async fn checks_run_in_order_and_before_the_body_is_read() {
         ("PUT", &format!("/v1/clients/orders2/txns/{T1}"), &authorized, ("403", "FORBIDDEN")),
     ] {
         let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9999999\r\nExpect: 100-continue\r\n{headers}\r\n"
+            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9999999\r\nExpect: 100-continue\r\n\
+             {headers}\r\n"
         );
         assert_eq!(status_and_code(&send_raw(handle.local_addr(), &head).await), expected, "{head}");
     }

@@ -72,7 +72,8 @@ pub enum CatalogueError {
         found: String,
     },
     /// The committed part of the file has changed.
-    #[error("{}: the first {lines} lines changed after they were committed; restore the file, or start over with a fresh --output and --data-dir", path.display())]
+    #[error("{}: the first {lines} lines changed after they were committed; restore the file, or start over with a \
+        fresh --output and --data-dir", path.display())]
     Changed {
         /// The catalogue's path.
         path: PathBuf,

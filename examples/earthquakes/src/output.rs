@@ -30,7 +30,8 @@ pub enum OutputError {
     Name(#[from] NameError),
     /// A row count differs from the committed one, so files were added or removed outside the job.
     #[error(
-        "{}: {committed} {what} rows were committed, {visible} are there; to start over, remove both --output and --data-dir",
+        "{}: {committed} {what} rows were committed, {visible} are there; to start over, remove both --output and \
+         --data-dir",
         path.display()
     )]
     Tampered {

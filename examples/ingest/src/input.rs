@@ -118,8 +118,8 @@ pub(crate) struct Input {
     /// Leave a last line without a line end for the next run, because the file is still being written
     #[arg(long)]
     require_line_end: bool,
-    /// In a directory: wait until a file has been unchanged for this long, and then take a last line without a line end as
-    /// complete [default: leave it for a run at least 60 seconds later]
+    /// In a directory: wait until a file has been unchanged for this long, and then take a last line without a line end
+    /// as complete [default: leave it for a run at least 60 seconds later]
     #[arg(long, value_name = "SECONDS")]
     settle_time: Option<u32>,
     /// In a directory: what it means when a loaded file is replaced or overwritten
@@ -326,7 +326,8 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         }
         Some(FileSourceError::Header { .. }) => {
             format!(
-                "{error}\nflags: --skip-lines N, --delimiter CHAR, --no-header, --columns NAMES. With --skip-lines 0, line 1 is the header"
+                "{error}\nflags: --skip-lines N, --delimiter CHAR, --no-header, --columns NAMES. With --skip-lines 0, \
+                 line 1 is the header"
             )
         }
         Some(FileSourceError::Encoding { .. } | FileSourceError::NotText { .. }) => {

@@ -64,8 +64,9 @@ fn is_outdated(error: &anyhow::Error) -> bool {
 
 #[derive(Parser)]
 struct Args {
-    /// One or more inputs, and then OUTPUT_DIR. An input is a file, a directory, a quoted glob or an s3:// URL, and files may
-    /// be compressed with gzip. OUTPUT_DIR receives the data, the unreadable records in _rejected, and the job's state
+    /// One or more inputs, and then OUTPUT_DIR. An input is a file, a directory, a quoted glob or an s3:// URL, and
+    /// files may be compressed with gzip. OUTPUT_DIR receives the data, the unreadable records in _rejected, and the
+    /// job's state
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<PathBuf>,
     #[command(flatten)]
@@ -73,7 +74,8 @@ struct Args {
     /// Write Parquet instead of JSON Lines; needs `--features parquet`
     #[arg(long)]
     parquet: bool,
-    /// With --parquet: give each column the type that holds all its values unchanged. Later runs add columns and widen numbers
+    /// With --parquet: give each column the type that holds all its values unchanged. Later runs add columns and widen
+    /// numbers
     #[arg(long, requires = "parquet")]
     infer_types: bool,
     /// With --parquet: declare a column as text, boolean, integer, bigint, double, decimal(P,S), date, timestamp or
@@ -92,7 +94,8 @@ struct Args {
 
 #[derive(Parser)]
 #[command(
-    about = "Loads CSV, JSON or Parquet into a directory exactly once. Run the same command again to resume, or to add new rows",
+    about = "Loads CSV, JSON or Parquet into a directory exactly once. Run the same command again to resume, or to add \
+        new rows",
     override_usage = "ingest [OPTIONS] <INPUT>... <OUTPUT_DIR> [COMMAND]",
     subcommand_precedence_over_arg = true
 )]

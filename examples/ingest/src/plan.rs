@@ -306,7 +306,8 @@ impl<'a> Planner<'a> {
     fn finish(mut self) -> Vec<Load> {
         for file in self.skipped.iter().take(MAX_LISTED) {
             report(&format!(
-                "skipped {file:?}, which does not look like data in a supported format; to load it, pass it as the only INPUT"
+                "skipped {file:?}, which does not look like data in a supported format; to load it, pass it as the \
+                 only INPUT"
             ));
         }
         if self.skipped.len() > MAX_LISTED {

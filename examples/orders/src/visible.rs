@@ -22,8 +22,8 @@ pub enum VisibleError {
     Lake(#[from] LakeError),
     /// A total differs from the committed one, so data was added or removed outside the job.
     #[error(
-        "{committed} {what} were committed, and {visible} are there; to start over, drop the schema and remove --store and \
-         --data-dir"
+        "{committed} {what} were committed, and {visible} are there; to start over, drop the schema and remove --store \
+         and --data-dir"
     )]
     Tampered {
         /// The name of the total.

@@ -76,8 +76,8 @@ enum MirrorCommand {
         #[arg(long)]
         repair: bool,
     },
-    /// After writes have stopped: catch up, verify, set the target's sequences, and print the SQL for the definitions that
-    /// it lacks. Exits with 1 unless the target is ready for the application
+    /// After writes have stopped: catch up, verify, set the target's sequences, and print the SQL for the definitions
+    /// that it lacks. Exits with 1 unless the target is ready for the application
     Cutover,
     /// Have the job copy these tables again, now or at its next start
     Copy {

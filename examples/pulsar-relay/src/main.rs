@@ -18,7 +18,8 @@ struct Args {
     /// A file with a Pulsar token
     #[arg(long)]
     token_file: Option<PathBuf>,
-    /// Declare that nobody expires messages by hand or shortens a TTL, and that there is no TTL if the token may not read policies
+    /// Declare that nobody expires messages by hand or shortens a TTL, and that there is no TTL if the token may not
+    /// read policies
     #[arg(long)]
     trust_settings: bool,
     /// The PostgreSQL URL

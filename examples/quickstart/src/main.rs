@@ -1,5 +1,5 @@
-//! A process commits a transaction and dies before it learns the outcome. Its successor finds the transaction's id on disk,
-//! and gets the outcome from the coordinator under the same client name.
+//! A process commits a transaction and dies before it learns the outcome. Its successor finds the transaction's id on
+//! disk, and gets the outcome from the coordinator under the same client name.
 
 use std::{
     env,

@@ -13,8 +13,8 @@ use ratified::{
 use ratified_postgres::{Database, PostgresSink, Table};
 use relay::{fill, sink, transform};
 
-/// Copies purchases from the topic `purchases` to the topic `sales` and to PostgreSQL, exactly once. Set DATABASE_URL and
-/// RATIFY_URL. By default the topics are subdirectories of the working directory.
+/// Copies purchases from the topic `purchases` to the topic `sales` and to PostgreSQL, exactly once. Set DATABASE_URL
+/// and RATIFY_URL. By default the topics are subdirectories of the working directory.
 #[derive(Debug, Parser)]
 #[command(max_term_width = 100)]
 struct Cli {

@@ -1,7 +1,7 @@
 //! Finds the reading of a datum that its Rust type needs.
 //!
-//! serde hides the field types of flattened structs and of tagged or untagged enums. They show only in what the type accepts,
-//! and in the errors that an untagged enum or a flattened `Option` discards.
+//! serde hides the field types of flattened structs and of tagged or untagged enums. They show only in what the type
+//! accepts, and in the errors that an untagged enum or a flattened `Option` discards.
 
 use ratified_runtime::spi::document::WOULD_LOSE_QUOTES;
 use serde::de::DeserializeOwned;
@@ -23,8 +23,8 @@ type Read<'a, T> = &'a dyn Fn(Fallbacks) -> Result<Reading<T>, Problem>;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadOptions {
-    /// A `serde_json::Value` gets the writer's fields, Debezium's times and decimals as they are stored, and the text of
-    /// documents.
+    /// A `serde_json::Value` gets the writer's fields, Debezium's times and decimals as they are stored, and the text
+    /// of documents.
     pub values_as_written: bool,
     /// A document such as `"123"` is invalid, except in a Rust string. An Avro sink would write it without its quotes.
     pub rejects_quoted_json: bool,

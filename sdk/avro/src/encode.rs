@@ -45,7 +45,8 @@ impl Schema {
     }
 }
 
-/// The text for a `Json` field. A Rust string is that text. So is a string in a `Value` that is JSON or the placeholder.
+/// The text for a `Json` field. A Rust string is that text. So is a string in a `Value` that is JSON or the
+/// placeholder.
 fn document(tree: &Tree) -> Result<Cow<'_, str>, Problem> {
     match tree.unnamed() {
         _ if tree.raw() == Some(QUOTED_PLACEHOLDER) => Ok(PLACEHOLDER.into()),

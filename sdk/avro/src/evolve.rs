@@ -20,8 +20,8 @@ impl Schema {
         (merged.nodes != before).then_some(merged)
     }
 
-    /// Gives the times of another type the units that an earlier type has in fields of the same names. One Rust type may
-    /// read both.
+    /// Gives the times of another type the units that an earlier type has in fields of the same names. One Rust type
+    /// may read both.
     pub(super) fn take_units(&mut self, own: usize, earlier: &Self, other: usize) {
         let mut seen = HashSet::new();
         let mut pending = vec![(own, other)];

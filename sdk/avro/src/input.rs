@@ -37,7 +37,8 @@ pub(super) type Documents = u128;
 pub(super) struct Fallbacks {
     /// An enum's default replaces a symbol that the type lacks.
     pub(super) default_symbols: bool,
-    /// Flattened structs and tagged enums, which hide their field types, get Kafka Connect's numbers as they are stored.
+    /// Flattened structs and tagged enums, which hide their field types, get Kafka Connect's numbers as they are
+    /// stored.
     pub(super) stored_values: bool,
     /// The hidden fields of each [`Form`] other than `Document`.
     pub(super) texts: Documents,
@@ -53,7 +54,8 @@ pub(super) enum Form {
     Text,
     /// The text as bytes. A string accepts that, and a `serde_json::Value` does not.
     Bytes,
-    /// `Some(Some(document))`. Only a `Value` or an `Option` of one accepts that, and the second keeps the document `null`.
+    /// `Some(Some(document))`. Only a `Value` or an `Option` of one accepts that, and the second keeps the document
+    /// `null`.
     Wrapped,
     /// `null` in that form, which tests the type even if the document is invalid.
     Probe,

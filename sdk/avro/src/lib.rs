@@ -1,7 +1,7 @@
 //! Avro's binary encoding for serde types, as Ratified's Kafka and Pulsar connectors use it.
 //!
-//! A writer's schema is [resolved](Schema::resolved) against a reader's, and fields are then matched with the Rust type by
-//! name. Each error says whether it concerns one record or all records of the schema.
+//! A writer's schema is [resolved](Schema::resolved) against a reader's, and fields are then matched with the Rust type
+//! by name. Each error says whether it concerns one record or all records of the schema.
 //!
 //! The rules of `docs/reference/values.md` also apply.
 //!
@@ -21,23 +21,24 @@
 //! Existing fields keep their names and units. If a topic has several record types, each has its own reader schema, and
 //! fields of the same name have one unit.
 //!
-//! A `serde_json::Value` has exactly the fields of the reader schema. It lacks a field that was removed before the job's
-//! first start. A field that is removed later gets its default. A struct also gets a removed field from the messages that
-//! have it.
+//! A `serde_json::Value` has exactly the fields of the reader schema. It lacks a field that was removed before the
+//! job's first start. A field that is removed later gets its default. A struct also gets a removed field from the
+//! messages that have it.
 //!
-//! A field of a Kafka Connect record is a column. If it was added or dropped after the job's first start, a `Value` has it
-//! only in the messages that have it, since the destination may lack it too.
+//! A field of a Kafka Connect record is a column. If it was added or dropped after the job's first start, a `Value` has
+//! it only in the messages that have it, since the destination may lack it too.
 //!
 //! If the specification cannot resolve a field, the Rust type decides. For example, suppose that an old version lacks a
 //! field without a default. The Rust field must then be an `Option` or have `#[serde(default)]`.
 //!
-//! To choose the schema yourself, or to move a job to a newer one, call `.reader_schema(text)?` on the source. A version
-//! that this schema cannot resolve then stops the job. A single value that it cannot hold, such as a null, is a dead letter.
+//! To choose the schema yourself, or to move a job to a newer one, call `.reader_schema(text)?` on the source. A
+//! version that this schema cannot resolve then stops the job. A single value that it cannot hold, such as a null, is a
+//! dead letter.
 //!
 //! # Types
 //!
-//! Fields are matched with the Rust type by name or alias. The type's name does not matter, and fields that it lacks are
-//! skipped.
+//! Fields are matched with the Rust type by name or alias. The type's name does not matter, and fields that it lacks
+//! are skipped.
 //!
 //! | Avro | Rust |
 //! |---|---|
@@ -54,13 +55,13 @@
 //!
 //! A `float` is read as the number that it prints as: 0.1, not 0.10000000149.
 //!
-//! `serde_json::Value` and flattened structs get logical types as text, and bytes as a list of numbers. They lose the name
-//! of a union's type. A `Value` rejects NaN and infinities.
+//! `serde_json::Value` and flattened structs get logical types as text, and bytes as a list of numbers. They lose the
+//! name of a union's type. A `Value` rejects NaN and infinities.
 //!
 //! ## Debezium and Kafka Connect
 //!
-//! These types are recognized by their `connect.name`. Read into a `serde_json::Value`, they fit the PostgreSQL columns that
-//! they came from. [`ConnectJson`] reads them from Connect's JSON too.
+//! These types are recognized by their `connect.name`. Read into a `serde_json::Value`, they fit the PostgreSQL columns
+//! that they came from. [`ConnectJson`] reads them from Connect's JSON too.
 //!
 //! | Type | Read as |
 //! |---|---|
@@ -76,8 +77,8 @@
 //!
 //! # Writing
 //!
-//! The same types apply. Fields that the value lacks get their defaults. A time is cut to the schema's unit, and a float
-//! becomes the nearest `float`. A record is a dead letter if:
+//! The same types apply. Fields that the value lacks get their defaults. A time is cut to the schema's unit, and a
+//! float becomes the nearest `float`. A record is a dead letter if:
 //!
 //! - any other value would overflow or be rounded;
 //! - it has a field that the schema lacks;
@@ -87,19 +88,19 @@
 //!
 //! `docs/reference/values.md` has the rules for Debezium's `Json`. These are the details:
 //!
-//! - A `Box<RawValue>` holds the document's text, as a `String` does. serde does not support it in transform state, flattened
-//!   structs or tagged enums.
-//! - A type other than a Rust string reads Debezium's placeholder as a JSON string. It reads an empty text as `null`, which
-//!   Debezium sends for a column that the old row of a change lacks.
+//! - A `Box<RawValue>` holds the document's text, as a `String` does. serde does not support it in transform state,
+//!   flattened structs or tagged enums.
+//! - A type other than a Rust string reads Debezium's placeholder as a JSON string. It reads an empty text as `null`,
+//!   which Debezium sends for a column that the old row of a change lacks.
 //!
 //! A relay to Avro through a `Value` would unquote the document `"123"`. If a job's sink has a `Json` field, its source
 //! therefore rejects such a document, unless it reads a `String`. In your own loop, relay documents as `String`.
 //!
-//! The variants of an untagged enum should have the same type for a `Json` field. A catch-all `Value` variant may follow
-//! them. With other mixes, a document that is a string or `null` can be a dead letter.
+//! The variants of an untagged enum should have the same type for a `Json` field. A catch-all `Value` variant may
+//! follow them. With other mixes, a document that is a string or `null` can be a dead letter.
 //!
-//! In an enum or a flattened struct, use a `String` for a document with a number that an `f64` would round. No other type
-//! accepts it there.
+//! In an enum or a flattened struct, use a `String` for a document with a number that an `f64` would round. No other
+//! type accepts it there.
 //!
 //! # Limits
 //!

@@ -1,7 +1,7 @@
 //! Chooses the reader's schema for the messages of one topic.
 //!
-//! It starts as the topic's newest version, and later versions only add to it. A source stores the ids of those versions
-//! with its position, and adopts them again in the same order after a restart.
+//! It starts as the topic's newest version, and later versions only add to it. A source stores the ids of those
+//! versions with its position, and adopts them again in the same order after a restart.
 
 use std::sync::Arc;
 
@@ -41,8 +41,8 @@ impl Readers {
         &self.ids
     }
 
-    /// Whether an id is larger than that of the first version, and so probably newer. A registry reuses the id of a schema
-    /// that another subject already has.
+    /// Whether an id is larger than that of the first version, and so probably newer. A registry reuses the id of a
+    /// schema that another subject already has.
     pub fn is_after_first(&self, id: u64) -> bool {
         self.ids.first().is_none_or(|first| id > *first)
     }

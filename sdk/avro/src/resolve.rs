@@ -12,8 +12,8 @@ use super::{
 impl Schema {
     /// Resolves this writer's schema against a reader's.
     ///
-    /// With `is_strict`, a part that the specification cannot resolve is an error when it is read. Otherwise it is passed
-    /// on as it was written, and the Rust type decides.
+    /// With `is_strict`, a part that the specification cannot resolve is an error when it is read. Otherwise it is
+    /// passed on as it was written, and the Rust type decides.
     #[must_use]
     pub fn resolved(&self, reader: &Arc<Self>, is_strict: bool) -> Self {
         let mut resolver =

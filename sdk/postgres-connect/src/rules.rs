@@ -5,8 +5,8 @@ const USE_TLS: &str = "set sslmode=verify-full";
 const HOST: &str = "check the host name in the URL";
 const ALLOW_LIST: &str = "add this host's address to the provider's allow list";
 
-/// Permanent connection errors and their remedies. They are matched by text because the driver hides its error kinds, and
-/// poolers report a failed login with the SQLSTATE of a temporary error.
+/// Permanent connection errors and their remedies. They are matched by text because the driver hides its error kinds,
+/// and poolers report a failed login with the SQLSTATE of a temporary error.
 const SETUP_ERRORS: &[(&str, &str)] = &[
     ("password missing", CREDENTIALS),
     ("authentication failed", CREDENTIALS),
@@ -41,8 +41,8 @@ const SETUP_ERRORS: &[(&str, &str)] = &[
 ];
 
 /// The error for a server that speaks PostgreSQL's protocol, but lacks its locks, catalogs and prepared transactions.
-pub const COCKROACH_DB: &str = "the server is CockroachDB, which lacks the locks and catalogs that fence an earlier writer; \
-    use PostgreSQL";
+pub const COCKROACH_DB: &str = "the server is CockroachDB, which lacks the locks and catalogs that fence an earlier \
+    writer; use PostgreSQL";
 
 /// A connection error that recurs until the settings or the server's configuration change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,8 +70,8 @@ impl SetupError {
     }
 }
 
-/// Whether an error is from a gateway such as Neon's or Supavisor, which give nearly all errors the code of an internal one.
-/// PostgreSQL itself always names the routine.
+/// Whether an error is from a gateway such as Neon's or Supavisor, which give nearly all errors the code of an internal
+/// one. PostgreSQL itself always names the routine.
 pub fn is_gateway_error(sqlstate: &str, routine: Option<&str>) -> bool {
     sqlstate == "XX000" && routine.is_none()
 }

@@ -138,8 +138,8 @@ impl Cause {
         if chain.any(<dyn Error>::is::<Boxed>) { Self::new(error) } else { Self::temporary(error) }
     }
 
-    /// A [temporary](Self::temporary) error with the time to wait, as from a `Retry-After` header. The wait is at least 50 ms
-    /// and at most a day.
+    /// A [temporary](Self::temporary) error with the time to wait, as from a `Retry-After` header. The wait is at least
+    /// 50 ms and at most a day.
     ///
     /// After this error of a source's `read`, a job waits and reads again, without a `seek` or a restart.
     pub fn rate_limited(wait: Duration) -> Self {
@@ -229,8 +229,8 @@ impl Cause {
         &*self.0.error
     }
 
-    /// The error and all errors inside it, outermost first. Unlike [`Error::source`], this also enters a nested `Cause` and an
-    /// [`std::io::Error`].
+    /// The error and all errors inside it, outermost first. Unlike [`Error::source`], this also enters a nested `Cause`
+    /// and an [`std::io::Error`].
     pub fn chain(&self) -> impl Iterator<Item = &(dyn Error + 'static)> {
         std::iter::successors(Some(self.as_error() as &(dyn Error + 'static)), |&error| {
             let of_cause = error.downcast_ref::<Boxed>().map(|boxed| boxed.0.as_error());
@@ -247,8 +247,8 @@ impl Cause {
         self.attach(Hint(hint))
     }
 
-    /// Appends text that an operator must copy exactly, such as SQL statements. `Display` neither masks nor cuts it, so it
-    /// must not contain credentials.
+    /// Appends text that an operator must copy exactly, such as SQL statements. `Display` neither masks nor cuts it, so
+    /// it must not contain credentials.
     #[must_use]
     pub fn with_instructions(self, instructions: String) -> Self {
         self.attach(Instructions(instructions))
@@ -296,9 +296,9 @@ pub enum Certainty {
 /// The subject of a permanent error from a [`SinkWriter`](crate::SinkWriter). It determines how a
 /// [`Job`](crate::job::Job) reacts.
 ///
-/// A sink should state the scope. With an unknown scope, the job bisects the checkpoint in transactions that it aborts. If 1%
-/// of the records are bad, that sends each record up to about 30 times, and commits in smaller pieces. A `DirectSink` avoids both
-/// by implementing [`try_write`](crate::direct::DirectSink::try_write).
+/// A sink should state the scope. With an unknown scope, the job bisects the checkpoint in transactions that it aborts.
+/// If 1% of the records are bad, that sends each record up to about 30 times, and commits in smaller pieces. A
+/// `DirectSink` avoids both by implementing [`try_write`](crate::direct::DirectSink::try_write).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorScope {
@@ -319,8 +319,8 @@ pub enum ErrorScope {
 
 /// The error of a sink call.
 ///
-/// `?` converts an [`std::io::Error`] by its kind. A wrong permission, path or argument is [`SinkError::unusable`], and any
-/// other kind is an indeterminate [`SinkError::Retry`].
+/// `?` converts an [`std::io::Error`] by its kind. A wrong permission, path or argument is [`SinkError::unusable`], and
+/// any other kind is an indeterminate [`SinkError::Retry`].
 ///
 /// The permanent kinds are permission denied, a read-only file system, invalid input, not a directory and similar. Each
 /// constructor accepts any error or string.
@@ -356,8 +356,8 @@ impl SinkError {
 
     /// A temporary failure of a write that one of its records may cause, such as a row whose parent has not arrived.
     ///
-    /// A job retries it like an [indeterminate](Self::indeterminate) failure, and never writes a dead letter for it. If it
-    /// persists, the job names the input in its log and in `status`, and the `skip` command can pass that input.
+    /// A job retries it like an [indeterminate](Self::indeterminate) failure, and never writes a dead letter for it. If
+    /// it persists, the job names the input in its log and in `status`, and the `skip` command can pass that input.
     pub fn blocked_record(error: impl Into<BoxError>) -> Self {
         Self::indeterminate(Cause::new(error).attach(Blocked))
     }
@@ -370,8 +370,8 @@ impl SinkError {
         }
     }
 
-    /// A permanent error of [unknown scope](ErrorScope::Unknown). In a writer, prefer [`invalid_record`](Self::invalid_record),
-    /// [`capacity`](Self::capacity) or [`unusable`](Self::unusable).
+    /// A permanent error of [unknown scope](ErrorScope::Unknown). In a writer, prefer
+    /// [`invalid_record`](Self::invalid_record), [`capacity`](Self::capacity) or [`unusable`](Self::unusable).
     pub fn rejected(reason: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::Rejected(Cause::new(reason))
     }
@@ -386,14 +386,15 @@ impl SinkError {
         Self::rejected(reason).with_scope(ErrorScope::Capacity)
     }
 
-    /// The records of a transaction have affected each other, so each needs its own. A job rolls back, and from then on commits
-    /// each input alone. It stops with this error if it already does so, or if its source cannot repeat its input.
+    /// The records of a transaction have affected each other, so each needs its own. A job rolls back, and from then on
+    /// commits each input alone. It stops with this error if it already does so, or if its source cannot repeat its
+    /// input.
     pub fn shared_transaction(reason: impl Into<BoxError>) -> Self {
         Self::unusable(reason).attach(SharedTransaction)
     }
 
-    /// Marks the rejection of a record that may be due to its transaction's old snapshot. A job commits the inputs before that
-    /// record, and tries it once more as the first of a new transaction.
+    /// Marks the rejection of a record that may be due to its transaction's old snapshot. A job commits the inputs
+    /// before that record, and tries it once more as the first of a new transaction.
     #[must_use]
     pub fn may_be_stale(self) -> Self {
         self.attach(MayBeStale)
@@ -430,8 +431,8 @@ impl SinkError {
         if self.scope() == ErrorScope::Unknown { self.with_scope(scope) } else { self }
     }
 
-    /// Names the record that is invalid, or the first that does not fit, by its index in the batch passed to the failing
-    /// call. The index only shortens the search: the runtime verifies it.
+    /// Names the record that is invalid, or the first that does not fit, by its index in the batch passed to the
+    /// failing call. The index only shortens the search: the runtime verifies it.
     #[must_use]
     pub fn at_record(mut self, index: usize) -> Self {
         if let Self::Rejected(cause) = &mut self {
@@ -470,8 +471,8 @@ impl SinkError {
         }
     }
 
-    /// The index set by [`at_record`](Self::at_record). In an error of a [`JobSink`](crate::JobSink), it counts the records
-    /// written since the last commit, from 0.
+    /// The index set by [`at_record`](Self::at_record). In an error of a [`JobSink`](crate::JobSink), it counts the
+    /// records written since the last commit, from 0.
     pub fn record_index(&self) -> Option<usize> {
         match self {
             Self::Rejected(cause) => cause.0.record_index,

@@ -6,8 +6,9 @@
 
 // The path of one commit:
 //
-// 1. Open. A job (`job/`), a stream engine (`caller_loop/`) or a program with a `Client` (`client/`) opens its client: a
-//    stable name, like Kafka's `transactional.id`. The coordinator grants a new epoch, which fences earlier processes.
+// 1. Open. A job (`job/`), a stream engine (`caller_loop/`) or a program with a `Client` (`client/`) opens its client:
+//    a stable name, like Kafka's `transactional.id`. The coordinator grants a new epoch, which fences earlier
+//    processes.
 // 2. Begin. The SDK generates a transaction id, and records it locally (`pending/`) before it sends it to the
 //    coordinator. With a pending directory, the id is synced to disk (`pending/synced_file.rs`).
 // 3. Stage. The sink makes the output durable in the destination, but not yet visible (`connector/`).

@@ -1,7 +1,7 @@
 //! Removes credentials from an error that is stored or shown, and limits its length. No I/O.
 //!
-//! Foreign errors enter the SDK as a `Cause`, whose `Display` calls [`redacted`]. That covers logs and returned errors. Code that
-//! stores an error, or shows one that is a plain string, calls it too.
+//! Foreign errors enter the SDK as a `Cause`, whose `Display` calls [`redacted`]. That covers logs and returned errors.
+//! Code that stores an error, or shows one that is a plain string, calls it too.
 
 use std::fmt::Display;
 
@@ -36,8 +36,8 @@ const SECRET_NAMES: &[&str] = &[
     "jwt",
 ];
 
-/// Masks the login and the query values of URLs, bearer tokens, and the values of fields such as `password` or `access_token`.
-/// Then cuts the text to `max_bytes`. A second call changes nothing.
+/// Masks the login and the query values of URLs, bearer tokens, and the values of fields such as `password` or
+/// `access_token`. Then cuts the text to `max_bytes`. A second call changes nothing.
 pub(crate) fn redacted(error: impl Display, max_bytes: usize) -> String {
     shortened(masked(&error.to_string(), is_prose), max_bytes)
 }
@@ -47,7 +47,8 @@ pub fn escaped(value: impl Display) -> String {
     Escaped(&value.to_string()).to_string()
 }
 
-/// Masks a cursor. The result is part of a dead letter's position and so of its id, which must be the same in every release.
+/// Masks a cursor. The result is part of a dead letter's position and so of its id, which must be the same in every
+/// release.
 pub(crate) fn masked_cursor(cursor: &str) -> String {
     masked(cursor, |_, _| false)
 }

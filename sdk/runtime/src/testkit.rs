@@ -23,8 +23,8 @@
 //! A sink that wraps another also runs [`wrapper_keeps_optional_methods`].
 //!
 //! Checks need a tokio runtime with timers, preferably multi-threaded. They return a [`Failure`] and panic only in
-//! [`Report::assert`]. The storage must stay healthy: any unexpected sink error fails the check. Only concurrent commits
-//! and the recovery from an interruption may return [`SinkError::Retry`](crate::SinkError).
+//! [`Report::assert`]. The storage must stay healthy: any unexpected sink error fails the check. Only concurrent
+//! commits and the recovery from an interruption may return [`SinkError::Retry`](crate::SinkError).
 
 mod abort;
 mod cancel;
@@ -135,7 +135,8 @@ pub trait SinkHarness: Send + Sync {
 
     /// Returns the records that a reader sees now, in order and including duplicates.
     ///
-    /// A test table therefore needs a column that records the order of insertion, and no unique key that would hide duplicates.
+    /// A test table therefore needs a column that records the order of insertion, and no unique key that would hide
+    /// duplicates.
     ///
     /// # Errors
     /// Any error fails the check.
@@ -166,8 +167,8 @@ pub trait SinkHarness: Send + Sync {
         10_000
     }
 
-    /// A record that the sink rejects for its content. The default, `None`, skips [`try_write_stages_all_or_nothing`] and
-    /// [`invalid_record_is_rejected_before_decide`].
+    /// A record that the sink rejects for its content. The default, `None`, skips [`try_write_stages_all_or_nothing`]
+    /// and [`invalid_record_is_rejected_before_decide`].
     fn invalid_record(&self) -> Option<<Self::Sink as TwoPhaseSink>::Record> {
         None
     }
@@ -185,8 +186,8 @@ pub trait SinkHarness: Send + Sync {
 /// [`instance_at`](Self::instance_at) and [`record`](SinkHarness::record). Keep the code before the check cheap, and
 /// start servers on the first call of [`fresh`](SinkHarness::fresh).
 ///
-/// This works under `cargo test` and nextest, and in a `main` function. For a server, keep it in a `LazyLock`, and let `fresh`
-/// create a new database or key prefix. Put that name, the URL and any spool directory in the `Address`.
+/// This works under `cargo test` and nextest, and in a `main` function. For a server, keep it in a `LazyLock`, and let
+/// `fresh` create a new database or key prefix. Put that name, the URL and any spool directory in the `Address`.
 #[async_trait]
 pub trait KillHarness: SinkHarness {
     /// Identifies a destination across processes, as a path or a URL does.
@@ -205,8 +206,9 @@ pub trait KillHarness: SinkHarness {
 /// Runs [`run_kills`], [`run_cancellations`], [`run_optional_methods`] and [`run_all`], in this order. If the sink has
 /// a [direct writer](TwoPhaseSink::direct_writer), the report ends with [`run_direct_kills`] and [`run_direct`].
 ///
-/// It calls `fresh` for every interruption, so expect seconds for a local sink and longer for a server. The `killed_*` checks
-/// try the first 100 writing system calls of a sink call, and sample later ones. They do not interrupt a single system call.
+/// It calls `fresh` for every interruption, so expect seconds for a local sink and longer for a server. The `killed_*`
+/// checks try the first 100 writing system calls of a sink call, and sample later ones. They do not interrupt a single
+/// system call.
 ///
 /// Print the report to see which checks were skipped:
 ///
@@ -266,8 +268,8 @@ mode![
     /// not in a spawned task.
     ///
     /// The `killed_` checks kill a child before each system call that changes a file or sends data, so they also
-    /// interrupt blocking code. They need `ptrace` on Linux 5.3 or later, on x86-64 or AArch64, and are skipped elsewhere.
-    /// They do not see writes through a memory map or by a subprocess. No check detects a missing `fsync`.
+    /// interrupt blocking code. They need `ptrace` on Linux 5.3 or later, on x86-64 or AArch64, and are skipped
+    /// elsewhere. They do not see writes through a memory map or by a subprocess. No check detects a missing `fsync`.
     run_kills, KillHarness, KILL_CHECKS:
     prepared_data_survives_a_kill,
     proof_of_a_commit_survives_a_kill,
@@ -332,8 +334,8 @@ mode![
 ];
 
 mode![
-    /// Checks the [direct writer](TwoPhaseSink::direct_writer), `decide` and `settle` in this process, also with cancelled
-    /// calls. Every check is skipped if the sink has no direct writer.
+    /// Checks the [direct writer](TwoPhaseSink::direct_writer), `decide` and `settle` in this process, also with
+    /// cancelled calls. Every check is skipped if the sink has no direct writer.
     run_direct, SinkHarness, DIRECT_CHECKS:
     decide_publishes_once,
     lost_response_is_settled_as_committed,

@@ -68,27 +68,29 @@ struct Trace {
 
 /// Tests a program that uses a [`Client`], with each fault at each of its requests.
 ///
-/// A first run learns the requests, of which there may be 100. Each schedule then gets a new coordinator, and these steps:
+/// A first run learns the requests, of which there may be 100. Each schedule then gets a new coordinator, and these
+/// steps:
 ///
 /// 1. `setup` creates an empty destination, such as a temporary directory.
-/// 2. `program` runs with one fault, and may return an error or panic. The faults are a lost, late or repeated message, an
-///    outage past the deadline, a crash, another during recovery, a lost pending directory, and a second copy.
+/// 2. `program` runs with one fault, and may return an error or panic. The faults are a lost, late or repeated message,
+///    an outage past the deadline, a crash, another during recovery, a lost pending directory, and a second copy.
 /// 3. `program` runs again without faults, up to three times, until it succeeds.
 /// 4. `check` examines the destination, and panics or returns an error if it is wrong.
 ///
-/// The second copy runs while a request of the first is held. In one schedule it runs to its end. In others it is held just
-/// before or after its first commit, while the fenced first copy continues. These find a fenced copy that removes or
-/// overwrites its successor's staged work.
+/// The second copy runs while a request of the first is held. In one schedule it runs to its end. In others it is held
+/// just before or after its first commit, while the fenced first copy continues. These find a fenced copy that removes
+/// or overwrites its successor's staged work.
 ///
 /// A copy is held for at most two seconds, because the other may be waiting for its locks. The copies therefore do not
-/// overlap if the second needs longer to stage its work. Both run in one task, so a wait for a lock must not block the thread.
+/// overlap if the second needs longer to stage its work. Both run in one task, so a wait for a lock must not block the
+/// thread.
 ///
-/// A crash drops the program's future. Its destructors therefore run, and so do its detached tasks, which can no longer reach
-/// the coordinator. Use a `JoinSet` for tasks. Leave [`standby`](ClientBuilder::standby) off, or each restart waits for its
-/// timeout.
+/// A crash drops the program's future. Its destructors therefore run, and so do its detached tasks, which can no longer
+/// reach the coordinator. Use a `JoinSet` for tasks. Leave [`standby`](ClientBuilder::standby) off, or each restart
+/// waits for its timeout.
 ///
-/// Crashes happen only at requests, not between two of the program's own writes. The test does not combine other faults,
-/// such as a fenced copy that dies.
+/// Crashes happen only at requests, not between two of the program's own writes. The test does not combine other
+/// faults, such as a fenced copy that dies.
 ///
 /// # Panics
 /// A schedule fails, or a run takes more than a minute. The message has the value of the environment variable
@@ -138,14 +140,16 @@ fn select_schedules(requests: usize) -> Vec<Schedule> {
     assert!(requests > 0, "the program sent no request; open its client with TestProcess::client");
     assert!(
         requests <= MAX_REQUESTS,
-        "the program sent {requests} requests, and the limit is {MAX_REQUESTS}; give it input for two or three transactions"
+        "the program sent {requests} requests, and the limit is {MAX_REQUESTS}; give it input for two or three \
+         transactions"
     );
     let mut schedules = Schedule::all(requests);
     if let Some(wanted) = env::var(VARIABLE).ok().filter(|wanted| !wanted.is_empty()) {
         schedules.retain(|schedule| schedule.to_string() == wanted);
         assert!(
             !schedules.is_empty(),
-            "{VARIABLE}={wanted:?} is no schedule of this program; give a fault and a request up to {requests}, as in crash-after:1"
+            "{VARIABLE}={wanted:?} is no schedule of this program; give a fault and a request up to {requests}, as in \
+             crash-after:1"
         );
     }
     schedules

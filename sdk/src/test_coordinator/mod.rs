@@ -28,11 +28,11 @@ pub use self::{
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SWEEP_INTERVAL_MS: u64 = 10;
 
-/// The real coordinator on a free loopback port, with a temporary store. Pass its [`url`](CoordinatorProxy::url) to a client, a
-/// job or another process, or its [`api`](CoordinatorProxy::api) to an engine.
+/// The real coordinator on a free loopback port, with a temporary store. Pass its [`url`](CoordinatorProxy::url) to a
+/// client, a job or another process, or its [`api`](CoordinatorProxy::api) to an engine.
 ///
-/// It has the methods of [`CoordinatorProxy`], which inject faults. It runs on its own thread, so a test may block. Its methods
-/// panic if they fail.
+/// It has the methods of [`CoordinatorProxy`], which inject faults. It runs on its own thread, so a test may block. Its
+/// methods panic if they fail.
 ///
 /// ```
 /// use ratified::testkit::{NetworkFault, Operation, TestCoordinator};
@@ -71,7 +71,8 @@ impl TestCoordinator {
         this
     }
 
-    /// A client of this coordinator, with short retry delays. Opening the same name again stands for a restart of its process.
+    /// A client of this coordinator, with short retry delays. Opening the same name again stands for a restart of its
+    /// process.
     pub fn client(&self, name: impl fmt::Display) -> ClientBuilder {
         Client::named(name).coordinator_api(self.api()).pending_dir(self.pending_dir())
     }

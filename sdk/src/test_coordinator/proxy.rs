@@ -21,8 +21,8 @@ pub(super) const DELAYS: RetryDelays =
 
 /// Injects faults between clients and a coordinator. [`TestCoordinator`](super::TestCoordinator) includes one.
 ///
-/// A request meets the first matching fault, in the order in which they were added. **Dropping the proxy panics if a fault has
-/// not fired**, because the test then proves nothing.
+/// A request meets the first matching fault, in the order in which they were added. **Dropping the proxy panics if a
+/// fault has not fired**, because the test then proves nothing.
 pub struct CoordinatorProxy {
     address: SocketAddr,
     pub(super) relay: Relay,
@@ -160,7 +160,8 @@ impl HeldRequest {
         }
     }
 
-    /// Delivers the request once it has arrived, even if its sender is gone, and waits until the coordinator has responded.
+    /// Delivers the request once it has arrived, even if its sender is gone, and waits until the coordinator has
+    /// responded.
     ///
     /// # Panics
     /// As for [`arrived`](Self::arrived).

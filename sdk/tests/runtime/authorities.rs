@@ -30,8 +30,8 @@ type Trap = (Step, oneshot::Sender<oneshot::Sender<SinkError>>);
 struct Gate(Arc<Mutex<Option<Trap>>>);
 
 impl Gate {
-    /// Resolves when the next call reaches `step`. The call continues when the result is dropped, or fails with the error
-    /// that is sent to it.
+    /// Resolves when the next call reaches `step`. The call continues when the result is dropped, or fails with the
+    /// error that is sent to it.
     fn hold(&self, step: Step) -> oneshot::Receiver<oneshot::Sender<SinkError>> {
         let (reached, receiver) = oneshot::channel();
         *self.0.lock().unwrap() = Some((step, reached));
@@ -105,8 +105,8 @@ impl Scene {
         self.named().open().await.unwrap()
     }
 
-    /// Opens the sink, writes the remaining rows below `end`, and checks that each is there once. Returns the position at
-    /// which it has resumed.
+    /// Opens the sink, writes the remaining rows below `end`, and checks that each is there once. Returns the position
+    /// at which it has resumed.
     async fn resume(&self, end: u64) -> u64 {
         let mut sink = self.open().await;
         let start = sink.committed_position().unwrap().unwrap_or(0);

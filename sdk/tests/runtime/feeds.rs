@@ -12,7 +12,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 const EVENTS: u64 = 18;
 
-/// Creates sources for a feed that sends `pages(cursor, connection)`. Most connections end early, with or without an error.
+/// Creates sources for a feed that sends `pages(cursor, connection)`. Most connections end early, with or without an
+/// error.
 fn cut_often<C: Clone + PartialEq + Send + 'static>(
     pages: fn(Option<C>, usize) -> Vec<Page<u64, C>>,
 ) -> impl Fn() -> StreamSource<u64, C> {
@@ -61,7 +62,8 @@ async fn an_exclusive_cursor_may_be_declared_increasing_although_its_batches_cha
     assert_exact(|| source().increasing(|id| milliseconds(id))).await;
 }
 
-/// Jetstream replays from the event at its cursor, or from the start of that event's segment. Without a cursor, it starts now.
+/// Jetstream replays from the event at its cursor, or from the start of that event's segment. Without a cursor, it
+/// starts now.
 fn jetstream(time_us: Option<u64>, _: usize) -> Vec<Page<u64, u64>> {
     let first = time_us.map_or(EVENTS, |time| time.saturating_sub(1000) / 10 / 4 * 4);
     (first..EVENTS).map(|event| Page::new(vec![event], 1000 + event * 10)).collect()
@@ -73,8 +75,8 @@ async fn an_inclusive_cursor_is_declared_increasing() {
     assert_exact(|| source().increasing(|time| *time).start_at(999)).await;
 }
 
-/// An id of Wikimedia's EventStreams has its event's millisecond plus one, and the stream resumes at that time. It therefore
-/// omits the other events of that millisecond.
+/// An id of Wikimedia's EventStreams has its event's millisecond plus one, and the stream resumes at that time. It
+/// therefore omits the other events of that millisecond.
 fn wikimedia(last_event_id: Option<u64>, _: usize) -> Vec<Page<u64, u64>> {
     let millisecond = |event: u64| 1000 + event / 3;
     let unread = (0..EVENTS).filter(|event| last_event_id.is_some_and(|id| millisecond(*event) >= id));
@@ -87,7 +89,8 @@ async fn a_time_that_events_share_is_declared_increasing() {
     assert_exact(|| source().increasing(|id| *id).start_at(1000)).await;
 }
 
-/// A change stream of MongoDB resumes after its token. An empty batch has a token too, which may be that of the last event.
+/// A change stream of MongoDB resumes after its token. An empty batch has a token too, which may be that of the last
+/// event.
 fn mongodb(resume_after: Option<String>, _: usize) -> Vec<Page<u64>> {
     let token = |place: u64| format!("{:016X}", place.reverse_bits());
     let after = resume_after.map_or(0, |token| u64::from_str_radix(&token, 16).unwrap().reverse_bits());

@@ -298,7 +298,8 @@ async fn a_check_that_hangs_times_out_and_is_repeated() {
     assert_eq!(world.sink.visible(), ["one"]);
 }
 
-/// Commits messages one after the other while the sink is blocked. The first needs a retry, so others could overtake it.
+/// Commits messages one after the other while the sink is blocked. The first needs a retry, so others could overtake
+/// it.
 async fn backlog(world: &World, messages: &HalfMessages<TestSink>, count: u32) -> Vec<String> {
     world.sink.close_gate();
     (0..2).for_each(|_| world.sink.fail("commit", SinkError::indeterminate("reset")));

@@ -1,7 +1,7 @@
 //! The messages that operators meet most often, as a program without a `tracing` subscriber prints them.
 //!
-//! Each names its server or job once, and advises only what helps. After a change, run this test with `RECORD_MESSAGES=1`, and
-//! read the difference in `messages.txt` as an operator would.
+//! Each names its server or job once, and advises only what helps. After a change, run this test with
+//! `RECORD_MESSAGES=1`, and read the difference in `messages.txt` as an operator would.
 
 use std::{
     env, fs,

@@ -144,7 +144,8 @@ async fn restoring_an_older_checkpoint_than_the_last_committed_is_rejected_namin
     let failed = world.restore(0, Snapshot::default()).await.map(|_| ()).unwrap_err();
     assert_eq!(
         failed.to_string(),
-        "restoring checkpoint 0 would duplicate the output that job.sink.0 has committed with checkpoint 1; restore a newer checkpoint or set accept_rewind_to(0)"
+        "restoring checkpoint 0 would duplicate the output that job.sink.0 has committed with checkpoint 1; restore a \
+         newer checkpoint or set accept_rewind_to(0)"
     );
     assert_eq!(world.states(&client(0)).await, [TxnState::Committed, TxnState::Prepared], "nothing was aborted");
 

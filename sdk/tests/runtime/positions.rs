@@ -102,7 +102,8 @@ async fn a_position_that_does_not_round_trip_is_rejected_before_the_decision() {
     let rejected = interrupted([0, 1, 2, 3].map(|at| Forgetful { at })).await.unwrap_err();
     assert_eq!(
         rejected.to_string(),
-        "the position Forgetful { at: 1 } would be restored as Forgetful { at: 0 }; remove skipped fields and NaN values from it"
+        "the position Forgetful { at: 1 } would be restored as Forgetful { at: 0 }; remove skipped fields and NaN \
+         values from it"
     );
     let rejected = interrupted([0.0, f64::NAN, 2.0, 3.0]).await.unwrap_err();
     assert!(matches!(rejected, JobError::Position(PositionError::Changed { .. })), "{rejected}");

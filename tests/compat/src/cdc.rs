@@ -1,5 +1,5 @@
-//! A PostgreSQL cluster with replication slots. A change capture position names the cluster and an offset in its WAL, so
-//! the fixture holds the data directory instead of a dump.
+//! A PostgreSQL cluster with replication slots. A change capture position names the cluster and an offset in its WAL,
+//! so the fixture holds the data directory instead of a dump.
 
 use std::{
     fs::{self, Permissions},
@@ -68,7 +68,8 @@ pub(crate) fn drop_slot(server: &Postgres, job: &Job) {
     let slot = job.identifier();
     server.sql(&format!(
         "DO $$ BEGIN
-           WHILE (SELECT active FROM pg_replication_slots WHERE slot_name = '{slot}') LOOP PERFORM pg_sleep(0.01); END LOOP;
+           WHILE (SELECT active FROM pg_replication_slots WHERE slot_name = '{slot}') LOOP PERFORM pg_sleep(0.01); END \
+             LOOP;
            PERFORM pg_drop_replication_slot('{slot}');
          END $$"
     ));

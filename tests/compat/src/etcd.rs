@@ -15,7 +15,8 @@ pub(crate) fn settings(etcd: &Etcd) -> Vec<String> {
     fixed.map(str::to_owned).into_iter().chain([format!("etcd_endpoints={}", etcd.endpoints())]).collect()
 }
 
-/// Checks that etcd holds every kind of key, then ends the killed coordinator's membership without waiting for its lease.
+/// Checks that etcd holds every kind of key, then ends the killed coordinator's membership without waiting for its
+/// lease.
 pub(crate) fn expire_member(etcd: &Etcd) {
     let listing: Value = serde_json::from_str(&etcd.ctl(&["get", "", "--prefix", "-w", "json"])).unwrap();
     let bytes = |field: &Value| STANDARD.decode(field.as_str().unwrap()).unwrap();

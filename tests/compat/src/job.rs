@@ -180,7 +180,8 @@ fn staged_in_postgres(server: &Postgres, job: &str) -> Vec<String> {
     )))
 }
 
-/// Returns the rows that each job has published, in order. Topics are read by `program`, since only the SDK can read them.
+/// Returns the rows that each job has published, in order. Topics are read by `program`, since only the SDK can read
+/// them.
 pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, program: &Path) -> Vec<Vec<String>> {
     let mut topics = BTreeMap::new();
     let mut outputs = Vec::new();

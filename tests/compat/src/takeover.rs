@@ -1,4 +1,5 @@
-//! A rolling upgrade of jobs that commit directly: the new release takes over from an old process that is still running.
+//! A rolling upgrade of jobs that commit directly: the new release takes over from an old process that is still
+//! running.
 
 use std::{path::Path, process::Command};
 
@@ -15,8 +16,8 @@ use crate::{
 };
 
 impl Scenario {
-    /// Freezes a job of `old` at each step of a direct commit, lets `new` take over, and continues the old process. Then
-    /// starts `old` again, on the same coordinator and on an empty one. On Kafka, a release before 0.5.0 must
+    /// Freezes a job of `old` at each step of a direct commit, lets `new` take over, and continues the old process.
+    /// Then starts `old` again, on the same coordinator and on an empty one. On Kafka, a release before 0.5.0 must
     /// reject the new marker. Returns the number of jobs.
     ///
     /// # Panics

@@ -2,8 +2,8 @@
 //!
 //! * [`plan`] derives a schedule of faults from a seed, [`scenario`] injects them into any job, and [`RowCounts`]
 //!   compares the job's output. The kill matrix and the `ratified-drill` programs both use these.
-//! * [`JobProcess`] is one process of a job, as its parent sees it. Inside that process, [`Control`] and [`InstrumentedSink`]
-//!   provide the kill points: named steps at which the parent can hold the job.
+//! * [`JobProcess`] is one process of a job, as its parent sees it. Inside that process, [`Control`] and
+//!   [`InstrumentedSink`] provide the kill points: named steps at which the parent can hold the job.
 //! * [`job`] is a job whose output is known exactly. It runs with any sink and any API, and [`check`] reads its files.
 //!
 //! The kill matrix, in `tests/matrix`, tests each connector with each API at each kill point. See `tests/README.md`.

@@ -8,7 +8,8 @@ use std::{
 
 use crate::proxy::{Relay, Side};
 
-/// Errors that gateways of PostgreSQL send without a routine: the provider, the SQLSTATE, the message, and whether it passes.
+/// Errors that gateways of PostgreSQL send without a routine: the provider, the SQLSTATE, the message, and whether it
+/// passes.
 pub const POSTGRES_RESPONSES: &[(&str, &str, &str, bool)] = &[
     ("PgBouncer", "08P01", "no more connections allowed (max_client_conn)", true),
     ("PgBouncer", "08P01", "SASL authentication failed", false),

@@ -40,8 +40,8 @@ enum Server {
 }
 
 impl IcebergCatalog {
-    /// Fetches Apache's catalog with Maven if necessary, into `ICEBERG_JARS` or the target directory. Returns whether it
-    /// is installed.
+    /// Fetches Apache's catalog with Maven if necessary, into `ICEBERG_JARS` or the target directory. Returns whether
+    /// it is installed.
     pub fn install() -> bool {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/iceberg/fetch");
         Command::new(script).arg(jars()).status().is_ok_and(|status| status.success())
@@ -62,7 +62,8 @@ impl IcebergCatalog {
         Self { address, server: Server::Apache { _control: control, _warehouse: warehouse, _jvm: jvm } }
     }
 
-    /// Starts SeaweedFS, with a warehouse in its S3 store. The catalog requires OAuth, and the store requires signatures.
+    /// Starts SeaweedFS, with a warehouse in its S3 store. The catalog requires OAuth, and the store requires
+    /// signatures.
     ///
     /// # Panics
     /// If it is not installed or does not start.

@@ -72,7 +72,8 @@ impl Postgres {
     /// When PostgreSQL 18 is not installed, or does not start.
     pub fn start_18(settings: &[(&str, &str)]) -> Self {
         let programs = env::var_os("PG18_BIN").map(PathBuf::from).filter(|dir| dir.join("initdb").is_file());
-        let missing = "PostgreSQL 18 is not installed; set PG18_BIN to the directory of its initdb, or skip the tests named postgres18";
+        let missing = "PostgreSQL 18 is not installed; set PG18_BIN to the directory of its initdb, or skip the tests \
+            named postgres18";
         Self::start_from(programs.expect(missing), settings)
     }
 

@@ -40,8 +40,8 @@ fn threads() -> usize {
 fn assert_no_failure(campaign: &CampaignResult) {
     if let Some((seed, violation)) = &campaign.failure {
         panic!(
-            "seed {seed}: {violation}\nTrace: cargo run -p ratified-simulation -F programs --bin simulate -- --trace {seed}\n\
-             Add the seed to tests/simulation/seeds.txt."
+            "seed {seed}: {violation}\nTrace: cargo run -p ratified-simulation -F programs --bin simulate -- --trace \
+             {seed}\nAdd the seed to tests/simulation/seeds.txt."
         );
     }
 }

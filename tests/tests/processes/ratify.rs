@@ -134,7 +134,8 @@ next steps, safest first:
 START_JOB on restart the job finishes the transaction; nothing is lost or duplicated
 COMMIT its data becomes visible once the commit is applied by the job, which must be running
 ratify resolve commit orders.0 {id} --reason TEXT
-ABORT its staged data is discarded when its sink next runs; a job restored from checkpoint 42 fails because it needs that data
+ABORT its staged data is discarded when its sink next runs; a job restored from checkpoint 42 fails because it needs \
+  that data
 ratify resolve abort orders.0 {id} --reason TEXT
 "
         )
@@ -149,7 +150,8 @@ ratify resolve abort orders.0 {id} --reason TEXT
 ABORT orders.0 {id}
 current state PREPARED
 new state ABORTED
-effect its staged data is discarded when its sink next runs; a job restored from checkpoint 42 fails because it needs that data
+effect its staged data is discarded when its sink next runs; a job restored from checkpoint 42 fails because it needs \
+  that data
 "
         )
     );

@@ -156,8 +156,8 @@ impl Shared {
                 let _ = self.dir.remove(NEXT);
                 let was_low_on_space = self.status.set_low_on_space(true);
                 if !was_low_on_space {
-                    tracing::error!(target: LOG_TARGET, path = %path.display(), bytes, %error, "cannot allocate the next segment; new transactions \
-                         are rejected until disk space or file descriptors are freed");
+                    tracing::error!(target: LOG_TARGET, path = %path.display(), bytes, %error, "cannot allocate the \
+                        next segment; new transactions are rejected until disk space or file descriptors are freed");
                 }
                 state.last_error = Some(error);
                 self.changed.notify_all();

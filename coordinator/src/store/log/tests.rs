@@ -394,7 +394,8 @@ fn foreign_directory_is_rejected_and_left_unchanged() {
             fs::write(&path, "mine").unwrap()
         }
         let expected = format!(
-            "{} is not a Ratified data directory: it contains {found}; set data_dir to an existing store or an empty directory",
+            "{} is not a Ratified data directory: it contains {found}; set data_dir to an existing store or an empty \
+             directory",
             dir.path().display()
         );
         assert_eq!(open(dir.path()).unwrap_err().to_string(), expected);

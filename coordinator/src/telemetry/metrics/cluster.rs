@@ -111,7 +111,8 @@ impl ClusterMetrics {
         metrics::describe_counter!(forwards, "Requests forwarded to a partition's owner, by result.");
         metrics::describe_counter!(
             given_up,
-            "Partitions released unexpectedly: taken over (lost), after a failed write (failed) or a failed load (refused)."
+            "Partitions released unexpectedly: taken over (lost), after a failed write (failed) or a failed load \
+             (refused)."
         );
         metrics::describe_gauge!(db, "Size of the largest etcd member's database file (total), and the part in use.");
         let state_gauge = |state: PartitionState| (state, metrics::gauge!(partitions, "state" => state.as_str()));

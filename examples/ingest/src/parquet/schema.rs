@@ -119,8 +119,8 @@ impl Flags {
                 schema.columns.iter().find(|old| old.name.eq_ignore_ascii_case(name))
             {
                 bail!(
-                    "the input has a column {name:?}, and the output has {old:?}. If they are the same, pass --rename-column {:?} \
-                     for CSV, or correct the input. To keep both, pass --column-type {:?}",
+                    "the input has a column {name:?}, and the output has {old:?}. If they are the same, pass \
+                     --rename-column {:?} for CSV, or correct the input. To keep both, pass --column-type {:?}",
                     format!("{name}={old}"),
                     format!("{name}={}", ColumnType::of(*values))
                 );
@@ -157,8 +157,8 @@ impl Column {
         let has_other_scales = usize::from(numbers.min_scale) < scale || found.old_scale.is_some_and(|old| old < scale);
         (self.is_padded && has_other_scales).then(|| {
             format!(
-                "column {:?} is {}, where 1.1 and 1.10 are equal. If it has version numbers or codes, pass {} with a new \
-                 OUTPUT_DIR",
+                "column {:?} is {}, where 1.1 and 1.10 are equal. If it has version numbers or codes, pass {} with a \
+                 new OUTPUT_DIR",
                 self.name,
                 self.kind,
                 flag("text")

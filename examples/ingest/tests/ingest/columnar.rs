@@ -51,7 +51,8 @@ fn parquet(dir: &TempDir, schema: SchemaRef) -> ObjectStoreSink<RecordBatch> {
 fn totals(dir: &TempDir) -> Value {
     python(
         dir,
-        "import duckdb\nresult = duckdb.sql(\"SELECT count(*), count(DISTINCT id) FROM 'out/*.parquet'\").fetchall()[0]",
+        "import duckdb\nresult = duckdb.sql(\"SELECT count(*), count(DISTINCT id) FROM \
+         'out/*.parquet'\").fetchall()[0]",
     )
 }
 
@@ -141,7 +142,10 @@ mod postgres {
     #[tokio::test(flavor = "multi_thread")]
     async fn constraints_reject_single_rows_of_a_batch() {
         let server = Postgres::start_with(&[("max_prepared_transactions", "0")]);
-        server.sql("CREATE TABLE orders (id bigint PRIMARY KEY, cents int CHECK (cents >= 0)); INSERT INTO orders VALUES (2500, 0)");
+        server.sql(
+            "CREATE TABLE orders (id bigint PRIMARY KEY, cents int CHECK (cents >= 0)); INSERT INTO orders VALUES \
+             (2500, 0)",
+        );
         let (dir, source) = orders(5000, |id| match id {
             7 | 8 | 4999 => "-1",
             100 => "1\n99,1",
@@ -162,21 +166,23 @@ mod postgres {
     async fn every_type_of_a_parquet_file_reaches_its_column() {
         let server = Postgres::start();
         let dir = input("unused", "");
-        let select = "SELECT 1::utinyint a, 0.1::float b, -12.30::decimal(9, 2) c, '1969-12-31 23:59:59.25+02'::timestamptz d, \
-             '2024-02-29'::date e, '13:04:05.5'::time f, 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'::uuid g, '\\x00\\xff'::blob h, \
-             [1, NULL, 3] i, {'k': 'v'} j, '{\"x\": 1}' k, NULL::text l, 'tab' || chr(9) m, 'nan'::double n";
+        let select = "SELECT 1::utinyint a, 0.1::float b, -12.30::decimal(9, 2) c, '1969-12-31 \
+            23:59:59.25+02'::timestamptz d, '2024-02-29'::date e, '13:04:05.5'::time f, \
+            'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'::uuid g, '\\x00\\xff'::blob h, [1, NULL, 3] i, {'k': 'v'} j, \
+            '{\"x\": 1}' k, NULL::text l, 'tab' || chr(9) m, 'nan'::double n";
         python(&dir, &format!("import duckdb\nduckdb.sql(r'''COPY ({select}) TO 'in.parquet' ''')"));
         server.sql(
-            "CREATE TABLE typed (a int, b real, c numeric, d timestamptz, e date, f time, g uuid, h bytea, i int[], j jsonb, \
-             k jsonb, l text, m text, n float8)",
+            "CREATE TABLE typed (a int, b real, c numeric, d timestamptz, e date, f time, g uuid, h bytea, i int[], j \
+             jsonb, k jsonb, l text, m text, n float8)",
         );
         let sink = PostgresSink::batches(&Database::new(&server.url()).unwrap(), "typed");
         let job = Job::named("typed").source(ParquetSource::new(dir.path().join("in.parquet"))).sink(sink);
         job.state_dir(dir.path().join("state")).run().await.unwrap();
         assert_eq!(
             server.sql("SELECT a, b, c, d AT TIME ZONE 'UTC', e, f, g, h, i, j, k, l IS NULL, m, n FROM typed"),
-            "1|0.1|-12.30|1969-12-31 21:59:59.25|2024-02-29|13:04:05.5|a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11|\\x00ff|{1,NULL,3}|\
-             {\"k\": \"v\"}|{\"x\": 1}|t|tab\t|NaN"
+            "1|0.1|-12.30|1969-12-31 \
+             21:59:59.25|2024-02-29|13:04:05.5|a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11|\\x00ff|{1,NULL,3}|{\"k\": \
+             \"v\"}|{\"x\": 1}|t|tab\t|NaN"
         );
     }
 

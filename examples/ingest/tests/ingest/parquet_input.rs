@@ -108,8 +108,8 @@ async fn the_same_rows_with_an_added_column_are_no_new_delivery() {
 #[tokio::test]
 async fn damage_stops_the_job_at_its_file_and_a_restored_file_continues() {
     let dir = generate(
-        "pq.write_table(pa.table({'id': range(1000)}), 'whole', write_page_checksum=True, compression='none', use_dictionary=False, row_group_size=100)\n\
-         pq.write_table(pa.table({'id': [1000, 1001, 1002]}), 'short')",
+        "pq.write_table(pa.table({'id': range(1000)}), 'whole', write_page_checksum=True, compression='none', \
+         use_dictionary=False, row_group_size=100)\npq.write_table(pa.table({'id': [1000, 1001, 1002]}), 'short')",
     );
     let read = |name| fs::read(dir.path().join(name)).unwrap();
     let replaced = |name, old: &[u8], new: &[u8]| {
@@ -172,7 +172,8 @@ async fn a_position_of_version_1_continues_even_after_a_file_that_sorts_before_i
 #[tokio::test]
 async fn batches_are_sized_by_their_decoded_bytes() {
     let dir = generate(
-        "duckdb.sql(\"COPY (SELECT id, body FROM (SELECT i id, i % 5 k FROM range(600) t(i)) JOIN (SELECT k, repeat('terms', 20000) || k body FROM range(5) t(k)) USING (k)) TO 'in/a.parquet'\")\n\
+        "duckdb.sql(\"COPY (SELECT id, body FROM (SELECT i id, i % 5 k FROM range(600) t(i)) JOIN (SELECT k, \
+         repeat('terms', 20000) || k body FROM range(5) t(k)) USING (k)) TO 'in/a.parquet'\")\n\
          pq.write_table(pa.table({f'c{n}': [0] * 3000 for n in range(500)}), 'in/b.parquet')\n\
          pq.write_table(pa.table({'body': pa.array(['x' * 100000] * 300).dictionary_encode()}), 'in/c.parquet')",
     );
@@ -199,10 +200,10 @@ async fn batches_are_sized_by_their_decoded_bytes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn categories_of_several_files_read_back_equal() {
     let dir = generate(
-        "for day, states in enumerate([['paid'], ['paid', 'refunded']]):\n  \
-           shops = pa.array([f'shop {day * 50 + n}' for n in range(100)], pa.dictionary(pa.int8(), pa.string()))\n  \
-           os.makedirs('shops', exist_ok=True); pq.write_table(pa.table({'v': shops}), f'shops/{day}.parquet')\n  \
-           os.makedirs('states', exist_ok=True); pl.DataFrame({'v': pl.Series(states, dtype=pl.Enum(states))}).write_parquet(f'states/{day}.parquet')",
+        "for day, states in enumerate([['paid'], ['paid', 'refunded']]):\n  shops = pa.array([f'shop {day * 50 + n}' \
+         for n in range(100)], pa.dictionary(pa.int8(), pa.string()))\n  os.makedirs('shops', exist_ok=True); \
+         pq.write_table(pa.table({'v': shops}), f'shops/{day}.parquet')\n  os.makedirs('states', exist_ok=True); \
+         pl.DataFrame({'v': pl.Series(states, dtype=pl.Enum(states))}).write_parquet(f'states/{day}.parquet')",
     );
     for name in ["shops", "states"] {
         let source = ParquetSource::new(dir.path().join(name));
@@ -219,8 +220,9 @@ async fn categories_of_several_files_read_back_equal() {
             .await
             .unwrap();
     }
-    let script = "import glob\nvalues = lambda read, dir: [v for path in sorted(glob.glob(dir + '/*.parquet')) for v in read(path)]\n\
-        readers = [lambda path: pq.read_table(path)['v'].to_pylist(), lambda path: pl.read_parquet(path)['v'].to_list()]\n\
-        result = [values(read, 'in/' + name) == values(readers[0], name) for read in readers for name in ('shops', 'states')]";
+    let script = "import glob\nvalues = lambda read, dir: [v for path in sorted(glob.glob(dir + '/*.parquet')) for v \
+        in read(path)]\nreaders = [lambda path: pq.read_table(path)['v'].to_pylist(), lambda path: \
+        pl.read_parquet(path)['v'].to_list()]\nresult = [values(read, 'in/' + name) == values(readers[0], name) for \
+        read in readers for name in ('shops', 'states')]";
     assert_eq!(python(&dir, &format!("{IMPORTS}{script}")), json!([true, true, true, true]));
 }

@@ -24,10 +24,10 @@ fn partition(visit: &Visit) -> Partition {
 /// Both readers must find every visit, and its page in the path.
 fn check(dir: &TempDir, root: &str, format: &str) {
     let script = format!(
-        "import duckdb, pyarrow.dataset as ds\n\
-         rows = duckdb.sql(\"from read_{format}('{root}/**/*.{format}*', hive_partitioning=true) select id, page order by id\")\n\
-         table = ds.dataset('{root}', format='{format}', partitioning='hive').to_table().sort_by('id')\n\
-         result = [[dict(id=id, page=page) for id, page in rows.fetchall()], table.to_pylist()]"
+        "import duckdb, pyarrow.dataset as ds\nrows = duckdb.sql(\"from read_{format}('{root}/**/*.{format}*', \
+         hive_partitioning=true) select id, page order by id\")\ntable = ds.dataset('{root}', format='{format}', \
+         partitioning='hive').to_table().sort_by('id')\nresult = [[dict(id=id, page=page) for id, page in \
+         rows.fetchall()], table.to_pylist()]"
     );
     assert_eq!(python(dir, &script), json!([visits(), visits()]));
 }
@@ -41,7 +41,8 @@ async fn load(dir: &TempDir, sink: impl IntoSink<Sink: TwoPhaseSink<Record = Vis
     }
     python(
         dir,
-        "import pyarrow\nfor c in 'gzip', 'zstd': open(c + '.in', 'wb').write(pyarrow.compress(open(c, 'rb').read(), c))",
+        "import pyarrow\nfor c in 'gzip', 'zstd': open(c + '.in', 'wb').write(pyarrow.compress(open(c, 'rb').read(), \
+         c))",
     );
     let job =
         Job::named("visits").source(DirectorySource::new(JsonLinesSource::new(dir.path().join("*.in")))).sink(sink);

@@ -126,7 +126,8 @@ fn a_file_that_arrives_during_a_run_gets_its_columns_too() {
     fs::rename(dir.path().join("in/2.tmp"), dir.path().join("in/2.csv")).unwrap();
     assert!(job.wait().unwrap().success());
     ingest(&dir, TYPED).unwrap();
-    let script = "import duckdb\nresult = duckdb.sql(\"SELECT count(*), min(v)::text, max(w) FROM read_parquet('out/parquet/*', union_by_name = true)\").fetchall()";
+    let script = "import duckdb\nresult = duckdb.sql(\"SELECT count(*), min(v)::text, max(w) FROM \
+        read_parquet('out/parquet/*', union_by_name = true)\").fetchall()";
     assert_eq!(python(&dir, script), json!([[100_001, "0.5", "x"]]));
 }
 

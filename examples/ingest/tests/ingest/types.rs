@@ -9,7 +9,8 @@ use crate::{content, ingest, input, python};
 
 /// Each column's name, type and values, as pyarrow reads them.
 fn columns(dir: &TempDir) -> Value {
-    let column = "[field.name, str(field.type)] + [value if value is None else str(value) for value in table[field.name].to_pylist()]";
+    let column = "[field.name, str(field.type)] + [value if value is None else str(value) for value in \
+        table[field.name].to_pylist()]";
     python(
         dir,
         &format!(
@@ -84,7 +85,8 @@ fn a_value_of_another_kind_is_rejected_and_a_declared_type_stays() {
 
 #[test]
 fn json_strings_stay_text_and_json_numbers_keep_their_digits() {
-    let lines = "{\"a\":\"1\",\"b\":0.12345678901234567891,\"c\":1,\"d\":\"2024-01-01\"}\n{\"a\":\"2\",\"b\":3,\"c\":[true],\"e\":false}\n";
+    let lines = "{\"a\":\"1\",\"b\":0.12345678901234567891,\"c\":1,\"d\":\"2024-01-01\"}\n\
+        {\"a\":\"2\",\"b\":3,\"c\":[true],\"e\":false}\n";
     let dir = input("in.jsonl", lines);
     ingest(&dir, "in.jsonl out --parquet --infer-types").unwrap();
     fs::write(

@@ -24,8 +24,8 @@ use tempfile::TempDir;
 
 use super::{MIRROR, Running};
 
-/// `T`, `U` and `V` are tables, `C` and `D` columns, `K` a type, `L` and `M` labels, and `N` a number. `R` is a partition,
-/// `B` its bound and `F` a key within that.
+/// `T`, `U` and `V` are tables, `C` and `D` columns, `K` a type, `L` and `M` labels, and `N` a number. `R` is a
+/// partition, `B` its bound and `F` a key within that.
 const DDL: &[&str] = &[
     "ALTER TABLE $T ADD $C $K",
     "ALTER TABLE $T ADD $C int NOT NULL DEFAULT $N",
@@ -54,7 +54,8 @@ const DDL: &[&str] = &[
     "ALTER TABLE $U SET SCHEMA other; $TRACE",
     "ALTER TABLE other.$U SET SCHEMA public",
     "CREATE TABLE $U (id int PRIMARY KEY, $C $K); SELECT tools.write('$U', $N, $N)",
-    "CREATE TABLE load (LIKE $U INCLUDING ALL); SELECT tools.write('load', $N, $N); DROP TABLE $U; ALTER TABLE load RENAME TO $U",
+    "CREATE TABLE load (LIKE $U INCLUDING ALL); SELECT tools.write('load', $N, $N); DROP TABLE $U; ALTER TABLE load \
+     RENAME TO $U",
     "DROP TABLE $U; $TRACE",
     "TRUNCATE $T; SELECT tools.write('$T', $N, $N)",
     "VACUUM FULL $T",
@@ -62,14 +63,16 @@ const DDL: &[&str] = &[
     "CREATE TABLE $R PARTITION OF p $B",
     "CREATE TABLE $R (LIKE p INCLUDING ALL); SELECT tools.write('$R', $F, $N); ALTER TABLE p ATTACH PARTITION $R $B",
     "CREATE TABLE rest PARTITION OF p DEFAULT",
-    "CREATE TABLE $R PARTITION OF p $B PARTITION BY HASH (id); CREATE TABLE $R_0 PARTITION OF $R FOR VALUES WITH (MODULUS 1, REMAINDER 0)",
+    "CREATE TABLE $R PARTITION OF p $B PARTITION BY HASH (id); CREATE TABLE $R_0 PARTITION OF $R FOR VALUES WITH \
+     (MODULUS 1, REMAINDER 0)",
     "ALTER TABLE p ATTACH PARTITION $R $B",
     "ALTER TABLE p DETACH PARTITION $R; $TRACE",
     "DROP TABLE $R; $TRACE",
     "TRUNCATE $R; SELECT tools.write('p', $F, $N)",
     "ALTER TYPE mood ADD VALUE '$L'",
     "ALTER TYPE mood RENAME VALUE '$L' TO '$M'",
-    "ALTER TYPE mood RENAME VALUE '$L' TO 'spare'; ALTER TYPE mood RENAME VALUE '$M' TO '$L'; ALTER TYPE mood RENAME VALUE 'spare' TO '$M'",
+    "ALTER TYPE mood RENAME VALUE '$L' TO 'spare'; ALTER TYPE mood RENAME VALUE '$M' TO '$L'; ALTER TYPE mood RENAME \
+     VALUE 'spare' TO '$M'",
     "ALTER TYPE mood RENAME TO mood_$N; CREATE TYPE mood AS ENUM ('$L', 'other')",
     "ALTER TYPE pair ADD ATTRIBUTE g int",
     "ALTER TYPE pair DROP ATTRIBUTE g",
@@ -79,7 +82,8 @@ const DDL: &[&str] = &[
     "ALTER PUBLICATION pub DROP TABLE $T; $TRACE",
     "ALTER PUBLICATION pub ADD TABLES IN SCHEMA other",
     "ALTER PUBLICATION pub DROP TABLES IN SCHEMA other; $TRACE",
-    "ALTER PUBLICATION pub SET (publish = 'insert'); SELECT tools.write('$T', $N, $N); ALTER PUBLICATION pub SET (publish = 'insert, update, delete, truncate')",
+    "ALTER PUBLICATION pub SET (publish = 'insert'); SELECT tools.write('$T', $N, $N); ALTER PUBLICATION pub SET \
+     (publish = 'insert, update, delete, truncate')",
     "ALTER PUBLICATION pub SET (publish_via_partition_root = $BOOL)",
     "DROP PUBLICATION pub; SELECT tools.write('$T', $N, $N); $PUBLICATION",
 ];
@@ -91,8 +95,9 @@ const FIRST_ROWS: &str =
 /// A value prints with the present definition of its type, whatever the reader's snapshot is.
 const TYPES: &str = "SELECT xmin::text FROM pg_enum UNION ALL SELECT a.xmin::text FROM pg_attribute AS a \
     JOIN pg_class ON oid = attrelid WHERE relkind = 'c' ORDER BY 1";
-const ROWS: &str = "format('SELECT %L, (SELECT concat(%L, count(*), md5(string_agg(r::text, NULL ORDER BY r::text))) FROM (SELECT %s FROM %s %I.%I WHERE %s) AS r)', \
-    nspname || '.' || relname, names, names, CASE relkind WHEN 'r' THEN 'ONLY' END, nspname, relname, filter)";
+const ROWS: &str = "format('SELECT %L, (SELECT concat(%L, count(*), md5(string_agg(r::text, NULL ORDER BY r::text))) \
+    FROM (SELECT %s FROM %s %I.%I WHERE %s) AS r)', nspname || '.' || relname, names, names, CASE relkind WHEN 'r' \
+    THEN 'ONLY' END, nspname, relname, filter)";
 
 /// A digest of the columns and rows of each table.
 type State = BTreeMap<String, String>;
@@ -116,10 +121,10 @@ async fn rows(client: &Client, sql: &str) -> Result<Vec<Vec<String>>, tokio_post
 /// `tables` selects the schema, name, column names and row filter of each table.
 async fn state(client: &Client, tables: &str) -> Result<State, tokio_postgres::Error> {
     let queries = format!(
-        "SELECT {ROWS} FROM ({tables}) AS listed (schema, name, columns, filter) JOIN pg_namespace AS s ON nspname = schema \
-         JOIN pg_class AS c ON relnamespace = s.oid AND relname = name, LATERAL (SELECT string_agg(attname, ', ' ORDER BY attname) \
-         FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '' \
-           AND (columns IS NULL OR attname = ANY (columns))) AS a (names)"
+        "SELECT {ROWS} FROM ({tables}) AS listed (schema, name, columns, filter) JOIN pg_namespace AS s ON nspname = \
+         schema JOIN pg_class AS c ON relnamespace = s.oid AND relname = name, LATERAL (SELECT string_agg(attname, ', \
+         ' ORDER BY attname) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND \
+         attgenerated = '' AND (columns IS NULL OR attname = ANY (columns))) AS a (names)"
     );
     let queries = rows(client, &queries).await?.concat().join(" UNION ALL ");
     Ok(rows(client, &queries).await?.into_iter().map(|row| (row[0].clone(), row[1].clone())).collect())
@@ -228,7 +233,8 @@ impl Run {
         let is_done = self.source.batch_execute(sql).await.is_ok();
         if is_done {
             let published = format!(
-                "SELECT schemaname, tablename, attnames, concat_ws(' AND ', rowfilter, '{}') FROM pg_publication_tables",
+                "SELECT schemaname, tablename, attnames, concat_ws(' AND ', rowfilter, '{}') FROM \
+                 pg_publication_tables",
                 self.kept
             );
             self.states.push(state(&self.source, &published).await.unwrap());
@@ -335,7 +341,10 @@ impl Run {
             }
         }
         for _ in 0..self.random.random_range(0..3) {
-            let sql = self.expand("SELECT tools.write('$T', $N, $N + (SELECT n FROM clock)), tools.write('other.$U', $N, $N); UPDATE clock SET n = n + 1");
+            let sql = self.expand(
+                "SELECT tools.write('$T', $N, $N + (SELECT n FROM clock)), tools.write('other.$U', $N, $N); UPDATE \
+                 clock SET n = n + 1",
+            );
             self.write(&sql).await;
         }
     }

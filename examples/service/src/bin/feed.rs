@@ -56,9 +56,9 @@ async fn connect(cursor: Option<String>) -> Result<impl Stream<Item = Result<Pag
 
 const DEPOSIT: &str = "WITH added AS (INSERT INTO deposits VALUES ($1, $2, $3)) \
     INSERT INTO balances VALUES ($2, $3) ON CONFLICT (customer) DO UPDATE SET cents = balances.cents + $3";
-const UNDO: &str = "WITH removed AS (DELETE FROM deposits WHERE block > $1 RETURNING *) \
-    UPDATE balances SET cents = cents - total FROM (SELECT customer, sum(cents) AS total FROM removed GROUP BY 1) AS undone \
-    WHERE balances.customer = undone.customer";
+const UNDO: &str = "WITH removed AS (DELETE FROM deposits WHERE block > $1 RETURNING *) UPDATE balances SET cents = \
+    cents - total FROM (SELECT customer, sum(cents) AS total FROM removed GROUP BY 1) AS undone WHERE \
+    balances.customer = undone.customer";
 
 async fn apply(db: &mut PgConnection, event: &Event) -> Result<(), BoxError> {
     let query = match event {

@@ -1,6 +1,7 @@
 //! Moves money between two PostgreSQL databases exactly once, with `Client` and `PREPARE TRANSACTION`.
 //!
-//! Both need `max_prepared_transactions` above 0, and one row in `account (cents bigint)`. Transfer `n` moves `n` cents.
+//! Both need `max_prepared_transactions` above 0, and one row in `account (cents bigint)`. Transfer `n` moves `n`
+//! cents.
 
 use std::{path::PathBuf, time::Duration};
 

@@ -92,7 +92,10 @@ impl Deployment {
         api.assert_booked(database);
 
         self.run("pause --yes");
-        database.sql("BEGIN; DROP TABLE balances; CREATE TABLE balances (customer text PRIMARY KEY, cents bigint NOT NULL); COMMIT");
+        database.sql(
+            "BEGIN; DROP TABLE balances; CREATE TABLE balances (customer text PRIMARY KEY, cents bigint NOT NULL); \
+             COMMIT",
+        );
         self.run("seek --to start --yes");
         self.run("resume --yes");
         api.assert_booked(database);

@@ -38,7 +38,10 @@ impl Database {
 
     /// Empties `numbers` in a way that the SQLite sink does not notice, and that [`Buffered`] can.
     pub(crate) fn recreate_and_keep_markers(&self) {
-        self.execute("DROP TABLE numbers; CREATE TABLE numbers (n); CREATE INDEX numbers_tag ON numbers (n); PRAGMA user_version = 1");
+        self.execute(
+            "DROP TABLE numbers; CREATE TABLE numbers (n); CREATE INDEX numbers_tag ON numbers (n); PRAGMA \
+             user_version = 1",
+        );
     }
 
     pub(crate) fn select(&self, sql: &str) -> Vec<i64> {

@@ -1,5 +1,5 @@
-//! Reads the messages of Kafka Connect's `JsonConverter`. Each payload is rewritten as an Avro datum, so that both formats give
-//! the same values.
+//! Reads the messages of Kafka Connect's `JsonConverter`. Each payload is rewritten as an Avro datum, so that both
+//! formats give the same values.
 
 mod payload;
 mod types;

@@ -1,4 +1,5 @@
-//! The first commit of a new table. It declares the oldest protocol that fits, so that older readers can open the table.
+//! The first commit of a new table. It declares the oldest protocol that fits, so that older readers can open the
+//! table.
 
 use std::{collections::HashSet, time::SystemTime};
 

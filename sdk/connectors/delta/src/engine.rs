@@ -82,11 +82,12 @@ fn classify(action: &'static str, table: &Url, error: KernelError) -> SinkError 
             of_store(object_store::Error::Generic { store: "Delta log", source: text.into() })
         }
         KernelError::Unsupported(what) => unsupported(table, &what),
-        // A commit only requires that its own version is free. It leaves a gap if the log went back after the table was loaded.
+        // A commit only requires that its own version is free. It leaves a gap if the log went back after the table was
+        // loaded.
         KernelError::MissingVersion(version) => SinkError::unusable(format!(
-            "cannot {action} {table}: its _delta_log directory lacks version {version}. If you have a copy of the missing \
-             files, put them back. Otherwise, if the log was restored or has failed over during a commit, remove the files of \
-             later versions from it. Then restart the job"
+            "cannot {action} {table}: its _delta_log directory lacks version {version}. If you have a copy of the \
+             missing files, put them back. Otherwise, if the log was restored or has failed over during a commit, \
+             remove the files of later versions from it. Then restart the job"
         )),
         error => SinkError::unusable(format!("cannot {action} {table}: {error}; check its _delta_log directory")),
     }

@@ -1,12 +1,12 @@
 //! Decides whether the sink can append under a table's protocol.
 //!
 //! The Delta kernel rejects any protocol that allows CHECK constraints, generated columns or identity columns, which
-//! includes writer versions 3 to 6. The sink enforces constraints and defaults itself, and rejects the other features. It
-//! then gives the kernel a state without them, and without `checkpointProtection`, which the kernel does not know.
+//! includes writer versions 3 to 6. The sink enforces constraints and defaults itself, and rejects the other features.
+//! It then gives the kernel a state without them, and without `checkpointProtection`, which the kernel does not know.
 //!
 //! That state is never stored. No commit has a protocol action, a schema change restores the constraints, and a log
-//! checkpoint copies both from the log. A note lists the constraints that its rows have passed, and a commit fails if the
-//! table has others.
+//! checkpoint copies both from the log. A note lists the constraints that its rows have passed, and a commit fails if
+//! the table has others.
 
 use std::sync::Arc;
 

@@ -54,7 +54,8 @@ struct Appended {
 type Heads = HashMap<String, Option<TxnId>>;
 
 impl DeltaSnapshot {
-    /// `earlier` is a state that the log continues. Its heads need not be read again, unless others have committed since.
+    /// `earlier` is a state that the log continues. Its heads need not be read again, unless others have committed
+    /// since.
     pub(crate) fn new(kernel: Arc<Kernel>, snapshot: SnapshotRef, earlier: Option<&Self>) -> Self {
         static LINEAGES: AtomicU64 = AtomicU64::new(0);
 

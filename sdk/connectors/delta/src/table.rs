@@ -32,48 +32,50 @@ const LISTING_ATTEMPTS: u32 = 5;
 
 /// The location of a Delta table. Strings and paths convert to it.
 ///
-/// Files use Snappy and `delta.targetFileSize`. The sink writes a log checkpoint every `delta.checkpointInterval` versions
-/// (default 10), and does no other maintenance. In a new table, everything inside an optional struct, an array or a map is
-/// nullable, as Spark requires.
+/// Files use Snappy and `delta.targetFileSize`. The sink writes a log checkpoint every `delta.checkpointInterval`
+/// versions (default 10), and does no other maintenance. In a new table, everything inside an optional struct, an array
+/// or a map is nullable, as Spark requires.
 ///
 /// # Other writers
 ///
-/// In S3, every other writer must create log files conditionally. Spark does so only from Delta Lake 4.5, and Databricks
-/// protects only the writers of one workspace. If such a writer overwrites a recent commit, the job writes it again or stops.
+/// In S3, every other writer must create log files conditionally. Spark does so only from Delta Lake 4.5, and
+/// Databricks protects only the writers of one workspace. If such a writer overwrites a recent commit, the job writes
+/// it again or stops.
 ///
 /// # Partitions
 ///
 /// Directories have percent-encoded Hive names, such as `city=New%20York`. A partition string that is empty or
 /// `__HIVE_DEFAULT_PARTITION__` makes its record a dead letter, because readers take it for null.
 ///
-/// Encoded values may take 255 bytes per directory, and 624 in total. Longer values are only in the log, and their files are
-/// in the table's root. Polars 1 takes the values from paths, so it fails on such a table or omits the column.
+/// Encoded values may take 255 bytes per directory, and 624 in total. Longer values are only in the log, and their
+/// files are in the table's root. Polars 1 takes the values from paths, so it fails on such a table or omits the
+/// column.
 ///
 /// If the partition columns change, the job stops. Undo the change to commit the pending rows.
 ///
 /// # CHECK constraints
 ///
-/// A row that violates a constraint is a dead letter. As in Spark, a condition that is null counts as violated. The sink
-/// evaluates:
+/// A row that violates a constraint is a dead letter. As in Spark, a condition that is null counts as violated. The
+/// sink evaluates:
 ///
 /// - columns, fields of structs, and constant numbers, strings, booleans, dates and timestamps;
 /// - `=`, `<>`, `<`, `<=`, `>`, `>=`, `BETWEEN`, `IN`, `LIKE`, `IS NULL` and `length`;
 /// - `AND`, `OR` and `NOT`.
 ///
-/// A timestamp without an offset is in UTC. The sink rejects any other constraint when it opens, such as one with arithmetic
-/// or a backslash.
+/// A timestamp without an offset is in UTC. The sink rejects any other constraint when it opens, such as one with
+/// arithmetic or a backslash.
 ///
-/// If a constraint is added during a checkpoint, the job stops, and checks the rows after a restart. Rows that were already
-/// decided cannot be checked again: drop the constraint until they are committed.
+/// If a constraint is added during a checkpoint, the job stops, and checks the rows after a restart. Rows that were
+/// already decided cannot be checked again: drop the constraint until they are committed.
 ///
 /// # Table features
 ///
-/// The sink never changes a table's protocol. It supports writer versions up to 7, the change data feed, column mapping,
-/// column defaults, deletion vectors, row tracking, in-commit timestamps and checkpoint protection. It rejects these by
-/// name, when it opens and before each commit:
+/// The sink never changes a table's protocol. It supports writer versions up to 7, the change data feed, column
+/// mapping, column defaults, deletion vectors, row tracking, in-commit timestamps and checkpoint protection. It rejects
+/// these by name, when it opens and before each commit:
 ///
-/// - Invariants, generated and identity columns, and CHAR or VARCHAR lengths. A protocol that allows them is accepted while
-///   the table uses none.
+/// - Invariants, generated and identity columns, and CHAR or VARCHAR lengths. A protocol that allows them is accepted
+///   while the table uses none.
 /// - Variant, interval and void columns, and binary partition columns.
 /// - Liquid clustering, catalog-managed tables, `delta.setTransactionRetentionDuration`, and unknown features.
 #[derive(Clone)]
@@ -91,7 +93,8 @@ struct Cache {
 }
 
 impl DeltaTable {
-    /// The table in a directory, or at a `file://` or `s3://` URL. S3 is configured by the `AWS_*` environment variables.
+    /// The table in a directory, or at a `file://` or `s3://` URL. S3 is configured by the `AWS_*` environment
+    /// variables.
     pub fn at(location: impl AsRef<Path>) -> Self {
         Self { location: location.as_ref().to_owned(), options: Vec::new(), cache: Arc::default() }
     }

@@ -59,7 +59,9 @@ pub enum FileSourceError {
         at: FilePosition,
     },
     /// A last line without a line end was read as a record, and has since been extended.
-    #[error("{}: the last line was read without a line end and now continues at byte {offset}, so an incomplete record may have been committed; correct it in the sink, and set follow(true) or require_line_end(true) to prevent this", path.display())]
+    #[error("{}: the last line was read without a line end and now continues at byte {offset}, so an incomplete record \
+        may have been committed; correct it in the sink, and set follow(true) or require_line_end(true) to prevent \
+        this", path.display())]
     Grown {
         /// The file.
         path: PathBuf,
@@ -67,13 +69,15 @@ pub enum FileSourceError {
         offset: u64,
     },
     /// The file grew during the run and ends in the middle of a line.
-    #[error("{}: the file is still being written and its last line has no line end; run again when it is complete, or set follow(true) or require_line_end(true)", path.display())]
+    #[error("{}: the file is still being written and its last line has no line end; run again when it is complete, or \
+        set follow(true) or require_line_end(true)", path.display())]
     StillWritten {
         /// The file.
         path: PathBuf,
     },
     /// The header lacks a required column.
-    #[error("{}: the header has no column {column:?}; it has {found}. Fix the header, or set rename_column, delimiter or skip_lines. If the file has no header, set has_header(false)", path.display())]
+    #[error("{}: the header has no column {column:?}; it has {found}. Fix the header, or set rename_column, delimiter \
+        or skip_lines. If the file has no header, set has_header(false)", path.display())]
     Column {
         /// The file.
         path: PathBuf,
@@ -93,7 +97,8 @@ pub enum FileSourceError {
         why: String,
     },
     /// A CSV record with quotes exceeds the size limit, so the start of the next record is unknown.
-    #[error("{}: the record that starts in line {line} exceeds {limit} bytes; check it for an unclosed quote, or raise max_record_bytes", path.display())]
+    #[error("{}: the record that starts in line {line} exceeds {limit} bytes; check it for an unclosed quote, or raise \
+        max_record_bytes", path.display())]
     RecordTooLong {
         /// The file.
         path: PathBuf,
@@ -103,7 +108,8 @@ pub enum FileSourceError {
         limit: usize,
     },
     /// A JSON document exceeds the size limit, and is not one line among others.
-    #[error("{}: the JSON document in line {line} exceeds {limit} bytes; raise max_line_bytes, or check it for an unclosed brace or quote", path.display())]
+    #[error("{}: the JSON document in line {line} exceeds {limit} bytes; raise max_line_bytes, or check it for an \
+        unclosed brace or quote", path.display())]
     #[non_exhaustive]
     DocumentTooLong {
         /// The file.
@@ -114,7 +120,8 @@ pub enum FileSourceError {
         limit: usize,
     },
     /// A CSV record exceeds the line limit.
-    #[error("{}: the record that starts in line {line} exceeds {limit} lines; check it for an unclosed quote, or raise max_record_lines", path.display())]
+    #[error("{}: the record that starts in line {line} exceeds {limit} lines; check it for an unclosed quote, or raise \
+        max_record_lines", path.display())]
     TooManyLines {
         /// The file.
         path: PathBuf,
@@ -124,7 +131,9 @@ pub enum FileSourceError {
         limit: u64,
     },
     /// An unmatched quote would merge several CSV rows into one.
-    #[error("{}: the record that starts in line {line} has an unmatched quote; close or remove it. If quotes are written as \\\", set escape(b'\\\\'). If no field contains line breaks, max_record_lines(1) reports such lines as bad rows", path.display())]
+    #[error("{}: the record that starts in line {line} has an unmatched quote; close or remove it. If quotes are \
+        written as \\\", set escape(b'\\\\'). If no field contains line breaks, max_record_lines(1) reports such lines \
+        as bad rows", path.display())]
     StrayQuote {
         /// The file.
         path: PathBuf,
@@ -132,7 +141,9 @@ pub enum FileSourceError {
         line: u64,
     },
     /// A file of a directory was overwritten with other content after it was read.
-    #[error("{}: the file changed after {lines} lines were read, and only appends are allowed. If it was truncated, any lines after those are lost. Restore it, give it a new name to read it from the start, or set on_rewrite(OnRewrite::ReadAgain) if each version is a new delivery", path.display())]
+    #[error("{}: the file changed after {lines} lines were read, and only appends are allowed. If it was truncated, \
+        any lines after those are lost. Restore it, give it a new name to read it from the start, or set \
+        on_rewrite(OnRewrite::ReadAgain) if each version is a new delivery", path.display())]
     #[non_exhaustive]
     Replaced {
         /// The file.
@@ -141,7 +152,10 @@ pub enum FileSourceError {
         lines: u64,
     },
     /// A file of a directory was replaced by one with some of the same records, which may or may not be new.
-    #[error("{}: the file was replaced after {lines} lines were read, by one that has some of the same records. If all its records are new, give it a new name or set on_rewrite(OnRewrite::ReadAgain). If it is a longer copy, set on_rewrite(OnRewrite::Resume). If it was edited, restore it, and deliver added records under a new name. To correct loaded records, follow the reload in the runbook, which needs all earlier files", path.display())]
+    #[error("{}: the file was replaced after {lines} lines were read, by one that has some of the same records. If all \
+        its records are new, give it a new name or set on_rewrite(OnRewrite::ReadAgain). If it is a longer copy, set \
+        on_rewrite(OnRewrite::Resume). If it was edited, restore it, and deliver added records under a new name. To \
+        correct loaded records, follow the reload in the runbook, which needs all earlier files", path.display())]
     #[non_exhaustive]
     Redelivered {
         /// The file.
@@ -150,7 +164,8 @@ pub enum FileSourceError {
         lines: u64,
     },
     /// A file of a directory has the same content as one that was read.
-    #[error("{}: its {lines} lines are a copy of a file that was already read. Remove it, or set on_rewrite(OnRewrite::ReadAgain) if equal files are separate deliveries", path.display())]
+    #[error("{}: its {lines} lines are a copy of a file that was already read. Remove it, or set \
+        on_rewrite(OnRewrite::ReadAgain) if equal files are separate deliveries", path.display())]
     #[non_exhaustive]
     Copied {
         /// The file.
@@ -248,11 +263,12 @@ pub(super) fn check_not_url(path: &Path) -> Result<(), FileSourceError> {
     {
         let why = match scheme {
             "s3" | "s3a" => {
-                "this is a URL. To read a bucket, enable the feature object_store, and use DirectorySource::new(source).s3()"
+                "this is a URL. To read a bucket, enable the feature object_store, and use \
+                 DirectorySource::new(source).s3()"
             }
             _ => {
-                "this URL's scheme is not supported; use a local path, or an s3:// or s3a:// bucket. For another object \
-                 store, enable the feature object_store, and use DirectorySource::new(source).store(client)"
+                "this URL's scheme is not supported; use a local path, or an s3:// or s3a:// bucket. For another \
+                 object store, enable the feature object_store, and use DirectorySource::new(source).store(client)"
             }
         };
         return Err(FileSourceError::Bucket { path: path.to_owned(), why: why.to_owned(), is_temporary: false });

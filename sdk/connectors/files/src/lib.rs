@@ -4,7 +4,8 @@
 //! `ratified::sinks::file`.
 //!
 //! The input is a regular text file that changes only by appends and rotation. A position carries the checksum of all
-//! bytes before it, so a resumed job rereads them and stops if they differ. Records never depend on where reading began.
+//! bytes before it, so a resumed job rereads them and stops if they differ. Records never depend on where reading
+//! began.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // A folder imports only from the rows below its own, which `tests/tests/module_order.rs` checks.

@@ -18,13 +18,13 @@ use crate::{
 
 /// A table in an Iceberg REST catalog. The settings are validated when the sink opens.
 ///
-/// The sink follows the catalog's `uri` and `prefix`, but never from `https` to `http`. It commits with a table's own token
-/// if the catalog returns one. Name a private CA in `SSL_CERT_FILE`.
+/// The sink follows the catalog's `uri` and `prefix`, but never from `https` to `http`. It commits with a table's own
+/// token if the catalog returns one. Name a private CA in `SSL_CERT_FILE`.
 ///
 /// # Vended credentials
 ///
-/// Your S3 settings override the catalog's, which override the `AWS_*` variables. The sink requests credentials from the
-/// catalog, except in these cases:
+/// Your S3 settings override the catalog's, which override the `AWS_*` variables. The sink requests credentials from
+/// the catalog, except in these cases:
 ///
 /// - You have set an access key through [`property`](Self::property) or [`storage_option`](Self::storage_option).
 /// - You have set `staging_prefix`, which such credentials would not cover.
@@ -38,19 +38,19 @@ use crate::{
 ///
 /// # Table properties
 ///
-/// - `commit.manifest-merge.enabled`: with `true`, commits merge small manifests of the current partition spec. Default:
-///   `false`.
+/// - `commit.manifest-merge.enabled`: with `true`, commits merge small manifests of the current partition spec.
+///   Default: `false`.
 /// - `commit.manifest.min-count-to-merge`: the number of small manifests that starts a merge. Default: 100.
 /// - `commit.manifest.target-size-bytes`: the most that one commit merges. A manifest of half this size is left alone.
 ///   Default: 8 MiB.
-/// - `write.metadata.metrics.default` and `write.metadata.metrics.column.<name>`: `none`, `counts`, `truncate(n)` or `full`.
-///   Under `full`, bounds are exact, and absent if one exceeds 4 KiB. UUIDs, lists and maps have no bounds. Default:
-///   `truncate(16)`.
-/// - `write.metadata.metrics.max-inferred-column-defaults`: without a default mode, only this many columns have metrics.
-///   Default: 100.
+/// - `write.metadata.metrics.default` and `write.metadata.metrics.column.<name>`: `none`, `counts`, `truncate(n)` or
+///   `full`. Under `full`, bounds are exact, and absent if one exceeds 4 KiB. UUIDs, lists and maps have no bounds.
+///   Default: `truncate(16)`.
+/// - `write.metadata.metrics.max-inferred-column-defaults`: without a default mode, only this many columns have
+///   metrics. Default: 100.
 /// - `write.data.path` and `write.metadata.path`: any directory or bucket. Default: inside the table.
-/// - `write.parquet.compression-codec` and `write.parquet.compression-level`: Zstandard is the default, and also replaces
-///   Brotli and LZ4.
+/// - `write.parquet.compression-codec` and `write.parquet.compression-level`: Zstandard is the default, and also
+///   replaces Brotli and LZ4.
 /// - `write.target-file-size-bytes`: applies unless the sink has `file_bytes`. Default: 128 MiB.
 ///
 /// The property `ratified.<sink>.<client>` is part of the proof of commits. If it disagrees with the snapshots, the job
@@ -59,8 +59,8 @@ use crate::{
 /// # Table changes
 ///
 /// Staged files still commit after a column is renamed, widened or dropped, or the partition spec changes. Records must
-/// match the new names from the next checkpoint. If a column is replaced or a partition column is dropped, the job stops
-/// until you revert the change.
+/// match the new names from the next checkpoint. If a column is replaced or a partition column is dropped, the job
+/// stops until you revert the change.
 ///
 /// # Limits
 ///
@@ -71,8 +71,8 @@ use crate::{
 /// - Nanosecond timestamps, `variant`, geospatial types, and unknown types or transforms.
 /// - `write.upsert.enabled`, and a default file format other than Parquet.
 ///
-/// Records must supply a value for a binary or nested column that has a default. Do not partition by the value of a `fixed`
-/// column: Java Iceberg 1.11 cannot read such manifests.
+/// Records must supply a value for a binary or nested column that has a default. Do not partition by the value of a
+/// `fixed` column: Java Iceberg 1.11 cannot read such manifests.
 #[derive(Clone)]
 pub struct IcebergTable {
     url: String,
@@ -119,9 +119,11 @@ impl IcebergTable {
         self.property("credential", format!("{}:{}", client_id.as_ref(), client_secret.as_ref()))
     }
 
-    /// Signs catalog requests with AWS Signature Version 4. The service is `glue` for AWS Glue, and `s3tables` for S3 Tables.
+    /// Signs catalog requests with AWS Signature Version 4. The service is `glue` for AWS Glue, and `s3tables` for S3
+    /// Tables.
     ///
-    /// The credentials are the `rest.*` [properties](Self::property), else the table's S3 settings, else the environment's.
+    /// The credentials are the `rest.*` [properties](Self::property), else the table's S3 settings, else the
+    /// environment's.
     ///
     /// | Catalog | URL | Warehouse |
     /// |---|---|---|
@@ -140,9 +142,10 @@ impl IcebergTable {
     ///
     /// - Catalog: `warehouse`, `prefix`, `header.<name>`.
     /// - Authentication: `token`, `credential`, `oauth2-server-uri`, `scope`, `audience`, `resource`.
-    /// - SigV4: `rest.sigv4-enabled`, `rest.auth.type`, `rest.signing-name`, `rest.signing-region`, `rest.access-key-id`,
-    ///   `rest.secret-access-key`, `rest.session-token`.
-    /// - S3: `s3.endpoint`, `s3.region`, `client.region`, `s3.access-key-id`, `s3.secret-access-key`, `s3.session-token`.
+    /// - SigV4: `rest.sigv4-enabled`, `rest.auth.type`, `rest.signing-name`, `rest.signing-region`,
+    ///   `rest.access-key-id`, `rest.secret-access-key`, `rest.session-token`.
+    /// - S3: `s3.endpoint`, `s3.region`, `client.region`, `s3.access-key-id`, `s3.secret-access-key`,
+    ///   `s3.session-token`.
     #[must_use]
     pub fn property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.properties.insert(key.into(), value.into());

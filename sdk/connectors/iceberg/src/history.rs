@@ -20,9 +20,9 @@ pub(crate) fn check_not_appended(table: &Metadata, key: &str, txn: TxnId) -> Res
     let Some(snapshot) = table.snapshots.iter().find(is_ours) else { return Ok(()) };
     let found = table.properties.get(key).map_or_else(|| "missing".to_owned(), |value| format!("{value:?}"));
     Err(SinkError::unusable(format!(
-        "snapshot {} of the Iceberg table has transaction {txn}, but the table property {key} is {found}. The catalog or a \
-         tool drops properties, and continuing would duplicate rows. Make it keep all ratified.* properties, then set \
-         '{key}' = '{txn}' and restart the job",
+        "snapshot {} of the Iceberg table has transaction {txn}, but the table property {key} is {found}. The catalog \
+         or a tool drops properties, and continuing would duplicate rows. Make it keep all ratified.* properties, then \
+         set '{key}' = '{txn}' and restart the job",
         snapshot.snapshot_id
     )))
 }

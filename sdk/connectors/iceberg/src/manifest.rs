@@ -1,7 +1,7 @@
 //! Encodes the manifest of an append.
 //!
-//! `ManifestWriter` in `iceberg` 0.11 is unsuitable for a long-running job: it leaks each partition field's name once per
-//! file. It also writes UUID partitions with the wrong Avro type, and does not escape field names.
+//! `ManifestWriter` in `iceberg` 0.11 is unsuitable for a long-running job: it leaks each partition field's name once
+//! per file. It also writes UUID partitions with the wrong Avro type, and does not escape field names.
 
 use std::cmp::Ordering;
 

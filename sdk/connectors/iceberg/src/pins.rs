@@ -1,7 +1,7 @@
 //! Data that the table refers to, so that the removal of orphan files leaves it.
 //!
-//! A record is a table property. The objects of a group are in the snapshot of the tag `ratified-state-<group>`, which has no
-//! parent and no rows. Each is the header `ratified.object`, in base64, of an empty manifest named
+//! A record is a table property. The objects of a group are in the snapshot of the tag `ratified-state-<group>`, which
+//! has no parent and no rows. Each is the header `ratified.object`, in base64, of an empty manifest named
 //! `ratified-<8 hex digits>-<name>.avro`.
 
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -164,8 +164,8 @@ impl Table for LoadedTable {
         evolution::check(&staged.schema, &staged.spec, &self.metadata.schema()?)
     }
 
-    /// The manifests of a failed attempt are left to orphan removal. Even a conflict does not prove them unused, because a
-    /// proxy may have repeated a request that succeeded.
+    /// The manifests of a failed attempt are left to orphan removal. Even a conflict does not prove them unused,
+    /// because a proxy may have repeated a request that succeeded.
     async fn append(&self, append: &Append) -> Result<Attempt, SinkError> {
         let staged = StagedLayout::parse(&append.layout)?;
         let Some(spec) = self.metadata.equivalent_spec(&staged.spec) else {

@@ -1,32 +1,32 @@
 //! A client's claim records, as files in its staging directory.
 //!
 //! A table can be restored or recreated without that directory, as when an Iceberg catalog fails over. The records must
-//! then go back in time with the table. So each receipt has a copy of them, and the copy of the table's head stands in for
-//! the files until the next write restores it.
+//! then go back in time with the table. So each receipt has a copy of them, and the copy of the table's head stands in
+//! for the files until the next write restores it.
 //!
 //! A cleaner can also remove the directory from an intact table. The table's head then stands in for the records.
 //!
-//! Such inferred records prove the commit, but hold no position. A job that keeps its state here finds that in the table's
-//! [copy](crate::pins) of its last decision. If the job is running, it writes its records again.
+//! Such inferred records prove the commit, but hold no position. A job that keeps its state here finds that in the
+//! table's [copy](crate::pins) of its last decision. If the job is running, it writes its records again.
 //!
 //! # Restored and recreated tables
 //!
-//! After a restore, the latest receipt contradicts the table: it has another table id, a higher version or a later head.
-//! `commit` and `verify_committed` report this as a loss. If the snapshots still have the receipt's transaction, only the
-//! head was lost. That is a different error, because the remedy for a loss would duplicate rows.
+//! After a restore, the latest receipt contradicts the table: it has another table id, a higher version or a later
+//! head. `commit` and `verify_committed` report this as a loss. If the snapshots still have the receipt's transaction,
+//! only the head was lost. That is a different error, because the remedy for a loss would duplicate rows.
 //!
 //! The claim records hold the position that `seek --to destination` returns to:
 //!
-//! 1. While the contradiction exists, reads return the copy in the receipt of the table's head. A table without a head has
-//!    no records.
-//! 2. The next write restores that copy and deletes the receipts after the head. Only a command or a new job reaches that
-//!    write.
+//! 1. While the contradiction exists, reads return the copy in the receipt of the table's head. A table without a head
+//!    has no records.
+//! 2. The next write restores that copy and deletes the receipts after the head. Only a command or a new job reaches
+//!    that write.
 //!
 //! A job writes no records to its dead-letter table. If it keeps its state in the destination, it names its last commit
 //! instead. The receipts are then deleted if the table has lost only later commits.
 //!
-//! A handle with another table id is a loss if it names the same location. With another location, the program has moved to a
-//! new table.
+//! A handle with another table id is a loss if it names the same location. With another location, the program has moved
+//! to a new table.
 
 use std::sync::Arc;
 

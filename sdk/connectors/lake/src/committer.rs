@@ -8,27 +8,30 @@
 //! A commit takes these steps:
 //!
 //! 1. Load the table. Check its id, and that it is not older than the latest receipt.
-//! 2. Settle the head, whichever transaction it names: write its receipt, then delete its note and staged files. If it is
-//!    this transaction, return. At the first commit, and after another writer has changed a version, first search for an
-//!    [overwritten](crate::overwritten) commit.
-//! 3. Read this transaction's note, then its receipt. A receipt proves the commit. If both are missing, reject the commit.
-//! 4. Check the schema, and copy the files to their final names unless a copy is younger than five minutes. The store must
-//!    [confirm](crate::copies) each copy. If any copy existed, search the snapshots for this transaction. Stop if they have it
-//!    although the head does not.
+//! 2. Settle the head, whichever transaction it names: write its receipt, then delete its note and staged files. If it
+//!    is this transaction, return. At the first commit, and after another writer has changed a version, first search
+//!    for an [overwritten](crate::overwritten) commit.
+//! 3. Read this transaction's note, then its receipt. A receipt proves the commit. If both are missing, reject the
+//!    commit.
+//! 4. Check the schema, and copy the files to their final names unless a copy is younger than five minutes. The store
+//!    must [confirm](crate::copies) each copy. If any copy existed, search the snapshots for this transaction. Stop if
+//!    they have it although the head does not.
 //! 5. Try once to add the files and set the head, conditional on the state from step 1.
 //! 6. Return to step 1, whatever the response.
 //!
-//! The first attempt of the process that staged the files skips the reads of steps 3 and 4. It [knows](crate::memory) the note,
-//! and an unchanged head shows that nobody has appended the transaction.
+//! The first attempt of the process that staged the files skips the reads of steps 3 and 4. It [knows](crate::memory)
+//! the note, and an unchanged head shows that nobody has appended the transaction.
 //!
-//! The condition admits one of any racing or late attempts. A transaction loses its note before it stops being the head, so
-//! a committer that loads a later state cannot append it again. Deleting receipts can cause a rejection, but no duplicate.
+//! The condition admits one of any racing or late attempts. A transaction loses its note before it stops being the
+//! head, so a committer that loads a later state cannot append it again. Deleting receipts can cause a rejection, but
+//! no duplicate.
 //!
-//! Success is always confirmed by a new load. A Delta committer that sleeps through log cleanup can create a version that no
-//! reader sees, and another writer can overwrite a version. The next round finds that the head has not moved, and appends again.
+//! Success is always confirmed by a new load. A Delta committer that sleeps through log cleanup can create a version
+//! that no reader sees, and another writer can overwrite a version. The next round finds that the head has not moved,
+//! and appends again.
 //!
-//! An error is returned only if another load shows an unchanged table. After 16 rounds, the committer returns a temporary
-//! error. An empty transaction writes only a receipt.
+//! An error is returned only if another load shows an unchanged table. After 16 rounds, the committer returns a
+//! temporary error. An empty transaction writes only a receipt.
 //!
 //! Opening a committer and listing write nothing. The first claim or writer creates a missing table.
 
@@ -206,7 +209,8 @@ impl LakeCommitter {
             return Ok(());
         }
         Err(SinkError::unusable(format!(
-            "the transaction was staged in {}, but the sink now uses {}; restore its name and staging_prefix or staging_location",
+            "the transaction was staged in {}, but the sink now uses {}; restore its name and staging_prefix or \
+             staging_location",
             handle.staging, view.staging.location
         )))
     }

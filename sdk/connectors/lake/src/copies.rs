@@ -1,8 +1,8 @@
 //! Confirms each copy in S3 by the body of its response.
 //!
-//! S3 sends status 200 before a copy has finished, and reports a later failure only in the body. `object_store` searches
-//! that body for two error codes, and takes anything else for success, even an empty body. It returns no part of the
-//! response, so the check is a layer of its HTTP client. A successful copy therefore needs no further request.
+//! S3 sends status 200 before a copy has finished, and reports a later failure only in the body. `object_store`
+//! searches that body for two error codes, and takes anything else for success, even an empty body. It returns no part
+//! of the response, so the check is a layer of its HTTP client. A successful copy therefore needs no further request.
 
 use async_trait::async_trait;
 use object_store::{

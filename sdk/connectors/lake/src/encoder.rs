@@ -9,9 +9,9 @@
 //! | 1/4 | Row groups in progress | The current row group is finished |
 //! | 1/2 | Finished row groups of open files | The largest file is closed |
 //!
-//! An open Parquet file costs memory even when it is small, so only one partition per 32 MiB is encoded as its rows arrive.
-//! The other partitions go to an unnamed temporary file, and are encoded one at a time at `pre_commit`. They are encoded
-//! earlier if that file reaches 2 GiB, or its index reaches 1/16 of the memory.
+//! An open Parquet file costs memory even when it is small, so only one partition per 32 MiB is encoded as its rows
+//! arrive. The other partitions go to an unnamed temporary file, and are encoded one at a time at `pre_commit`. They
+//! are encoded earlier if that file reaches 2 GiB, or its index reaches 1/16 of the memory.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -185,8 +185,8 @@ impl Encoder {
             file.writer.write(&batch.slice(start, step.min(batch.num_rows() - start))).map_err(failed)?;
             file.measure(self.compression);
             let is_large = file.writer.bytes_written() + file.writer.in_progress_size() >= self.file_bytes;
-            // Finishing a row group briefly copies its pages. A small one is not worth finishing while more rows follow,
-            // because its successor needs the same column encoders.
+            // Finishing a row group briefly copies its pages. A small one is not worth finishing while more rows
+            // follow, because its successor needs the same column encoders.
             let pages = file.writer.in_progress_size();
             if pages > memory_bytes / 16 && self.usage.encoding + file.usage.encoding + pages > memory_bytes / 4 {
                 file.finish_row_group()?;
@@ -289,7 +289,8 @@ impl OpenFile {
     }
 }
 
-/// Whether a sample has no repeated value, as with ids and timestamps. A dictionary would then only cost time and space.
+/// Whether a sample has no repeated value, as with ids and timestamps. A dictionary would then only cost time and
+/// space.
 fn looks_unique(column: &ArrayRef) -> bool {
     if column.len() < 512 || !column.data_type().is_primitive() {
         return false;
@@ -301,7 +302,8 @@ fn looks_unique(column: &ArrayRef) -> bool {
     rows.iter().all(|row| seen.insert(row.data()))
 }
 
-/// Copies `(batch, row)` pairs, which are sorted. Arrow's cost grows with the batches passed, so unused ones are omitted.
+/// Copies `(batch, row)` pairs, which are sorted. Arrow's cost grows with the batches passed, so unused ones are
+/// omitted.
 fn take_rows(batches: &[&RecordBatch], rows: &[(usize, usize)]) -> Result<RecordBatch, SinkError> {
     let mut used = Vec::new();
     let mut indexes = Vec::with_capacity(rows.len());

@@ -21,11 +21,12 @@ pub trait TableFormat: Send + Sync + 'static {
     /// Identifies the table without connecting. Errors use it as the table's name.
     fn place(&self) -> Place;
 
-    /// Reads the current state, or `None` if the table does not exist. It must include every commit that finished before
-    /// this call, and must not rely on the result of [`Table::append`].
+    /// Reads the current state, or `None` if the table does not exist. It must include every commit that finished
+    /// before this call, and must not rely on the result of [`Table::append`].
     ///
     /// # Errors
-    /// The table cannot be read. Features that only prevent writing are reported by [`Table::layout`] and [`Table::check`].
+    /// The table cannot be read. Features that only prevent writing are reported by [`Table::layout`] and
+    /// [`Table::check`].
     async fn load(&self) -> Result<Option<Arc<dyn Table>>, SinkError>;
 
     /// Like [`load`](Self::load), for a sink that also uses the table's bucket outside the table. It must not request
@@ -37,7 +38,8 @@ pub trait TableFormat: Send + Sync + 'static {
         self.load().await
     }
 
-    /// Creates the table, mapping each Arrow type to the closest one in the format. Succeeds if the table already exists.
+    /// Creates the table, mapping each Arrow type to the closest one in the format. Succeeds if the table already
+    /// exists.
     ///
     /// # Errors
     /// A type or partition expression is unsupported, or the request failed.
@@ -84,8 +86,8 @@ pub trait Table: Send + Sync {
         Ok((self.storage().clone(), self.storage().path(path)))
     }
 
-    /// Searches the table's history for a transaction that the head does not show, as when a catalog has dropped the head.
-    /// It may be slow. The default finds nothing, which suits a format that stores both in one file.
+    /// Searches the table's history for a transaction that the head does not show, as when a catalog has dropped the
+    /// head. It may be slow. The default finds nothing, which suits a format that stores both in one file.
     ///
     /// # Errors
     /// [`SinkError::unusable`] if the transaction was appended.
@@ -106,8 +108,8 @@ pub trait Table: Send + Sync {
         0
     }
 
-    /// The appends under `key` in the latest versions. `None` if no other writer can have overwritten one. It is called once
-    /// for each [`lineage`](Self::lineage).
+    /// The appends under `key` in the latest versions. `None` if no other writer can have overwritten one. It is called
+    /// once for each [`lineage`](Self::lineage).
     ///
     /// # Errors
     /// The versions are unreadable.

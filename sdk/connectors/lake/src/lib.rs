@@ -4,9 +4,9 @@
 //! the *head*, the id of the client's latest transaction. Before the head is replaced, a *receipt* records that it was
 //! committed. This proof survives compaction, snapshot expiry and vacuum.
 //!
-//! The sink needs its own proof because appends are not idempotent: retrying a commit with an unknown outcome can add its
-//! files twice. A high-water mark would lose commits that arrive out of order, and snapshot summaries expire. Each table
-//! format implements the traits in `ratified_lake::format`.
+//! The sink needs its own proof because appends are not idempotent: retrying a commit with an unknown outcome can add
+//! its files twice. A high-water mark would lose commits that arrive out of order, and snapshot summaries expire. Each
+//! table format implements the traits in `ratified_lake::format`.
 //!
 //! # Stored state
 //!
@@ -14,15 +14,17 @@
 //!
 //! - The head is in the table, as `ratified.<sink>.<client>`.
 //! - Staged Parquet files are at `staged/<txn>/<number>.staged`.
-//! - The note is `staged/<txn>/note.json`. It has the schema, and each file's final path, size, partition and statistics.
-//! - The receipt is `receipts/<txn>.json`. It has a table id, version and head at which the transaction was committed, and a
-//!   copy of the claim records.
+//! - The note is `staged/<txn>/note.json`. It has the schema, and each file's final path, size, partition and
+//!   statistics.
+//! - The receipt is `receipts/<txn>.json`. It has a table id, version and head at which the transaction was committed,
+//!   and a copy of the claim records.
 //! - Claim records are at `claims/<key>`. The runtime writes a job's owner and last commit there.
-//! - The handle is at the coordinator. It has the table's id and location, the staging directory and the note's checksum.
+//! - The handle is at the coordinator. It has the table's id and location, the staging directory and the note's
+//!   checksum.
 //!
-//! Iceberg stores the head as a table property, and repeats it in the snapshot's summary. Format version 1 has no sequence
-//! numbers, so the property `ratified.appends` counts its versions. Delta stores the head as two `txn` actions, `.v1.high`
-//! and `.v1.low`, with 61 bits of the id each.
+//! Iceberg stores the head as a table property, and repeats it in the snapshot's summary. Format version 1 has no
+//! sequence numbers, so the property `ratified.appends` counts its versions. Delta stores the head as two `txn`
+//! actions, `.v1.high` and `.v1.low`, with 61 bits of the id each.
 
 mod claims;
 mod columns;

@@ -1,8 +1,8 @@
 //! Finds a commit that another writer has overwritten after a later one became the head.
 //!
-//! A Delta writer without conditional writes checks that a version is free, and then writes it, whatever has happened in
-//! between. If it replaces the head, the receipts [contradict](crate::view) the table. If it replaces an earlier commit, the
-//! head is intact, and only that commit's receipt shows the loss.
+//! A Delta writer without conditional writes checks that a version is free, and then writes it, whatever has happened
+//! in between. If it replaces the head, the receipts [contradict](crate::view) the table. If it replaces an earlier
+//! commit, the head is intact, and only that commit's receipt shows the loss.
 
 use ratified_runtime::{SinkError, TxnId};
 

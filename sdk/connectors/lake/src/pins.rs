@@ -3,7 +3,8 @@
 //! This concerns a job that keeps its state in the destination, if its staging directory is inside a table that offers
 //! [`Pins`]. The staging directory stays authoritative, and a copy is read only once its original is gone.
 //!
-//! * The newest decision is a record of the table. An append sets it. A decision without an append takes a commit of its own.
+//! * The newest decision is a record of the table. An append sets it. A decision without an append takes a commit of
+//!   its own.
 //! * The objects of the state store are pinned before a decision that may refer to them.
 
 use std::{

@@ -147,7 +147,8 @@ type Loaded = (Instant, Arc<dyn Table>);
 pub(crate) struct Target {
     pub(crate) format: Arc<dyn TableFormat>,
     pub(crate) settings: Settings,
-    /// Set when the table is first found, so that a job that reopens neither recreates its table nor switches to another.
+    /// Set when the table is first found, so that a job that reopens neither recreates its table nor switches to
+    /// another.
     opened_id: Arc<OnceLock<String>>,
     prepared: Arc<OnceCell<()>>,
     last_load: Arc<Mutex<Option<Loaded>>>,
@@ -199,7 +200,8 @@ impl Target {
         let is_managed = table.storage().url().host_str().is_some_and(|bucket| bucket.ends_with("--table-s3"));
         if is_managed && self.settings.staging_location.is_none() {
             return Err(SinkError::unusable(format!(
-                "{} is in S3 Tables, which removes staged files and receipts; set staging_location to an ordinary bucket",
+                "{} is in S3 Tables, which removes staged files and receipts; set staging_location to an ordinary \
+                 bucket",
                 self.format.place()
             )));
         }

@@ -50,8 +50,8 @@ const CHECKPOINT_BYTES: u64 = 1 << 30;
 /// A new column for a `Vec<u8>` is a list unless [`column_type`](Self::column_type) declares it as `Binary`. An
 /// existing column keeps its type, and a `Vec<u8>` fills either.
 ///
-/// A struct or batch with a wrong type, or without a required column, stops the job. So does an omitted column whose default
-/// the sink cannot evaluate, such as `current_timestamp()`.
+/// A struct or batch with a wrong type, or without a required column, stops the job. So does an omitted column whose
+/// default the sink cannot evaluate, such as `current_timestamp()`.
 ///
 /// A row group with a NaN has no minimum or maximum for that column in its Parquet footer, because engines order NaN
 /// differently.
@@ -61,25 +61,26 @@ const CHECKPOINT_BYTES: u64 = 1 << 30;
 /// The job continues in these cases:
 ///
 /// - A nullable column is added. Pending rows commit without it, and records may supply it at once.
-/// - A column is renamed and another takes its name. The open checkpoint fails, and its rows are written again under the new
-///   names. This takes a restart if the job cannot replay them. Prepared rows stay in the renamed column.
+/// - A column is renamed and another takes its name. The open checkpoint fails, and its rows are written again under
+///   the new names. This takes a restart if the job cannot replay them. Prepared rows stay in the renamed column.
 /// - A rollback, `RESTORE`, `DELETE` or an overwrite removes rows. They are not written again.
-/// - A cleaner removes `_ratified` while no commit is pending. The table records the job's last commit. An Iceberg table also
-///   refers to the state of a job that keeps it in the destination.
+/// - A cleaner removes `_ratified` while no commit is pending. The table records the job's last commit. An Iceberg
+///   table also refers to the state of a job that keeps it in the destination.
 /// - The program names another table. The job reports the earlier table and position.
 ///
 /// The job stops in these cases:
 ///
-/// - A required column is added, or a type becomes incompatible. Decided files are kept; undo the change to commit them.
-/// - The table, its log or its catalog is restored from an older backup. `seek --to destination` writes the lost rows again,
-///   and `accept` continues without them.
+/// - A required column is added, or a type becomes incompatible. Decided files are kept; undo the change to commit
+///   them.
+/// - The table, its log or its catalog is restored from an older backup. `seek --to destination` writes the lost rows
+///   again, and `accept` continues without them.
 /// - The table is dropped or recreated. The job does not create it again until `seek --to start` reloads it.
 /// - A staged file is missing. The error names it.
 /// - The job is a second copy with another state directory. The error names the first copy.
 ///
-/// After a restore, an engine continues without the lost rows through `accept_loss_through`. Half messages have no claims.
-/// To continue them, delete the client's `receipts/` directory in the staging directory, and restart. If the sink then
-/// reports a missing commit, create the empty file `receipts/<txn>.json` for it.
+/// After a restore, an engine continues without the lost rows through `accept_loss_through`. Half messages have no
+/// claims. To continue them, delete the client's `receipts/` directory in the staging directory, and restart. If the
+/// sink then reports a missing commit, create the empty file `receipts/<txn>.json` for it.
 ///
 /// # Readers
 ///
@@ -157,17 +158,17 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     /// Under [`UnknownFields::Add`], a new column gets the type from [`column_type`](Self::column_type), else from the
     /// schema for creating the table, else from the field's first values.
     ///
-    /// - Those first values are the accepted records of one batch, which may be a single record. An Arrow column keeps its
-    ///   own type.
-    /// - An array or object that is empty or holds only nulls reveals no type. Its record is a dead letter until the column
-    ///   exists or is declared.
+    /// - Those first values are the accepted records of one batch, which may be a single record. An Arrow column keeps
+    ///   its own type.
+    /// - An array or object that is empty or holds only nulls reveals no type. Its record is a dead letter until the
+    ///   column exists or is declared.
     /// - A record or batch is rejected if it would add more than 500 undeclared columns, counting nested ones, or a
     ///   name of more than 255 characters. A rejected record adds no column.
     /// - The job stops if a name differs from a column's only in case.
     /// - The job stops if the table would exceed 1,000 columns, counting nested ones, or 16 levels of nesting.
     /// - In Delta Lake, the sink cannot add a `timestamp_ntz` column to a table without that feature.
-    /// - In Delta Lake without column mapping, the sink cannot alter a table whose column names contain a space or one of
-    ///   `,;{}()=`.
+    /// - In Delta Lake without column mapping, the sink cannot alter a table whose column names contain a space or one
+    ///   of `,;{}()=`.
     pub fn unknown_fields(mut self, policy: UnknownFields) -> Self {
         self.target.settings.unknown_fields = policy;
         self
@@ -175,8 +176,8 @@ impl<F: TableFormat, R> LakeSink<F, R> {
 
     /// Partitions a new table by these columns or, in Iceberg, transforms. An existing table keeps its partitioning.
     ///
-    /// Iceberg takes `c`, `year(c)`, `month(c)`, `day(c)`, `hour(c)`, `bucket(n, c)` and `truncate(n, c)`. A value that is
-    /// out of range for its transform makes its record a dead letter.
+    /// Iceberg takes `c`, `year(c)`, `month(c)`, `day(c)`, `hour(c)`, `bucket(n, c)` and `truncate(n, c)`. A value that
+    /// is out of range for its transform makes its record a dead letter.
     pub fn partition_by(mut self, fields: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.target.settings.partition_by = fields.into_iter().map(Into::into).collect();
         self
@@ -201,21 +202,23 @@ impl<F: TableFormat, R> LakeSink<F, R> {
         self
     }
 
-    /// Keeps staged files and receipts in another store: an `s3://bucket/prefix` URL, or a directory that every copy of the
-    /// job shares. It must never change.
+    /// Keeps staged files and receipts in another store: an `s3://bucket/prefix` URL, or a directory that every copy of
+    /// the job shares. It must never change.
     ///
     /// Use it if a hosted cleaner removes unreferenced files from the table, and the table's credentials reach nothing
     /// else. The location uses the `AWS_*` variables and [`staging_option`](Self::staging_option), never the catalog's
     /// credentials. Each commit downloads its files from there and uploads them to the table.
     ///
-    /// Files are copied two at a time, in memory beyond `memory_bytes`. A directory must be as durable as the job's state.
+    /// Files are copied two at a time, in memory beyond `memory_bytes`. A directory must be as durable as the job's
+    /// state.
     pub fn staging_location(mut self, location: impl Into<String>) -> Self {
         self.target.settings.staging_location = Some(location.into());
         self.target.settings.staging_storage = Arc::default();
         self
     }
 
-    /// Overrides an S3 setting of [`staging_location`](Self::staging_location), such as `aws_endpoint` or `aws_access_key_id`.
+    /// Overrides an S3 setting of [`staging_location`](Self::staging_location), such as `aws_endpoint` or
+    /// `aws_access_key_id`.
     pub fn staging_option(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.target.settings.staging_options.push((key.into(), value.into()));
         self.target.settings.staging_storage = Arc::default();
@@ -229,11 +232,11 @@ impl<F: TableFormat, R> LakeSink<F, R> {
         self
     }
 
-    /// The memory for rows and open files across all partitions. The sink's writers share it, but each may use 4 MiB. One
-    /// partition per 32 MiB stays in memory; the rows of others wait in a temporary file. Default: 96 MiB.
+    /// The memory for rows and open files across all partitions. The sink's writers share it, but each may use 4 MiB.
+    /// One partition per 32 MiB stays in memory; the rows of others wait in a temporary file. Default: 96 MiB.
     ///
-    /// A job commits early after 1 GiB of uncompressed rows. It also does so after 2,000 to 20,000 files, depending on this
-    /// setting, and when the partition values fill an eighth of it. A transaction may span 100,000 partitions.
+    /// A job commits early after 1 GiB of uncompressed rows. It also does so after 2,000 to 20,000 files, depending on
+    /// this setting, and when the partition values fill an eighth of it. A transaction may span 100,000 partitions.
     ///
     /// This does not count the batch that is being converted, or the metadata of the table and of each committed file.
     /// The file that is being encoded also needs about 100 KiB per column, and up to 600 KiB with Zstandard.
@@ -256,8 +259,8 @@ impl<F: TableFormat, R> LakeSink<F, R> {
         self
     }
 
-    /// Keeps each client's newest `count` receipts, and all that are younger than `age`. A commit that is repeated after
-    /// its receipt is deleted is rejected. Default: 10,000 and seven days.
+    /// Keeps each client's newest `count` receipts, and all that are younger than `age`. A commit that is repeated
+    /// after its receipt is deleted is rejected. Default: 10,000 and seven days.
     pub fn keep_receipts(mut self, count: usize, age: Duration) -> Self {
         self.target.settings.keep_receipts = count;
         self.target.settings.keep_receipts_for = age;

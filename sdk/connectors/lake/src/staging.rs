@@ -120,8 +120,8 @@ impl Staging {
         stream::iter(files).map(Ok).try_for_each_concurrent(CONCURRENT_REQUESTS, write).await
     }
 
-    /// Copies the staged files to their final names. Returns whether an earlier attempt may have done so. `is_first` says
-    /// that this process has just staged them, and that there was no such attempt.
+    /// Copies the staged files to their final names. Returns whether an earlier attempt may have done so. `is_first`
+    /// says that this process has just staged them, and that there was no such attempt.
     pub(crate) async fn publish(
         &self,
         table: &dyn Table,

@@ -2,14 +2,14 @@
 //!
 //! # Table changes
 //!
-//! A transaction uses the schema from its start. `pre_commit` reloads the table and checks the schema as a commit does. It
-//! also fails if a name now belongs to another column, because some rows may be newer than that change. A commit accepts
-//! such a change, because all its rows are older.
+//! A transaction uses the schema from its start. `pre_commit` reloads the table and checks the schema as a commit does.
+//! It also fails if a name now belongs to another column, because some rows may be newer than that change. A commit
+//! accepts such a change, because all its rows are older.
 //!
-//! A record with an unknown field makes the writer reload the table. Under `UnknownFields::Add`, the writer first adds the
-//! missing columns. It does so in a separate conditional commit, which it repeats until a load shows them. If the new schema
-//! only has more columns, the writer closes its files and continues the transaction under that schema. After any other
-//! change, the transaction fails with a temporary error.
+//! A record with an unknown field makes the writer reload the table. Under `UnknownFields::Add`, the writer first adds
+//! the missing columns. It does so in a separate conditional commit, which it repeats until a load shows them. If the
+//! new schema only has more columns, the writer closes its files and continues the transaction under that schema. After
+//! any other change, the transaction fails with a temporary error.
 
 use std::{fmt, slice, sync::Arc, time::Instant};
 

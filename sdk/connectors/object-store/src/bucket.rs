@@ -33,24 +33,24 @@ const PROGRESS_BYTES: u64 = 1 << 30;
 /// let source = DirectorySource::new(CsvSource::<Order>::new("s3://shop/orders/*.csv").follow(true)).s3();
 /// ```
 ///
-/// The URL names a glob, a folder or one object. Keys are literal, without percent-encoding. Every key below the folder that
-/// precedes the first wildcard is listed, and up to [`MAX_BUCKET_OBJECTS`](ratified_files::MAX_BUCKET_OBJECTS) may
+/// The URL names a glob, a folder or one object. Keys are literal, without percent-encoding. Every key below the folder
+/// that precedes the first wildcard is listed, and up to [`MAX_BUCKET_OBJECTS`](ratified_files::MAX_BUCKET_OBJECTS) may
 /// match. Their keys are kept in memory.
 ///
 /// Each object is downloaded to the temporary directory, which needs space for the largest one and 64 MiB more.
 ///
-/// On S3, a key such as `a//b` is read, and a glob sees it as `a/b`. Each such key adds two requests to a listing. In other
-/// stores it fails the listing. A key cannot be downloaded if it starts with a slash, or has a control character or a `.`
-/// segment. If the glob matches such a key, the object is a bad file. The client lists `/a` as `a`, so once `/a` is set aside,
-/// the same bytes at `a` count as set aside too. Give the object another file name.
+/// On S3, a key such as `a//b` is read, and a glob sees it as `a/b`. Each such key adds two requests to a listing. In
+/// other stores it fails the listing. A key cannot be downloaded if it starts with a slash, or has a control character
+/// or a `.` segment. If the glob matches such a key, the object is a bad file. The client lists `/a` as `a`, so once
+/// `/a` is set aside, the same bytes at `a` count as set aside too. Give the object another file name.
 ///
 /// The job remembers whole keys, so you can widen or narrow the glob. It can also switch from a synced directory to its
 /// bucket.
 ///
 /// `seek` downloads nothing. An object that it has skipped is read if its content changes.
 ///
-/// If access to an object is denied, the source tries up to 64 other objects from all parts of the listing. If it can read
-/// one of them, the denied object is a bad file. Otherwise the job stops, even with `set_aside_bad_files`.
+/// If access to an object is denied, the source tries up to 64 other objects from all parts of the listing. If it can
+/// read one of them, the denied object is a bad file. Otherwise the job stops, even with `set_aside_bad_files`.
 ///
 /// An archived object is a bad file too. To load an object that was skipped or set aside, copy it to another key.
 ///
@@ -112,8 +112,8 @@ pub async fn s3_from_env(url: &str) -> Result<AmazonS3, Cause> {
             |name: &str| name.starts_with("AWS_CONTAINER_CREDENTIALS") || name == "AWS_WEB_IDENTITY_TOKEN_FILE";
         let why = format!(
             "no AWS credentials were found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the host a role. \
-             AWS_PROFILE is not read; export a profile with `aws configure export-credentials --format env`. For a public bucket, \
-             set AWS_SKIP_SIGNATURE=true: {error}"
+             AWS_PROFILE is not read; export a profile with `aws configure export-credentials --format env`. For a \
+             public bucket, set AWS_SKIP_SIGNATURE=true: {error}"
         );
         let has_provider = env::vars_os().any(|(name, _)| is_provider(&name.to_string_lossy()));
         return Err(if has_provider { Cause::temporary(why) } else { Cause::new(why) });

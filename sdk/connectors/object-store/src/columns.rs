@@ -70,9 +70,9 @@ struct Schemas {
 /// # Ok::<(), ratified::SinkError>(())
 /// ```
 ///
-/// Columns and nested fields match by name. Serde records and batches may omit nullable columns. Any other missing column,
-/// an extra column or a wrong type stops the job before its checkpoint commits. If the record is a map, only that record is
-/// rejected.
+/// Columns and nested fields match by name. Serde records and batches may omit nullable columns. Any other missing
+/// column, an extra column or a wrong type stops the job before its checkpoint commits. If the record is a map, only
+/// that record is rejected.
 ///
 /// A record is also rejected for a null in a required column, and for a value that its column would change.
 ///
@@ -142,7 +142,8 @@ impl<R: Serialize> Parquet<R> {
 
 impl Parquet<RecordBatch> {
     /// Writes records that are Arrow batches. Columns match the schema by name and are converted to its types, and an
-    /// absent nullable one is null. A batch is rejected as a whole unless its source can [split it](ratified_runtime::job::Source::split_records).
+    /// absent nullable one is null. A batch is rejected as a whole unless its source can
+    /// [split it](ratified_runtime::job::Source::split_records).
     pub fn batches(schema: SchemaRef) -> Self {
         let wanted = schema.clone();
         let concat = move |batches: &[RecordBatch]| match batches {
@@ -302,8 +303,8 @@ fn check_codecs(schema: &SchemaRef, properties: &WriterProperties) -> Result<(),
             ColumnChunkMetaData::builder(column.clone()).set_compression(codec).build().map_err(misconfigured)?;
         if SerializedPageReader::new(Arc::new(Bytes::new()), &chunk, 0, None).is_err() {
             return Err(misconfigured(format!(
-                "Parquet compression {codec} of column {path} is not available; use Snappy, zstd, gzip or LZ4, or enable \
-                 the parquet crate's `brotli` feature for Brotli"
+                "Parquet compression {codec} of column {path} is not available; use Snappy, zstd, gzip or LZ4, or \
+                 enable the parquet crate's `brotli` feature for Brotli"
             )));
         }
     }

@@ -12,10 +12,11 @@ const PERMISSIONS: &str =
 const REGION: &str = "correct the region or the endpoint; AWS_REGION must be the bucket's own region";
 const KMS: &str =
     "check that the object's KMS key is enabled, and grant kms:Decrypt on it, and kms:GenerateDataKey to write";
-const ARCHIVED: &str = "it is archived, as in Glacier; restore it, or leave it out of the glob. Once it is set aside, only a copy under another key is read";
-const READ_PERMISSIONS: &str = "check the credentials, and grant s3:ListBucket and s3:GetObject, and kms:Decrypt for objects with a \
-    KMS key. A requester-pays bucket needs AWS_REQUEST_PAYER=true, and a public one may need AWS_SKIP_SIGNATURE=true. AWS_PROFILE \
-    is not read";
+const ARCHIVED: &str = "it is archived, as in Glacier; restore it, or leave it out of the glob. Once it is set aside, \
+    only a copy under another key is read";
+const READ_PERMISSIONS: &str = "check the credentials, and grant s3:ListBucket and s3:GetObject, and kms:Decrypt for \
+    objects with a KMS key. A requester-pays bucket needs AWS_REQUEST_PAYER=true, and a public one may need \
+    AWS_SKIP_SIGNATURE=true. AWS_PROFILE is not read";
 const BULK_DELETE: &str =
     "if the store has no DeleteObjects, set aws_disable_bulk_delete or with_disable_bulk_delete(true)";
 const LOST_PARTS: &str =
@@ -93,8 +94,8 @@ fn names_code(text: &str, code: &str) -> bool {
     text.contains(&format!("<Code>{code}</Code>")) || text.contains(&format!("(code: {code})"))
 }
 
-/// Whether the store no longer has an upload. The GCS client returns `NoSuchUpload` as a generic error, and Azure responds
-/// with `InvalidBlockList` once uncommitted blocks have expired.
+/// Whether the store no longer has an upload. The GCS client returns `NoSuchUpload` as a generic error, and Azure
+/// responds with `InvalidBlockList` once uncommitted blocks have expired.
 pub(super) fn is_upload_gone(error: &StoreError) -> bool {
     let text = full_text(error);
     matches!(error, StoreError::NotFound { .. })

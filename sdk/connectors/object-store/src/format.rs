@@ -103,8 +103,8 @@ pub trait Encoder<R>: Send {
         0
     }
 
-    /// The uncompressed size of all records so far, from which a job estimates its memory use. With the default, `None`,
-    /// it counts the bytes appended to `out`.
+    /// The uncompressed size of all records so far, from which a job estimates its memory use. With the default,
+    /// `None`, it counts the bytes appended to `out`.
     fn input_bytes(&self) -> Option<u64> {
         None
     }
@@ -133,7 +133,8 @@ pub(super) fn invalid_record(why: String) -> Cause {
     scoped(Cause::new(why), ErrorScope::Record)
 }
 
-/// One line of JSON per record, in `.jsonl` objects. A record with a NaN or an infinity, which would become `null`, is rejected.
+/// One line of JSON per record, in `.jsonl` objects. A record with a NaN or an infinity, which would become `null`, is
+/// rejected.
 #[derive(Debug, Clone)]
 pub struct JsonLines<R> {
     max_record_bytes: usize,

@@ -6,7 +6,8 @@ use uuid::Uuid;
 use super::{manifest::Manifest, names::ObjectKey};
 use ratified_runtime::spi::VersionUpTo;
 
-/// The largest encoded handle. A longer file list is staged as a manifest, leaving payload space for the source position.
+/// The largest encoded handle. A longer file list is staged as a manifest, leaving payload space for the source
+/// position.
 pub const MAX_HANDLE_BYTES: usize = 48 * 1024;
 /// With more files than this, half the limit applies, so that two such sinks fit one composite's payload.
 const FEW_FILES: usize = 64;

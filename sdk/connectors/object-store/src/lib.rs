@@ -10,13 +10,13 @@
 //!
 //! [`InBucket`] lets the file sources read a bucket.
 //!
-//! Sorting a target's keys gives its output in order. Files are rolled by [size](ObjectStoreSinkBuilder::file_bytes) and
-//! [age](ObjectStoreSinkBuilder::file_age).
+//! Sorting a target's keys gives its output in order. Files are rolled by [size](ObjectStoreSinkBuilder::file_bytes)
+//! and [age](ObjectStoreSinkBuilder::file_age).
 //!
 //! On S3, each file is a multipart upload that stays invisible until `commit` completes it. A marker under `_ratified/`
 //! lets the next start abort uploads left by a crash. The object's size and `ratified-mark` metadata prove the commit.
-//! A file list that is too long for the handle is staged as a manifest. Once that is removed, keys and sizes are the proof.
-//! In a local directory, files are synced and then renamed, and their length and checksum are the proof.
+//! A file list that is too long for the handle is staged as a manifest. Once that is removed, keys and sizes are the
+//! proof. In a local directory, files are synced and then renamed, and their length and checksum are the proof.
 //!
 //! # Requirements
 //!
@@ -105,19 +105,22 @@ pub(crate) use self::{committer::ObjectCommitter, handle::ObjectHandle, writer::
 /// Writes records to an object store exactly once. See the [module](self) for the layout and its assumptions.
 ///
 /// A job keeps its owner and its last commit under `<prefix>/_ratified/.claims/<client>/`. Each checkpoint adds three
-/// listings of that folder, two small writes and two deletions. If the program names another bucket, prefix or target, the
-/// job continues there, and reports the earlier destination and position.
+/// listings of that folder, two small writes and two deletions. If the program names another bucket, prefix or target,
+/// the job continues there, and reports the earlier destination and position.
 ///
-/// At startup, the sink lists the prefix to detect output that the coordinator does not know. On S3, it steps over foreign
-/// keys such as `a//b`, and after 100,000 keys skips to each target's newest objects. Wrapped stores (`PrefixStore`) and
-/// directory buckets cannot skip. They list everything, and such a key disables the check with a warning.
+/// At startup, the sink lists the prefix to detect output that the coordinator does not know. On S3, it steps over
+/// foreign keys such as `a//b`, and after 100,000 keys skips to each target's newest objects. Wrapped stores
+/// (`PrefixStore`) and directory buckets cannot skip. They list everything, and such a key disables the check with a
+/// warning.
 ///
 /// Raise `open_deadline` if that listing times out.
 ///
 /// # Store settings
 ///
-/// * In a versioned bucket, expire noncurrent versions and delete markers under `_ratified/`, or its listings become slow.
-/// * On a store without `DeleteObjects`, such as the S3 endpoint of Google Cloud Storage, set `with_disable_bulk_delete(true)`.
+/// * In a versioned bucket, expire noncurrent versions and delete markers under `_ratified/`, or its listings become
+///   slow.
+/// * On a store without `DeleteObjects`, such as the S3 endpoint of Google Cloud Storage, set
+///   `with_disable_bulk_delete(true)`.
 /// * Set timeouts and retries on the store client. For a long job, give it a role instead of a fixed session token.
 ///
 /// Some stores return status 500 forever for an aborted upload, which stalls the job. If the upload is gone, delete

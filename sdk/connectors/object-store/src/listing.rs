@@ -1,7 +1,7 @@
 //! Lists a folder that may be huge, or hold keys that `object_store` cannot parse.
 //!
-//! One key such as `a//b` fails its whole page. S3 can start a page at any key, which allows stepping over such keys, and
-//! over old objects. Apart from partitions, all keys of this sink are at most two segments below the listed folder.
+//! One key such as `a//b` fails its whole page. S3 can start a page at any key, which allows stepping over such keys,
+//! and over old objects. Apart from partitions, all keys of this sink are at most two segments below the listed folder.
 //! They sort after `<folder>/0`.
 
 use std::any::Any;
@@ -177,7 +177,8 @@ impl Scan<'_> {
         Ok(Some(next))
     }
 
-    /// Bisects the rest of a series by time, newer half first, so that the floor rises early and prunes the older halves.
+    /// Bisects the rest of a series by time, newer half first, so that the floor rises early and prunes the older
+    /// halves.
     async fn newest_first(&mut self, series: &str, start: String) -> Result<(), Error> {
         let mut ranges = vec![(start, END_OF_TIME)];
         while let Some((after, until)) = ranges.pop() {

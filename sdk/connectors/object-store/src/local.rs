@@ -250,8 +250,8 @@ impl Backend for Local {
             if let Some(owner) = other_name(&folder).map_err(permanent_or_retry)? {
                 let folder = folder.display();
                 return Err(SinkError::rejected(format!(
-                    "{folder} belongs to client {owner}, not {client}, because the file system ignores case; rename one \
-                     client or use different prefixes"
+                    "{folder} belongs to client {owner}, not {client}, because the file system ignores case; rename \
+                     one client or use different prefixes"
                 )));
             }
             let entries = match fs::read_dir(&folder) {

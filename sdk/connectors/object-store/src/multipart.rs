@@ -273,8 +273,8 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
             Err(StoreError::InvalidPath { source }) => {
                 tracing::warn!(
                     error = %excerpt(source),
-                    "cannot list past a foreign key, so existing output is not checked; remove the key, or give the sink \
-                     an unwrapped AmazonS3 store"
+                    "cannot list past a foreign key, so existing output is not checked; remove the key, or give the \
+                     sink an unwrapped AmazonS3 store"
                 );
                 Ok(false)
             }

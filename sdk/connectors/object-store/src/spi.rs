@@ -20,8 +20,8 @@ pub use crate::{
     writer::ObjectWriter,
 };
 
-/// Like [`to_record_batch`](crate::arrow::to_record_batch), with a policy for fields without a column. Under `UnknownFields::Add`, a field for which a
-/// column can be added is an error of the sink.
+/// Like [`to_record_batch`](crate::arrow::to_record_batch), with a policy for fields without a column. Under
+/// `UnknownFields::Add`, a field for which a column can be added is an error of the sink.
 #[cfg(feature = "parquet")]
 pub fn to_table_batch<T: serde::Serialize>(
     schema: &arrow_schema::SchemaRef,

@@ -23,15 +23,15 @@ pub const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE: i64 = 1000;
 /// How many message states are requested concurrently.
 const AT_ONCE: usize = 64;
-/// A release that changes the table incompatibly puts this and a number above 1 in the table's comment. Added columns need no
-/// new version.
+/// A release that changes the table incompatibly puts this and a number above 1 in the table's comment. Added columns
+/// need no new version.
 const FORMAT_TAG: &str = "ratified-format=";
 
 /// Resolves [half message](ratified_runtime::half) checks from one row per message in the application's database.
 ///
-/// The local transaction inserts a COMMIT row with [`commit_in`](Self::commit_in). A check inserts ABORT unless a row exists, and
-/// returns the stored outcome. If the local transaction is still running, either the check waits for it, or the transaction
-/// fails on the primary key and rolls back.
+/// The local transaction inserts a COMMIT row with [`commit_in`](Self::commit_in). A check inserts ABORT unless a row
+/// exists, and returns the stored outcome. If the local transaction is still running, either the check waits for it, or
+/// the transaction fails on the primary key and rolls back.
 ///
 /// ```no_run
 /// # use ratified::{CoordinatorApi, half::HalfMessages, sinks::file::FileSink};
@@ -102,8 +102,8 @@ impl DecisionRow {
         Ok(Self { database, schema, table, lock_timeout: DEFAULT_LOCK_TIMEOUT, idle: Arc::default() })
     }
 
-    /// How long a check waits for a running local transaction before it returns UNKNOWN and is retried. Use at least 1 ms,
-    /// and less than the database timeout.
+    /// How long a check waits for a running local transaction before it returns UNKNOWN and is retried. Use at least 1
+    /// ms, and less than the database timeout.
     #[must_use]
     pub fn lock_timeout(mut self, timeout: Duration) -> Self {
         self.lock_timeout = timeout;
@@ -135,7 +135,8 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         Ok(())
     }
 
-    /// The SQL of [`commit_in`](Self::commit_in), for other drivers. `$1` is the message's transaction id (uuid), `$2` its client (text).
+    /// The SQL of [`commit_in`](Self::commit_in), for other drivers. `$1` is the message's transaction id (uuid), `$2`
+    /// its client (text).
     pub fn commit_statement(&self) -> String {
         format!("INSERT INTO {} (txn_id, client, outcome) VALUES ($1, $2, 'COMMIT')", self.table)
     }
@@ -143,7 +144,8 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
     /// Inserts the COMMIT row in the local transaction.
     ///
     /// # Errors
-    /// The database's error. A unique violation means that a check has aborted the message: roll the local transaction back.
+    /// The database's error. A unique violation means that a check has aborted the message: roll the local transaction
+    /// back.
     pub async fn commit_in(
         &self,
         local: &(impl GenericClient + Sync),
@@ -187,8 +189,8 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         })
     }
 
-    /// Compares rows with their messages, oldest first, and deletes settled rows after a week. Call it from any instance more
-    /// often than the coordinator expires outcomes (`gc_retention_seconds`, by default 15 minutes).
+    /// Compares rows with their messages, oldest first, and deletes settled rows after a week. Call it from any
+    /// instance more often than the coordinator expires outcomes (`gc_retention_seconds`, by default 15 minutes).
     ///
     /// # Errors
     /// An error of the database or the coordinator. The call is safe to retry.

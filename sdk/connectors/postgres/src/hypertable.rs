@@ -1,7 +1,7 @@
 //! TimescaleDB's hypertables. No I/O.
 //!
-//! A hypertable stores its rows in chunks: inheritance children that appear on demand. The extension routes each row, and
-//! enforces the hypertable's unique indexes across all chunks. Errors name the chunk and its copy of a constraint.
+//! A hypertable stores its rows in chunks: inheritance children that appear on demand. The extension routes each row,
+//! and enforces the hypertable's unique indexes across all chunks. Errors name the chunk and its copy of a constraint.
 
 const CHUNK_SCHEMA: &str = "_timescaledb_internal";
 
@@ -16,7 +16,8 @@ pub(crate) fn hypertable_id(chunk: &str) -> Option<u32> {
     number.parse::<u32>().and(hypertable.parse()).ok()
 }
 
-/// The hypertable's name for a chunk's constraint. An index has the chunk's name as a prefix, and a key has two numbers.
+/// The hypertable's name for a chunk's constraint. An index has the chunk's name as a prefix, and a key has two
+/// numbers.
 pub(crate) fn parent_constraint<'a>(chunk: &str, name: &'a str) -> &'a str {
     let after_number = |text: &'a str| {
         let (number, rest) = text.split_once('_')?;

@@ -9,8 +9,8 @@ use crate::error::{Error, Result};
 
 /// How to reach a Pulsar cluster. Each sink and source has connections of its own.
 ///
-/// The connectors read settings and statistics from the admin API. A topic's name is `orders`, `tenant/namespace/orders` or
-/// `persistent://tenant/namespace/orders`. A topic may be partitioned or not.
+/// The connectors read settings and statistics from the admin API. A topic's name is `orders`,
+/// `tenant/namespace/orders` or `persistent://tenant/namespace/orders`. A topic may be partitioned or not.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Pulsar {
@@ -60,7 +60,8 @@ impl Pulsar {
         })
     }
 
-    /// Authenticates with a token. A token file is read again for each connection, and when a broker asks for a new token.
+    /// Authenticates with a token. A token file is read again for each connection, and when a broker asks for a new
+    /// token.
     pub fn credential(mut self, credential: Credential) -> Self {
         self.credential = Some(credential);
         self
@@ -79,8 +80,8 @@ impl Pulsar {
     }
 
     /// Declares that the topics' settings are suitable, so that the sink does not check those of its marker topic, and
-    /// no warning names the checks that the role cannot make. A source then also does without an admin API that it used to
-    /// reach. Default: `false`.
+    /// no warning names the checks that the role cannot make. A source then also does without an admin API that it used
+    /// to reach. Default: `false`.
     ///
     /// The broker-wide default of `subscriptionExpirationTime` is checked only for a superuser. If a marker is deleted
     /// despite the checks, the job stops instead of repeating output.
@@ -89,8 +90,8 @@ impl Pulsar {
         self
     }
 
-    /// Starts the name of each subscription that the connectors choose with this text and a hyphen. Pass the role if the
-    /// namespace has `subscriptionAuthMode=Prefix`. It must never change.
+    /// Starts the name of each subscription that the connectors choose with this text and a hyphen. Pass the role if
+    /// the namespace has `subscriptionAuthMode=Prefix`. It must never change.
     pub fn subscription_prefix(mut self, role: &str) -> Self {
         self.subscription_prefix = format!("{role}-");
         self

@@ -1,7 +1,7 @@
 //! An exactly-once sink and a source for Apache Pulsar. Jobs use them through the `pulsar` feature of `ratified`.
 //!
-//! After a lost response, Pulsar cannot tell a client whether its transaction committed or timed out. The sink therefore
-//! commits a marker with each transaction, and a restarted job reads it.
+//! After a lost response, Pulsar cannot tell a client whether its transaction committed or timed out. The sink
+//! therefore commits a marker with each transaction, and a restarted job reads it.
 //!
 //! ```no_run
 //! use ratified::prelude::*;

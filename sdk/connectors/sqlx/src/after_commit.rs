@@ -15,8 +15,9 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// Calls `notify` after each commit, with its position. Other connections can then read the commit's rows.
     /// **A crash can skip the call**, so insert a message that must not be lost into an outbox table, through `db`.
     ///
-    /// `P` is the source's position, or the type that you give to `JobSink::commit_position`. A file has a `FilePosition`,
-    /// a `PagedSource` a `PagedPosition`, a `StreamSource` a `StreamPosition`, and a Kafka topic a `KafkaPosition`.
+    /// `P` is the source's position, or the type that you give to `JobSink::commit_position`. A file has a
+    /// `FilePosition`, a `PagedSource` a `PagedPosition`, a `StreamSource` a `StreamPosition`, and a Kafka topic a
+    /// `KafkaPosition`.
     ///
     /// Here, a channel notifies subscribers, and lets a request wait until the job has reached its write:
     ///
@@ -48,7 +49,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     ///
     /// * Only the copy that commits gets the call. With replicas, let requests poll a [`cursor_row`](Self::cursor_row).
     /// * A start does not call it. To wait for input that an earlier process may have applied, read that row first.
-    /// * It also follows a commit without output, and one whose response was lost. Of the commands, only `skip` calls it.
+    /// * It also follows a commit without output, and one whose response was lost. Of the commands, only `skip` calls
+    ///   it.
     /// * Do not collect records for it in the handler, because a rollback can undo some of a transaction's records.
     /// * The job waits for it, so it must not block. A panic is logged, and the job continues.
     /// * Each call adds a callback. The sink must be the first one of `Job::named` or `JobSink::named`.

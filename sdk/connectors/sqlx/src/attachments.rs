@@ -1,7 +1,7 @@
 //! Spooled letters and snapshots that are written in the transaction which decides their checkpoint.
 //!
-//! A job stages them while that transaction holds a connection. If it waited for a second one, the jobs and requests of a service
-//! could exhaust their pool and block each other.
+//! A job stages them while that transaction holds a connection. If it waited for a second one, the jobs and requests of
+//! a service could exhaust their pool and block each other.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 

@@ -16,9 +16,9 @@ use crate::{
 
 /// Checks a [`Driver`]: its queries, error codes, nested transactions, cancellation and a lost connection.
 ///
-/// `nested` must run its statement in a nested transaction of the driver, and commit that. If a handler cannot begin one, it only
-/// runs the statement. Give the check a small pool of its own, in a test database. It creates and drops a table, and ends one of
-/// that pool's sessions.
+/// `nested` must run its statement in a nested transaction of the driver, and commit that. If a handler cannot begin
+/// one, it only runs the statement. Give the check a small pool of its own, in a test database. It creates and drops a
+/// table, and ends one of that pool's sessions.
 ///
 /// # Errors
 /// The first rule that the driver breaks.

@@ -58,8 +58,8 @@ impl<D: Driver> Connection<D> {
         self.request(Request::Query, limit, sql).await
     }
 
-    /// A cancelled request of the program can return its connection to the pool inside a transaction. The first statement then
-    /// fails, so all can be sent again on another connection.
+    /// A cancelled request of the program can return its connection to the pool inside a transaction. The first
+    /// statement then fails, so all can be sent again on another connection.
     async fn request(&mut self, request: Request, limit: Duration, sql: &str) -> Result<Reply, Failure> {
         let mut replaced = 0;
         loop {

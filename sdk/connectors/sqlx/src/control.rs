@@ -155,7 +155,8 @@ impl<D: Driver> Control<D> {
         }
     }
 
-    /// Runs statements in a transaction of their own. A write takes one request, so a frozen process cannot hold its locks.
+    /// Runs statements in a transaction of their own. A write takes one request, so a frozen process cannot hold its
+    /// locks.
     ///
     /// During a failover, the writer's address may lead to a standby. Its old marker would look like lost output.
     pub(crate) async fn run(&self, sql: &str) -> Result<Reply, SinkError> {
@@ -175,10 +176,12 @@ impl<D: Driver> Control<D> {
             match self.run(&D::Dialect::find_table(table)).await?.0.as_slice() {
                 [quoted] => Ok(quoted.clone()),
                 [] => Err(SinkError::unusable(format!(
-                    "table {table:?} does not exist in database {address}; create it, correct the name or grant access to it"
+                    "table {table:?} does not exist in database {address}; create it, correct the name or grant access \
+                     to it"
                 ))),
                 [.., engine] => Err(SinkError::unusable(format!(
-                    "table {table:?} has the engine {engine}, which cannot commit with the job's position; convert it to InnoDB"
+                    "table {table:?} has the engine {engine}, which cannot commit with the job's position; convert it \
+                     to InnoDB"
                 ))),
             }
         };
@@ -189,7 +192,8 @@ impl<D: Driver> Control<D> {
     pub(crate) async fn existing_tables(&self) -> Result<Option<&Tables>, SinkError> {
         let elsewhere = self.home.get().and_then(|home| home.elsewhere.as_ref());
         if self.tables.get().zip(elsewhere).is_some_and(|(tables, schema)| tables.schema != *schema) {
-            let why = "the table has appeared since this process started, and its position is in other control tables; restart it";
+            let why = "the table has appeared since this process started, and its position is in other control tables; \
+                restart it";
             return Err(SinkError::unusable(why));
         }
         if !self.tables.initialized()
@@ -219,8 +223,8 @@ impl<D: Driver> Control<D> {
         };
         self.existing_tables().await?.ok_or_else(|| {
             SinkError::unusable(format!(
-                "cannot create the control tables: {cause}. Add this to your migrations, and grant SELECT, INSERT, UPDATE and \
-                 DELETE on both tables: {statements};"
+                "cannot create the control tables: {cause}. Add this to your migrations, and grant SELECT, INSERT, \
+                 UPDATE and DELETE on both tables: {statements};"
             ))
         })
     }
@@ -269,7 +273,8 @@ impl<D: Driver> Control<D> {
 
     pub(crate) async fn commit_alone(&self, change: &str, marker: Marker<'_>) -> Result<(), SinkError> {
         if !D::QUERIES_SEVERAL {
-            // Reading the count would hold the marker's lock between two requests. This way, the server logs each conflict.
+            // Reading the count would hold the marker's lock between two requests. This way, the server logs each
+            // conflict.
             let mut connection = self.connect().await?;
             let sql = format!("{}; {}; COMMIT", D::Dialect::begin_control(), D::Dialect::required(change));
             return connection

@@ -7,9 +7,10 @@ use serde::de::DeserializeOwned;
 
 use crate::{Driver, HandlerFuture, SqlSink};
 
-const MOVED: &str = "the cursor row does not have the job's position, so nothing was committed. After your own `seek` or `reset`, set the \
-    row to the position that `status` shows. If another program has moved the row, stop that program, and continue from the row: \
-    give its value to `seek --to`, as in `cursor:VALUE --forward`, or commit it without records in your own loop";
+const MOVED: &str = "the cursor row does not have the job's position, so nothing was committed. After your own `seek` \
+    or `reset`, set the row to the position that `status` shows. If another program has moved the row, stop that \
+    program, and continue from the row: give its value to `seek --to`, as in `cursor:VALUE --forward`, or commit it \
+    without records in your own loop";
 
 /// The positions before and after a commit. See [`SqlSink::cursor_row`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,14 +28,17 @@ pub type CursorFuture<'a> = Pin<Box<dyn Future<Output = Result<bool, BoxError>> 
 pub(crate) type MoveRow<C> = Box<dyn for<'a> Fn(&'a mut C, &'a Positions) -> HandlerFuture<'a> + Send + Sync>;
 
 impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
-    /// Runs `compare_and_set` at the end of each commit's transaction, also if that has no output. Use it to keep the cursor row of
-    /// the program that this job replaces, so that you can roll back. `docs/guides/adoption.md` has an example.
+    /// Runs `compare_and_set` at the end of each commit's transaction, also if that has no output. Use it to keep the
+    /// cursor row of the program that this job replaces, so that you can roll back. `docs/guides/adoption.md` has an
+    /// example.
     ///
-    /// `P` is the source's position, or the type that you give to `JobSink::commit_position`. Set the row to `next` only if it has
-    /// `previous`, and return whether it did. After `false`, the job commits nothing and stops.
+    /// `P` is the source's position, or the type that you give to `JobSink::commit_position`. Set the row to `next`
+    /// only if it has `previous`, and return whether it did. After `false`, the job commits nothing and stops.
     ///
-    /// * A commit without records also succeeds if the row already has `next`. The function is then called again, with `next` as both.
-    /// * `seek`, `accept`, `reset` and `redrive` do not call the function. After you have moved the job, set the row yourself.
+    /// * A commit without records also succeeds if the row already has `next`. The function is then called again, with
+    ///   `next` as both.
+    /// * `seek`, `accept`, `reset` and `redrive` do not call the function. After you have moved the job, set the row
+    ///   yourself.
     /// * If the other program locks the row before its other statements, do the same in [`on_begin`](Self::on_begin).
     /// * The sink must be the first one of `Job::named` or `JobSink::named`.
     #[must_use]

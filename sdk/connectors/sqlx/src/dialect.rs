@@ -4,8 +4,8 @@ use crate::statements::Statements;
 
 /// The SQL and the error codes of a [`Driver`](crate::Driver)'s database.
 pub trait Dialect: Statements {
-    /// The statements that create the sink's control tables, for your migrations. The job needs SELECT, INSERT, UPDATE and DELETE
-    /// on them.
+    /// The statements that create the sink's control tables, for your migrations. The job needs SELECT, INSERT, UPDATE
+    /// and DELETE on them.
     fn control_tables() -> &'static str {
         Self::CONTROL_TABLES
     }

@@ -18,8 +18,8 @@ use crate::dialect::Dialect;
 ///
 /// For another driver, copy `examples/diesel-driver`, and test it with `ratified::testkit::check_driver`.
 ///
-/// The sink sets its own timeouts, and [closes](Self::close) the connection after any cancelled call. Its statements have no
-/// parameters, and should not be cached.
+/// The sink sets its own timeouts, and [closes](Self::close) the connection after any cancelled call. Its statements
+/// have no parameters, and should not be cached.
 #[async_trait]
 #[allow(clippy::missing_errors_doc, reason = "each method returns the driver's own error, which `classify` reads")]
 pub trait Driver: Clone + Send + Sync + 'static {
@@ -30,13 +30,14 @@ pub trait Driver: Clone + Send + Sync + 'static {
     /// What a handler gets. It must offer no nested transaction that sends a real `COMMIT`.
     type Db<'a>;
 
-    /// Whether [`query`](Self::query) can run several statements in one request. Otherwise the sink sends them separately.
+    /// Whether [`query`](Self::query) can run several statements in one request. Otherwise the sink sends them
+    /// separately.
     const QUERIES_SEVERAL: bool = false;
-    /// Whether the driver counts its nested transactions. If not, the sink sends `COMMIT` with its last statement, and never calls
-    /// [`commit`](Self::commit).
+    /// Whether the driver counts its nested transactions. If not, the sink sends `COMMIT` with its last statement, and
+    /// never calls [`commit`](Self::commit).
     const TRACKS_TRANSACTIONS: bool = true;
-    /// For PostgreSQL: a setting that the driver sends at login, and that a pooler does not. With it, the sink recognizes a direct
-    /// connection. It then prevents, and not only detects, writes after a handler's own `ROLLBACK`.
+    /// For PostgreSQL: a setting that the driver sends at login, and that a pooler does not. With it, the sink
+    /// recognizes a direct connection. It then prevents, and not only detects, writes after a handler's own `ROLLBACK`.
     const LOGIN_SETTING: Option<&'static str> = None;
 
     /// `HOST:PORT/DATABASE`, without credentials. It must differ between two databases.
@@ -74,8 +75,8 @@ pub trait Driver: Clone + Send + Sync + 'static {
     /// Commits the transaction of [`begin`](Self::begin).
     async fn commit(connection: &mut Self::Connection) -> Result<(), BoxError>;
 
-    /// Recognizes one of the driver's errors. The sink calls this for an error and each of its sources. If all give `None`, the job
-    /// stops.
+    /// Recognizes one of the driver's errors. The sink calls this for an error and each of its sources. If all give
+    /// `None`, the job stops.
     fn classify(error: &(dyn Error + 'static)) -> Option<DriverError>;
 }
 
@@ -107,8 +108,8 @@ pub struct ServerError {
     pub message: String,
     /// Required for MySQL: the error's number.
     pub number: u16,
-    /// For PostgreSQL: the routine. Without it, the sink recognizes a missing partition only by its English message, and
-    /// retries an internal error of the server as if a gateway had reported an outage.
+    /// For PostgreSQL: the routine. Without it, the sink recognizes a missing partition only by its English message,
+    /// and retries an internal error of the server as if a gateway had reported an outage.
     pub routine: Option<String>,
     /// For PostgreSQL: the field `Where`.
     pub context: Option<String>,

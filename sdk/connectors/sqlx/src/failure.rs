@@ -22,8 +22,8 @@ const CONFLICTS: [&str; 10] = [
     "E40P01",
     "E40001",
 ];
-pub(crate) const KEPT_STATEMENT: &str = "A prepared statement belongs to one connection, and the handler gets different ones. \
-    Prepare it on `db` in each call. Behind a pooler, mark the query .persistent(false)";
+pub(crate) const KEPT_STATEMENT: &str = "A prepared statement belongs to one connection, and the handler gets \
+    different ones. Prepare it on `db` in each call. Behind a pooler, mark the query .persistent(false)";
 /// Precedes a server's message in the text of sqlx's error.
 const SQLX_PREFIX: &str = "error returned from database: ";
 
@@ -77,8 +77,8 @@ impl Failure {
         }
     }
 
-    /// The handler's verdict counts, unless it blames a record for what has happened to the transaction. Without a verdict, the
-    /// first known error among the sources counts.
+    /// The handler's verdict counts, unless it blames a record for what has happened to the transaction. Without a
+    /// verdict, the first known error among the sources counts.
     pub(crate) fn of<D: Driver>(error: impl Into<BoxError>) -> Self {
         let mut failure = Self::of_sources::<D>(Cause::new(error));
         let is_of_transaction = matches!(
@@ -127,8 +127,8 @@ impl Failure {
         }
     }
 
-    /// Whether the program's text mentions a conflict. The text may quote a record, so this counts only if the transaction has
-    /// failed too.
+    /// Whether the program's text mentions a conflict. The text may quote a record, so this counts only if the
+    /// transaction has failed too.
     pub(crate) fn mentions_conflict(&self) -> bool {
         let text = self.cause.to_string();
         self.origin == Origin::Program && CONFLICTS.iter().any(|conflict| text.contains(conflict))

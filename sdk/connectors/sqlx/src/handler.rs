@@ -24,7 +24,8 @@ use crate::{
 
 /// The size that jobs give other sinks. A batch of it has space for 31 parameters per record.
 const STANDARD_BATCH: usize = 2048;
-/// A larger batch needs fewer statements. This one is a multiple, so splitting it into standard ones leaves no remainder.
+/// A larger batch needs fewer statements. This one is a multiple, so splitting it into standard ones leaves no
+/// remainder.
 pub(crate) const LARGE_BATCH: usize = 3 * STANDARD_BATCH;
 
 /// The result of a handler. Write it as `Box::pin(async move { ...; Ok(()) })`.
@@ -135,8 +136,8 @@ fn of_record(failure: Failure, index: usize) -> Failure {
     Failure { kind, index: Some(index), ..failure }
 }
 
-/// A handler that works with standard batches may return the driver's error about its parameters as text. Any other such error
-/// recurs with a standard batch.
+/// A handler that works with standard batches may return the driver's error about its parameters as text. Any other
+/// such error recurs with a standard batch.
 fn may_be_too_large(failure: &Failure, records: usize) -> bool {
     records > STANDARD_BATCH && failure.kind == Kind::Permanent && failure.origin == Origin::Program
 }

@@ -2,7 +2,8 @@
 //!
 //! 1. The control tables in the search path, or in the default database, are used if their marker is for this table,
 //!    unless a [rebuilt table](crate::rebuilds) has replaced it.
-//! 2. Otherwise any other readable ones with such a marker are. The job keeps using them, so it also fences an older copy.
+//! 2. Otherwise any other readable ones with such a marker are. The job keeps using them, so it also fences an older
+//!    copy.
 //! 3. Otherwise this is a first start, unless another marker is for a table that may have become this one.
 
 use std::sync::PoisonError;
@@ -51,8 +52,8 @@ impl<D: Driver> Control<D> {
             if let Some(schema) = &home.doubtful {
                 tracing::warn!(
                     table = ?self.table,
-                    "the control tables in the schema {schema:?} may have this job's position. If its table was moved or put \
-                     behind a view, use `accept`. If this is a new job, use `seek --to start`"
+                    "the control tables in the schema {schema:?} may have this job's position. If its table was moved \
+                     or put behind a view, use `accept`. If this is a new job, use `seek --to start`"
                 );
             }
             Ok(home)
@@ -85,7 +86,8 @@ impl<D: Driver> Control<D> {
                         .confirm_home(&live, Home { spelling: spelling.unwrap_or(home.spelling), ..home })
                         .await;
                 }
-                // Another tenant's job has these control tables. With another target, this one stops before it fences that job.
+                // Another tenant's job has these control tables. With another target, this one stops before it fences
+                // that job.
                 Relation::Namesake { spelling } if spelling == self.table && recorded.control.schema != own.schema => {
                     home.spelling = qualified::<D::Dialect>(&own.schema, &own.name);
                 }
@@ -148,8 +150,8 @@ impl<D: Driver> Control<D> {
             let schema = rebuilt.control.schema;
             tracing::warn!(
                 job = %live.job,
-                "the table was rebuilt in the schema {schema:?}, which still has its position. Before you drop or reuse that \
-                 schema, stop its jobs and run: {}",
+                "the table was rebuilt in the schema {schema:?}, which still has its position. Before you drop or \
+                 reuse that schema, stop its jobs and run: {}",
                 move_positions::<D::Dialect>(&schema, default)
             );
             home.elsewhere = Some(schema);

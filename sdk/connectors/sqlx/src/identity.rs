@@ -1,7 +1,7 @@
 //! Decides whether a job's marker in some control tables was written for the sink's table. No I/O.
 //!
-//! A marker has the program's spelling of the table. In PostgreSQL, a token row also has the table's id, which survives a move to
-//! another schema. Without a valid id, an unqualified spelling means the schema of the control tables.
+//! A marker has the program's spelling of the table. In PostgreSQL, a token row also has the table's id, which survives
+//! a move to another schema. Without a valid id, an unqualified spelling means the schema of the control tables.
 
 use ratified_runtime::{TxnId, spi::MarkerSummary};
 
@@ -127,7 +127,8 @@ impl Recorded {
         }
     }
 
-    /// The id of the table that the job last wrote, unless a restore has changed all ids. Empty if that table was replaced.
+    /// The id of the table that the job last wrote, unless a restore has changed all ids. Empty if that table was
+    /// replaced.
     pub(crate) fn written_id(&self) -> Option<&str> {
         self.marker.target_id.as_ref().filter(|_| !self.control.id.is_empty())?;
         match tokens_in(&self.tokens).find(|(_, token)| self.is_current(token)) {
@@ -146,7 +147,8 @@ impl Recorded {
         })
     }
 
-    /// Whether this may be a rebuild of the live job, and neither its backup nor a job that ended long before its recent commits.
+    /// Whether this may be a rebuild of the live job, and neither its backup nor a job that ended long before its
+    /// recent commits.
     pub(crate) fn ran_beside(&self, live: &Self) -> bool {
         // An id begins with its time, in 48 bits.
         let millis = |txn: &TxnId| u128::from_be_bytes(*txn.as_bytes()) >> 80;

@@ -1,7 +1,7 @@
 //! Tells a required column that the handler omits from a record with a NULL. No I/O.
 //!
-//! PostgreSQL reports both with the same error, but an omitted column rejects every record. The session's prepared statements show
-//! the difference. A statement that is not understood counts as filling the column.
+//! PostgreSQL reports both with the same error, but an omitted column rejects every record. The session's prepared
+//! statements show the difference. A statement that is not understood counts as filling the column.
 
 use crate::identity::Name;
 
@@ -84,7 +84,8 @@ mod tests {
         for (statements, is_omitted) in [
             ("INSERT INTO ledger (id, unit_price) VALUES ($1, $2)", true),
             (
-                "with a as (insert\n into shop.\"ledger\" AS l(id) select 1) select 1; INSERT INTO other VALUES (1, 2, 3)",
+                "with a as (insert\n into shop.\"ledger\" AS l(id) select 1) select 1; INSERT INTO other VALUES (1, 2, \
+                 3)",
                 true,
             ),
             ("INSERT INTO ledger VALUES (f($1, ','), ARRAY[1, 2]) ON CONFLICT (id) DO NOTHING", true),

@@ -1,7 +1,7 @@
 //! Keeps a connection between commits that follow each other closely.
 //!
-//! Returning a connection to sqlx and taking it again costs three round trips: its own `COMMIT`, and two pings. A kept connection is
-//! in an empty transaction, which holds neither a lock nor a snapshot.
+//! Returning a connection to sqlx and taking it again costs three round trips: its own `COMMIT`, and two pings. A kept
+//! connection is in an empty transaction, which holds neither a lock nor a snapshot.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},

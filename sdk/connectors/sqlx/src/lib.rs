@@ -1,4 +1,5 @@
-//! Runs your own SQL exactly once on PostgreSQL, MySQL or MariaDB, with the [driver](Driver) that you already have. See [`SqlSink`].
+//! Runs your own SQL exactly once on PostgreSQL, MySQL or MariaDB, with the [driver](Driver) that you already have. See
+//! [`SqlSink`].
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod after_commit;

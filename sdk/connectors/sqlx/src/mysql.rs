@@ -1,5 +1,5 @@
-//! The statements of MySQL and MariaDB. Only MariaDB runs the text in `/*M! */`, and only MySQL that in `/*!50700 */` or a later
-//! version's comment.
+//! The statements of MySQL and MariaDB. Only MariaDB runs the text in `/*M! */`, and only MySQL that in `/*!50700 */`
+//! or a later version's comment.
 
 mod errors;
 
@@ -11,10 +11,10 @@ use crate::{
 };
 
 const TEXT_PART_BYTES: usize = 1 << 20;
-const TIDB: &str = "the server is TiDB, which cannot name the session that holds a lock, so an earlier writer cannot be \
-    ended; use MySQL or MariaDB";
-const VITESS: &str = "the server is Vitess, whose transactions and locks do not span shards, so the position may not commit \
-    with the rows; use MySQL or MariaDB";
+const TIDB: &str = "the server is TiDB, which cannot name the session that holds a lock, so an earlier writer cannot \
+    be ended; use MySQL or MariaDB";
+const VITESS: &str = "the server is Vitess, whose transactions and locks do not span shards, so the position may not \
+    commit with the rows; use MySQL or MariaDB";
 const SUBQUERY_HAS_SEVERAL_ROWS: u16 = 1242;
 
 fn quoted(name: &str) -> String {
@@ -39,16 +39,19 @@ fn lock_name(lock: i64, schema: &str) -> String {
 
 impl Statements for MySql {
     const CONTROL_TABLES: &'static str = "\
-CREATE TABLE IF NOT EXISTS ratified_sqlx_markers (name VARBINARY(700) PRIMARY KEY, value MEDIUMBLOB NOT NULL) ENGINE = InnoDB;
-CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, value MEDIUMBLOB NOT NULL, PRIMARY KEY (name, part)) ENGINE = InnoDB;
+CREATE TABLE IF NOT EXISTS ratified_sqlx_markers (name VARBINARY(700) PRIMARY KEY, value MEDIUMBLOB NOT NULL) ENGINE = \
+  InnoDB;
+CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, value MEDIUMBLOB NOT NULL, PRIMARY KEY \
+  (name, part)) ENGINE = InnoDB;
 ";
     const BEFORE_CREATE: &'static str = "";
     const QUOTE: char = '`';
     const FIND_CONTROL: &'static str = "SELECT DATABASE(), 'ratified_sqlx_markers', '' FROM DUAL WHERE 2 = \
         (SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() \
          AND TABLE_NAME IN ('ratified_sqlx_markers', 'ratified_sqlx_state'))";
-    const ALL_CONTROL: &'static str = "SELECT MIN(TABLE_SCHEMA), 'ratified_sqlx_markers', '' FROM information_schema.TABLES \
-        WHERE TABLE_NAME IN ('ratified_sqlx_markers', 'ratified_sqlx_state') GROUP BY HEX(TABLE_SCHEMA) HAVING COUNT(*) = 2";
+    const ALL_CONTROL: &'static str = "SELECT MIN(TABLE_SCHEMA), 'ratified_sqlx_markers', '' FROM \
+        information_schema.TABLES WHERE TABLE_NAME IN ('ratified_sqlx_markers', 'ratified_sqlx_state') GROUP BY \
+        HEX(TABLE_SCHEMA) HAVING COUNT(*) = 2";
     const SERVER_ID: &'static str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir /*!50700 , @@server_uuid */)";
     const VERSION: &'static str = "SELECT @@version, @@version_comment";
     const UNSUPPORTED: &'static [(&'static str, &'static str)] =
@@ -59,21 +62,23 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     const ROLE: &'static str = "SELECT CONCAT('SET ROLE ', COALESCE(/*!80000 CURRENT_ROLE(), */ \
         /*M! CONCAT('`', REPLACE(CURRENT_ROLE(), '`', '``'), '`'), */ 'NONE'))";
     const STALE_READS: Option<&'static str> = Some(
-        "SHOW SESSION VARIABLES WHERE Variable_name IN ('transaction_isolation', 'tx_isolation') AND Value = 'REPEATABLE-READ'",
+        "SHOW SESSION VARIABLES WHERE Variable_name IN ('transaction_isolation', 'tx_isolation') AND Value = \
+         'REPEATABLE-READ'",
     );
-    /// MariaDB warns of any temporary table, and MySQL of one without transactions. MariaDB opens each table that it lists, and
-    /// only its update times are current.
+    /// MariaDB warns of any temporary table, and MySQL of one without transactions. MariaDB opens each table that it
+    /// lists, and only its update times are current.
     const NOT_UNDONE_CAUSES: Option<[&'static str; 2]> = Some([
-        "SHOW SESSION STATUS WHERE Variable_name IN ('Com_create_temporary_table' /*!50700 , 'Com_create_table' */) AND Value <> '0'",
-        "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'BASE TABLE' \
-         AND TABLE_SCHEMA NOT IN ('mysql', 'performance_schema', 'sys') AND ENGINE NOT IN ('InnoDB', 'ROCKSDB') \
-         /*M! AND TABLE_SCHEMA = DATABASE() AND (ENGINE <> 'MyISAM' OR UPDATE_TIME > NOW() - INTERVAL 5 MINUTE) */ LIMIT 10",
+        "SHOW SESSION STATUS WHERE Variable_name IN ('Com_create_temporary_table' /*!50700 , 'Com_create_table' */) \
+         AND Value <> '0'",
+        "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN \
+         ('mysql', 'performance_schema', 'sys') AND ENGINE NOT IN ('InnoDB', 'ROCKSDB') /*M! AND TABLE_SCHEMA = \
+         DATABASE() AND (ENGINE <> 'MyISAM' OR UPDATE_TIME > NOW() - INTERVAL 5 MINUTE) */ LIMIT 10",
     ]);
     const TEXT_VALUE: &'static str = "value";
     const BASE64_VALUE: &'static str = "TO_BASE64(value)";
     const FLUSH: &'static str = "SAVEPOINT ratified_probe; ROLLBACK TO SAVEPOINT ratified_probe; SHOW WARNINGS";
-    const OWN_WRITES: &'static str = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_insert', 'Com_insert_select', 'Com_update', \
-        'Com_update_multi', 'Com_delete', 'Com_delete_multi', 'Com_replace', 'Com_replace_select')";
+    const OWN_WRITES: &'static str = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_insert', 'Com_insert_select', \
+        'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi', 'Com_replace', 'Com_replace_select')";
     const POOL_WRITES: Option<&'static str> = None;
     const RECORDS_ESCAPES: bool = true;
     const AFTER_ROLLBACK: &'static str = "; SHOW WARNINGS";
@@ -148,8 +153,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
 
     fn job_column(name: &str, length: usize) -> String {
         format!(
-            "SELECT 'job' FROM information_schema.COLUMNS WHERE {} AND COLUMN_NAME = 'job' AND DATA_TYPE NOT IN ('enum', 'set') \
-             AND CHARACTER_MAXIMUM_LENGTH >= {length} AND COALESCE(GENERATION_EXPRESSION, '') = ''",
+            "SELECT 'job' FROM information_schema.COLUMNS WHERE {} AND COLUMN_NAME = 'job' AND DATA_TYPE NOT IN \
+             ('enum', 'set') AND CHARACTER_MAXIMUM_LENGTH >= {length} AND COALESCE(GENERATION_EXPRESSION, '') = ''",
             is_table(name)
         )
     }
@@ -157,8 +162,9 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     /// `text` holds only 64 kB.
     fn unfit_letter_columns(name: &str) -> Option<String> {
         Some(format!(
-            "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {} AND COLUMN_NAME IN ('position', 'content', 'reason') \
-             AND (CHARACTER_SET_NAME <> 'utf8mb4' OR COLUMN_NAME <> 'position' AND CHARACTER_OCTET_LENGTH < 16000000)",
+            "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {} AND COLUMN_NAME IN ('position', 'content', \
+             'reason') AND (CHARACTER_SET_NAME <> 'utf8mb4' OR COLUMN_NAME <> 'position' AND CHARACTER_OCTET_LENGTH < \
+             16000000)",
             is_table(name)
         ))
     }
@@ -182,14 +188,15 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         "START TRANSACTION".to_owned()
     }
 
-    /// A deadlock rolls the transaction back. Without autocommit, later statements then start one that is never committed.
+    /// A deadlock rolls the transaction back. Without autocommit, later statements then start one that is never
+    /// committed.
     fn begin(scope: &Scope) -> String {
         let level = scope.isolation.map(|level| format!("SET TRANSACTION {};", level.clause())).unwrap_or_default();
         format!("SET autocommit = 0; {level} START TRANSACTION")
     }
 
-    /// Nothing prevents a COMMIT, or the implicit one of DDL. But either also commits this row. The timeout frees the locks of a
-    /// dead host.
+    /// Nothing prevents a COMMIT, or the implicit one of DDL. But either also commits this row. The timeout frees the
+    /// locks of a dead host.
     fn guard(Scope { schema, markers, escaped, lock, idle_timeout, .. }: &Scope) -> String {
         let name = lock_name(*lock, schema);
         format!(
@@ -212,9 +219,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     fn commit(scope: &Scope, change: &str) -> String {
         let Scope { markers, escaped, .. } = scope;
         format!(
-            "DELETE FROM {markers} WHERE name = {escaped}; \
-             {change}; \
-             COMMIT; SET autocommit = {}, SESSION wait_timeout = @ratified_timeout; SET @ratified_timeout = NULL; DO RELEASE_LOCK({})",
+            "DELETE FROM {markers} WHERE name = {escaped}; {change}; COMMIT; SET autocommit = {}, SESSION wait_timeout \
+             = @ratified_timeout; SET @ratified_timeout = NULL; DO RELEASE_LOCK({})",
             u8::from(scope.guards_session),
             lock_name(scope.lock, &scope.schema)
         )

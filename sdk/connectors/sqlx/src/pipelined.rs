@@ -1,12 +1,13 @@
 //! Finds the real cause of a handler's error by calling the handler again.
 //!
-//! After a pipelined statement fails, all later ones fail with "current transaction is aborted". A handler that joins them
-//! returns whichever error it polls first, and drops the others. Only another call can show the real one.
+//! After a pipelined statement fails, all later ones fail with "current transaction is aborted". A handler that joins
+//! them returns whichever error it polls first, and drops the others. Only another call can show the real one.
 //!
 //! Further calls also distinguish a conflict from a bad record, if the handler has discarded PostgreSQL's message:
 //!
 //! * A deadlock either passes, or leaves another session waiting for a lock of an earlier record.
-//! * A serialization failure recurs as long as the snapshot lasts. It needs another transaction that has committed since.
+//! * A serialization failure recurs as long as the snapshot lasts. It needs another transaction that has committed
+//!   since.
 
 use std::{any::TypeId, time::Duration};
 
@@ -27,8 +28,8 @@ const MAX_CALLS: usize = 32;
 const MAX_OPAQUE_CALLS: usize = 3;
 /// PostgreSQL's default. A quicker call has met no deadlock, so its verdict costs no further call.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
-const MAY_BE_STALE: &str = "At this isolation level, that may be a serialization failure. Pass the driver's error itself to \
-    Cause::invalid_record, and not its text";
+const MAY_BE_STALE: &str = "At this isolation level, that may be a serialization failure. Pass the driver's error \
+    itself to Cause::invalid_record, and not its text";
 
 pub(crate) fn is_postgres<D: Driver>() -> bool {
     TypeId::of::<D::Dialect>() == TypeId::of::<Postgres>()
@@ -106,7 +107,8 @@ impl<D: Driver, R: Sync> Handler<D, R> {
     }
 }
 
-/// Whether a call has lasted long enough for the server to detect a deadlock, and this transaction still blocks another.
+/// Whether a call has lasted long enough for the server to detect a deadlock, and this transaction still blocks
+/// another.
 async fn may_be_deadlocked<D: Driver>(open: &mut Open<D>, call: Duration) -> Result<bool, Failure> {
     let query = format!(
         "SELECT 'blocked' FROM pg_locks WHERE interval '{} ms' >= current_setting('deadlock_timeout')::interval \

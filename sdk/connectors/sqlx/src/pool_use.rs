@@ -8,9 +8,9 @@ use std::{future::poll_fn, pin::pin};
 
 use crate::{Driver, failure::Failure, statements::Statements as _, transaction::Open};
 
-pub(crate) const WRITES_THROUGH_POOL: &str = "the handler seems to write through the pool, so a rollback would repeat its writes. \
-    Pass `db` to every function that it calls, and undo any such write for input after the job's position. If it only reads \
-    through the pool, call allow_pool_reads(true) on the SqlSink";
+pub(crate) const WRITES_THROUGH_POOL: &str = "the handler seems to write through the pool, so a rollback would repeat \
+    its writes. Pass `db` to every function that it calls, and undo any such write for input after the job's position. \
+    If it only reads through the pool, call allow_pool_reads(true) on the SqlSink";
 
 const WATCHED_CALLS: u32 = 64;
 /// The program's other tasks take connections too, and so implicate up to an eighth of the calls.

@@ -1,7 +1,8 @@
 //! PostgreSQL's statements and error codes.
 //!
-//! The handler's transaction reads no row of a control table. At SERIALIZABLE, a read takes a predicate lock on a page or on the
-//! whole table, and unrelated jobs would abort each other. The checks therefore commit first, in the same request.
+//! The handler's transaction reads no row of a control table. At SERIALIZABLE, a read takes a predicate lock on a page
+//! or on the whole table, and unrelated jobs would abort each other. The checks therefore commit first, in the same
+//! request.
 
 use ratified_postgres_connect::{COCKROACH_DB, SetupError, is_gateway_error};
 use ratified_runtime::spi::sql_tables::staged_queries;
@@ -24,12 +25,13 @@ fn guard_cursor() -> String {
     )
 }
 
-/// The timeouts free the locks of a dead host. An eviction finds the session by its advisory lock and its lock on the markers.
+/// The timeouts free the locks of a dead host. An eviction finds the session by its advisory lock and its lock on the
+/// markers.
 fn protections(Scope { markers, lock, idle_timeout, .. }: &Scope) -> String {
     format!(
-        "SET LOCAL idle_in_transaction_session_timeout = {timeout}; SET LOCAL tcp_user_timeout = {timeout}; \
-         SET LOCAL tcp_keepalives_idle = 20; SET LOCAL tcp_keepalives_interval = 10; {DURABLY}; SELECT FROM pg_advisory_xact_lock_shared({lock}); \
-         SELECT FROM {markers} WHERE false; {guard}",
+        "SET LOCAL idle_in_transaction_session_timeout = {timeout}; SET LOCAL tcp_user_timeout = {timeout}; SET LOCAL \
+         tcp_keepalives_idle = 20; SET LOCAL tcp_keepalives_interval = 10; {DURABLY}; SELECT FROM \
+         pg_advisory_xact_lock_shared({lock}); SELECT FROM {markers} WHERE false; {guard}",
         guard = guard_cursor(),
         timeout = i32::try_from(idle_timeout.as_millis()).unwrap_or(i32::MAX)
     )
@@ -42,10 +44,11 @@ fn chain(scope: &Scope) -> String {
 }
 
 impl Statements for Postgres {
-    /// Each commit replaces a marker of about 3 kB. The options keep it out of TOAST, and leave space for the next version on
-    /// its page. The WAL then gets only the part that differs.
+    /// Each commit replaces a marker of about 3 kB. The options keep it out of TOAST, and leave space for the next
+    /// version on its page. The WAL then gets only the part that differs.
     const CONTROL_TABLES: &'static str = "\
-CREATE TABLE IF NOT EXISTS ratified_sqlx_markers (name text PRIMARY KEY, value bytea NOT NULL) WITH (fillfactor = 50, toast_tuple_target = 4000);
+CREATE TABLE IF NOT EXISTS ratified_sqlx_markers (name text PRIMARY KEY, value bytea NOT NULL) WITH (fillfactor = 50, \
+  toast_tuple_target = 4000);
 CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea NOT NULL, PRIMARY KEY (name, part));
 ";
     const BEFORE_CREATE: &'static str = "SELECT FROM pg_advisory_xact_lock(hashtext('ratified_sqlx_markers'), 0);";
@@ -53,10 +56,10 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     const FIND_CONTROL: &'static str = "SELECT nspname::text, relname::text, c.oid::text \
         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
         WHERE c.oid = to_regclass('ratified_sqlx_markers') AND to_regclass('ratified_sqlx_state') IS NOT NULL";
-    const ALL_CONTROL: &'static str = "SELECT nspname::text, relname::text, c.oid::text \
-        FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relname = 'ratified_sqlx_markers' AND relkind = 'r' \
-        AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') \
-        AND EXISTS (SELECT FROM pg_class WHERE relnamespace = n.oid AND relname = 'ratified_sqlx_state')";
+    const ALL_CONTROL: &'static str = "SELECT nspname::text, relname::text, c.oid::text FROM pg_class c JOIN \
+        pg_namespace n ON n.oid = relnamespace WHERE relname = 'ratified_sqlx_markers' AND relkind = 'r' AND \
+        has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND EXISTS (SELECT FROM pg_class \
+        WHERE relnamespace = n.oid AND relname = 'ratified_sqlx_state')";
     const SERVER_ID: &'static str =
         "SELECT current_database()::text, extract(epoch FROM pg_postmaster_start_time())::text";
     const VERSION: &'static str = "SELECT version()";
@@ -74,9 +77,10 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     const OWN_WRITES: &'static str = "SELECT clock_timestamp()::text WHERE txid_current_if_assigned() IS NOT NULL";
     /// An idle session shows its last statement.
     const POOL_WRITES: Option<&'static str> = Some(
-        "SELECT 'written' FROM pg_stat_activity own JOIN pg_stat_activity other USING (usesysid, datid, application_name) \
-         WHERE own.pid = pg_backend_pid() AND other.client_addr IS NOT DISTINCT FROM own.client_addr AND other.state = 'idle' \
-         AND other.query_start >= own.xact_start AND other.query ~* '^[[:space:]]*(insert|update|delete|merge|call|commit$)' LIMIT 1",
+        "SELECT 'written' FROM pg_stat_activity own JOIN pg_stat_activity other USING (usesysid, datid, \
+         application_name) WHERE own.pid = pg_backend_pid() AND other.client_addr IS NOT DISTINCT FROM own.client_addr \
+         AND other.state = 'idle' AND other.query_start >= own.xact_start AND other.query ~* \
+         '^[[:space:]]*(insert|update|delete|merge|call|commit$)' LIMIT 1",
     );
     const RECORDS_ESCAPES: bool = false;
     const AFTER_ROLLBACK: &'static str = "";
@@ -85,7 +89,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         Some(format!("SELECT '', '' FROM pg_constraint WHERE condeferrable LIMIT 1; {}", sharing::find_settings()))
     }
 
-    /// A pooler would pass the setting on to other clients. Only without one do the driver's startup parameters reach the server.
+    /// A pooler would pass the setting on to other clients. Only without one do the driver's startup parameters reach
+    /// the server.
     fn session(login_setting: Option<&str>) -> String {
         let name = text::<Self>(login_setting.unwrap_or_default());
         format!("SELECT name FROM pg_settings WHERE name = {name} AND source = 'client'")
@@ -128,13 +133,14 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         format!("WITH changed AS ({change} RETURNING 1) SELECT (1 / count(*))::text FROM changed")
     }
 
-    /// The search for a conflicting key takes no predicate lock. A missing row is inserted empty, which fails the statement.
+    /// The search for a conflicting key takes no predicate lock. A missing row is inserted empty, which fails the
+    /// statement.
     fn replace_unread(table: &str, name: &str, previous: &str, value: &str) -> Option<String> {
         let [previous, value] = [previous, value].map(|text| bytes::<Self>(text.as_bytes()));
         Some(format!(
-            "WITH changed AS (INSERT INTO {table} AS marker VALUES ({}, '') ON CONFLICT (name) DO UPDATE SET value = {value} \
-             WHERE marker.value = {previous} RETURNING octet_length(value) AS size) \
-             SELECT (1 / count(*))::text FROM changed WHERE size > 0",
+            "WITH changed AS (INSERT INTO {table} AS marker VALUES ({}, '') ON CONFLICT (name) DO UPDATE SET value = \
+             {value} WHERE marker.value = {previous} RETURNING octet_length(value) AS size) SELECT (1 / \
+             count(*))::text FROM changed WHERE size > 0",
             text::<Self>(name)
         ))
     }
@@ -155,9 +161,9 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     /// The modifier of a text type is its length plus four.
     fn job_column(name: &str, length: usize) -> String {
         format!(
-            "SELECT 'job' FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = to_regclass({}) \
-             AND attname = 'job' AND typcategory = 'S' AND attgenerated = '' AND has_column_privilege(attrelid, attnum, 'INSERT') \
-             AND greatest(atttypmod, typtypmod) NOT BETWEEN 0 AND {length} + 3",
+            "SELECT 'job' FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = to_regclass({}) AND \
+             attname = 'job' AND typcategory = 'S' AND attgenerated = '' AND has_column_privilege(attrelid, attnum, \
+             'INSERT') AND greatest(atttypmod, typtypmod) NOT BETWEEN 0 AND {length} + 3",
             text::<Self>(name)
         )
     }
@@ -196,8 +202,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     /// One scan finds the marker, and fails the check if it also finds the `escaped` row.
     fn begin_if(scope: &Scope, Expected { same_table, name, marker, role }: &Expected) -> (String, bool) {
         let check = format!(
-            "SELECT 1 / (coalesce(bool_and(name = {name} AND value = {marker}), false) AND {same_table} AND ({}) = {})::int \
-             FROM {} WHERE name IN ({name}, {})",
+            "SELECT 1 / (coalesce(bool_and(name = {name} AND value = {marker}), false) AND {same_table} AND ({}) = \
+             {})::int FROM {} WHERE name IN ({name}, {})",
             Self::ROLE,
             text::<Self>(role),
             scope.markers,
@@ -277,14 +283,13 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
             format!("relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = {})", text::<Self>(schema))
         });
         Some(format!(
-            "WITH failed AS (SELECT oid, coalesce(pg_partition_root(oid)::oid, oid) AS root FROM pg_class \
-                 WHERE {in_schema} AND relname = {}) \
-             SELECT unnest(ARRAY[relname::text, attname::text, (SELECT count(*)::text FROM pg_attribute b \
-                 WHERE b.attrelid = root AND b.attnum BETWEEN 1 AND a.attnum AND NOT b.attisdropped)] \
-                 || ARRAY(SELECT statement FROM pg_prepared_statements WHERE statement ILIKE '%insert%')) \
-             FROM failed JOIN pg_class c ON c.oid = root JOIN pg_attribute a ON attrelid = root JOIN pg_type t ON t.oid = atttypid \
-             WHERE attname = {} AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL \
-             AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = failed.oid AND tgtype & 7 = 7)",
+            "WITH failed AS (SELECT oid, coalesce(pg_partition_root(oid)::oid, oid) AS root FROM pg_class WHERE \
+             {in_schema} AND relname = {}) SELECT unnest(ARRAY[relname::text, attname::text, (SELECT count(*)::text \
+             FROM pg_attribute b WHERE b.attrelid = root AND b.attnum BETWEEN 1 AND a.attnum AND NOT b.attisdropped)] \
+             || ARRAY(SELECT statement FROM pg_prepared_statements WHERE statement ILIKE '%insert%')) FROM failed JOIN \
+             pg_class c ON c.oid = root JOIN pg_attribute a ON attrelid = root JOIN pg_type t ON t.oid = atttypid \
+             WHERE attname = {} AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL AND NOT EXISTS (SELECT \
+             FROM pg_trigger WHERE tgrelid = failed.oid AND tgtype & 7 = 7)",
             text::<Self>(error.table.as_ref()?),
             text::<Self>(error.column.as_ref()?)
         ))

@@ -1,7 +1,8 @@
 //! Notices that a rebuilt table has replaced the job's table, while its position has stayed in other control tables.
 //!
-//! In PostgreSQL, the table's id proves which position belongs to it. MySQL has no such id, and a restore changes all of
-//! PostgreSQL's. The only trace is then a recent position of the job whose table has vanished, so an operator must decide.
+//! In PostgreSQL, the table's id proves which position belongs to it. MySQL has no such id, and a restore changes all
+//! of PostgreSQL's. The only trace is then a recent position of the job whose table has vanished, so an operator must
+//! decide.
 
 use ratified_runtime::{ClientName, SinkError};
 
@@ -65,8 +66,9 @@ impl<D: Driver> Control<D> {
             return Ok(());
         }
         Err(SinkError::unusable(format!(
-            "the schema {schema:?} has a position of this job, but its table {:?} is gone. If that schema's tables have replaced \
-             the live ones, stop their jobs and move the positions too: {} If they were discarded, run: DELETE FROM {} WHERE name = {};",
+            "the schema {schema:?} has a position of this job, but its table {:?} is gone. If that schema's tables \
+             have replaced the live ones, stop their jobs and move the positions too: {} If they were discarded, run: \
+             DELETE FROM {} WHERE name = {};",
             live.table.name,
             move_positions::<D::Dialect>(schema, &live.recorded.control.schema),
             qualified::<D::Dialect>(schema, MARKERS),
@@ -82,8 +84,8 @@ pub(crate) fn move_positions<DB: Statements>(from: &str, to: &str) -> String {
     for table in [MARKERS, STATE] {
         let [rebuilt, live] = [from, to].map(|schema| qualified::<DB>(schema, table));
         sql += &format!(
-            " DELETE FROM {live} WHERE name IN (SELECT name FROM {rebuilt}); INSERT INTO {live} SELECT * FROM {rebuilt}; \
-             DELETE FROM {rebuilt};"
+            " DELETE FROM {live} WHERE name IN (SELECT name FROM {rebuilt}); INSERT INTO {live} SELECT * FROM \
+             {rebuilt}; DELETE FROM {rebuilt};"
         );
     }
     sql + " COMMIT;"
@@ -91,8 +93,9 @@ pub(crate) fn move_positions<DB: Statements>(from: &str, to: &str) -> String {
 
 fn renamed<DB: Statements>(live: &Live<'_>, row: &str, spelling: &str) -> SinkError {
     SinkError::unusable(format!(
-        "table {:?} was replaced by one that a job wrote as {spelling:?}, so this job's position does not belong to it. Continue \
-         under that job's name. To choose a position for this job instead, first run: DELETE FROM {} WHERE name = {};",
+        "table {:?} was replaced by one that a job wrote as {spelling:?}, so this job's position does not belong to \
+         it. Continue under that job's name. To choose a position for this job instead, first run: DELETE FROM {} \
+         WHERE name = {};",
         live.table.name,
         qualified::<DB>(&live.recorded.control.schema, MARKERS),
         text::<DB>(row)

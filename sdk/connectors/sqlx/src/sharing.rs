@@ -1,7 +1,7 @@
 //! Notices that the records of one transaction may have affected each other. No I/O.
 //!
-//! A function that was written for a transaction of its own relies on the commit to end its state. Both checks are part of the
-//! flush, so they need no request of their own.
+//! A function that was written for a transaction of its own relies on the commit to end its state. Both checks are part
+//! of the flush, so they need no request of their own.
 //!
 //! * In PostgreSQL, that state is a setting, a role or the rows of a temporary table.
 //! * In MySQL, it is the snapshot that the first `SELECT` has fixed.
@@ -14,17 +14,17 @@ use crate::{
 /// Names a setting that does not exist, so that reading it fails.
 pub(crate) const HAS_STATE: &str = "records of SqlSink share state";
 
-pub(crate) const SHARED_STATE: &str = "the handler leaves a setting, a role or temporary rows in its transaction, which later \
-    records inherit. Call transaction_per_input(true) on the SqlSink, or commit each record alone in your own loop. If no record \
-    can be affected, call transaction_per_input(false)";
-pub(crate) const SHARED_SNAPSHOT: &str = "several records have read from one snapshot at REPEATABLE READ, so a read after a lock \
-    can be stale. Call transaction_per_input(true) on the SqlSink, or commit each record alone in your own loop. To share \
-    transactions, choose a level with isolation(..)";
+pub(crate) const SHARED_STATE: &str = "the handler leaves a setting, a role or temporary rows in its transaction, \
+    which later records inherit. Call transaction_per_input(true) on the SqlSink, or commit each record alone in your \
+    own loop. If no record can be affected, call transaction_per_input(false)";
+pub(crate) const SHARED_SNAPSHOT: &str = "several records have read from one snapshot at REPEATABLE READ, so a read \
+    after a lock can be stale. Call transaction_per_input(true) on the SqlSink, or commit each record alone in your \
+    own loop. To share transactions, choose a level with isolation(..)";
 
 /// The built-in settings that can change what a statement reads or writes.
-const SETTINGS: &str = "'search_path', 'timezone', 'datestyle', 'intervalstyle', 'row_security', 'session_replication_role', \
-    'application_name', 'default_text_search_config', 'extra_float_digits', 'lc_monetary', 'lc_numeric', 'lc_time', \
-    'default_transaction_isolation'";
+const SETTINGS: &str = "'search_path', 'timezone', 'datestyle', 'intervalstyle', 'row_security', \
+    'session_replication_role', 'application_name', 'default_text_search_config', 'extra_float_digits', 'lc_monetary', \
+    'lc_numeric', 'lc_time', 'default_transaction_isolation'";
 /// Finds the name in `current_setting('app.tenant')`.
 const CUSTOM_NAME: &str = "'current_setting[[:space:]]*[(][[:space:]]*''([[:alnum:]_$]+[.][[:alnum:]_.$]+)''', 'gi'";
 /// The two functions `current_setting`, as a stored expression refers to them.
@@ -32,22 +32,22 @@ const CALLS: &str = "~ ':funcid (2077|3294) '";
 /// Lower ids are those of the system's own objects.
 const FIRST_USER_ID: u32 = 16_384;
 
-/// Returns the name and value of each setting that matters. `pg_settings` hides custom ones, so this searches the code that reads them.
+/// Returns the name and value of each setting that matters. `pg_settings` hides custom ones, so this searches the code
+/// that reads them.
 pub(crate) fn find_settings() -> String {
     format!(
-        "SELECT name, coalesce(current_setting(name, true), '') FROM (SELECT unnest(ARRAY[{SETTINGS}]) UNION \
-         SELECT lower(found[1]) FROM (\
-             SELECT prosrc FROM pg_proc WHERE oid >= {FIRST_USER_ID} \
-             UNION ALL SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adbin::text {CALLS} \
-             UNION ALL SELECT pg_get_expr(conbin, conrelid) FROM pg_constraint WHERE conbin::text {CALLS} \
-             UNION ALL SELECT concat(pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) FROM pg_policy \
-             UNION ALL SELECT pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= {FIRST_USER_ID} AND ev_action::text {CALLS} \
-             UNION ALL SELECT statement FROM pg_prepared_statements\
-         ) AS code (source), regexp_matches(source, {CUSTOM_NAME}) AS found) AS names (name)"
+        "SELECT name, coalesce(current_setting(name, true), '') FROM (SELECT unnest(ARRAY[{SETTINGS}]) UNION SELECT \
+         lower(found[1]) FROM (SELECT prosrc FROM pg_proc WHERE oid >= {FIRST_USER_ID} UNION ALL SELECT \
+         pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adbin::text {CALLS} UNION ALL SELECT pg_get_expr(conbin, \
+         conrelid) FROM pg_constraint WHERE conbin::text {CALLS} UNION ALL SELECT concat(pg_get_expr(polqual, \
+         polrelid), pg_get_expr(polwithcheck, polrelid)) FROM pg_policy UNION ALL SELECT pg_get_ruledef(oid) FROM \
+         pg_rewrite WHERE oid >= {FIRST_USER_ID} AND ev_action::text {CALLS} UNION ALL SELECT statement FROM \
+         pg_prepared_statements) AS code (source), regexp_matches(source, {CUSTOM_NAME}) AS found) AS names (name)"
     )
 }
 
-/// Fails with [`HAS_STATE`] unless the session has this role and these settings, and the transaction has filled no temporary table.
+/// Fails with [`HAS_STATE`] unless the session has this role and these settings, and the transaction has filled no
+/// temporary table.
 pub(crate) fn check_state(role: &str, settings: Option<&[[String; 2]]>) -> String {
     let mut signs = vec![format!("({}) <> {}", Postgres::ROLE, text::<Postgres>(role))];
     if let Some(settings) = settings {

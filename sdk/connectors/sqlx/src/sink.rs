@@ -30,11 +30,12 @@ use crate::{
 
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITE_TIME: Duration = Duration::from_millis(500);
-/// PostgreSQL keeps every version of a row until the commit, so a long transaction slows a handler that updates rows repeatedly.
+/// PostgreSQL keeps every version of a row until the commit, so a long transaction slows a handler that updates rows
+/// repeatedly.
 const MIN_BATCH_WRITE_TIME: Duration = Duration::from_millis(125);
 
-/// Runs your statements in the transaction that commits the job's position. It takes the pool of any [`Driver`], and lends
-/// that driver's own connection type to the handler.
+/// Runs your statements in the transaction that commits the job's position. It takes the pool of any [`Driver`], and
+/// lends that driver's own connection type to the handler.
 ///
 /// ```no_run
 /// use ratified::prelude::*;
@@ -80,8 +81,8 @@ const MIN_BATCH_WRITE_TIME: Duration = Duration::from_millis(125);
 /// | A deadlock, an outage, a timeout or [`Cause::temporary`] | Rolls back and retries |
 /// | Any other | Rolls back and stops |
 ///
-/// The pool needs at least two connections. The first run creates the tables `ratified_sqlx_markers` and `ratified_sqlx_state` in the
-/// current schema. `docs/connectors/sqlx.md` has their permissions and the sink's limits.
+/// The pool needs at least two connections. The first run creates the tables `ratified_sqlx_markers` and
+/// `ratified_sqlx_state` in the current schema. `docs/connectors/sqlx.md` has their permissions and the sink's limits.
 pub struct SqlSink<D: Driver, R> {
     pub(crate) control: Arc<Control<D>>,
     pub(crate) handler: Handler<D, R>,
@@ -107,7 +108,8 @@ pub struct SqlSink<D: Driver, R> {
 }
 
 impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
-    /// Calls `handler` for each record, in order. `table` is the main table that it writes, and must exist. It may write others.
+    /// Calls `handler` for each record, in order. `table` is the main table that it writes, and must exist. It may
+    /// write others.
     pub fn each<F>(pool: &D, table: &str, handler: F) -> Self
     where
         F: for<'a> Fn(D::Db<'a>, &'a R) -> HandlerFuture<'a> + Send + Sync + 'static,
@@ -118,7 +120,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         )
     }
 
-    /// Like [`each`](Self::each), for batches that are never empty. The job splits a rejected batch until it has found the record.
+    /// Like [`each`](Self::each), for batches that are never empty. The job splits a rejected batch until it has found
+    /// the record.
     ///
     /// The sink splits a batch for which a statement has more than 65,535 parameters. A single such record is invalid.
     pub fn batch<F>(pool: &D, table: &str, handler: F) -> Self
@@ -160,25 +163,26 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// The isolation level of the handler's transactions. Default: that of the pool's sessions.
     ///
     /// At MySQL's default, REPEATABLE READ, the records of a transaction share one snapshot. A read after
-    /// `SELECT ... FOR UPDATE` can then miss what the lock's last holder wrote. So on MySQL, a handler of [`each`](Self::each) has a
-    /// [transaction per input](Self::transaction_per_input) until you choose a level. [`Isolation::ReadCommitted`] is right unless
-    /// the handler relies on gap locks.
+    /// `SELECT ... FOR UPDATE` can then miss what the lock's last holder wrote. So on MySQL, a handler of
+    /// [`each`](Self::each) has a [transaction per input](Self::transaction_per_input) until you choose a level.
+    /// [`Isolation::ReadCommitted`] is right unless the handler relies on gap locks.
     #[must_use]
     pub const fn isolation(mut self, level: Isolation) -> Self {
         self.isolation = Some(level);
         self
     }
 
-    /// With `true`, commits after each input, so that no input sees another's snapshot, locks, local settings or temporary tables.
-    /// This is much slower. `false` declares that sharing them is right.
+    /// With `true`, commits after each input, so that no input sees another's snapshot, locks, local settings or
+    /// temporary tables. This is much slower. `false` declares that sharing them is right.
     ///
     /// Without this call, a job chooses a transaction per input for [`each`](Self::each) on MySQL without an
-    /// [`isolation`](Self::isolation). On PostgreSQL, it does so once the handler has left a setting, a role or temporary rows
-    /// behind. It then keeps each [`Page`](ratified_runtime::job::Page) whole, and stops if the records of one may affect each other.
+    /// [`isolation`](Self::isolation). On PostgreSQL, it does so once the handler has left a setting, a role or
+    /// temporary rows behind. It then keeps each [`Page`](ratified_runtime::job::Page) whole, and stops if the records
+    /// of one may affect each other.
     ///
-    /// `true` applies to `Job::named` and its commands, and overrides the job's sizes of checkpoints and batches. It also splits
-    /// pages. The outputs of one input still share a transaction, as do the changes of one captured transaction. With `JobSink`,
-    /// commit after each input yourself.
+    /// `true` applies to `Job::named` and its commands, and overrides the job's sizes of checkpoints and batches. It
+    /// also splits pages. The outputs of one input still share a transaction, as do the changes of one captured
+    /// transaction. With `JobSink`, commit after each input yourself.
     #[must_use]
     pub const fn transaction_per_input(mut self, is_enabled: bool) -> Self {
         self = self.transaction_per_page(is_enabled);
@@ -186,8 +190,9 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self
     }
 
-    /// Like [`transaction_per_input`](Self::transaction_per_input), but the records of one [`Page`](ratified_runtime::job::Page)
-    /// commit together. A [`cursor_row`](Self::cursor_row) then always matches the output.
+    /// Like [`transaction_per_input`](Self::transaction_per_input), but the records of one
+    /// [`Page`](ratified_runtime::job::Page) commit together. A [`cursor_row`](Self::cursor_row) then always matches
+    /// the output.
     #[must_use]
     pub const fn transaction_per_page(mut self, is_enabled: bool) -> Self {
         self.declared.checkpoint_hint.is_per_input = is_enabled;
@@ -212,16 +217,17 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self
     }
 
-    /// Declares that applying the same input again gives the same rows. A job without a position then starts although the table has
-    /// rows. Commands and errors offer a replay without emptying the table, and [`only_writer`](Self::only_writer) has no effect. Default: `false`.
+    /// Declares that applying the same input again gives the same rows. A job without a position then starts although
+    /// the table has rows. Commands and errors offer a replay without emptying the table, and
+    /// [`only_writer`](Self::only_writer) has no effect. Default: `false`.
     #[must_use]
     pub const fn idempotent(mut self, is_idempotent: bool) -> Self {
         self.is_idempotent = is_idempotent;
         self
     }
 
-    /// Declares that the order of transactions matters. A job always keeps that order. Engines and half messages cannot, and
-    /// reject the sink. Default: `false`.
+    /// Declares that the order of transactions matters. A job always keeps that order. Engines and half messages
+    /// cannot, and reject the sink. Default: `false`.
     #[must_use]
     pub const fn ordered(mut self, is_ordered: bool) -> Self {
         self.declared.is_ordered = is_ordered;
@@ -229,16 +235,16 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     }
 
     /// Shows a rejected output of a stateful step or a timer in its dead letter, for example with
-    /// `ratified::author::json_content`. Without this call, the letter holds the input, and a timer's rejected output stops the
-    /// job. A `serde_json::Value` needs no call.
+    /// `ratified::author::json_content`. Without this call, the letter holds the input, and a timer's rejected output
+    /// stops the job. A `serde_json::Value` needs no call.
     #[must_use]
     pub fn record_content(mut self, show: impl Fn(&R) -> Option<Vec<u8>> + Send + Sync + 'static) -> Self {
         self.declared = self.declared.record_content(show);
         self
     }
 
-    /// Adds a check that a new copy must pass before it replaces a running one or waits as its standby. Use it to prepare the
-    /// handler's statements, so that a deploy with wrong SQL fails while the old copy still runs.
+    /// Adds a check that a new copy must pass before it replaces a running one or waits as its standby. Use it to
+    /// prepare the handler's statements, so that a deploy with wrong SQL fails while the old copy still runs.
     ///
     /// The check has 60 seconds, and its transaction is rolled back. It should take no row locks.
     #[must_use]
@@ -253,7 +259,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self
     }
 
-    /// Declares any other [capability](Capabilities), such as further targets, a probe of other tables or a call at a rename.
+    /// Declares any other [capability](Capabilities), such as further targets, a probe of other tables or a call at a
+    /// rename.
     #[must_use]
     pub fn declare(mut self, change: impl FnOnce(Capabilities) -> Capabilities) -> Self {
         self.declared = change(self.declared);
@@ -267,16 +274,16 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self
     }
 
-    /// Declares that all of the job's output is rows of this table, to which nobody else adds. Commands and errors then know that
-    /// a replay into an empty table repeats nothing. Default: `false`.
+    /// Declares that all of the job's output is rows of this table, to which nobody else adds. Commands and errors then
+    /// know that a replay into an empty table repeats nothing. Default: `false`.
     #[must_use]
     pub const fn only_writer(mut self, is_only_writer: bool) -> Self {
         self.is_only_writer = is_only_writer;
         self
     }
 
-    /// A sink for engines, half messages and later members of a `Composite`. It spools records in a control table, and calls the
-    /// handler after the decision. See [`Direct::write_ahead`].
+    /// A sink for engines, half messages and later members of a `Composite`. It spools records in a control table, and
+    /// calls the handler after the decision. See [`Direct::write_ahead`].
     pub fn write_ahead(self) -> Direct<Self>
     where
         R: Serialize + DeserializeOwned,
@@ -285,7 +292,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         Direct::new(self.record_content(json_content)).write_ahead(spool).spool_in_destination(true)
     }
 
-    /// Like [`write_ahead`](Self::write_ahead), for a job's `dead_letters`. The sink gets a marker apart from the output's.
+    /// Like [`write_ahead`](Self::write_ahead), for a job's `dead_letters`. The sink gets a marker apart from the
+    /// output's.
     pub fn for_dead_letters(self) -> Direct<Self>
     where
         R: Serialize + DeserializeOwned,
@@ -294,7 +302,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self.write_ahead()
     }
 
-    /// Whether the database's default level gives a transaction one snapshot, and the program has made no choice about it.
+    /// Whether the database's default level gives a transaction one snapshot, and the program has made no choice about
+    /// it.
     pub(crate) fn may_read_stale_rows(&self) -> bool {
         let has_chosen = self.isolation.is_some() || self.has_chosen_sharing;
         D::Dialect::STALE_READS.is_some() && !has_chosen && !self.control.is_for_letters()
@@ -347,8 +356,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
 }
 
 impl<D: Driver> SqlSink<D, DeadLetter> {
-    /// Writes a job's dead letters to a table with the text columns `position`, `content` and `reason`. In MySQL, they must be
-    /// `longtext` in the character set `utf8mb4`. The job checks the table when it starts.
+    /// Writes a job's dead letters to a table with the text columns `position`, `content` and `reason`. In MySQL, they
+    /// must be `longtext` in the character set `utf8mb4`. The job checks the table when it starts.
     ///
     /// If the table then has a text column `job` that can hold the job's name, each letter gets that name.
     pub fn dead_letters(pool: &D, table: &str) -> Direct<Self> {

@@ -133,8 +133,8 @@ pub trait Statements: 'static {
     const ROLE: &'static str;
     /// Returns a row if, by default, a read after a lock can be older than that lock.
     const STALE_READS: Option<&'static str>;
-    /// After [`NOT_UNDONE`]: a query that returns a row if the session has created temporary tables, and one for the permanent
-    /// tables that may be the cause instead.
+    /// After [`NOT_UNDONE`]: a query that returns a row if the session has created temporary tables, and one for the
+    /// permanent tables that may be the cause instead.
     const NOT_UNDONE_CAUSES: Option<[&'static str; 2]>;
     /// The column `value` of a control table as text, and as Base64.
     const TEXT_VALUE: &'static str;
@@ -142,7 +142,8 @@ pub trait Statements: 'static {
     /// Whether [`guard`](Self::guard) itself leaves the `escaped` row behind if the handler commits.
     const RECORDS_ESCAPES: bool;
 
-    /// Follows a rollback, and returns the value [`NOT_UNDONE`] if the transaction has written a table without transactions.
+    /// Follows a rollback, and returns the value [`NOT_UNDONE`] if the transaction has written a table without
+    /// transactions.
     const AFTER_ROLLBACK: &'static str;
 
     /// Makes a COMMIT fail until `FLUSH`, if the server can. It is empty, or ends with a semicolon.
@@ -150,8 +151,8 @@ pub trait Statements: 'static {
         String::new()
     }
 
-    /// Precedes a rollback, to find a conflict whose error the handler has not kept. It returns [`LOCK_TIMEOUT`], or fails in an
-    /// aborted transaction if a conflict is suspected. It is empty, or ends with a semicolon.
+    /// Precedes a rollback, to find a conflict whose error the handler has not kept. It returns [`LOCK_TIMEOUT`], or
+    /// fails in an aborted transaction if a conflict is suspected. It is empty, or ends with a semicolon.
     fn probe(suspects_conflict: bool) -> &'static str;
 
     /// Returns a row if a session setting must, and can, keep statements outside the transaction from committing.
@@ -166,8 +167,8 @@ pub trait Statements: 'static {
     fn counted(change: &str) -> String;
     /// Runs `change`, and fails unless it affects one row.
     fn required(change: &str) -> String;
-    /// Replaces a row's value, and fails like `required` unless it was `previous`. `None` if an UPDATE does that without making
-    /// the transaction depend on other rows.
+    /// Replaces a row's value, and fails like `required` unless it was `previous`. `None` if an UPDATE does that
+    /// without making the transaction depend on other rows.
     fn replace_unread(table: &str, name: &str, previous: &str, value: &str) -> Option<String>;
 
     /// Returns the table's quoted name, and then its storage engine if that has no transactions.
@@ -203,8 +204,8 @@ pub trait Statements: 'static {
     fn begin_if(scope: &Scope, expected: &Expected) -> (String, bool);
     /// Runs deferred checks, still under the handler's role. It may return [`NOT_UNDONE`].
     const FLUSH: &'static str;
-    /// Returns the rows of a [survey](crate::survey): settings with their values, and an empty name if the database has a
-    /// constraint that `FLUSH` would check. `None` if a flush has a result to read in any case.
+    /// Returns the rows of a [survey](crate::survey): settings with their values, and an empty name if the database has
+    /// a constraint that `FLUSH` would check. `None` if a flush has a result to read in any case.
     fn survey() -> Option<String>;
     /// Returns other values after a call of the handler than before it, if the transaction has written rows.
     const OWN_WRITES: &'static str;
@@ -221,8 +222,8 @@ pub trait Statements: 'static {
     fn other_records(client: &str) -> Option<String>;
 
     fn classify(error: &ServerError) -> Kind;
-    /// If the error may be about a column that the handler omits: a query for the fields of `inserts::Required`, followed by the
-    /// session's statements.
+    /// If the error may be about a column that the handler omits: a query for the fields of `inserts::Required`,
+    /// followed by the session's statements.
     fn required_column(error: &ServerError) -> Option<String>;
 }
 
@@ -250,7 +251,8 @@ pub(crate) fn from_base64(text: &str) -> Result<Vec<u8>, SinkError> {
     STANDARD.decode(text.replace('\n', "")).map_err(SinkError::unusable)
 }
 
-/// Splits the sink's own SQL, which has no backslash escapes. Each query stands alone, and adjacent other statements stay together.
+/// Splits the sink's own SQL, which has no backslash escapes. Each query stands alone, and adjacent other statements
+/// stay together.
 pub(crate) fn split(sql: &str) -> Vec<(String, bool)> {
     let mut quote = None;
     let is_end = |next: char| {

@@ -1,7 +1,7 @@
 //! What a transaction's flush must check in this database.
 //!
-//! A flush runs the deferred constraints, and must report a violation while the job can still search for the record. In a
-//! database without such constraints, it can share a request with the commit.
+//! A flush runs the deferred constraints, and must report a violation while the job can still search for the record. In
+//! a database without such constraints, it can share a request with the commit.
 //!
 //! It also compares settings with those of the pool's sessions, to notice [state that records share](crate::sharing).
 
@@ -23,7 +23,8 @@ const TIME_DIVISOR: u32 = 100;
 #[derive(Debug)]
 pub(crate) struct Survey {
     pub(crate) may_defer: bool,
-    /// The settings that can change a statement's result, with their values outside any handler. `None` if the catalog is unreadable.
+    /// The settings that can change a statement's result, with their values outside any handler. `None` if the catalog
+    /// is unreadable.
     pub(crate) settings: Option<Vec<[String; 2]>>,
     expires_at: Instant,
 }

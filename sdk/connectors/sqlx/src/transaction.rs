@@ -6,9 +6,10 @@
 //! 4. The session gets its own role back, and writes the checkpoint's [attachments](crate::attachments).
 //! 5. One request replaces the marker and commits, so a frozen process never holds the marker's lock.
 //!
-//! After a commit, the next transaction in PostgreSQL needs only one request for step 1, which fails if anything has changed. Without a
-//! pooler, it also omits the savepoint, which would cost a second transaction id. The guard's cursor then gives the proof of step 3.
-//! Steps 3 to 5 then share one request, unless the database has [deferrable constraints](crate::survey).
+//! After a commit, the next transaction in PostgreSQL needs only one request for step 1, which fails if anything has
+//! changed. Without a pooler, it also omits the savepoint, which would cost a second transaction id. The guard's cursor
+//! then gives the proof of step 3. Steps 3 to 5 then share one request, unless the database has
+//! [deferrable constraints](crate::survey).
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -31,20 +32,22 @@ use crate::{
     survey::Survey,
 };
 
-const SWALLOWED: &str = "the handler ignored a failed statement, which has aborted its transaction. Return the error, or run the \
-    statement in a nested transaction with db.begin(). If it pipelines statements, await all and return the first one's error";
-const NO_DRIVER_ERROR: &str = "This error has no driver error among its sources, so the sink cannot classify it. If a statement \
-    has failed, keep its error: return it with `?`, as a #[source] field or under anyhow's context, and not as text. Otherwise \
-    return Cause::invalid_record or Cause::temporary";
+const SWALLOWED: &str = "the handler ignored a failed statement, which has aborted its transaction. Return the error, \
+    or run the statement in a nested transaction with db.begin(). If it pipelines statements, await all and return the \
+    first one's error";
+const NO_DRIVER_ERROR: &str = "This error has no driver error among its sources, so the sink cannot classify it. If a \
+    statement has failed, keep its error: return it with `?`, as a #[source] field or under anyhow's context, and not \
+    as text. Otherwise return Cause::invalid_record or Cause::temporary";
 const COPY_DROPPED: &str = "the handler dropped a COPY without returning an error; call finish() on it";
-const ENDED: &str = "the handler ended its transaction, so nothing was written. Remove COMMIT and ROLLBACK from it and its \
-    procedures, and return every error";
-const SAVEPOINT_LOST: &str = "the transaction was rolled back inside the handler's db.begin(), by a deadlock or by a ROLLBACK \
-    statement";
-pub(crate) const SHARED_TEMPORARY_TABLE: &str = "a temporary table with ON COMMIT DROP lasts for all records of a transaction, so \
-    the handler needs a transaction for each call; call transaction_per_input(true), or drop the table at the end of the handler";
-const NOT_TRANSACTIONAL: &str = "the handler has written a table that cannot roll back, such as a MyISAM or MEMORY table. Convert \
-    it to InnoDB, and undo its changes for the input after the job's position";
+const ENDED: &str = "the handler ended its transaction, so nothing was written. Remove COMMIT and ROLLBACK from it and \
+    its procedures, and return every error";
+const SAVEPOINT_LOST: &str = "the transaction was rolled back inside the handler's db.begin(), by a deadlock or by a \
+    ROLLBACK statement";
+pub(crate) const SHARED_TEMPORARY_TABLE: &str = "a temporary table with ON COMMIT DROP lasts for all records of a \
+    transaction, so the handler needs a transaction for each call; call transaction_per_input(true), or drop the table \
+    at the end of the handler";
+const NOT_TRANSACTIONAL: &str = "the handler has written a table that cannot roll back, such as a MyISAM or MEMORY \
+    table. Convert it to InnoDB, and undo its changes for the input after the job's position";
 
 /// A transaction of a [`SqlSink`](crate::SqlSink). It takes a connection at its first record.
 pub struct SqlTransaction<D: Driver> {
@@ -165,8 +168,8 @@ impl<D: Driver> Open<D> {
         self.check_required_column(failure).await
     }
 
-    /// Runs the first statements after the handler's failure, and fails if they reveal another cause. `None` means that the
-    /// connection had to be closed instead.
+    /// Runs the first statements after the handler's failure, and fails if they reveal another cause. `None` means that
+    /// the connection had to be closed instead.
     async fn undo(&mut self, failure: &Failure, sql: &str) -> Result<Option<Reply>, SinkError> {
         if self.connection.is_closed() {
             return Ok(None);
@@ -224,7 +227,8 @@ impl<D: Driver> Open<D> {
         if self.query(temporary).await?.0.is_empty() { Err(SinkError::unusable(NOT_TRANSACTIONAL)) } else { Ok(()) }
     }
 
-    /// Undoes a rejected batch, and returns whether nothing of it is left. Fails if the table is to blame instead of a record.
+    /// Undoes a rejected batch, and returns whether nothing of it is left. Fails if the table is to blame instead of a
+    /// record.
     pub(crate) async fn undo_batch(&mut self, failure: &Failure) -> Result<bool, SinkError> {
         let check = D::Dialect::AFTER_ROLLBACK;
         let sql = format!("ROLLBACK TO SAVEPOINT ratified_batch{check}; RELEASE SAVEPOINT ratified_batch");
@@ -242,7 +246,8 @@ impl<D: Driver> Open<D> {
             return Ok(());
         }
         Err(SinkError::unusable(format!(
-            "the handler's INSERT omits the NOT NULL column {column:?} of table {table:?}; add it, or give the column a default"
+            "the handler's INSERT omits the NOT NULL column {column:?} of table {table:?}; add it, or give the column \
+             a default"
         )))
     }
 
@@ -404,8 +409,8 @@ impl<D: Driver> Open<D> {
         if self.is_flushed || failure.is_conflict {
             return Err(self.control.commit_failed(failure, marker));
         }
-        // The handler has ignored an error, or a constraint has become deferrable since the last search. The retry flushes
-        // separately, and so can name the record.
+        // The handler has ignored an error, or a constraint has become deferrable since the last search. The retry
+        // flushes separately, and so can name the record.
         let is_of_record = matches!(failure.kind, Kind::Record | Kind::Swallowed | Kind::CopyDropped);
         let kind = if is_of_record { Kind::Temporary } else { failure.kind };
         Err(self.explain(Failure { kind, ..failure }).await)
@@ -443,8 +448,8 @@ where
 
 fn escaped(Scope { markers, escaped, .. }: &Scope) -> SinkError {
     SinkError::unusable(format!(
-        "the handler ended its transaction, so statements for input after the job's position may be committed. Remove COMMIT, \
-         ROLLBACK and DDL from it and its procedures. Undo those statements or seek past their input, and then run: \
-         DELETE FROM {markers} WHERE name = {escaped}"
+        "the handler ended its transaction, so statements for input after the job's position may be committed. Remove \
+         COMMIT, ROLLBACK and DDL from it and its procedures. Undo those statements or seek past their input, and then \
+         run: DELETE FROM {markers} WHERE name = {escaped}"
     ))
 }

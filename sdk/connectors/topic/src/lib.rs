@@ -40,8 +40,9 @@
 //!   permission.
 //! - A custom log has none, unless it implements `Log::claims`.
 
-// The crate `ratified-topic-core` has the protocol as state machines, and this module does their I/O. The log holds frames:
-// batches that are appended atomically. Each frame belongs to a lane: the frames of one client or named consumer.
+// The crate `ratified-topic-core` has the protocol as state machines, and this module does their I/O. The log holds
+// frames: batches that are appended atomically. Each frame belongs to a lane: the frames of one client or named
+// consumer.
 //
 // The path of one transaction:
 //

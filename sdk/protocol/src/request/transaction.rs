@@ -153,7 +153,8 @@ pub(crate) fn check_payload_size(payload: Option<&Payload>) -> Result<(), Proble
     match payload {
         Some(payload) if payload.len() > MAX_PAYLOAD_BYTES => {
             let detail = format!(
-                "payload: {} bytes exceed the limit of {MAX_PAYLOAD_BYTES}; store the data elsewhere and send a reference",
+                "payload: {} bytes exceed the limit of {MAX_PAYLOAD_BYTES}; store the data elsewhere and send a \
+                 reference",
                 payload.len()
             );
             Err(Problem::new(Code::TooLarge, detail))

@@ -3,7 +3,8 @@
 //! Responses can grow between releases, so a reader accepts unknown fields and enum values. Each struct is
 //! `non_exhaustive`: its constructor takes the required fields, and the caller then sets the optional ones.
 //!
-//! A type whose name ends in `Response` is a whole response. One that ends in `Item` is an entry of a listing or a feed.
+//! A type whose name ends in `Response` is a whole response. One that ends in `Item` is an entry of a listing or a
+//! feed.
 
 mod batch;
 mod check_back;

@@ -264,7 +264,8 @@ async fn request_carries_the_known_store() {
     commit(&api).await.unwrap();
     let error = commit(&api).await.unwrap_err().to_string();
     let text = format!(
-        "the coordinator's store was {STORE}.7.{NONCE} and now is {STORE}.7.7ba7b8109dad41d180b400c04fd430c8: an older copy"
+        "the coordinator's store was {STORE}.7.{NONCE} and now is {STORE}.7.7ba7b8109dad41d180b400c04fd430c8: an older \
+         copy"
     );
     assert!(error.starts_with(&text), "{error}");
     assert!(matches!(commit(&api).await, Err(ApiError::StoreChanged { .. })));

@@ -148,18 +148,18 @@ impl<S, D> SinkBuilder<S, D> {
     /// Allows the client to be created. Set this only for a job's first run: later, an unknown client may mean that the
     /// coordinator lost its store.
     ///
-    /// An engine can crash after its first barrier and before that checkpoint completes. To let it restart, pass `open` a
-    /// checkpoint number below the first one, such as 0. Alternatively, pass `None` and set `run(id)` to a value that all
-    /// attempts of this submission share. With `None` and no matching `run`, `open` fails with `Rewound`, because the prepared
-    /// transactions could belong to another submission.
+    /// An engine can crash after its first barrier and before that checkpoint completes. To let it restart, pass `open`
+    /// a checkpoint number below the first one, such as 0. Alternatively, pass `None` and set `run(id)` to a value that
+    /// all attempts of this submission share. With `None` and no matching `run`, `open` fails with `Rewound`, because
+    /// the prepared transactions could belong to another submission.
     #[must_use]
     pub fn first_start(mut self, is_first: bool) -> Self {
         self.settings.first_start = is_first;
         self
     }
 
-    /// Lets the program name other tables or topics than it had before, as one with dated tables does. They get only the later
-    /// output. By default, a job stops if it keeps none of its earlier ones.
+    /// Lets the program name other tables or topics than it had before, as one with dated tables does. They get only
+    /// the later output. By default, a job stops if it keeps none of its earlier ones.
     #[must_use]
     pub fn allow_new_targets(mut self, is_allowed: bool) -> Self {
         self.settings.allows_new_targets = is_allowed;
@@ -191,8 +191,8 @@ impl<S, D> SinkBuilder<S, D> {
         self
     }
 
-    /// Continues without this transaction if the destination has lost it, or if an engine's checkpoint lists it and it is
-    /// [lost](Lost) at the coordinator. Call it once per transaction; any other loss still fails.
+    /// Continues without this transaction if the destination has lost it, or if an engine's checkpoint lists it and it
+    /// is [lost](Lost) at the coordinator. Call it once per transaction; any other loss still fails.
     #[must_use]
     pub fn accept_loss_of(mut self, txn_id: TxnId) -> Self {
         self.settings.accepted_losses.named.push(txn_id);
@@ -202,8 +202,9 @@ impl<S, D> SinkBuilder<S, D> {
     /// Continues although the destination has lost commits up to this id. An error about lost output names an id that
     /// covers all commits before it. It is safe to leave configured: the loss of a later commit is reported again.
     ///
-    /// Copy the id from the error that an operator has read, and convert it with `"...".parse::<ratified::protocol::TxnId>()`. Do not
-    /// extract it from the message in code, because message texts may change.
+    /// Copy the id from the error that an operator has read, and convert it with
+    /// `"...".parse::<ratified::protocol::TxnId>()`. Do not extract it from the message in code, because message texts
+    /// may change.
     #[must_use]
     pub fn accept_loss_through(mut self, newest: TxnId) -> Self {
         self.settings.accepted_losses.through = Some(newest);
@@ -228,11 +229,12 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
 
     /// The delivery guarantee. Default: exactly once.
     ///
-    /// `mode(Mode::AtLeastOnce)` publishes at the barrier, without a coordinator transaction. Give it a durable pending store,
-    /// with `pending(ratified::client::pending::FileStore::new(dir))`. Otherwise data that was staged before a crash is never removed.
+    /// `mode(Mode::AtLeastOnce)` publishes at the barrier, without a coordinator transaction. Give it a durable pending
+    /// store, with `pending(ratified::client::pending::FileStore::new(dir))`. Otherwise data that was staged before a
+    /// crash is never removed.
     ///
-    /// That mode takes no claim. It checks the destination only when it opens, against the last exactly-once commit. To switch
-    /// back to exactly once, set `accept_unknown_data(true)` for one run.
+    /// That mode takes no claim. It checks the destination only when it opens, against the last exactly-once commit. To
+    /// switch back to exactly once, set `accept_unknown_data(true)` for one run.
     #[must_use]
     pub fn mode(mut self, mode: Mode) -> Self {
         self.driver.mode = mode;
@@ -260,8 +262,8 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
     /// Allows restoring this checkpoint although later ones are committed. Their records are duplicated, unless the
     /// destination has lost them. It must still have the output of this checkpoint.
     ///
-    /// After a restore of the destination, name the checkpoint of its last commit. `open` rejects a later checkpoint, and an
-    /// earlier one duplicates records.
+    /// After a restore of the destination, name the checkpoint of its last commit. `open` rejects a later checkpoint,
+    /// and an earlier one duplicates records.
     #[must_use]
     pub fn accept_rewind_to(mut self, checkpoint: CheckpointId) -> Self {
         self.driver.accepted_rewind = Some(checkpoint);
@@ -322,9 +324,9 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
 }
 
 impl<S> SinkBuilder<S, SelfCheckpointing> {
-    /// Lets a sink that [supports it](TwoPhaseSink::direct_writer) decide each transaction with its own commit, instead of
-    /// staging the output. If that commit fails, the input must be read again from the last position. Default: `true` for
-    /// `Job::named` and `JobSink::named`, otherwise `false`.
+    /// Lets a sink that [supports it](TwoPhaseSink::direct_writer) decide each transaction with its own commit, instead
+    /// of staging the output. If that commit fails, the input must be read again from the last position. Default:
+    /// `true` for `Job::named` and `JobSink::named`, otherwise `false`.
     #[must_use]
     pub fn direct_commit(mut self, is_allowed: bool) -> Self {
         self.settings.commits_directly = is_allowed;
@@ -341,9 +343,9 @@ impl<S: TwoPhaseSink> SinkBuilder<S, SelfCheckpointing> {
         OwnLoop::open(self.erase().0, client, Start::Agreed, None).await.map(JobSink::new)
     }
 
-    /// Like [`open`](Self::open), but continues after the destination's last commit if the coordinator disagrees with it:
-    /// after the coordinator's store was lost, or after either was restored. The [position](JobSink::position) is then
-    /// that commit's, so the output stays exact if the source can still replay from there.
+    /// Like [`open`](Self::open), but continues after the destination's last commit if the coordinator disagrees with
+    /// it: after the coordinator's store was lost, or after either was restored. The [position](JobSink::position) is
+    /// then that commit's, so the output stays exact if the source can still replay from there.
     ///
     /// It is safe to use at every start. A copy of the program on another host and with another coordinator is fenced
     /// instead of reported.

@@ -11,9 +11,9 @@ use crate::{
     warnings::reported,
 };
 
-const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, and the source still has the \
-    missing input, restore the checkpoint of its last commit, with accept_rewind_to. Only if the source still has all input, \
-    you can also empty it and replay, without a checkpoint and under a new sink name";
+const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, and the source still has \
+    the missing input, restore the checkpoint of its last commit, with accept_rewind_to. Only if the source still has \
+    all input, you can also empty it and replay, without a checkpoint and under a new sink name";
 
 fn with_remedy(error: RuntimeError) -> RuntimeError {
     error.with_remedy_for_loss(LOSS_REMEDY)
@@ -49,8 +49,9 @@ async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T,
 ///
 /// Keep the sink's name stable across restarts, without a run id or a host name.
 ///
-/// After an error, all calls fail. If it is [temporary](RuntimeError::is_temporary), open the sink again from the last completed checkpoint.
-/// Otherwise [`close`](Self::close) it. A copy with another coordinator does not know this one's staged data, and stops if it remains.
+/// After an error, all calls fail. If it is [temporary](RuntimeError::is_temporary), open the sink again from the last
+/// completed checkpoint. Otherwise [`close`](Self::close) it. A copy with another coordinator does not know this one's
+/// staged data, and stops if it remains.
 ///
 /// Calls are not cancellation-safe: dropping a call's future stops the runtime. Dropping the runtime leaves prepared
 /// transactions prepared.
@@ -73,8 +74,8 @@ async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T,
 /// | `TxnAborted`, `TxnExpired` or `TxnNotFound` | `accept_loss_of(id)` | That transaction's records may be missing |
 /// | `Unnamed`: no snapshot lists a prepared transaction | `on_unnamed(UnnamedPolicy::Commit)` | Commits it. The restored checkpoint must cover its records |
 ///
-/// An option with an id or a checkpoint applies only to that value, so you can leave it configured. After a rewind, number
-/// new checkpoints above the old last one. Otherwise a restore can fail with `Rewound` again.
+/// An option with an id or a checkpoint applies only to that value, so you can leave it configured. After a rewind,
+/// number new checkpoints above the old last one. Otherwise a restore can fail with `Rewound` again.
 ///
 /// # Lost output
 ///
@@ -84,18 +85,19 @@ async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T,
 /// * Restore the checkpoint of the destination's last commit, with `accept_rewind_to`. The output is then exact.
 /// * Remove the sink's staged transactions, and empty the destination. Then replay all input under a new sink name. The
 ///   output is exact too.
-/// * Pass the id that the error suggests to `accept_loss_through`, on every worker, and keep it configured. The output then
-///   has a gap.
+/// * Pass the id that the error suggests to `accept_loss_through`, on every worker, and keep it configured. The output
+///   then has a gap.
 ///
 /// # Reconciling after a restore of the coordinator
 ///
-/// After a restore, `open` fails with `SinkAhead`, `TxnExpired` or `Unnamed`. If the sink has published those transactions,
-/// restore the newest checkpoint once with `accept_unknown_data(true)`, `on_lost(Lost::Expired, LostPolicy::Skip)` and
-/// `on_unnamed(UnnamedPolicy::Commit)`. Otherwise restore an older checkpoint to write them again.
+/// After a restore, `open` fails with `SinkAhead`, `TxnExpired` or `Unnamed`. If the sink has published those
+/// transactions, restore the newest checkpoint once with `accept_unknown_data(true)`,
+/// `on_lost(Lost::Expired, LostPolicy::Skip)` and `on_unnamed(UnnamedPolicy::Commit)`. Otherwise restore an older
+/// checkpoint to write them again.
 ///
-/// If the store is lost and has no backup, `open` fails with `StoreChanged`, and you need a new sink name. If the source still
-/// has all input, empty the destination and replay without a checkpoint. Otherwise keep the destination, and start after its
-/// last record.
+/// If the store is lost and has no backup, `open` fails with `StoreChanged`, and you need a new sink name. If the
+/// source still has all input, empty the destination and replay without a checkpoint. Otherwise keep the destination,
+/// and start after its last record.
 pub struct EngineSink<S: TwoPhaseSink> {
     inner: DynEngineSink,
     sink: PhantomData<fn() -> S>,
@@ -137,8 +139,8 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         explained(self.inner.pre_commit(barrier)).await
     }
 
-    /// Commits, in the background and oldest first, every prepared transaction of this checkpoint and of those before it.
-    /// Late, repeated and skipped notifications are fine.
+    /// Commits, in the background and oldest first, every prepared transaction of this checkpoint and of those before
+    /// it. Late, repeated and skipped notifications are fine.
     ///
     /// # Errors
     /// The sticky error, if the runtime has stopped. The next `open` commits the prepared transactions.
@@ -166,8 +168,8 @@ impl<S: TwoPhaseSink> EngineSink<S> {
     /// remain.
     ///
     /// # Errors
-    /// The error of a commit that failed in the background, [`RuntimeError::Unflushed`] if records after the last barrier
-    /// were discarded, or [`RuntimeError::CloseIncomplete`].
+    /// The error of a commit that failed in the background, [`RuntimeError::Unflushed`] if records after the last
+    /// barrier were discarded, or [`RuntimeError::CloseIncomplete`].
     pub async fn close(self) -> Result<(), RuntimeError> {
         explained(self.inner.close()).await
     }

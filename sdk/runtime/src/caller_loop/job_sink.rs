@@ -20,21 +20,23 @@ use crate::{
 ///
 /// Calls are not cancellation-safe: dropping a call's future stops the runtime.
 ///
-/// After a cancelled or failed call, all calls fail until you [`reopen`](Self::reopen) the sink. Then replay from the committed position.
+/// After a cancelled or failed call, all calls fail until you [`reopen`](Self::reopen) the sink. Then replay from the
+/// committed position.
 ///
-/// Use either `commit_position` and `committed_position`, or `commit` and `position` for raw bytes. Do not mix the two forms.
+/// Use either `commit_position` and `committed_position`, or `commit` and `position` for raw bytes. Do not mix the two
+/// forms.
 ///
 /// One sink can serve several partitions, with a position such as `BTreeMap<u32, u64>`. With one sink per partition, a
-/// partition can move to another host if the sinks use a shared coordinator. The process that opens a name last owns it. If a
-/// former owner might open late, pass the assignment's number as `generation`.
+/// partition can move to another host if the sinks use a shared coordinator. The process that opens a name last owns
+/// it. If a former owner might open late, pass the assignment's number as `generation`.
 ///
 /// # A rejected record
 /// If the sink rejects a record, the error is a [`RuntimeError::Sink`]. Its
 /// [`record_index`](crate::SinkError::record_index) counts the records written since the last commit, from 0. Call
 /// [`reopen`](Self::reopen), and write the others again.
 ///
-/// To find the record, the sink keeps up to 100,000 records or 20 MiB of the open transaction, and stages them again. The
-/// index may be absent for a larger transaction, or for a custom two-phase sink.
+/// To find the record, the sink keeps up to 100,000 records or 20 MiB of the open transaction, and stages them again.
+/// The index may be absent for a larger transaction, or for a custom two-phase sink.
 ///
 /// # Logging
 /// The SDK logs the start and the end of an outage through `tracing`. Without a subscriber, it prints them to stderr.
@@ -104,8 +106,8 @@ impl<S: TwoPhaseSink> JobSink<S> {
     /// records, waits out the outage and finishes pending commits. Afterwards, read the input again from the
     /// [position](Self::position), which may be that of the commit that failed.
     ///
-    /// It never takes the client back from a newer process. Unlike the first `open`, which fails after `open_deadline`, it
-    /// waits without limit. A standby that was fenced waits here for its next turn.
+    /// It never takes the client back from a newer process. Unlike the first `open`, which fails after `open_deadline`,
+    /// it waits without limit. A standby that was fenced waits here for its next turn.
     ///
     /// # Errors
     /// A permanent error, or [`RuntimeError::Fenced`] if another process has opened the client meanwhile.
@@ -134,8 +136,8 @@ impl<S: TwoPhaseSink> JobSink<S> {
     /// Aborts the OPEN transaction and waits up to `close_deadline` for outstanding commits.
     ///
     /// # Errors
-    /// The error of a commit that failed in the background, [`RuntimeError::Unflushed`] if records after the last commit
-    /// were discarded, or [`RuntimeError::CloseIncomplete`].
+    /// The error of a commit that failed in the background, [`RuntimeError::Unflushed`] if records after the last
+    /// commit were discarded, or [`RuntimeError::CloseIncomplete`].
     pub async fn close(self) -> Result<(), RuntimeError> {
         self.inner.close().await
     }

@@ -1,4 +1,5 @@
-//! `JobSink`, `EngineSink` and their builder. They add the record type to the code in `commit/`, which is compiled once.
+//! `JobSink`, `EngineSink` and their builder. They add the record type to the code in `commit/`, which is compiled
+//! once.
 
 mod builder;
 mod engine_sink;

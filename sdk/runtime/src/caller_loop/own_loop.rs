@@ -20,9 +20,9 @@ use crate::{
     warnings::reported,
 };
 
-const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, and the source still has the \
-    missing input, write that again with open_from_destination. If it was recreated, and only if the source still has all \
-    input, empty it and start over under a new client name";
+const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, and the source still has \
+    the missing input, write that again with open_from_destination. If it was recreated, and only if the source still \
+    has all input, empty it and start over under a new client name";
 
 /// A coordinator in this process. It stops when this value is dropped.
 pub(crate) struct EmbeddedCoordinator {
@@ -188,7 +188,8 @@ pub(super) async fn open_first(
     }
 }
 
-/// Waits out an outage. Each attempt is conditional on the sink's epoch, so a fenced process cannot take its client back.
+/// Waits out an outage. Each attempt is conditional on the sink's epoch, so a fenced process cannot take its client
+/// back.
 async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<(), RuntimeError> {
     let client = sink.transactions.owner.client.clone();
     let ownership = Ownership::new(Arc::default(), Some(sink.transactions.owner.epoch));

@@ -65,8 +65,8 @@ pub enum TxnError {
     },
     /// The outcome has expired at the coordinator, or was lost in a restore.
     #[error(
-        "the outcome of transaction {id} has expired, or was lost in a restore of the coordinator. Check the destination, \
-         publish or discard its work, and pass the id to Client::forget"
+        "the outcome of transaction {id} has expired, or was lost in a restore of the coordinator. Check the \
+         destination, publish or discard its work, and pass the id to Client::forget"
     )]
     #[non_exhaustive]
     OutcomeLost {
@@ -94,10 +94,10 @@ pub enum TxnError {
     },
     /// The coordinator was restored from a backup that lacks this client's latest commits.
     #[error(
-        "the coordinator was restored, and it lacks the commit {newest} of client {client}. Its last one is {}, and continuing \
-         from there repeats work; pending ids: {}. Find the true position in the destination, open the client with \
-         accept_lost_commits({newest}), and commit that position. If the program keeps its position elsewhere, or you have \
-         undone that work, start it with RATIFY_ACCEPT_LOST_COMMITS={newest}",
+        "the coordinator was restored, and it lacks the commit {newest} of client {client}. Its last one is {}, and \
+         continuing from there repeats work; pending ids: {}. Find the true position in the destination, open the \
+         client with accept_lost_commits({newest}), and commit that position. If the program keeps its position \
+         elsewhere, or you have undone that work, start it with RATIFY_ACCEPT_LOST_COMMITS={newest}",
         format_commit(.restored.as_deref()),
         format_ids(.pending)
     )]
@@ -115,8 +115,8 @@ pub enum TxnError {
     },
     /// The payload has more than 64 KiB.
     #[error(
-        "a payload of {bytes} bytes exceeds the limit of {MAX_PAYLOAD_BYTES}, so nothing was committed; stage the data, \
-         and commit a reference to it"
+        "a payload of {bytes} bytes exceeds the limit of {MAX_PAYLOAD_BYTES}, so nothing was committed; stage the \
+         data, and commit a reference to it"
     )]
     #[non_exhaustive]
     PayloadTooLarge {

@@ -45,7 +45,8 @@ pub(super) async fn check_and_update(
     } else if file.recorded_store().is_none() && has_confirmed_restore(opened) {
         tracing::warn!(
             client = %file.client,
-            "the coordinator was once restored from a backup, and this new pending directory cannot show whether it lacks commits"
+            "the coordinator was once restored from a backup, and this new pending directory cannot show whether it \
+             lacks commits"
         );
     }
     file.load_ids_before_restore();

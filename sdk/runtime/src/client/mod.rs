@@ -45,8 +45,8 @@ use crate::warnings::reported as with_stderr_warnings;
 /// Commits transactions under a stable name, and finds their outcomes after a crash.
 ///
 /// Clones share one client, and each task can have its own transactions. Every call is retried with backoff until the
-/// [deadline](ClientBuilder::deadline), and can be cancelled. With several tasks, `last_commit` is the commit that began
-/// last, and earlier transactions may have aborted.
+/// [deadline](ClientBuilder::deadline), and can be cancelled. With several tasks, `last_commit` is the commit that
+/// began last, and earlier transactions may have aborted.
 ///
 /// ```no_run
 /// # use ratified::{BoxError, TxnId};

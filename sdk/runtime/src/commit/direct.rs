@@ -1,7 +1,7 @@
 //! Direct commit: the destination's own commit is the decision.
 //!
-//! That commit includes a marker, whose presence is the outcome. `connector/commit_record.rs` has the rules of the commit
-//! record.
+//! That commit includes a marker, whose presence is the outcome. `connector/commit_record.rs` has the rules of the
+//! commit record.
 //!
 //! # A checkpoint
 //!
@@ -13,13 +13,13 @@
 //!
 //! Head records need no request in steps 1, 3 and 5, because the commit record has the payload.
 //!
-//! The job reads and transforms ahead meanwhile. It prepares the next checkpoint only after this one is published, so a client
-//! has at most one undecided transaction. That transaction has no timeout.
+//! The job reads and transforms ahead meanwhile. It prepares the next checkpoint only after this one is published, so a
+//! client has at most one undecided transaction. That transaction has no timeout.
 //!
 //! # Settling
 //!
-//! After any error in step 4, and for each direct commit that `open` finds unpublished, the job calls `SinkCommitter::settle`.
-//! The sink ends the transaction or waits for its end, and then reads the marker.
+//! After any error in step 4, and for each direct commit that `open` finds unpublished, the job calls
+//! `SinkCommitter::settle`. The sink ends the transaction or waits for its end, and then reads the marker.
 //!
 //! | Coordinator | Marker | Result |
 //! |---|---|---|
@@ -28,8 +28,8 @@
 //! | Committed | Absent | Stop: an operator forced the commit, or the destination lost it |
 //! | Aborted | Present | Stop: an operator forced the abort, or it was settled against a stale replica |
 //!
-//! A stop leaves the transaction as it is, so every later `open` stops too. Commands settle before their preview, because the
-//! position depends on the outcome.
+//! A stop leaves the transaction as it is, so every later `open` stops too. Commands settle before their preview,
+//! because the position depends on the outcome.
 //!
 //! # Why each rule is needed
 //!

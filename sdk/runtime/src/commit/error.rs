@@ -16,7 +16,8 @@ use crate::{
 /// later call returns them. If the error [is temporary](Self::is_temporary), reopen the sink and replay from the last
 /// checkpoint.
 ///
-/// Print an error with `{}`: the `Display` text contains the remedy. Control characters from records and servers are escaped.
+/// Print an error with `{}`: the `Display` text contains the remedy. Control characters from records and servers are
+/// escaped.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum RuntimeError {
@@ -87,8 +88,8 @@ pub enum RuntimeError {
         /// The transaction.
         txn_id: TxnId,
     },
-    /// A transaction that had to be committed never began as far as the coordinator knows: it may have been restored from
-    /// a backup, or be another one.
+    /// A transaction that had to be committed never began as far as the coordinator knows: it may have been restored
+    /// from a backup, or be another one.
     #[error(
         "the coordinator does not know {txn_id} of {client}; check the coordinator URL and whether its store \
          was restored"
@@ -120,10 +121,11 @@ pub enum RuntimeError {
     /// rename one job, or use [`open_from_destination`](crate::SinkBuilder::open_from_destination).
     #[error(
         "the sink has unknown transactions of {client} ({} visible, {} staged, the newest {}) in {place}: resuming \
-         would duplicate records. Either state was restored or lost, or a job other than {this} uses this client \
-         name with another coordinator. Restore matching state, or rename one job. A JobSink can continue after the \
-         sink's last commit with open_from_destination. Only if its source still has all input, an engine can replay it \
-         into an emptied destination, under a new sink name. To accept duplicates instead, set accept_unknown_data_through to the newest id",
+         would duplicate records. Either state was restored or lost, or a job other than {this} uses this client name \
+         with another coordinator. Restore matching state, or rename one job. A JobSink can continue after the sink's \
+         last commit with open_from_destination. Only if its source still has all input, an engine can replay it into \
+         an emptied destination, under a new sink name. To accept duplicates instead, set accept_unknown_data_through \
+         to the newest id",
         visible.len(), staged.len(), show(&visible.iter().chain(staged).max())
     )]
     SinkAhead {
@@ -254,7 +256,8 @@ pub enum RuntimeError {
         /// Why the proof failed.
         reason: &'static str,
     },
-    /// A job's transform returned [`Cause::invalid_record`]. This appears only in a [`Rejection`](crate::job::Rejection).
+    /// A job's transform returned [`Cause::invalid_record`]. This appears only in a
+    /// [`Rejection`](crate::job::Rejection).
     #[error("the transform rejected the record: {}", Escaped(&.0.to_string()))]
     InvalidRecord(Cause),
     /// `close_deadline` passed before every decided commit was published. The next `open` publishes them.
@@ -269,8 +272,9 @@ pub enum RuntimeError {
     Setup(Cause),
     /// The restored checkpoint is not of the history that the sink has committed, so its output may be missing.
     #[error(
-        "cannot restore checkpoint {restored} of {client}: {reason}, so the destination may lack its output. Restore the \
-         checkpoint that this sink completed last. If the destination has all that output, set accept_rewind_to({restored})"
+        "cannot restore checkpoint {restored} of {client}: {reason}, so the destination may lack its output. Restore \
+         the checkpoint that this sink completed last. If the destination has all that output, set \
+         accept_rewind_to({restored})"
     )]
     #[non_exhaustive]
     OtherHistory {
@@ -323,16 +327,17 @@ impl Conflict {
         let remedy = match self {
             Self::OtherTargets => ". If that is another program, give this one another name",
             Self::CoordinatedWriter => {
-                ". To move its state there, keep its state_dir or coordinator call beside state_in_destination for one run. \
-                 If that is another program, give this one another name"
+                ". To move its state there, keep its state_dir or coordinator call beside state_in_destination for one \
+                 run. If that is another program, give this one another name"
             }
             Self::OtherSink => {
-                ". Read the position with that sink, open this one with accept_unknown_data for one run, and commit it. If \
-                 that is another program, give this one another name"
+                ". Read the position with that sink, open this one with accept_unknown_data for one run, and commit \
+                 it. If that is another program, give this one another name"
             }
             Self::NewTargets => ". To write only later output there, set allow_new_targets(true)",
             Self::NoState | Self::HasRows => {
-                ". If this program wrote that output, restore its state too. Otherwise set first_start(true) for one run"
+                ". If this program wrote that output, restore its state too. Otherwise set first_start(true) for one \
+                 run"
             }
             Self::NoPosition | Self::InputGone | Self::Renamed => "",
         };

@@ -1,7 +1,7 @@
 //! Keeps a client without a position from starting on a table that has rows.
 //!
-//! A rename, dropped control tables and a lost state all look like a first start. Only the operator knows whether the rows are
-//! this job's.
+//! A rename, dropped control tables and a lost state all look like a first start. Only the operator knows whether the
+//! rows are this job's.
 
 use ratified_protocol::ClientName;
 

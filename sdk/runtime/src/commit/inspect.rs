@@ -317,10 +317,11 @@ impl Inspector {
         }
     }
 
-    /// Call this when the destination's last commit has failed because its staged data is lost. No listing shows that: the
-    /// marker of an expired upload is still there, for example.
+    /// Call this when the destination's last commit has failed because its staged data is lost. No listing shows that:
+    /// the marker of an expired upload is still there, for example.
     ///
-    /// Returns `true` if none of its output is visible. [`published`](Self::published) then returns the commit before it.
+    /// Returns `true` if none of its output is visible. [`published`](Self::published) then returns the commit before
+    /// it.
     pub(crate) async fn disregard_lost_commit(&mut self, client: &ClientName) -> Result<bool, RuntimeError> {
         let main = self.of_main_sink();
         let Ok(Some(last)) = main.published(client).await? else { return Ok(false) };

@@ -1,5 +1,5 @@
-//! The commit path of `JobSink` and of jobs, which take their own checkpoints. One durable write decides a transaction, and
-//! stores the source position with it.
+//! The commit path of `JobSink` and of jobs, which take their own checkpoints. One durable write decides a transaction,
+//! and stores the source position with it.
 
 use std::{sync::Arc, time::Duration};
 

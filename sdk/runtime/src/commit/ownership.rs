@@ -1,5 +1,5 @@
-//! How a job or a `JobSink::named` opens its client: it creates the client only on proof of a first start, and reopens it only
-//! while it still holds the epoch.
+//! How a job or a `JobSink::named` opens its client: it creates the client only on proof of a first start, and reopens
+//! it only while it still holds the epoch.
 
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError,

@@ -162,7 +162,8 @@ pub enum UnnamedPolicy {
 pub enum BarrierKind {
     /// For a checkpoint.
     Checkpoint,
-    /// For a savepoint. Engines may complete it without a notification; the next completed checkpoint then commits both.
+    /// For a savepoint. Engines may complete it without a notification; the next completed checkpoint then commits
+    /// both.
     Savepoint,
     /// The end of the input. No record may be written after it.
     Final,

@@ -1,7 +1,7 @@
 //! The checks that keep a copy which cannot run from replacing one that does.
 //!
-//! Every API runs them before `open`: the destination's identity, and then the sink's permissions and tables. `Job::named`
-//! adds its source, its state and its record type.
+//! Every API runs them before `open`: the destination's identity, and then the sink's permissions and tables.
+//! `Job::named` adds its source, its state and its record type.
 
 use std::time::Duration;
 

@@ -1,25 +1,27 @@
 //! Opens a client whose coordinator and destination disagree, on condition that neither changes after its inspection.
 //!
-//! A command inspects the coordinator and the destination without opening the client. After confirmation, it opens the client
-//! on condition that the epoch and the last commit are unchanged. It then commits the new position without output.
+//! A command inspects the coordinator and the destination without opening the client. After confirmation, it opens the
+//! client on condition that the epoch and the last commit are unchanged. It then commits the new position without
+//! output.
 //!
-//! A command that resolves a stop records the newest transaction that it has seen as accepted, and drops the predecessor.
-//! `seek --to destination` takes the position and the predecessor from the newest `commit` record instead. `JobSink`'s
-//! `open_from_destination` runs the same repair if a normal `open` finds a disagreement. If that commit is still
-//! staged, the repair publishes it. If its data turns out to be lost, the repair starts again from the commit before it.
-//! If it is neither staged nor done and the sink cannot list its commits, a repeated `commit` shows whether it was published.
+//! A command that resolves a stop records the newest transaction that it has seen as accepted, and drops the
+//! predecessor. `seek --to destination` takes the position and the predecessor from the newest `commit` record instead.
+//! `JobSink`'s `open_from_destination` runs the same repair if a normal `open` finds a disagreement. If that commit is
+//! still staged, the repair publishes it. If its data turns out to be lost, the repair starts again from the commit
+//! before it. If it is neither staged nor done and the sink cannot list its commits, a repeated `commit` shows whether
+//! it was published.
 //!
 //! A client without state repairs itself if its destination is new; see [`super::start_over`].
 //!
-//! `job/advice/diagnosis.rs` collects the facts about a stop: how the destination's last commit compares with the job's, whether
-//! it has rows, and whether the source can repeat its input. The pure function in `job/advice/remedy.rs` chooses the remedies from
-//! them.
+//! `job/advice/diagnosis.rs` collects the facts about a stop: how the destination's last commit compares with the
+//! job's, whether it has rows, and whether the source can repeat its input. The pure function in `job/advice/remedy.rs`
+//! chooses the remedies from them.
 //!
-//! `skip` runs the ordinary driver twice. The first run aborts every checkpoint, and its error names the input. The second run
-//! may reject exactly that input.
+//! `skip` runs the ordinary driver twice. The first run aborts every checkpoint, and its error names the input. The
+//! second run may reject exactly that input.
 //!
-//! A claim names its process, so a command on the same host can tell whether the job still runs. For another host it cannot,
-//! and asks for `--force`. Exactly once does not depend on this, since a command fences like any other owner.
+//! A claim names its process, so a command on the same host can tell whether the job still runs. For another host it
+//! cannot, and asks for `--force`. Exactly once does not depend on this, since a command fences like any other owner.
 
 use std::sync::Arc;
 
@@ -145,8 +147,8 @@ async fn adopt_last_commit(
         Err(_) if error.is_loss() => return Err(error),
         Err(why) => {
             return Err(cannot_continue(format!(
-                "{why}. Only if the source still has all input, empty the destination and start over under a new client \
-                 name. Otherwise keep it, and start a new client after the last record that it has"
+                "{why}. Only if the source still has all input, empty the destination and start over under a new \
+                 client name. Otherwise keep it, and start a new client after the last record that it has"
             )));
         }
     };

@@ -1,4 +1,5 @@
-//! What one opened sink shares with its background tasks: the authority, the sink's committer, the claim and the status.
+//! What one opened sink shares with its background tasks: the authority, the sink's committer, the claim and the
+//! status.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -6,7 +6,8 @@
 //! 4. Commit at the authority, with the handles, the position and the state. This is the decision.
 //! 5. Publish in the background, acknowledge, and remove the pending id.
 //!
-//! After a crash, the next `open` aborts a transaction that has not reached step 4, and repeats step 5 for one that has.
+//! After a crash, the next `open` aborts a transaction that has not reached step 4, and repeats step 5 for one that
+//! has.
 
 use ratified_protocol::{Outcome, Payload};
 
@@ -27,8 +28,8 @@ pub(super) async fn commit(
     session.authority.commit(&session, timeout, txn, payload, &mut || transactions.keep_sealed()).await
 }
 
-/// Step 5, without a deadline. It also publishes the other sinks of a direct commit, and it first records the decision of
-/// an engine's completed checkpoint.
+/// Step 5, without a deadline. It also publishes the other sinks of a direct commit, and it first records the decision
+/// of an engine's completed checkpoint.
 pub(super) async fn publish(
     session: &Session,
     commit: &QueuedCommit,

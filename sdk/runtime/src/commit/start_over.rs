@@ -15,7 +15,8 @@ use super::{
 };
 use crate::{boxed::boxed, connector::Rows};
 
-/// Opens a job's client. To start over, it commits an empty position that accepts the traces, as `seek --to start` does.
+/// Opens a job's client. To start over, it commits an empty position that accepts the traces, as `seek --to start`
+/// does.
 pub(super) async fn open(mut builder: DynSinkBuilder, client: ClientName) -> Result<DynJobSink, RuntimeError> {
     let error = match boxed(DynJobSink::open(builder.clone(), client.clone())).await {
         Err(error) => error,

@@ -1,8 +1,8 @@
 //! Moves a client's state from its coordinator into its destination. Each step can be repeated after a crash.
 //!
-//! The job opens its client at the old coordinator, which finishes pending commits, and commits its position once more without
-//! output. It copies the snapshots, and then writes that commit as its first head, with an epoch above the coordinator's. The
-//! switch is repeated while the coordinator has a later commit than the destination.
+//! The job opens its client at the old coordinator, which finishes pending commits, and commits its position once more
+//! without output. It copies the snapshots, and then writes that commit as its first head, with an epoch above the
+//! coordinator's. The switch is repeated while the coordinator has a later commit than the destination.
 //!
 //! The state moves from an earlier sink in the same way, while that has the higher epoch.
 

@@ -1,8 +1,8 @@
 //! Encodes records on the thread that parses them, so that only encoded blocks cross threads.
 //!
 //! Each record is then freed at once and where it was allocated, which costs far less than freeing a batch on another
-//! thread. A job uses this only while it can repeat its input. A block with any fault is discarded, and its input takes the
-//! ordinary path, which alone reports errors and creates dead letters.
+//! thread. A job uses this only while it can repeat its input. A block with any fault is discarded, and its input takes
+//! the ordinary path, which alone reports errors and creates dead letters.
 
 use std::{any::Any, fmt, sync::Arc};
 

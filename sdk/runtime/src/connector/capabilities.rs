@@ -30,8 +30,8 @@ pub struct Capabilities {
     /// Whether the writer holds a transaction of the destination from its first write on. A job then collects records
     /// before it writes them, and commits instead of waiting for input while that transaction is open.
     pub holds_transaction: bool,
-    /// The tables, topics or other outputs, without the address of their system: "public.orders". Two deployments of one
-    /// name that share none of these are different jobs.
+    /// The tables, topics or other outputs, without the address of their system: "public.orders". Two deployments of
+    /// one name that share none of these are different jobs.
     pub targets: Vec<String>,
     /// The local directories that must survive a restart, besides those in `places`.
     pub local_dirs: Vec<PathBuf>,
@@ -74,8 +74,8 @@ impl Capabilities {
     }
 
     /// Tells whether the target has records that a run from the start could duplicate. A job that
-    /// [keeps its state there](crate::job::JobBuilder::state_in_destination) and finds no state then does not start. The
-    /// remedy for lost output depends on it too.
+    /// [keeps its state there](crate::job::JobBuilder::state_in_destination) and finds no state then does not start.
+    /// The remedy for lost output depends on it too.
     #[must_use]
     pub fn has_output<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
@@ -85,8 +85,9 @@ impl Capabilities {
         self
     }
 
-    /// Tells whether a record can replace an earlier one, as in a compacted topic. `redrive` then needs `--overwrite`. It also needs
-    /// that for an [ordered](Self::is_ordered) or [transactional](Self::holds_transaction) sink without this probe.
+    /// Tells whether a record can replace an earlier one, as in a compacted topic. `redrive` then needs `--overwrite`.
+    /// It also needs that for an [ordered](Self::is_ordered) or [transactional](Self::holds_transaction) sink without
+    /// this probe.
     #[must_use]
     pub fn overwrites<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
@@ -106,8 +107,8 @@ impl Capabilities {
         self
     }
 
-    /// Declares that writing a record again duplicates nothing, as with an upsert. A directory source then reads a file that
-    /// is delivered again, instead of stopping.
+    /// Declares that writing a record again duplicates nothing, as with an upsert. A directory source then reads a file
+    /// that is delivered again, instead of stopping.
     #[must_use]
     pub const fn idempotent(mut self, is_idempotent: bool) -> Self {
         self.services.is_idempotent = is_idempotent;
@@ -207,19 +208,19 @@ pub struct SourceCapabilities {
     /// Whether the job must commit the position before its first read, because `seek` chose it: the end of a topic, for
     /// example.
     pub commits_start: bool,
-    /// Whether [`at_boundary`](super::Source::at_boundary) can be `false`. A job never splits or rereads a checkpoint of
-    /// such a source, so a rejection by the sink stops it. Without this flag, the rule applies only once a batch has
+    /// Whether [`at_boundary`](super::Source::at_boundary) can be `false`. A job never splits or rereads a checkpoint
+    /// of such a source, so a rejection by the sink stops it. Without this flag, the rule applies only once a batch has
     /// ended between boundaries.
     pub has_boundaries: bool,
     /// Whether records hold many rows, and [`split_records`](super::Source::split_records) is implemented. A rejection
     /// then makes one row a dead letter instead of its whole record, and the dead-letter budget counts rows. The source
     /// must also [rewind](Self::can_rewind) and report [record sizes](super::Source::record_size).
     pub splits_records: bool,
-    /// Whether a job without a position starts at the end of the input. Such a job cannot duplicate earlier output, so it
-    /// starts on a topic that is not empty. This flag is read before the first `seek`.
+    /// Whether a job without a position starts at the end of the input. Such a job cannot duplicate earlier output, so
+    /// it starts on a topic that is not empty. This flag is read before the first `seek`.
     pub starts_at_end: bool,
-    /// Whether the program names where a job without a position starts, such as a time or another consumer's offsets. Such a
-    /// job also starts on a topic that is not empty. This flag is read before the first `seek`.
+    /// Whether the program names where a job without a position starts, such as a time or another consumer's offsets.
+    /// Such a job also starts on a topic that is not empty. This flag is read before the first `seek`.
     pub has_explicit_start: bool,
     /// Whether a process gets each record only once, and cannot copy it.
     pub(crate) is_read_once: bool,

@@ -22,8 +22,8 @@ const PROBE: &str = "probe";
 ///
 /// Every call is idempotent. [`SinkError::Retry`] is retried, and any other error stops the job.
 ///
-/// The testkit checks a sink's store. For a sink without one, it lists the gap in `Report::missing_guarantees` without failing,
-/// and the job's `status` command shows a note.
+/// The testkit checks a sink's store. For a sink without one, it lists the gap in `Report::missing_guarantees` without
+/// failing, and the job's `status` command shows a note.
 #[async_trait]
 #[allow(clippy::missing_errors_doc, reason = "the trait documents the errors of all methods")]
 pub trait ClaimStore: Send + Sync + 'static {
@@ -34,15 +34,15 @@ pub trait ClaimStore: Send + Sync + 'static {
     /// Reads a record; `None` if it does not exist.
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError>;
 
-    /// Writes a record, replacing any of that key. A concurrent `get` should return the old value or the new one, because commands
-    /// read heartbeats while they change.
+    /// Writes a record, replacing any of that key. A concurrent `get` should return the old value or the new one,
+    /// because commands read heartbeats while they change.
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError>;
 
     /// Removes a record, if it exists.
     async fn delete(&self, key: &str) -> Result<(), SinkError>;
 
-    /// The clients that have records in the same place, which may include this one. A job without a position reads their
-    /// last commits, to notice that it was renamed. The default knows none.
+    /// The clients that have records in the same place, which may include this one. A job without a position reads
+    /// their last commits, to notice that it was renamed. The default knows none.
     async fn clients(&self) -> Result<Vec<ClientName>, SinkError> {
         Ok(Vec::new())
     }
@@ -60,9 +60,9 @@ pub trait ClaimStore: Send + Sync + 'static {
 
     /// Tells a dead-letter sink that a job without a disk resumes after the commit `last`, or from the start.
     ///
-    /// A restore may have removed later commits from the whole destination. The job writes their letters again, so a sink
-    /// whose own records outlive a restore must stop reporting those commits as lost. It must still report the loss of `last`
-    /// or of an earlier commit. The default does nothing.
+    /// A restore may have removed later commits from the whole destination. The job writes their letters again, so a
+    /// sink whose own records outlive a restore must stop reporting those commits as lost. It must still report the
+    /// loss of `last` or of an earlier commit. The default does nothing.
     async fn resume_after(&self, last: Option<TxnId>) -> Result<(), SinkError> {
         let _ = last;
         Ok(())
@@ -85,7 +85,8 @@ impl Claims {
     /// The key of the record that says whether a job is paused.
     pub(crate) const PAUSE: &str = "pause";
 
-    /// `place` identifies the store. Missing records are a loss in the place of the last commit, and a move anywhere else.
+    /// `place` identifies the store. Missing records are a loss in the place of the last commit, and a move anywhere
+    /// else.
     pub fn new(place: Place, store: impl ClaimStore) -> Self {
         Self { place, store: Arc::new(store), is_guarded: true, is_partial: false, is_checked_by_commit: false }
     }
@@ -100,7 +101,8 @@ impl Claims {
         matches!(Key::parse(key), Some(Key::Head(_)))
     }
 
-    /// Whether this record must be durable when its `put` returns. That applies to decisions, and to the pause of a job.
+    /// Whether this record must be durable when its `put` returns. That applies to decisions, and to the pause of a
+    /// job.
     pub fn needs_flush(key: &str) -> bool {
         Self::is_decision(key) || key == Self::PAUSE
     }

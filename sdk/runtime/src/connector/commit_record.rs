@@ -1,9 +1,9 @@
 //! The rules of the commit record, which a direct commit checks and replaces inside its own transaction.
 //!
-//! A job must notice a second copy and a destination that has lost commits. A destination with transactions does both inside
-//! the transaction that carries the rows. The commit record is the client's claim, `commit` and `done` keys, read and replaced
-//! as one. Earlier releases use the same keys, so an upgrade needs no migration. `tests/simulation/tests/continuity/commit_record.rs`
-//! runs these rules.
+//! A job must notice a second copy and a destination that has lost commits. A destination with transactions does both
+//! inside the transaction that carries the rows. The commit record is the client's claim, `commit` and `done` keys,
+//! read and replaced as one. Earlier releases use the same keys, so an upgrade needs no migration.
+//! `tests/simulation/tests/continuity/commit_record.rs` runs these rules.
 //!
 //! | Rule | Without it |
 //! |---|---|
@@ -13,26 +13,27 @@
 //! | A new owner waits for a transaction that holds the record, or ends it | It reads a record that is about to change |
 //! | A lower epoch of the same store never replaces a higher one | A stale owner stops the rightful one |
 //!
-//! A failed check leaves the transaction without effect. The job then inspects the destination, and either stops with the cause
-//! or repeats the call.
+//! A failed check leaves the transaction without effect. The job then inspects the destination, and either stops with
+//! the cause or repeats the call.
 //!
 //! Each destination holds the record in its own way:
 //!
-//! * PostgreSQL locks the client's row in `ratified.owner`. A small commit takes one transaction and two round trips. The first
-//!   pipelines `BEGIN`, the check, the rows and the marker. The second replaces the record and commits.
-//! * One-trait sinks and Pulsar replace the marker, which contains the record, by compare-and-set. That takes one transaction.
+//! * PostgreSQL locks the client's row in `ratified.owner`. A small commit takes one transaction and two round trips.
+//!   The first pipelines `BEGIN`, the check, the rows and the marker. The second replaces the record and commits.
+//! * One-trait sinks and Pulsar replace the marker, which contains the record, by compare-and-set. That takes one
+//!   transaction.
 //! * In Kafka, the producer has fenced all other producers of the client. A small commit takes eight requests.
 //!
-//! PostgreSQL's `COPY` waits for the server before it sends rows. A checkpoint of up to 256 KiB therefore uses `INSERT` with
-//! array parameters, from the same encoder. After a rejected row or a changed table, the sink rolls back and repeats the
-//! checkpoint with `COPY`. The mirror uses the record too, but needs more round trips.
+//! PostgreSQL's `COPY` waits for the server before it sends rows. A checkpoint of up to 256 KiB therefore uses `INSERT`
+//! with array parameters, from the same encoder. After a rejected row or a changed table, the sink rolls back and
+//! repeats the checkpoint with `COPY`. The mirror uses the record too, but needs more round trips.
 //!
 //! Kafka has no compare-and-set, and its fence is unconditional. The sink therefore follows three more rules:
 //!
 //! * It checks the record before it fences, so that a copy that has to stop does not disturb the owner.
 //! * It checks the record again after the fence. Only that check counts.
-//! * After any error or abort, it fences and checks again. Once a transactional id has expired, a fenced producer can otherwise
-//!   commit (KAFKA-18019).
+//! * After any error or abort, it fences and checks again. Once a transactional id has expired, a fenced producer can
+//!   otherwise commit (KAFKA-18019).
 
 use std::ops::RangeInclusive;
 
@@ -52,7 +53,8 @@ pub type RecordChange = (String, Option<Vec<u8>>);
 /// [`TxnContext::record`](super::TxnContext::record), and does the following:
 ///
 /// 1. By the end of `pre_commit`, its transaction holds the claims, and their keys have passed [`check`](Self::check).
-///    Holding means that [`fence`](super::SinkCommitter::fence) in another process waits for the transaction or ends it.
+///    Holding means that [`fence`](super::SinkCommitter::fence) in another process waits for the transaction or ends
+///    it.
 /// 2. `decide` commits the [`changes`](Self::changes) together with the output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitRecord {

@@ -27,8 +27,8 @@ pub fn is_quoted_json(document: &str) -> bool {
 
 /// A document inside this many `Some`.
 ///
-/// serde hides the field types of flattened structs and tagged enums. With two levels, only a `serde_json::Value` or an `Option`
-/// of one accepts the document, and the `Option` keeps the document `null`.
+/// serde hides the field types of flattened structs and tagged enums. With two levels, only a `serde_json::Value` or an
+/// `Option` of one accepts the document, and the `Option` keeps the document `null`.
 #[derive(Debug)]
 pub struct Wrapped<D>(pub D, pub u8);
 

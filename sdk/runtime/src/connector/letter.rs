@@ -29,8 +29,8 @@ pub struct DeadLetter {
     /// The original input. If that is not UTF-8, contains NUL or starts with `base64:`, this is `base64:` followed by
     /// its encoding.
     pub content: String,
-    /// Why it was not written. For a dead-letter sink, any [metadata](Self::metadata) follows after ` | metadata: `. The
-    /// serialized field is [`stored_reason`](Self::stored_reason).
+    /// Why it was not written. For a dead-letter sink, any [metadata](Self::metadata) follows after ` | metadata: `.
+    /// The serialized field is [`stored_reason`](Self::stored_reason).
     pub reason: String,
     /// The line number, for an input from a file. Not serialized.
     #[serde(skip)]
@@ -119,7 +119,8 @@ impl DeadLetter {
         STANDARD.decode(encoded).map_err(|error| Cause::invalid_record(format!("invalid base64 content: {error}")))
     }
 
-    /// Keeps the parts of an input other than its content, such as a message's key. They must serialize as a JSON object.
+    /// Keeps the parts of an input other than its content, such as a message's key. They must serialize as a JSON
+    /// object.
     #[must_use]
     pub fn with_metadata(mut self, metadata: &impl Serialize) -> Self {
         self.metadata = serde_json::to_string(metadata).ok().filter(|json| json.starts_with('{'));
@@ -131,8 +132,8 @@ impl DeadLetter {
         self.metadata.as_deref().or_else(|| split_object(&self.reason, METADATA_SEPARATOR).1)
     }
 
-    /// The reason with the details that `redrive` needs, as a JSON object after ` | letter: `. Store this if you convert
-    /// letters to a record type of your own.
+    /// The reason with the details that `redrive` needs, as a JSON object after ` | letter: `. Store this if you
+    /// convert letters to a record type of your own.
     pub fn stored_reason(&self) -> Cow<'_, str> {
         if self.details.commit.is_none() {
             return Cow::Borrowed(&self.reason);
@@ -143,8 +144,8 @@ impl DeadLetter {
         )
     }
 
-    /// The name of the job that passes this letter to its sink. It is not serialized. If jobs share the sink, store it in a field
-    /// `job`, so that `redrive` can tell their letters apart.
+    /// The name of the job that passes this letter to its sink. It is not serialized. If jobs share the sink, store it
+    /// in a field `job`, so that `redrive` can tell their letters apart.
     pub fn job(&self) -> Option<&str> {
         self.details.job.as_ref().map(ClientName::as_str)
     }

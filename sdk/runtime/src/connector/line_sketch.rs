@@ -48,8 +48,8 @@ impl LineSketch {
         }
     }
 
-    /// Whether a line has the same words, or has only gained or only lost some. Words that the `others` have too, such as
-    /// the names of JSON fields, are no evidence.
+    /// Whether a line has the same words, or has only gained or only lost some. Words that the `others` have too, such
+    /// as the names of JSON fields, are no evidence.
     pub(crate) fn resembles<'a>(&self, line: &[u8], others: impl Iterator<Item = &'a Self> + Clone) -> bool {
         let all = words(line);
         if all.len() == self.count {

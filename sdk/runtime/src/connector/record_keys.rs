@@ -26,7 +26,8 @@ impl Claim {
         self != own && (self.store != own.store || self.epoch >= own.epoch)
     }
 
-    /// Whether this claim is a successor's, unless it comes from a copy of the store. A predecessor must not replace it.
+    /// Whether this claim is a successor's, unless it comes from a copy of the store. A predecessor must not replace
+    /// it.
     pub(crate) fn outranks(self, own: Self) -> bool {
         self.store == own.store && self.epoch > own.epoch
     }

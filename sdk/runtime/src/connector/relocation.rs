@@ -122,8 +122,9 @@ impl<P> Relocation<P> {
         }
     }
 
-    /// A move to a position that the source cannot compare with the committed one, such as an opaque cursor. It counts as a
-    /// move [back](Self::back), unless the operator declares it to be [forward](crate::job::CommandOptions::forward).
+    /// A move to a position that the source cannot compare with the committed one, such as an opaque cursor. It counts
+    /// as a move [back](Self::back), unless the operator declares it to be
+    /// [forward](crate::job::CommandOptions::forward).
     pub fn unordered(position: P, effect: impl Into<String>) -> Self {
         Self { is_unordered: true, ..Self::back(position, effect) }
     }
@@ -133,8 +134,8 @@ impl<P> Relocation<P> {
 /// it must not wait for the source's reader.
 #[async_trait]
 pub trait LagProbe<P>: Send + Sync + 'static {
-    /// Returns the lag fields of the progress. `committed` is `None` if the job has no commit, or has not learned it yet.
-    /// A job calls this every few seconds, so share requests between partitions.
+    /// Returns the lag fields of the progress. `committed` is `None` if the job has no commit, or has not learned it
+    /// yet. A job calls this every few seconds, so share requests between partitions.
     ///
     /// # Errors
     /// Errors are logged. After a temporary one, the lag counts as unknown and the source as unreachable.

@@ -75,8 +75,8 @@ pub struct TxnContext {
     pub checkpoint: Option<CheckpointId>,
     /// How the client's commits are applied.
     pub commit_order: CommitOrder,
-    /// Set in the calls to a writer [with a record](Decider::with_record), if the job relies on it for this transaction.
-    /// In [`SinkCommitter::commit`], it means that `decide` has succeeded in this process.
+    /// Set in the calls to a writer [with a record](Decider::with_record), if the job relies on it for this
+    /// transaction. In [`SinkCommitter::commit`], it means that `decide` has succeeded in this process.
     pub record: Option<Arc<CommitRecord>>,
     /// Set in a write whose batch is the transaction's only one, so that `pre_commit` follows at once.
     pub is_single_batch: bool,
@@ -224,11 +224,11 @@ impl<W> Decider<W> {
 ///    transaction.
 /// 3. **Return `Already` only with that proof.** If the data is neither staged nor published, return `author::lost`.
 ///
-/// Several writers may work at once on different transactions. Committers may run beside them, in several processes, and their
-/// calls may be cancelled or repeated. [`SinkWriter`] and [`SinkCommitter`] state the rule for each method.
+/// Several writers may work at once on different transactions. Committers may run beside them, in several processes,
+/// and their calls may be cancelled or repeated. [`SinkWriter`] and [`SinkCommitter`] state the rule for each method.
 ///
-/// A process can die, and a call can be dropped, between any two steps of a call. The next owner then calls `committer`,
-/// `fence` and `list_staged`, and finishes the transaction:
+/// A process can die, and a call can be dropped, between any two steps of a call. The next owner then calls
+/// `committer`, `fence` and `list_staged`, and finishes the transaction:
 ///
 /// | Interrupted call | The next owner calls | Required result |
 /// |---|---|---|
@@ -236,8 +236,8 @@ impl<W> Decider<W> {
 /// | `commit` | `commit`, with the handle | Every record is visible once. The result is `Now` or `Already`. |
 /// | `abort` | `abort`, with or without the handle | Nothing is staged under the id. |
 ///
-/// In each case, earlier commits and their evidence stay intact, and `list_staged` no longer returns the id. A commit may
-/// publish its records in several steps, provided that a retry completes the remaining ones.
+/// In each case, earlier commits and their evidence stay intact, and `list_staged` no longer returns the id. A commit
+/// may publish its records in several steps, provided that a retry completes the remaining ones.
 ///
 /// # Errors
 ///
@@ -248,8 +248,8 @@ impl<W> Decider<W> {
 /// | `rejected` | Permanent | Stops the writer | Stops the job |
 /// | `lost` | Staged or committed data is missing | Stops the writer | Stops the job until a command resolves it |
 ///
-/// Any error from `write` stops the writer, and `pre_commit` is never called after it. A job may abort a transaction even after
-/// `pre_commit`, and then create a new writer in the same epoch.
+/// Any error from `write` stops the writer, and `pre_commit` is never called after it. A job may abort a transaction
+/// even after `pre_commit`, and then create a new writer in the same epoch.
 #[async_trait]
 pub trait TwoPhaseSink: Send + Sync + 'static {
     /// The record type.
@@ -270,28 +270,31 @@ pub trait TwoPhaseSink: Send + Sync + 'static {
     /// [`SinkError::Retry`] is retried until the deadline of `open`.
     async fn writer(&self) -> Result<Self::Writer, SinkError>;
 
-    /// Creates a committer. This is the first call of each `open`. It and the committer's listings should create nothing
-    /// in the destination, so that a job that is pointed at the wrong one leaves no trace.
+    /// Creates a committer. This is the first call of each `open`. It and the committer's listings should create
+    /// nothing in the destination, so that a job that is pointed at the wrong one leaves no trace.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried until the deadline of `open`.
     async fn committer(&self) -> Result<Self::Committer, SinkError>;
 
-    /// Creates a writer that commits directly, in place of [`writer`](Self::writer). It writes to an ordinary transaction
-    /// of the destination, whose commit is the decision. The default, `None`, makes the job stage its output.
+    /// Creates a writer that commits directly, in place of [`writer`](Self::writer). It writes to an ordinary
+    /// transaction of the destination, whose commit is the decision. The default, `None`, makes the job stage its
+    /// output.
     ///
-    /// A sink that returns a writer also implements [`SinkWriter::decide`] and [`SinkCommitter::settle`]. For its handles:
+    /// A sink that returns a writer also implements [`SinkWriter::decide`] and [`SinkCommitter::settle`]. For its
+    /// handles:
     ///
     /// * `pre_commit` adds a marker to the transaction and runs deferred checks. Nothing needs to be durable.
     /// * Dropping the writer rolls the transaction back.
     /// * `commit` publishes nothing. It returns `Already` if the marker exists, and [`SinkError::lost`] otherwise.
     /// * `abort` succeeds.
-    /// * `list_visible` and `verify_committed` use the markers, and must not wait for an open transaction. `list_staged`
-    ///   and `claims` must not wait either.
+    /// * `list_visible` and `verify_committed` use the markers, and must not wait for an open transaction.
+    ///   `list_staged` and `claims` must not wait either.
     /// * Between `pre_commit` and `decide`, the job lists the [claims](SinkCommitter::claims) and puts a record,
     ///   unless the writer [maintains that record](Decider::with_record).
     ///
-    /// One committer must serve both direct and staged handles. Its `settle` must fail for a handle of another destination.
+    /// One committer must serve both direct and staged handles. Its `settle` must fail for a handle of another
+    /// destination.
     ///
     /// # Errors
     /// As for `writer`.
@@ -354,7 +357,8 @@ pub trait SinkWriter: Send + 'static {
         Err(SinkError::unusable("the sink returns a direct writer but does not implement decide"))
     }
 
-    /// The limits of a built-in writer. A wrapper returns `self.inner.hooks()`, and any other writer leaves the default.
+    /// The limits of a built-in writer. A wrapper returns `self.inner.hooks()`, and any other writer leaves the
+    /// default.
     fn hooks(&self) -> &dyn WriterHooks {
         &NoHooks
     }
@@ -381,8 +385,8 @@ pub trait SinkCommitter: Clone + Send + Sync + 'static {
     /// Return [`Committed::Already`] only with proof from the sink. Data that is neither staged nor published is lost:
     /// return [`SinkError::lost`].
     ///
-    /// That proof must outlive every possible replay. Keep it for at least the client's newest 64 commits, however old they
-    /// are.
+    /// That proof must outlive every possible replay. Keep it for at least the client's newest 64 commits, however old
+    /// they are.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried indefinitely. [`SinkError::Rejected`] stops the job and leaves the transaction
@@ -395,9 +399,9 @@ pub trait SinkCommitter: Clone + Send + Sync + 'static {
     /// As for `commit`.
     async fn abort(&self, txn: &TxnContext, handle: Option<&Self::Handle>) -> Result<(), SinkError>;
 
-    /// Finds the outcome of a [direct writer](TwoPhaseSink::direct_writer)'s transaction. First make the outcome final: end
-    /// the transaction or wait for its end, also if a frozen process holds it. Then read the marker. Returns `None` for the
-    /// handle of a staged transaction, as the default does.
+    /// Finds the outcome of a [direct writer](TwoPhaseSink::direct_writer)'s transaction. First make the outcome final:
+    /// end the transaction or wait for its end, also if a frozen process holds it. Then read the marker. Returns `None`
+    /// for the handle of a staged transaction, as the default does.
     ///
     /// The caller has no transaction open. The call may be repeated, also for a transaction that ended long ago.
     ///
@@ -426,8 +430,8 @@ pub trait SinkCommitter: Clone + Send + Sync + 'static {
     }
 
     /// Checks that the sink still has the client's last applied commit, to detect a destination that was restored, has
-    /// failed over or was recreated. The runtime calls this at `open`. A job also calls it before each `commit`, and while
-    /// it is idle. The handle is absent if it did not fit beside the position.
+    /// failed over or was recreated. The runtime calls this at `open`. A job also calls it before each `commit`, and
+    /// while it is idle. The handle is absent if it did not fit beside the position.
     ///
     /// Use only evidence that consumers and retention never remove, such as a commit marker. Succeed if the program now
     /// names another table than the handle. The default checks nothing.

@@ -29,21 +29,22 @@ pub struct CheckpointHint {
     pub bytes: Option<u64>,
     /// The time between checkpoints.
     pub interval: Option<Duration>,
-    /// Whether small commits are cheap and leave nothing behind. A job then also commits whenever its source has no more
-    /// input, at most ten times a second, unless the program sets an interval.
+    /// Whether small commits are cheap and leave nothing behind. A job then also commits whenever its source has no
+    /// more input, at most ten times a second, unless the program sets an interval.
     pub is_prompt: bool,
     /// The longest time between checkpoints, even if the program sets a longer interval.
     pub max_interval: Option<Duration>,
-    /// The time that writing one checkpoint should take, for a sink whose transaction holds locks. A job then collects each
-    /// checkpoint before it writes, and sizes it by the measured speed, unless the program sets a size.
+    /// The time that writing one checkpoint should take, for a sink whose transaction holds locks. A job then collects
+    /// each checkpoint before it writes, and sizes it by the measured speed, unless the program sets a size.
     pub write_time: Option<Duration>,
-    /// A shorter write time, for a sink that is faster in small transactions. A job goes down to it as long as commits take
-    /// a negligible part of the time. It does not if another sink of the job, or that of its dead letters, prefers large ones.
+    /// A shorter write time, for a sink that is faster in small transactions. A job goes down to it as long as commits
+    /// take a negligible part of the time. It does not if another sink of the job, or that of its dead letters, prefers
+    /// large ones.
     pub min_write_time: Option<Duration>,
     /// The records per write, unless the program sets a size of checkpoints or batches. Default: 2,048.
     pub batch_records: Option<usize>,
-    /// Whether each input needs a transaction of its own, even if the program sets a size. A source with boundaries commits at
-    /// each boundary instead.
+    /// Whether each input needs a transaction of its own, even if the program sets a size. A source with boundaries
+    /// commits at each boundary instead.
     pub is_per_input: bool,
     /// Whether that also applies to the records of one [`Page`](crate::job::Page).
     pub splits_pages: bool,

@@ -38,8 +38,9 @@ pub struct SourceProgress {
     pub lag_time: Option<Duration>,
     /// The files whose end is not read yet, because it may be incomplete.
     pub waiting_files: Option<u64>,
-    /// Whether another read from the same position may return other records than the last one, such as a new copy of a table.
-    /// After an outage, the job does not compare a transform's outputs for these records and the uncommitted ones after them.
+    /// Whether another read from the same position may return other records than the last one, such as a new copy of a
+    /// table. After an outage, the job does not compare a transform's outputs for these records and the uncommitted
+    /// ones after them.
     pub varies_on_replay: bool,
 }
 
@@ -206,8 +207,8 @@ pub trait Source: Send + 'static {
     }
 
     /// Reads up to `max_records` records. Return [`Read::Idle`] instead of waiting long, so that the job can
-    /// checkpoint. To be polled less often, declare a [`poll_interval`](SourceCapabilities::poll_interval). A job that is
-    /// stopped cancels a call that has not returned after two seconds.
+    /// checkpoint. To be polled less often, declare a [`poll_interval`](SourceCapabilities::poll_interval). A job that
+    /// is stopped cancels a call that has not returned after two seconds.
     ///
     /// # Errors
     /// A [temporary](Cause::temporary) error for an outage. Any other error stops the job.
@@ -239,7 +240,8 @@ pub trait Source: Send + 'static {
     /// (`None`) it seeks back and reads the input again.
     ///
     /// Implement this, together with [`advance`](Self::advance), if a second read can return records in another order,
-    /// as with interleaved partitions, or other records. The job then keeps copies until the checkpoint and never seeks during a run.
+    /// as with interleaved partitions, or other records. The job then keeps copies until the checkpoint and never seeks
+    /// during a run.
     fn copy_record(&self, record: &Self::Record) -> Option<Self::Record> {
         let _ = record;
         None
@@ -252,7 +254,8 @@ pub trait Source: Send + 'static {
     /// after them. With this method it also compares the ids, so it never takes one record for another. If they differ,
     /// a retry restarts from the last commit, and a dead letter stops the job.
     ///
-    /// A job that may need a second read calls this for every record. With the default, `None`, the record is not compared.
+    /// A job that may need a second read calls this for every record. With the default, `None`, the record is not
+    /// compared.
     fn record_id(&self, record: &Self::Record) -> Option<String> {
         let _ = record;
         None
@@ -270,15 +273,15 @@ pub trait Source: Send + 'static {
         SourceProgress::default()
     }
 
-    /// The size of a record that holds many rows. With the default, `None`, a job counts one row and estimates the memory
-    /// from [`progress`](Self::progress).
+    /// The size of a record that holds many rows. With the default, `None`, a job counts one row and estimates the
+    /// memory from [`progress`](Self::progress).
     fn record_size(&self, record: &Self::Record) -> Option<RecordSize> {
         let _ = record;
         None
     }
 
-    /// With `true`, returns one row per record from the next `seek` on, until it is called with `false`. A job calls this
-    /// to find the rejected row of a batch. Declare [`splits_records`](SourceCapabilities::splits_records) if you
+    /// With `true`, returns one row per record from the next `seek` on, until it is called with `false`. A job calls
+    /// this to find the rejected row of a batch. Declare [`splits_records`](SourceCapabilities::splits_records) if you
     /// implement it. The default does nothing.
     fn split_records(&mut self, is_split: bool) {
         let _ = is_split;
@@ -299,8 +302,8 @@ pub trait Source: Send + 'static {
         Ok(())
     }
 
-    /// Computes the position for the commands `seek`, `accept` and `skip`, given the committed one. It is called without
-    /// a `seek`, and must change nothing outside the process. `None` leaves the position as it is.
+    /// Computes the position for the commands `seek`, `accept` and `skip`, given the committed one. It is called
+    /// without a `seek`, and must change nothing outside the process. `None` leaves the position as it is.
     ///
     /// The default can only return to the start.
     ///

@@ -1,7 +1,7 @@
 //! Where the two kinds of SQL sink keep a job's records in PostgreSQL.
 //!
-//! Each reads the other's for [`Capabilities::other_records`](crate::spi::CapabilitiesExt::other_records), so that a job which changes its
-//! sink does not start over. In each function, `client` is an SQL expression, such as `$1`.
+//! Each reads the other's for [`Capabilities::other_records`](crate::spi::CapabilitiesExt::other_records), so that a
+//! job which changes its sink does not start over. In each function, `client` is an SQL expression, such as `$1`.
 
 /// The table of `SqlSink` that has each client's [marker](crate::direct::Marker), in the columns `name` and `value`.
 pub const MARKERS: &str = "ratified_sqlx_markers";
@@ -14,8 +14,8 @@ pub fn marker_queries(client: &str) -> [String; 2] {
     ]
 }
 
-/// A query that returns another for each readable table `staged` of `PostgresSink`. Those return the key and the Base64 value of
-/// each record of a client, which is stored under the `sink` `claims:<name>:<client>`.
+/// A query that returns another for each readable table `staged` of `PostgresSink`. Those return the key and the Base64
+/// value of each record of a client, which is stored under the `sink` `claims:<name>:<client>`.
 pub fn staged_queries(client: &str) -> String {
     format!(
         "SELECT format('SELECT client::text, encode(decode(parts, ''escape''), ''base64'') FROM %s \

@@ -18,8 +18,8 @@ pub trait StateStore: Send + Sync + 'static {
     /// The checkpoint is not committed.
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause>;
 
-    /// Like [`put`](Self::put), for an object that is needed only if this client's next commit succeeds. A store may write it in
-    /// the transaction that decides that commit. The default calls `put`.
+    /// Like [`put`](Self::put), for an object that is needed only if this client's next commit succeeds. A store may
+    /// write it in the transaction that decides that commit. The default calls `put`.
     ///
     /// # Errors
     /// As for `put`.
@@ -51,9 +51,9 @@ pub trait StateStore: Send + Sync + 'static {
         None
     }
 
-    /// Whether the output can be restored without this store. The job then keeps some superseded snapshots, because a restored
-    /// commit may refer to one. This is asked only of a [sink's own store](crate::spi::CapabilitiesExt::state_store), and assumed for
-    /// any other. Default: `false`.
+    /// Whether the output can be restored without this store. The job then keeps some superseded snapshots, because a
+    /// restored commit may refer to one. This is asked only of a
+    /// [sink's own store](crate::spi::CapabilitiesExt::state_store), and assumed for any other. Default: `false`.
     fn outlives_restores(&self) -> bool {
         false
     }

@@ -13,8 +13,8 @@
 /// | Bytes | `binary` | `bytea` |
 /// | Arrays and objects | A list or a struct, which can gain fields too | `jsonb` |
 ///
-/// `Add` is safe under crashes and with several writers. A column stays even if its checkpoint is aborted, and its type never
-/// changes. Each sink's `unknown_fields` describes its own limits.
+/// `Add` is safe under crashes and with several writers. A column stays even if its checkpoint is aborted, and its type
+/// never changes. Each sink's `unknown_fields` describes its own limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UnknownFields {

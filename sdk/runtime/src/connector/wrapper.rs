@@ -112,9 +112,9 @@ pub trait Wrapper<S: TwoPhaseSink>: Send + Sync + 'static {
 
 /// A sink with a [`Wrapper`] around it. It keeps the inner sink's capabilities, handles and optional methods.
 ///
-/// A wrapper that changes the record or handle type must implement the three sink traits itself. A method that it does not
-/// forward silently uses its default. `testkit::wrapper_keeps_optional_methods` lists every capability and method that such a
-/// wrapper drops.
+/// A wrapper that changes the record or handle type must implement the three sink traits itself. A method that it does
+/// not forward silently uses its default. `testkit::wrapper_keeps_optional_methods` lists every capability and method
+/// that such a wrapper drops.
 #[derive(Debug)]
 pub struct Wrapped<S, W> {
     inner: S,

@@ -89,8 +89,8 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     }
 
     /// Sets how long a message may stay undecided before it is discarded (`maxMessageUnknownTime` in Pulsar's proposal
-    /// PIP-31). A longer outage of the whole group then loses the messages of committed transactions. Default: no limit;
-    /// maximum: 7 days.
+    /// PIP-31). A longer outage of the whole group then loses the messages of committed transactions. Default: no
+    /// limit; maximum: 7 days.
     #[must_use]
     pub fn max_unknown(mut self, time: Duration) -> Self {
         self.max_unknown = Some(time);

@@ -20,7 +20,8 @@ pub enum JobState {
     Waiting,
     /// An operator has paused the job.
     Paused(Interruption),
-    /// An error has [parked](super::JobBuilder::park_on_error) the job. This lasts through retries, until a copy makes progress.
+    /// An error has [parked](super::JobBuilder::park_on_error) the job. This lasts through retries, until a copy makes
+    /// progress.
     Parked(Interruption),
     /// `run` has returned, or its future was dropped.
     Ended,

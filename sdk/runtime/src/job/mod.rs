@@ -11,8 +11,8 @@
 //    `commit/mod.rs` has the protocol.
 // 7. Acknowledge. Once the output is visible, the source may discard the record (`driver/attempt.rs`).
 //
-// After a failure before step 6, `run/supervisor.rs` starts a new attempt, which reads the record again. `repeat.rs` says
-// which sources allow that. Start reading at `Attempt::write_all`, the loop around these steps.
+// After a failure before step 6, `run/supervisor.rs` starts a new attempt, which reads the record again. `repeat.rs`
+// says which sources allow that. Start reading at `Attempt::write_all`, the loop around these steps.
 //
 // A folder imports only from the rows below its own, which `tests/tests/module_order.rs` checks.
 //

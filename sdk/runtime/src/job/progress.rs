@@ -19,8 +19,8 @@ use crate::{
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
 const LOG_PERIOD: Duration = Duration::from_secs(300);
 
-/// The argument of [`JobBuilder::on_progress`](super::JobBuilder::on_progress). Counts cover this run and include the open checkpoint,
-/// so they decrease if that checkpoint is read again.
+/// The argument of [`JobBuilder::on_progress`](super::JobBuilder::on_progress). Counts cover this run and include the
+/// open checkpoint, so they decrease if that checkpoint is read again.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Progress {

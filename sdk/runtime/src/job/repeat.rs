@@ -60,7 +60,8 @@ impl Repeatability {
         self.has_copies || (self.after_restart() && self.in_parts())
     }
 
-    /// Whether `skip` can name an input without a second read. It keeps all copies, or prepares a letter for each input.
+    /// Whether `skip` can name an input without a second read. It keeps all copies, or prepares a letter for each
+    /// input.
     pub(super) fn in_skip_without_reading(self) -> bool {
         self.has_copies || !self.after_restart()
     }

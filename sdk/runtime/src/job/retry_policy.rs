@@ -9,8 +9,8 @@ use crate::backoff::RetryDelays;
 ///
 /// A commit that is already decided is not a restart: it is retried until it succeeds or fails permanently.
 ///
-/// Each delay varies randomly by up to 50%. A call that keeps failing logs a warning at attempts 1, 2, 4, 8 and so on, and
-/// another when it succeeds. An internal error of PostgreSQL counts as permanent, and is not retried.
+/// Each delay varies randomly by up to 50%. A call that keeps failing logs a warning at attempts 1, 2, 4, 8 and so on,
+/// and another when it succeeds. An internal error of PostgreSQL counts as permanent, and is not retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetryPolicy {
     delays: RetryDelays,
@@ -25,9 +25,9 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Stops the job with [`JobError::RestartsExhausted`](crate::job::JobError::RestartsExhausted) if it fails again after
-    /// this many restarts without progress.
-    /// Progress is a committed input, or a minute of running that ends with nothing left to read.
+    /// Stops the job with [`JobError::RestartsExhausted`](crate::job::JobError::RestartsExhausted) if it fails again
+    /// after this many restarts without progress. Progress is a committed input, or a minute of running that ends with
+    /// nothing left to read.
     #[must_use]
     pub const fn max_restarts_without_progress(mut self, count: u32) -> Self {
         self.max_restarts = count;

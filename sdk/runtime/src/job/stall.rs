@@ -36,7 +36,8 @@ impl SinkWork {
         }
     }
 
-    /// Warns after 30 seconds, and again whenever the wait has doubled. `servers` names what the job may be waiting for.
+    /// Warns after 30 seconds, and again whenever the wait has doubled. `servers` names what the job may be waiting
+    /// for.
     pub(super) async fn watch(&self, client: &str, servers: impl Fn() -> String) -> Infallible {
         let mut warned: Option<(Instant, Duration)> = None;
         loop {

@@ -395,7 +395,8 @@ mod tests {
         let this = this_process();
         let locked_message = |holder: &str| {
             format!(
-                "{} is held by another process: {holder}; this is {this}. Stop the other process, or use another client name",
+                "{} is held by another process: {holder}; this is {this}. Stop the other process, or use another \
+                 client name",
                 path.display()
             )
         };

@@ -136,7 +136,8 @@ pub async fn open_data_of_a_crash_is_removed<H: SinkHarness>(harness: &H) -> Res
         scene.abort_by_id(&process, &by_next_owner(&txn)).await?;
         scene.expect_staged(&process, "after the abort of a crashed transaction", CLIENT, &[]).await
     };
-    // A dropped writer's blocking or remote work may still land. The runtime also repeats the abort, at its next `open`.
+    // A dropped writer's blocking or remote work may still land. The runtime also repeats the abort, at its next
+    // `open`.
     let mut retries = 0;
     while let Err(failure) = remove().await {
         if retries == LATE_WRITE_RETRIES {

@@ -152,8 +152,8 @@ pub async fn frozen_owner_cannot_commit_after_an_abort<H: SinkHarness>(harness: 
     .map(|()| Verdict::Held)
 }
 
-/// The calls that a job makes between `pre_commit` and `decide` do not wait for its open transaction, and neither do the
-/// listings of another process. A record that the job puts meanwhile is stored by the time of the commit.
+/// The calls that a job makes between `pre_commit` and `decide` do not wait for its open transaction, and neither do
+/// the listings of another process. A record that the job puts meanwhile is stored by the time of the commit.
 ///
 /// # Errors
 /// A [`Failure`] with the unexpected result or the failed call.
@@ -238,7 +238,8 @@ pub async fn invalid_record_is_rejected_before_decide<H: SinkHarness>(harness: &
 type Committer<H> = <<H as SinkHarness>::Sink as TwoPhaseSink>::Committer;
 
 impl<H: SinkHarness> Scene<'_, H> {
-    /// A process with a direct writer, which first fences older owners if `owner` is given. `None` if the sink only stages.
+    /// A process with a direct writer, which first fences older owners if `owner` is given. `None` if the sink only
+    /// stages.
     pub(super) async fn direct_process(&self, owner: Option<&TxnContext>) -> Result<Option<Process<H>>, Failure> {
         let sink = self.instance().await?;
         let committer = retrying(self, "committer", || sink.committer()).await?;

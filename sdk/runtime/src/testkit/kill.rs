@@ -88,7 +88,8 @@ pub async fn killed_abort_can_be_completed<H: KillHarness>(harness: &H) -> Resul
     kill_inside(harness, "killed_abort_can_be_completed", &[Call::Abort]).await
 }
 
-/// After a kill at any writing system call of the direct writer's `decide`, `settle` returns the outcome that readers see.
+/// After a kill at any writing system call of the direct writer's `decide`, `settle` returns the outcome that readers
+/// see.
 ///
 /// # Errors
 /// A [`Failure`] with the system call and the unexpected result.

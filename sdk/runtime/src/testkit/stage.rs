@@ -135,8 +135,8 @@ pub async fn writers_at_once_are_independent<H: SinkHarness>(harness: &H) -> Res
     Ok(Verdict::Held)
 }
 
-/// A storage failure is reported by `write`, or at the latest by `pre_commit`. A retry of `pre_commit` does not hide it.
-/// Skipped unless the harness implements [`break_medium`](SinkHarness::break_medium).
+/// A storage failure is reported by `write`, or at the latest by `pre_commit`. A retry of `pre_commit` does not hide
+/// it. Skipped unless the harness implements [`break_medium`](SinkHarness::break_medium).
 ///
 /// # Errors
 /// A [`Failure`] with the unexpected result or the failed call.

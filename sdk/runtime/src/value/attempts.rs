@@ -1,7 +1,7 @@
 //! Finds out which numbers a type takes as text.
 //!
-//! serde buffers the fields of flattened structs and tagged enums before it knows their types. A decimal among them needs
-//! text and a float needs a number, so only trying both reveals which is which.
+//! serde buffers the fields of flattened structs and tagged enums before it knows their types. A decimal among them
+//! needs text and a float needs a number, so only trying both reveals which is which.
 
 use std::cell::Cell;
 
@@ -51,7 +51,8 @@ fn search<T, E: Error>(attempt: &dyn Fn(&LongNumbers) -> Result<T, E>) -> Result
     let count = best.seen.get();
     if count > MAX_NUMBERS {
         return Err(E::custom(format_args!(
-            "more than {MAX_NUMBERS} long numbers are in flattened structs or tagged enums; move them to ordinary fields"
+            "more than {MAX_NUMBERS} long numbers are in flattened structs or tagged enums; move them to ordinary \
+             fields"
         )));
     }
     for index in 0..count {

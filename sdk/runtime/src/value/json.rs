@@ -20,15 +20,15 @@ use super::{
 /// The limit of `serde_json`.
 const MAX_DEPTH: u8 = 128;
 
-/// Like `serde_json::from_str`, except that no number is changed. A decimal type gets all digits, and a float field gets the
-/// nearest float.
+/// Like `serde_json::from_str`, except that no number is changed. A decimal type gets all digits, and a float field
+/// gets the nearest float.
 ///
-/// An `f64` keeps every number with up to 15 digits, and every float as programs print it. Surplus digits count as printing
-/// noise if they are at least nine places after the point, so 0.10000000000000001 is read as 0.1.
+/// An `f64` keeps every number with up to 15 digits, and every float as programs print it. Surplus digits count as
+/// printing noise if they are at least nine places after the point, so 0.10000000000000001 is read as 0.1.
 ///
-/// serde hides the field types of flattened structs and of tagged or untagged enums. In those, a number that an `f64` would
-/// change is passed as text if the field accepts text, and as a float otherwise. A flattened `serde_json::Value` therefore
-/// gets a string.
+/// serde hides the field types of flattened structs and of tagged or untagged enums. In those, a number that an `f64`
+/// would change is passed as text if the field accepts text, and as a float otherwise. A flattened `serde_json::Value`
+/// therefore gets a string.
 ///
 /// # Errors
 /// The text is not a `T`, or has a number that its target cannot hold, such as 12345678901234567.89 in a

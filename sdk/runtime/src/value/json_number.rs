@@ -1,4 +1,5 @@
-//! Makes the numbers of a `serde_json::Value` behave the same if another crate enables serde_json's `arbitrary_precision`.
+//! Makes the numbers of a `serde_json::Value` behave the same if another crate enables serde_json's
+//! `arbitrary_precision`.
 //!
 //! With that feature, a number is text, and passes through serde as a struct with one field.
 
@@ -17,8 +18,8 @@ pub(crate) const HAS_ARBITRARY_PRECISION: bool = std::mem::needs_drop::<serde_js
 /// The name of the struct and of its field.
 pub(crate) const NUMBER_TOKEN: &str = "$serde_json::private::Number";
 
-/// A `serde_json::Number` under the feature `arbitrary_precision`. It serializes as it would without that feature, or as its
-/// digits if no primitive type holds it.
+/// A `serde_json::Number` under the feature `arbitrary_precision`. It serializes as it would without that feature, or
+/// as its digits if no primitive type holds it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum JsonNumber {

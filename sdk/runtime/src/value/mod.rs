@@ -1,7 +1,8 @@
 //! Reads numbers without changing them, for authors of sources and sinks.
 //!
-//! serde passes a number with a fraction as an `f64` unless its target asks for text. That would round decimals and untyped
-//! values. The built-in sources instead give a decimal type its digits, and report a number that its target cannot hold.
+//! serde passes a number with a fraction as an `f64` unless its target asks for text. That would round decimals and
+//! untyped values. The built-in sources instead give a decimal type its digits, and report a number that its target
+//! cannot hold.
 
 pub(crate) mod attempts;
 pub(crate) mod fixed;

@@ -66,7 +66,8 @@ pub fn is_float(text: &str) -> bool {
     (rust && json) || (may_be_noise && (rust || json || digits == Digits::of(&format!("{float:.precision$e}"))))
 }
 
-/// Whether a float is so large and so long that it may be the rounded form of another number. A decimal column rejects it.
+/// Whether a float is so large and so long that it may be the rounded form of another number. A decimal column rejects
+/// it.
 pub fn is_rounded_float(value: f64) -> bool {
     let is_long = || Digits::of(&format!("{value:e}")).is_some_and(|digits| digits.significant.len() > F64_DIGITS);
     value.abs() >= CENTS_LIMIT && is_long()
@@ -87,8 +88,8 @@ pub fn parse_float<F: FromStr<Err = ParseFloatError> + Into<f64> + Copy>(text: &
     Ok(value)
 }
 
-/// Whether a visitor builds a decimal type, such as those of `rust_decimal` and `bigdecimal`. They accept any kind of value,
-/// so only their name reveals that they need text.
+/// Whether a visitor builds a decimal type, such as those of `rust_decimal` and `bigdecimal`. They accept any kind of
+/// value, so only their name reveals that they need text.
 #[inline]
 pub fn is_decimal<V>() -> bool {
     let name = type_name::<V>();

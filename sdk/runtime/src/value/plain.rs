@@ -1,7 +1,7 @@
 //! Fast parsers for the most common spellings of times and decimals. Callers leave any other text to a general parser.
 
-/// A date as `2024-01-31`, optionally with a time as in `T13:04:05.678` and then `Z` or an offset as in `+02:00`. A space may
-/// replace the `T`.
+/// A date as `2024-01-31`, optionally with a time as in `T13:04:05.678` and then `Z` or an offset as in `+02:00`. A
+/// space may replace the `T`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PlainTime {

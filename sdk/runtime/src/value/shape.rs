@@ -138,8 +138,8 @@ impl Serializer for Probe {
     }
 }
 
-/// The shapes of runs of elements, each with its length. A merge costs as much as both shapes, so only equal runs are merged.
-/// Objects with distinct keys would otherwise take quadratic time.
+/// The shapes of runs of elements, each with its length. A merge costs as much as both shapes, so only equal runs are
+/// merged. Objects with distinct keys would otherwise take quadratic time.
 #[derive(Default)]
 struct Elements(Vec<(usize, Shape)>);
 

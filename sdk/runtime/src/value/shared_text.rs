@@ -35,8 +35,8 @@ thread_local! {
 /// assert!(SharedText::from("Ada").starts_with('A'));
 /// ```
 ///
-/// It saves one allocation per field. That does not help a job whose pure transforms already convert records as they are
-/// parsed.
+/// It saves one allocation per field. That does not help a job whose pure transforms already convert records as they
+/// are parsed.
 #[derive(Clone, Default)]
 pub struct SharedText {
     buffer: Arc<str>,

@@ -1,5 +1,5 @@
-//! The programs that `compare-latency` measures: `follow MODE FILE ADDRESS [INTERVAL_MS]`. Each copies a growing JSON Lines
-//! file to the table or the topic `events`.
+//! The programs that `compare-latency` measures: `follow MODE FILE ADDRESS [INTERVAL_MS]`. Each copies a growing JSON
+//! Lines file to the table or the topic `events`.
 
 use std::{collections::HashMap, fs::File, io::Read as _, thread, time::Duration};
 

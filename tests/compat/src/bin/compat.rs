@@ -1,7 +1,8 @@
 //! Runs the programs of earlier releases, which `build-release` has put into `DIR`.
 //!
 //! * `compat generate DIR [NAME...]` writes the fixtures that do not exist yet.
-//! * `compat campaign DIR [NAME...]` upgrades interrupted jobs and a live cluster, using 1,700 rows of the earthquake data.
+//! * `compat campaign DIR [NAME...]` upgrades interrupted jobs and a live cluster, using 1,700 rows of the earthquake
+//!   data.
 //! * `compat takeover DIR [NAME...]` replaces running jobs of 0.3.0 and later that commit directly, and starts the old
 //!   program again.
 //!

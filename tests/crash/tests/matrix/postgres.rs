@@ -310,7 +310,8 @@ impl Destination for Mirror {
         let insert = |start| {
             let end = start + job.per_txn;
             format!(
-                "BEGIN; INSERT INTO numbers SELECT generate_series({start}, {end} - 1); UPDATE total SET inputs = {end}; END;"
+                "BEGIN; INSERT INTO numbers SELECT generate_series({start}, {end} - 1); UPDATE total SET inputs = \
+                 {end}; END;"
             )
         };
         in_schema(

@@ -13,8 +13,8 @@ use crate::page::Page;
 
 /// Stops at the first failure, leaves no process behind, and keeps the user's settings out.
 ///
-/// A real `cargo build` would recompile every dependency, so this one links the prebuilt `$PROGRAM`. `kill` succeeds even if
-/// the job has already ended, which the tutorial's test detects.
+/// A real `cargo build` would recompile every dependency, so this one links the prebuilt `$PROGRAM`. `kill` succeeds
+/// even if the job has already ended, which the tutorial's test detects.
 const PRELUDE: &str = r#"set -euo pipefail
 exec 2>&1
 trap 'kill -9 $(jobs -p) 2>/dev/null' EXIT
@@ -72,7 +72,8 @@ fn records_read(printed: &str, prefix: &str) -> Vec<u32> {
 
 #[test]
 fn the_tutorial_kills_resumes_and_starts_over_a_job() {
-    // On a busy machine, the job can finish before the shell kills it. Such a pass must still be right, but tests no recovery.
+    // On a busy machine, the job can finish before the shell kills it. Such a pass must still be right, but tests no
+    // recovery.
     let mut passes = Vec::new();
     for _ in 0..5 {
         let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Runs a command in a process of its own, and repeats it if it is interrupted. It never stops a copy to make a command succeed.
+//! Runs a command in a process of its own, and repeats it if it is interrupted. It never stops a copy to make a command
+//! succeed.
 
 use std::{
     future::pending,
@@ -159,7 +160,8 @@ fn progress(sim: &Sim) -> (usize, usize, u64) {
     (state.database.rows.len(), state.database.letters.len(), state.acknowledged)
 }
 
-/// Of two copies that start together without `standby`, the loser can remove the winner's heartbeat until its next beat.
+/// Of two copies that start together without `standby`, the loser can remove the winner's heartbeat until its next
+/// beat.
 fn may_lack_heartbeat(sim: &Sim, at_ms: u64) -> bool {
     sim.has(Choice::RollingDeploy) && sim.state().deployed_at.is_some_and(|deploy| at_ms <= deploy + SETTLE_MS)
 }

@@ -52,8 +52,8 @@ impl<R: Row> Transaction<R> {
     }
 }
 
-/// A sink that tracks the position keeps it in a row, as for another program. Each commit must continue from that row, unless a
-/// command has moved the job.
+/// A sink that tracks the position keeps it in a row, as for another program. Each commit must continue from that row,
+/// unless a command has moved the job.
 fn move_cursor(link: &Link, database: &Database, previous: Option<u64>, next: u64) -> (String, Option<Vec<u8>>) {
     let stored: Option<(u64, u64)> = database.get(CURSOR).map(|json| serde_json::from_slice(&json).expect("JSON"));
     if let Some((position, moves)) = stored
@@ -65,7 +65,8 @@ fn move_cursor(link: &Link, database: &Database, previous: Option<u64>, next: u6
     (CURSOR.to_owned(), Some(serde_json::to_vec(&(next, database.moves)).expect("JSON")))
 }
 
-/// A marker that holds the job's position lists its last two direct commits. Any other keeps all that a short run makes.
+/// A marker that holds the job's position lists its last two direct commits. Any other keeps all that a short run
+/// makes.
 ///
 /// The model and `stops.rs` then show that no frozen copy and no spool needs the others.
 fn check_listed_commits(link: &Link, is_of_output: bool, marker: Marker<'_>) -> Checked {

@@ -1,7 +1,8 @@
 //! A Tokio runtime whose clock jumps to the next timer, and whose blocking tasks run in a repeatable order.
 //!
-//! The SDK encodes state, reads dead letters and asks for confirmation with `spawn_blocking`. Only one thread runs at a time: a
-//! blocking thread waits until all async tasks are idle, and they wait until it has ended or is waiting for an answer.
+//! The SDK encodes state, reads dead letters and asks for confirmation with `spawn_blocking`. Only one thread runs at a
+//! time: a blocking thread waits until all async tasks are idle, and they wait until it has ended or is waiting for an
+//! answer.
 
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock},
@@ -16,7 +17,8 @@ use tokio::{
 
 use crate::model::world::World;
 
-/// Tokio does not jump to the next timer while a blocking task is unfinished, so the clock then advances in these steps.
+/// Tokio does not jump to the next timer while a blocking task is unfinished, so the clock then advances in these
+/// steps.
 const TICK: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]

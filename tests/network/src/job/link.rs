@@ -324,7 +324,8 @@ impl Link {
     }
 
     /// Guarantee 10, for the rows after the first `rows_before`. Only a failover between a commit's checks and its
-    /// publication may leave it without its predecessor. The process must then notice that before it completes the commit.
+    /// publication may leave it without its predecessor. The process must then notice that before it completes the
+    /// commit.
     fn check_predecessor(&self, rows_before: usize, is_unchecked: bool) {
         let state = self.sim.state();
         let first = state.database.rows[rows_before];

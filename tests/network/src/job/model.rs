@@ -1,7 +1,8 @@
-//! The output that `docs/guarantees.md` promises, as a fold over the input. It shares no code with the job or its steps.
+//! The output that `docs/guarantees.md` promises, as a fold over the input. It shares no code with the job or its
+//! steps.
 //!
-//! Each input yields its rows once and in order, or else one dead letter. The rows of a stateful step carry its running total,
-//! so equal rows mean an equal state. A `seek` or a `reset` starts a new pass over the input.
+//! Each input yields its rows once and in order, or else one dead letter. The rows of a stateful step carry its running
+//! total, so equal rows mean an equal state. A `seek` or a `reset` starts a new pass over the input.
 //!
 //! The job decides two things, which the fold reads from the output: when a timer fires, and how far a pass has come.
 
@@ -29,7 +30,8 @@ pub(super) struct Model {
     pub(super) defects: Defects,
     /// The bad records that `skip` has met. A job without a dead-letter sink may drop only these.
     pub(super) skipped: BTreeSet<(u64, Origin)>,
-    /// The letters that a process has written after a failover. It may have lost the rest of their commit, which then repeats.
+    /// The letters that a process has written after a failover. It may have lost the rest of their commit, which then
+    /// repeats.
     pub(super) orphans: BTreeSet<(u64, Origin)>,
     /// The inputs that were redriven before the destination was emptied. The job cannot know that their rows are gone.
     emptied_redrives: BTreeSet<u64>,
@@ -81,7 +83,8 @@ impl Model {
     /// The rows of one input, or `None` if it is rejected.
     fn outputs(&self, input: Record, point: &mut Point) -> Option<Vec<Record>> {
         let defect = self.defects.of(input);
-        // In a transaction of the source, `skip` passes a change that the sink rejects, so that it never reaches the state.
+        // In a transaction of the source, `skip` passes a change that the sink rejects, so that it never reaches the
+        // state.
         let is_of_sink = matches!(defect, Some(Defect::Write | Defect::Flush));
         let is_passed_change = is_of_sink && self.has(Choice::Boundaries) && self.is_stateful();
         if defect == Some(Defect::Parse) || is_passed_change {
@@ -151,7 +154,8 @@ impl Model {
     fn own_rows(&self, database: &Database) -> Vec<Record> {
         let mut rows = database.rows[self.earlier_rows..].to_vec();
         rows.retain(|row| row.origin != Origin::Redrive);
-        // An appending table has no order. A commit that a failover has undone can be published again after its successor.
+        // An appending table has no order. A commit that a failover has undone can be published again after its
+        // successor.
         if self.has(Choice::Appends) && database.failovers > 0 {
             rows.sort_by_key(|row| (row.id, row.origin));
         }
@@ -259,7 +263,8 @@ impl Model {
             };
             if !is_right {
                 return Err(format!(
-                    "redrive wrote {written:?} for letter {id}; replayed: {is_replayed}, already sent: {was_sent_in_pass}"
+                    "redrive wrote {written:?} for letter {id}; replayed: {is_replayed}, already sent: \
+                     {was_sent_in_pass}"
                 ));
             }
         }

@@ -1,4 +1,5 @@
-//! Commands that only show their preview: dry runs, and prompts that are declined or never answered. They must change nothing.
+//! Commands that only show their preview: dry runs, and prompts that are declined or never answered. They must change
+//! nothing.
 //!
 //! The model does not learn of them, so any effect on the position or the output fails the seed.
 

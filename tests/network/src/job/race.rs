@@ -1,4 +1,5 @@
-//! Interleaves processes at their writes. Random delays almost never hold one process while another does a whole takeover.
+//! Interleaves processes at their writes. Random delays almost never hold one process while another does a whole
+//! takeover.
 //!
 //! 1. A copy is frozen just before a random write. It is the owner, or a copy that is taking the job over.
 //! 2. A rival starts: a successor, or any of the seed's commands.

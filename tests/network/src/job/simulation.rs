@@ -249,7 +249,8 @@ impl Simulation {
         30 * self.max_latency_ms
     }
 
-    /// Returns between a request and its response, unless the job is idle. A random time would rarely fall within a commit.
+    /// Returns between a request and its response, unless the job is idle. A random time would rarely fall within a
+    /// commit.
     pub(super) async fn after_requests(&self, max_count: u64) {
         let due = *self.requests.borrow() + 1 + self.world.random_below(max_count);
         let _ = timeout(Duration::from_secs(1), self.requests.subscribe().wait_for(|count| *count >= due)).await;

@@ -164,7 +164,8 @@ pub(super) fn paged(link: &Link) -> PagedSource<Record, u64> {
     source.follow(true).poll_interval(POLL_INTERVAL)
 }
 
-/// Sends each input as a page, and closes each connection after some. Every third input gets its cursor from an empty page.
+/// Sends each input as a page, and closes each connection after some. Every third input gets its cursor from an empty
+/// page.
 pub(super) fn stream(link: &Link) -> StreamSource<Record, u64> {
     let is_increasing = link.sim.has(Choice::Increasing);
     let is_finite = link.sim.has(Choice::UntilEnd);

@@ -82,7 +82,8 @@ pub(super) fn predict(copy: &Process, error: &JobError, text: &str) -> Checked<R
 
     // A step consumes its input, which a channel without copies cannot repeat.
     let is_flaky = sim.has(Choice::Flaky) || sim.has(Choice::StatefulThenFlaky);
-    // A job that is stopping at a bad record has given up its outputs, and a timeout of its transaction can hide that error.
+    // A job that is stopping at a bad record has given up its outputs, and a timeout of its transaction can hide that
+    // error.
     let was_stopping = life.met_bad_record && sim.has(Choice::NoDeadLetters);
     if (is_flaky || was_stopping)
         && life.met_fault
@@ -119,8 +120,8 @@ fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
     let unexpected = || format!("unexpected stop of {}: {text}", link.name);
     let saw_failover = state.lost_writes_at >= Some(link.started_ms);
 
-    // Guarantee 10. With its state in the destination, the job resumes without a command. The exception is a failover that loses
-    // a part of a commit which is still being written.
+    // Guarantee 10. With its state in the destination, the job resumes without a command. The exception is a failover
+    // that loses a part of a commit which is still being written.
     if is_loss(text) {
         // An operator gives up no output before a restart has failed too.
         if saw_failover && (sim.has(Choice::StateInDestination) || advice_in(text).is_none()) {

@@ -75,8 +75,8 @@ impl Etcd {
 
     /// Compacts and defragments one member.
     ///
-    /// Members compact in the background, and `--physical` waits only for the one that serves the request. It also waits
-    /// if the revision is already compacted. An earlier defragmentation would keep the deleted values.
+    /// Members compact in the background, and `--physical` waits only for the one that serves the request. It also
+    /// waits if the revision is already compacted. An earlier defragmentation would keep the deleted values.
     fn shrink(&self, member: usize) {
         self.compact_at(&[member]);
         self.ctl_until_ok(&[member], &["defrag", "--command-timeout=30s"]);

@@ -160,12 +160,14 @@ mod tests {
         assert!(!update("[main] INFO C - [Consumer groupId=g] Adding newly assigned partitions: [t-0, t-1]"));
         let fetch_request = |partition, offset| {
             format!(
-                "Added read_committed fetch request for partition t-{partition} at position FetchPosition{{offset={offset}, offsetEpoch=Optional[0]"
+                "Added read_committed fetch request for partition t-{partition} at position \
+                 FetchPosition{{offset={offset}, offsetEpoch=Optional[0]"
             )
         };
         let fetch_response = |partition, end| {
             format!(
-                "Fetch read_committed at offset 0 for partition t-{partition} returned fetch data PartitionData(partitionIndex=0, errorCode=0, highWatermark={end}, lastStableOffset=0"
+                "Fetch read_committed at offset 0 for partition t-{partition} returned fetch data \
+                 PartitionData(partitionIndex=0, errorCode=0, highWatermark={end}, lastStableOffset=0"
             )
         };
         assert!(!update(&fetch_request(0, 0)));

@@ -46,8 +46,8 @@ pub(crate) struct Connection {
 impl Relay {
     pub(crate) const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-    /// Connects each caller to `server`, and runs `copy(from, to)` for both directions. The connection closes when either
-    /// call returns.
+    /// Connects each caller to `server`, and runs `copy(from, to)` for both directions. The connection closes when
+    /// either call returns.
     ///
     /// # Panics
     /// When it cannot listen.

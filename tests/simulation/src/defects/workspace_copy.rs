@@ -197,8 +197,8 @@ mod tests {
     use crate::defects::source_edits::Change;
 
     const CORE: &str = "coordinator/core/src/lib.rs";
-    const MANIFEST: &str = "[workspace]\nmembers = [\"coordinator/core\", \"tests/simulation\"]\nexclude = [\"fuzz\"]\n\n\
-                            [workspace.dependencies]\nratified-core = { path = \"coordinator/core\" }\nserde = \"1\"\n";
+    const MANIFEST: &str = "[workspace]\nmembers = [\"coordinator/core\", \"tests/simulation\"]\nexclude = [\"fuzz\"]\n\
+        \n[workspace.dependencies]\nratified-core = { path = \"coordinator/core\" }\nserde = \"1\"\n";
 
     /// Creates a small workspace. Its overlay replaces `which.rs`, and its `target` directory must not be copied.
     fn workspace() -> tempfile::TempDir {

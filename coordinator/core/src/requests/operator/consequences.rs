@@ -43,8 +43,8 @@ pub(super) fn resolve(
 pub(super) fn force_direct_commit(outcome: Outcome, sink: &str) -> String {
     let contradiction = if outcome == Outcome::Committed { "has not committed" } else { "has committed" };
     format!(
-        "the destination decides, not the coordinator: this changes nothing in {sink}. If the marker there shows that it \
-         {contradiction} the transaction, the job stops at once and at every later start"
+        "the destination decides, not the coordinator: this changes nothing in {sink}. If the marker there shows that \
+         it {contradiction} the transaction, the job stops at once and at every later start"
     )
 }
 
@@ -55,7 +55,8 @@ pub(super) fn start_job_for_direct_commit(state: TxnState, sink: &str) -> String
             "the job will settle the transaction when it starts and reaches {sink}; nothing is lost or duplicated"
         ),
         _ => format!(
-            "the job compares the forced outcome with the marker in {sink}; it continues if they agree, and stops otherwise"
+            "the job compares the forced outcome with the marker in {sink}; it continues if they agree, and stops \
+             otherwise"
         ),
     }
 }
@@ -64,7 +65,8 @@ pub(super) fn start_job_for_direct_commit(state: TxnState, sink: &str) -> String
 pub(super) fn retire_from_direct_commit(names: &[ParticipantName], sink: &str) -> String {
     format!(
         "the transaction stops waiting for {}. This neither commits nor undoes it in {sink}. Possible data loss: data \
-         staged in the job's other sinks is never published or cleaned up. New transactions cannot use a retired participant",
+         staged in the job's other sinks is never published or cleaned up. New transactions cannot use a retired \
+         participant",
         join_names(names)
     )
 }

@@ -23,8 +23,8 @@ impl Step<'_> {
         {
             // This is a retry, which must repeat the original parameters.
             if !txn.was_prepared_with(request) {
-                let detail = "this transaction was prepared with a different checkpointId, payload, preparedTimeoutMs or \
-                     checkBack; retry with the original values";
+                let detail = "this transaction was prepared with a different checkpointId, payload, preparedTimeoutMs \
+                    or checkBack; retry with the original values";
                 return Err(self.reject_with_txn(name, id, Code::TxnIdReused, detail));
             }
             return self.replayed_response(name, id);

@@ -18,8 +18,8 @@ pub trait BatchFormat: Send + Sync + 'static {
     /// The record type. A job clones it if a transform can fail.
     type Batch: Clone + Send + 'static;
 
-    /// The CSV columns that are read. They are matched to the header like the fields of a struct. With the default, none,
-    /// the format receives the header's own names.
+    /// The CSV columns that are read. They are matched to the header like the fields of a struct. With the default,
+    /// none, the format receives the header's own names.
     fn fields(&self) -> Vec<String> {
         Vec::new()
     }
@@ -48,7 +48,8 @@ pub trait BatchFormat: Send + Sync + 'static {
         1
     }
 
-    /// Whether this field of a JSON object must be a number or a boolean. A folder's value is otherwise added as a string.
+    /// Whether this field of a JSON object must be a number or a boolean. A folder's value is otherwise added as a
+    /// string.
     fn rejects_string(&self, field: &str) -> bool {
         let _ = field;
         false

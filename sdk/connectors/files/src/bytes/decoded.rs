@@ -264,8 +264,8 @@ impl DecodedFile {
     }
 }
 
-/// The text decoded last, as a ring in a temporary file. A job goes back for each rejected record, which would otherwise
-/// take quadratic time.
+/// The text decoded last, as a ring in a temporary file. A job goes back for each rejected record, which would
+/// otherwise take quadratic time.
 struct Spool(File);
 
 impl Spool {

@@ -28,8 +28,8 @@ const ENOUGH_LINES: u64 = 1000;
 /// * Two or more lines are in a legacy encoding, and they outnumber the lines with UTF-8 characters.
 /// * The file is UTF-8, although another encoding is set.
 ///
-/// Otherwise a malformed line is a dead letter. `encoding(TextEncoding::UTF_8)` skips the scan. So does a `CsvSource` or
-/// `LineSource` that is read outside a job, or through `CustomSource`.
+/// Otherwise a malformed line is a dead letter. `encoding(TextEncoding::UTF_8)` skips the scan. So does a `CsvSource`
+/// or `LineSource` that is read outside a job, or through `CustomSource`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TextEncoding(&'static Encoding);
 

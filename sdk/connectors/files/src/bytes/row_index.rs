@@ -1,8 +1,8 @@
 //! Presents a binary file of rows as a text with one line per row, so that positions work as they do for text files.
 //!
-//! The first line starts with the checksum of the file's metadata, and the last line ends with that of all its bytes. All
-//! other lines are empty. A position inside the file therefore survives the repair of a damaged page, and the position at
-//! its end identifies the whole content.
+//! The first line starts with the checksum of the file's metadata, and the last line ends with that of all its bytes.
+//! All other lines are empty. A position inside the file therefore survives the repair of a damaged page, and the
+//! position at its end identifies the whole content.
 
 use std::{
     fs::{self, File},

@@ -1,6 +1,7 @@
 //! Chooses the delimiter of a file whose column names are not known in advance, and finds a second one that fits too.
 //!
-//! Values often contain lists, such as `Action|Crime|Drama`. Split at `|`, such a file looks like a title above a wider table.
+//! Values often contain lists, such as `Action|Crime|Drama`. Split at `|`, such a file looks like a title above a wider
+//! table.
 
 use std::cmp::{Ordering, Reverse};
 
@@ -181,8 +182,8 @@ impl<'a> Reading<'a> {
         body.iter().any(|row| row.cells != header.cells && has_name(row))
     }
 
-    /// Why this header may be a title that contains this delimiter, above a table with the other one. That table's header
-    /// then lacks this delimiter, although its values have it.
+    /// Why this header may be a title that contains this delimiter, above a table with the other one. That table's
+    /// header then lacks this delimiter, although its values have it.
     fn may_be_title_of(&self, other: &Self) -> Option<String> {
         let [title, short, _, ..] = self.table else { return None };
         let start = other.table.iter().position(|row| row.line == short.line)?;

@@ -1,7 +1,7 @@
 //! Corrects the guessed types of cells. No I/O.
 //!
-//! serde buffers the fields of flattened structs and of enums before it knows their types. A cell that looks like a number
-//! may then be needed as text, and an empty cell as `None`. Only further attempts can find that out.
+//! serde buffers the fields of flattened structs and of enums before it knows their types. A cell that looks like a
+//! number may then be needed as text, and an empty cell as `None`. Only further attempts can find that out.
 
 use std::{
     borrow::Cow,
@@ -14,7 +14,8 @@ use super::values::RowError;
 const MAX_ATTEMPTS: usize = 256;
 pub(super) const NO_VARIANT: &str = "data did not match any variant";
 
-/// Searches for the cells that need their other reading. `attempt` takes their indexes, and has returned `error` for none.
+/// Searches for the cells that need their other reading. `attempt` takes their indexes, and has returned `error` for
+/// none.
 #[cold]
 pub(super) fn correct<T>(
     cells: &[Cow<'_, str>],

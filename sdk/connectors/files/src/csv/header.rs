@@ -210,7 +210,8 @@ impl Search<'_> {
             return Ok(None);
         }
         if delimiter == b';' && configured.is_none() && !self.settings.infer_header {
-            let why = "its columns appear to be separated by ';'; set delimiter(b';'), and decimal_comma(true) if 1,5 means 1.5";
+            let why = "its columns appear to be separated by ';'; set delimiter(b';'), and decimal_comma(true) if 1,5 \
+                means 1.5";
             return Err(unusable(self.input.path(), line, why));
         }
         if names.is_empty() {
@@ -263,11 +264,14 @@ impl Search<'_> {
         rows.retain(|row| row.line >= line);
         let why = if let Some(below) = infer::line_below_preamble(&rows, self.settings.infer_header) {
             format!(
-                "it looks like a title; set skip_lines({}) if the header is in line {below}, or skip_lines(0) to use it",
+                "it looks like a title; set skip_lines({}) if the header is in line {below}, or skip_lines(0) to use \
+                 it",
                 below - 1
             )
         } else if self.settings.has_header.is_none() && infer::starts_with_data(&rows, self.settings.infer_header) {
-            "it looks like data; set has_header(false) or column_names if the file has no header, and otherwise has_header(true)".to_owned()
+            "it looks like data; set has_header(false) or column_names if the file has no header, and otherwise \
+             has_header(true)"
+                .to_owned()
         } else {
             return Ok(());
         };
@@ -455,8 +459,8 @@ impl Search<'_> {
         let columns = columns.map_err(|found| mismatch(self.input.path(), row.line, row.cells.iter(), found))?;
         let drops_columns = matches!(self.shape, Shape::Cell) && row.cells.len() > 1;
         let doubt = drops_columns.then(|| {
-            "the row type holds one value, but the file has several columns; use a struct, a tuple or a map. A tuple of \
-             one value, such as (u64,), reads only the first column. An enum with fields needs #[serde(tag)]"
+            "the row type holds one value, but the file has several columns; use a struct, a tuple or a map. A tuple \
+             of one value, such as (u64,), reads only the first column. An enum with fields needs #[serde(tag)]"
                 .to_owned()
         });
         self.input.seek(&row.end)?;

@@ -24,8 +24,8 @@ pub(super) fn header_index(rows: &[Candidate]) -> usize {
     rows.iter().enumerate().find(is_below_title).map_or_else(first, |(index, _)| index)
 }
 
-/// The header of a table that follows the first rows and does not fit them, as in a bank statement. With `is_wary`, it may
-/// have as many fields as they do.
+/// The header of a table that follows the first rows and does not fit them, as in a bank statement. With `is_wary`, it
+/// may have as many fields as they do.
 pub(super) fn line_below_preamble(rows: &[Candidate], is_wary: bool) -> Option<u64> {
     let first = rows.first()?;
     let is_value = |row: &Candidate, column: usize| row.cells.get(column).is_some_and(|cell| kind(cell).is_some());
@@ -100,8 +100,8 @@ pub(super) fn kind(cell: &str) -> Option<Kind> {
     })
 }
 
-/// Whether the first row is data: one of its cells is the same kind of value as most of those below it. Years, dates and
-/// a count from 1 are common as the names of later columns, above numbers.
+/// Whether the first row is data: one of its cells is the same kind of value as most of those below it. Years, dates
+/// and a count from 1 are common as the names of later columns, above numbers.
 ///
 /// With `is_wary`, a number in the first column or a fraction in any suffices.
 pub(super) fn starts_with_data(rows: &[Candidate], is_wary: bool) -> bool {

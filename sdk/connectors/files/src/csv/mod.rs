@@ -57,8 +57,8 @@ use crate::{
 ///
 /// * Booleans may be spelt `TRUE`, `yes` or `1`. An integer may be spelt `12.0`, but not `0x10`.
 /// * Excel's `sep=` line sets the delimiter.
-/// * Delimiters and title rows are detected by the expected column names. Maps, tuples and structs with `#[serde(flatten)]` do
-///   not expose theirs, so list them in [`require_columns`](Self::require_columns).
+/// * Delimiters and title rows are detected by the expected column names. Maps, tuples and structs with
+///   `#[serde(flatten)]` do not expose theirs, so list them in [`require_columns`](Self::require_columns).
 /// * Two stray quotes that together form a valid row cannot be detected, unless you set
 ///   [`max_record_lines`](Self::max_record_lines) to 1.
 /// * When the file is read as batches, a row with a line break in a field is a batch of its own.
@@ -76,14 +76,15 @@ use crate::{
 /// | A number, a string or a plain enum | The only column. A file with more stops the job | The same |
 /// | A newtype or an `Option` | Its inner type. A row of empty cells is `None` | As its inner type |
 ///
-/// `Value`, enums and flattened structs do not state the types of their fields. They get `250` as a number and `true` as a
-/// boolean, but `007` and an empty cell as text. Only a type that rejects this gets `250` as text, or an empty cell as `None`.
-/// An `Option<String>` in such a type is therefore `Some("")`, and an untagged enum prefers a variant that accepts the number.
+/// `Value`, enums and flattened structs do not state the types of their fields. They get `250` as a number and `true`
+/// as a boolean, but `007` and an empty cell as text. Only a type that rejects this gets `250` as text, or an empty
+/// cell as `None`. An `Option<String>` in such a type is therefore `Some("")`, and an untagged enum prefers a variant
+/// that accepts the number.
 ///
 /// Enums and flattened structs do not list their fields either. The source finds them by deserializing parts of each
-/// variant's first row, with the column names in the usual conventions: `Unit Price` matches `unit_price` or `unitPrice`.
-/// It warns once about a column that no field reads. For an optional field with an irregular name, such as `unitPRICE`,
-/// use [`require_columns`](Self::require_columns) or [`rename_column`](Self::rename_column).
+/// variant's first row, with the column names in the usual conventions: `Unit Price` matches `unit_price` or
+/// `unitPrice`. It warns once about a column that no field reads. For an optional field with an irregular name, such as
+/// `unitPRICE`, use [`require_columns`](Self::require_columns) or [`rename_column`](Self::rename_column).
 ///
 /// # Unusual files
 ///
@@ -114,12 +115,13 @@ impl<T> CsvSource<T> {
         self
     }
 
-    /// For maps of strings, whose column names are not known in advance: infers the delimiter (`,`, tab, `;` or `|`) and
-    /// title rows from the first 20 rows. Unnamed and repeated columns get their number, as in `column_3` and `id_4`.
+    /// For maps of strings, whose column names are not known in advance: infers the delimiter (`,`, tab, `;` or `|`)
+    /// and title rows from the first 20 rows. Unnamed and repeated columns get their number, as in `column_3` and
+    /// `id_4`.
     ///
-    /// If two delimiters give different headers, the source stops until [`delimiter`](Self::delimiter) is set. For example,
-    /// `genres` above `Action|Crime|Drama` may be one column of lists, or a title above three columns. A job that has
-    /// already read rows of such a file continues, with a warning.
+    /// If two delimiters give different headers, the source stops until [`delimiter`](Self::delimiter) is set. For
+    /// example, `genres` above `Action|Crime|Drama` may be one column of lists, or a title above three columns. A job
+    /// that has already read rows of such a file continues, with a warning.
     #[must_use]
     pub fn infer_header(mut self, infer: bool) -> Self {
         self.settings.infer_header = infer;
@@ -129,8 +131,8 @@ impl<T> CsvSource<T> {
     /// Declares whether the first row has the column names. By default it must, and the source stops if that row is
     /// evidently data.
     ///
-    /// Without a header, a struct's fields match the columns in order, and a map gets the keys `column_1`, `column_2` and so
-    /// on. [`column_names`](Self::column_names) overrides both.
+    /// Without a header, a struct's fields match the columns in order, and a map gets the keys `column_1`, `column_2`
+    /// and so on. [`column_names`](Self::column_names) overrides both.
     ///
     /// A first row that has only words looks like a header, so always declare a file that has none.
     #[must_use]
@@ -163,8 +165,8 @@ impl<T> CsvSource<T> {
         self
     }
 
-    /// Removes spaces around fields, outside quotes. By default this happens only if the header pads the expected column
-    /// names, as in `id, name`. Numbers and booleans may always be padded.
+    /// Removes spaces around fields, outside quotes. By default this happens only if the header pads the expected
+    /// column names, as in `id, name`. Numbers and booleans may always be padded.
     #[must_use]
     pub fn trim(mut self, trim: bool) -> Self {
         self.settings.trim = Some(trim);
@@ -178,15 +180,16 @@ impl<T> CsvSource<T> {
         self
     }
 
-    /// Sets the character that escapes a quote or itself inside a quoted field. Spark writes `b'\\'`. Before anything else, and
-    /// outside quotes, it is an ordinary character. A doubled quote is still a quote.
+    /// Sets the character that escapes a quote or itself inside a quoted field. Spark writes `b'\\'`. Before anything
+    /// else, and outside quotes, it is an ordinary character. A doubled quote is still a quote.
     #[must_use]
     pub fn escape(mut self, escape: u8) -> Self {
         self.settings.limits.escape = Some(escape).filter(|escape| *escape != b'"');
         self
     }
 
-    /// Adds each folder of a file's path that is named like `day=2026-03-01` as a last column, unless the file has that column.
+    /// Adds each folder of a file's path that is named like `day=2026-03-01` as a last column, unless the file has that
+    /// column.
     ///
     /// The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is an empty cell.
     #[must_use]
@@ -202,8 +205,8 @@ impl<T> CsvSource<T> {
         self
     }
 
-    /// Reads a tab-separated file without quoting if it has fields such as `"Go" and more`, and its lines are whole rows. A
-    /// file whose header is quoted keeps its quoting. This takes one more pass over each such file.
+    /// Reads a tab-separated file without quoting if it has fields such as `"Go" and more`, and its lines are whole
+    /// rows. A file whose header is quoted keeps its quoting. This takes one more pass over each such file.
     #[must_use]
     pub fn infer_quoting(mut self, infer: bool) -> Self {
         self.settings.infer_quoting = infer;
@@ -239,11 +242,11 @@ impl<T> CsvSource<T> {
         self
     }
 
-    /// Names the columns in which a `serde_json::Value` keeps a cell such as `1.10` or `12E3` as text, because its number would
-    /// be printed differently. In all other columns, such a cell is a number.
+    /// Names the columns in which a `serde_json::Value` keeps a cell such as `1.10` or `12E3` as text, because its
+    /// number would be printed differently. In all other columns, such a cell is a number.
     ///
-    /// By default, these are the text columns of a `PostgresSink`. If the job has a transform, which may expect a number, it stops
-    /// at such a cell until you call this.
+    /// By default, these are the text columns of a `PostgresSink`. If the job has a transform, which may expect a
+    /// number, it stops at such a cell until you call this.
     #[must_use]
     pub fn text_columns(mut self, columns: &[&str]) -> Self {
         self.settings.text_columns = TextColumns::declared(columns.iter().map(|name| (*name).to_owned()).collect());

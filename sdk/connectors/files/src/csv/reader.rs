@@ -223,7 +223,8 @@ impl RowReader {
                 Ok(value) => return Ok(Some(Ok(Row { line, value, end }))),
                 Err(RowError::Header(Mismatch::Missing(field))) if self.settings.has_header == Some(false) => {
                     let why = format!(
-                        "the file has no header, and the row type needs a column {field:?}; name all columns with column_names"
+                        "the file has no header, and the row type needs a column {field:?}; name all columns with \
+                         column_names"
                     );
                     return Err(FileSourceError::Header { path: self.input.path().to_owned(), line: header.line, why });
                 }

@@ -1,6 +1,7 @@
 //! Bounds the memory that rows take once they are split or converted. No I/O.
 //!
-//! The size of the input says little about that: each cell has a fixed cost, and a map or a JSON line repeats each column's name.
+//! The size of the input says little about that: each cell has a fixed cost, and a map or a JSON line repeats each
+//! column's name.
 
 use super::columns::Column;
 

@@ -36,8 +36,8 @@ impl Splitter {
         }
     }
 
-    /// Appends the cells of a line, copying only those with an escaped quote. `None` if it needs [`split`](Self::split), as
-    /// for a line break.
+    /// Appends the cells of a line, copying only those with an escaped quote. `None` if it needs
+    /// [`split`](Self::split), as for a line break.
     #[inline]
     pub(super) fn split_line<'a>(&self, mut rest: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Option<()> {
         if self.delimiter == b'"' || (self.trim && self.delimiter == b' ') {
@@ -140,8 +140,8 @@ fn unquote(mut rest: &str) -> Option<(Cow<'_, str>, &str)> {
     }
 }
 
-/// Takes the text after an opening quote, and returns the value and the length up to its closing quote. Unlike in `csv-core`,
-/// an escape character stays unless it precedes a quote or itself.
+/// Takes the text after an opening quote, and returns the value and the length up to its closing quote. Unlike in
+/// `csv-core`, an escape character stays unless it precedes a quote or itself.
 fn unescape(text: &[u8], escape: u8) -> Option<(Cow<'_, [u8]>, usize)> {
     let mut value = Vec::new();
     let mut rest = text;

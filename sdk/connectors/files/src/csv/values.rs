@@ -1,8 +1,9 @@
 //! Deserializes the cells of a row.
 //!
-//! Apart from hexadecimal integers and numbers that it would change, every row that the `csv` crate's deserializer accepts
-//! gives the same value here. That one cannot name the column of a custom error, distinguish a missing column from a bad value, or read
-//! a spreadsheet's `TRUE`. It also takes the first cell for the whole row if the row type is an `Option` or accepts any value.
+//! Apart from hexadecimal integers and numbers that it would change, every row that the `csv` crate's deserializer
+//! accepts gives the same value here. That one cannot name the column of a custom error, distinguish a missing column
+//! from a bad value, or read a spreadsheet's `TRUE`. It also takes the first cell for the whole row if the row type is
+//! an `Option` or accepts any value.
 
 use std::{borrow::Cow, cell::Cell, fmt, str::FromStr};
 
@@ -216,11 +217,13 @@ fn explain(error: RowError, columns: &[Column]) -> RowError {
         // Every cell is a valid string, so the row is not at fault.
         RowError::Value(why) if why.starts_with("invalid type") && why.ends_with("expected a string") => {
             RowError::Header(Mismatch::Ambiguous(format!(
-                "a flattened struct or an enum has too many cells that could be text or numbers ({why}); use a plain struct as the row type"
+                "a flattened struct or an enum has too many cells that could be text or numbers ({why}); use a plain \
+                 struct as the row type"
             )))
         }
         RowError::Value(why) if why.starts_with(guesses::NO_VARIANT) => RowError::Value(format!(
-            "{why}; a variant needs named fields that fit the columns {}. Correct the row, or set column_names or rename_column",
+            "{why}; a variant needs named fields that fit the columns {}. Correct the row, or set column_names or \
+             rename_column",
             list(fields())
         )),
         RowError::Value(why) if why.starts_with("invalid type: unit variant") => RowError::Value(
@@ -455,9 +458,9 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
             Some((Spelling::Kept, _)) => return visitor.visit_str(text),
             Some((Spelling::Undecided, name)) => {
                 return Err(RowError::Header(Mismatch::Ambiguous(format!(
-                    "column {0} has a number whose spelling would change, as 1.10 would to 1.1, and the sink stores that column \
-                     as text. To keep such cells as text, call text_columns(&[{0}]). If the transform needs numbers, call \
-                     text_columns(&[])",
+                    "column {0} has a number whose spelling would change, as 1.10 would to 1.1, and the sink stores \
+                     that column as text. To keep such cells as text, call text_columns(&[{0}]). If the transform \
+                     needs numbers, call text_columns(&[])",
                     quote(name)
                 ))));
             }

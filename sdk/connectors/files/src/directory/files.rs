@@ -133,8 +133,8 @@ impl<T: Send + 'static> Files<T> {
         (self.format)(input)
     }
 
-    /// The first records of the newest file that was read before this position. If that lacks a column, a newer file may
-    /// show that the input has changed.
+    /// The first records of the newest file that was read before this position. If that lacks a column, a newer file
+    /// may show that the input has changed.
     pub(crate) fn preview(
         &self,
         position: &DirectoryPosition,
@@ -163,8 +163,8 @@ impl<T: Send + 'static> Files<T> {
         }
     }
 
-    /// Whether a file is a copy of the start of another. `None` if one has changed so that the comparison proves nothing, as
-    /// at the end of a compression.
+    /// Whether a file is a copy of the start of another. `None` if one has changed so that the comparison proves
+    /// nothing, as at the end of a compression.
     pub(super) fn repeats(&self, file: &Found, original: &Found) -> Result<Option<bool>, FileSourceError> {
         let is_disturbed = match self.end(file) {
             Some(end) if self.holds(original, &end)? => return Ok(Some(true)),
@@ -256,8 +256,8 @@ impl<T: Send + 'static> Files<T> {
     }
 }
 
-/// A tag that the generations of a log share if they start with the same record, and are all compressed or all not. It is
-/// 0 if there is no record yet. The input must be before its first record.
+/// A tag that the generations of a log share if they start with the same record, and are all compressed or all not. It
+/// is 0 if there is no record yet. The input must be before its first record.
 pub(super) fn first_record(name: &str, input: &mut Input) -> u32 {
     record_tag(name, input.first_line())
 }

@@ -3,8 +3,8 @@
 //! Pages are immutable and named by their hash. Only those that a committed position leads to count, so neither an
 //! aborted checkpoint nor a fenced instance can affect them.
 //!
-//! Small pages are merged into larger ones, so that a start reads few. The small ones stay, because a restored destination
-//! may return to them.
+//! Small pages are merged into larger ones, so that a start reads few. The small ones stay, because a restored
+//! destination may return to them.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -68,8 +68,8 @@ impl Index {
             let why = "this destination cannot keep it; set .state_store, .state_dir or the source's index_dir";
             return Err(FileSourceError::Index { path: settings.path.clone(), why: why.to_owned() });
         }
-        let why = "this destination cannot keep it. Set .state_store to a bucket or a PostgreSQL database. If every host \
-                   that runs the job can write to this directory, declare it with .durable_dir";
+        let why = "this destination cannot keep it. Set .state_store to a bucket or a PostgreSQL database. If every \
+            host that runs the job can write to this directory, declare it with .durable_dir";
         Err(FileSourceError::Index { path: self.dir.clone(), why: why.to_owned() })
     }
 

@@ -1,5 +1,5 @@
-//! The steps since the last acknowledged position. After a seek they are repeated exactly, whichever files have arrived,
-//! grown or moved since.
+//! The steps since the last acknowledged position. After a seek they are repeated exactly, whichever files have
+//! arrived, grown or moved since.
 
 use std::{collections::VecDeque, sync::Arc};
 

@@ -150,8 +150,8 @@ impl Planner {
         absent.chain(replaced).collect()
     }
 
-    /// Holds back the files that repeat a log or a file that is being compressed. They continue it once it is gone. A file
-    /// whose comparison was disturbed waits for the next listing.
+    /// Holds back the files that repeat a log or a file that is being compressed. They continue it once it is gone. A
+    /// file whose comparison was disturbed waits for the next listing.
     ///
     /// Returns false if an original has been truncated or has moved since the listing.
     fn hold_copies<'a, T: Send + 'static>(
@@ -212,7 +212,8 @@ impl Planner {
     }
 }
 
-/// Whether a listed file that may continue a departed one has moved again. Only the next listing then shows what is gone.
+/// Whether a listed file that may continue a departed one has moved again. Only the next listing then shows what is
+/// gone.
 fn has_successor_moved<'a, T: Send + 'static>(
     files: &Files<T>,
     departed: &[&Departed<'_>],
@@ -399,7 +400,8 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
             {
                 plan.entries.push(Entry { name: former_name(gone.name, gone.stamp), state: State::Gone, ..gone });
             }
-            // A new log and its new generations must be known even if they are rotated or compressed before their visit.
+            // A new log and its new generations must be known even if they are rotated or compressed before their
+            // visit.
             let is_generation =
                 || finished.get(&file.name).is_none() && file.kin().iter().any(|(log, _)| retired.contains(&hash(log)));
             let is_in_rotation = !retired.is_empty() && (retired.contains(&hash(&file.name)) || is_generation());

@@ -9,8 +9,8 @@ use siphasher::sip128::SipHasher13;
 use super::sample::Sample;
 use crate::FilePosition;
 
-/// The position of a [`DirectorySource`](crate::DirectorySource): the files that were read, and the place in the current
-/// one. Its size does not depend on the number of files.
+/// The position of a [`DirectorySource`](crate::DirectorySource): the files that were read, and the place in the
+/// current one. Its size does not depend on the number of files.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryPosition {
     pub(super) version: VersionUpTo<2>,
@@ -154,7 +154,8 @@ impl From<Page> for StoredPage {
     }
 }
 
-/// A list that shares its older entries with its clones, because a job keeps a position for every batch of a checkpoint.
+/// A list that shares its older entries with its clones, because a job keeps a position for every batch of a
+/// checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Entries(Option<Arc<(Entry, Entries)>>);
 

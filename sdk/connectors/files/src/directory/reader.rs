@@ -224,7 +224,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         Ok(has_work)
     }
 
-    /// Reads the current and the queued files without keeping their records. Stops at a file that fails, and returns it.
+    /// Reads the current and the queued files without keeping their records. Stops at a file that fails, and returns
+    /// it.
     pub(super) fn pass_queue(&mut self) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
         loop {
             let next = self.queue.last().map(|file| unread(file, &self.finished));
@@ -255,8 +256,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         self.files.objects.is_some()
     }
 
-    /// Takes the objects with these modification times as read, without a download. Returns their number, and that of the
-    /// others.
+    /// Takes the objects with these modification times as read, without a download. Returns their number, and that of
+    /// the others.
     pub(super) fn pass_listed(&mut self, is_passed: impl Fn(u64) -> bool) -> Result<(usize, usize), FileSourceError> {
         let is_whole = |current: &Current| current.at.offset >= current.length;
         let current = self.position.current.clone();

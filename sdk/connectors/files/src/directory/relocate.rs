@@ -97,7 +97,8 @@ fn first_failure<T: Send + 'static>(
     reader.pass_queue()
 }
 
-/// Takes the files with these modification times as read, also those that fail. Returns their number, and that of the others.
+/// Takes the files with these modification times as read, also those that fail. Returns their number, and that of the
+/// others.
 fn pass_all<T: Send + 'static>(
     reader: &mut DirectoryReader<T>,
     is_passed: impl Fn(u64) -> bool,

@@ -7,8 +7,8 @@ use super::{
 
 /// What a [`DirectorySource`](crate::DirectorySource) does when a file that it has read is replaced or overwritten.
 ///
-/// With every setting, it follows renamed, rotated and compressed files. If it has seen that a file was removed, it reads
-/// the next file of that name in full. The log and the summary name each file that is read again.
+/// With every setting, it follows renamed, rotated and compressed files. If it has seen that a file was removed, it
+/// reads the next file of that name in full. The log and the summary name each file that is read again.
 ///
 /// | The name now holds | `Detect` (default) | `ReadAgain` | `Resume` |
 /// |---|---|---|---|
@@ -18,11 +18,12 @@ use super::{
 /// | A new file with the same first record, or with most of a sample of the old records | Stops, since it may be an edit | Read in full | Stops |
 /// | The same file, overwritten with other records | Stops | Read in full | Stops |
 ///
-/// Except with `ReadAgain`, the source also stops at a copy of any finished file with 100 lines or more, whatever its name. If the
-/// sink [duplicates nothing](ratified_runtime::author::Capabilities::idempotent), it reads such a copy, and `Detect` also reads an edited file.
+/// Except with `ReadAgain`, the source also stops at a copy of any finished file with 100 lines or more, whatever its
+/// name. If the sink [duplicates nothing](ratified_runtime::author::Capabilities::idempotent), it reads such a copy,
+/// and `Detect` also reads an edited file.
 ///
-/// In a bucket, every upload is a new file, and a key stays known after its object is removed. The same content adds nothing
-/// with any setting.
+/// In a bucket, every upload is a new file, and a key stays known after its object is removed. The same content adds
+/// nothing with any setting.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnRewrite {

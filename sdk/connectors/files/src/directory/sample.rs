@@ -11,7 +11,8 @@ const MAX_SEARCHED_BYTES: usize = 256 * 1024;
 /// Only this much of a line is compared.
 const LINE_BYTES: usize = 4096;
 
-/// The checksums of some early records of a file. Each is 0 if the file was too short, or an earlier release has read it.
+/// The checksums of some early records of a file. Each is 0 if the file was too short, or an earlier release has read
+/// it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Sample([u32; 3]);
 

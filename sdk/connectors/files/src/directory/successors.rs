@@ -95,7 +95,8 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         Ok(None)
     }
 
-    /// The compressed or unpacked form of a file, or the copy of one that was then truncated, with the position to continue from.
+    /// The compressed or unpacked form of a file, or the copy of one that was then truncated, with the position to
+    /// continue from.
     pub(super) fn copied(&mut self, old: &Departed<'_>) -> Result<Option<(&'a Found, FilePosition)>, FileSourceError> {
         let Entry { name, end, traits, .. } = old.entry;
         let unrelated = self.archives_that_start_like(old)?;

@@ -22,34 +22,35 @@ use crate::{
 /// serde's message may repeat a whole value.
 const MAX_REASON_BYTES: usize = 1000;
 
-/// Reads a file with one JSON value per line, each as a `T`. Blank lines are skipped, and any other line that is not a `T`
-/// is an unreadable record. To read it outside a job, convert it to a [`FileSource`].
+/// Reads a file with one JSON value per line, each as a `T`. Blank lines are skipped, and any other line that is not a
+/// `T` is an unreadable record. To read it outside a job, convert it to a [`FileSource`].
 ///
 /// # Objects without line ends
-/// Objects may also follow each other on one line, as Firehose writes them, or be indented over several. Each is a record, and
-/// counts as one line.
+/// Objects may also follow each other on one line, as Firehose writes them, or be indented over several. Each is a
+/// record, and counts as one line.
 ///
 /// # Broken values
 /// A broken value is unreadable together with the values nested in it. Where its end is ambiguous, these rules apply:
 ///
-/// * A torn line stands alone, unless the next line evidently continues it. Such a line is indented below it, starts with a
-///   key, or has a value that `,`, `]` or `}` follows.
+/// * A torn line stands alone, unless the next line evidently continues it. Such a line is indented below it, starts
+///   with a key, or has a value that `,`, `]` or `}` follows.
 /// * An indented value ends at its closing bracket, or before the next value that is not indented below it.
-/// * In a value that spans lines without indentation, an object is nested wherever a JSON parser expects one, as after `[`.
-///   The dead letter of a value that is truncated there holds the next object too.
-/// * Within a line, broken text ends at the first `}` that a valid object follows, unless a `]` shows that object to be nested.
-///   The dead letter of an object that is truncated without a line end may therefore hold the next one too.
+/// * In a value that spans lines without indentation, an object is nested wherever a JSON parser expects one, as after
+///   `[`. The dead letter of a value that is truncated there holds the next object too.
+/// * Within a line, broken text ends at the first `}` that a valid object follows, unless a `]` shows that object to be
+///   nested. The dead letter of an object that is truncated without a line end may therefore hold the next one too.
 /// * Outside broken text, a valid value that ends its line is a record, as it is for `jq`.
 /// * In a growing file, a complete record after broken text is read at once, without waiting for a later `]`.
 ///
 /// # Limits
-/// Values may be nested 127 levels deep. A line above [`max_line_bytes`](Self::max_line_bytes) is an unreadable record. A
-/// longer document that is the whole file, shares its line or spans lines is a
+/// Values may be nested 127 levels deep. A line above [`max_line_bytes`](Self::max_line_bytes) is an unreadable record.
+/// A longer document that is the whole file, shares its line or spans lines is a
 /// [bad file](super::FileSourceError::DocumentTooLong), which loads once the limit is raised.
 ///
 /// # Arrays
-/// If a file is one JSON array of objects, its elements are the records, and each counts as a line. The array is checked to its
-/// end before its first record, in constant memory. It may be replaced by a longer one with the same start.
+/// If a file is one JSON array of objects, its elements are the records, and each counts as a line. The array is
+/// checked to its end before its first record, in constant memory. It may be replaced by a longer one with the same
+/// start.
 ///
 /// An array with an unmatched quote or bracket stops the job.
 ///
@@ -59,8 +60,8 @@ const MAX_REASON_BYTES: usize = 1000;
 /// * `T` is a sequence, such as a `Vec` or a tuple.
 /// * `T` takes any JSON, as `serde_json::Value` does, and the source is one file with `follow` or `require_line_end`.
 ///
-/// In those cases, and among other records, an array is one value, even if it spans lines. Otherwise a file with a comment or
-/// other text before its indented array is rejected before its first record.
+/// In those cases, and among other records, an array is one value, even if it spans lines. Otherwise a file with a
+/// comment or other text before its indented array is rejected before its first record.
 #[derive(Debug)]
 pub struct JsonLinesSource<T> {
     pub(crate) lines: LineSource,
@@ -102,10 +103,11 @@ impl<T> JsonLinesSource<T> {
         Self { lines: self.lines.require_line_end(require), ..self }
     }
 
-    /// Adds each folder of a file's path that is named like `day=2026-03-01` as a field, unless the object has that field.
+    /// Adds each folder of a file's path that is named like `day=2026-03-01` as a field, unless the object has that
+    /// field.
     ///
-    /// The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is null. It is a string, unless the struct's field or the
-    /// batch's column is a number or a boolean.
+    /// The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is null. It is a string, unless the struct's
+    /// field or the batch's column is a number or a boolean.
     #[must_use]
     pub fn partition_columns(mut self, adds: bool) -> Self {
         self.columns.has_partitions = adds;

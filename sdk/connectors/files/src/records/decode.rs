@@ -104,7 +104,8 @@ pub(crate) fn first_records<T: Send + 'static>(
     Ok(records)
 }
 
-/// A preview fails only for a column that the record type requires. The job meets any other error by itself, if it lasts.
+/// A preview fails only for a column that the record type requires. The job meets any other error by itself, if it
+/// lasts.
 pub(crate) fn unless_unfit<R>(preview: Result<Vec<R>, FileSourceError>) -> Result<Vec<R>, FileSourceError> {
     preview.or_else(|error| if matches!(error, FileSourceError::Column { .. }) { Err(error) } else { Ok(Vec::new()) })
 }
@@ -164,7 +165,8 @@ pub(crate) fn fill<R: Reader + ?Sized, T>(
         if input.may_be_cut() {
             let path = input.path().display();
             let line = position.lines;
-            tracing::warn!(path = %escaped(&path), line, "the last line has no line end and is taken as complete; set require_line_end for files that are still being written");
+            tracing::warn!(path = %escaped(&path), line, "the last line has no line end and is taken as complete; set \
+                require_line_end for files that are still being written");
         }
     }
     Ok((records, position))

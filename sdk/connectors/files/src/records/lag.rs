@@ -32,7 +32,8 @@ impl LagProbe<FilePosition> for FileLag {
     }
 }
 
-/// `None` for a compressed or converted file. Blank lines at the end are no lag, since a position ends with the last record.
+/// `None` for a compressed or converted file. Blank lines at the end are no lag, since a position ends with the last
+/// record.
 fn unread_bytes(path: &Path, offset: u64, tail: Tail) -> io::Result<Option<u64>> {
     let metadata = fs::metadata(path)?;
     let mut start = [0; 2];

@@ -26,8 +26,8 @@ use crate::{
 };
 
 const SCAN_RECORDS: usize = 4096;
-const OTHER_COLUMNS: &str = "the columns may have changed, and this letter does not say which it had; add that header as the \
-                             first line of its content";
+const OTHER_COLUMNS: &str = "the columns may have changed, and this letter does not say which it had; add that header \
+    as the first line of its content";
 
 /// The file that a letter names. It is opened only if the format needs a header, and the letter does not have it.
 pub(crate) struct LetterFile {

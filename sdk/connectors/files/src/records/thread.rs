@@ -1,7 +1,7 @@
 //! Runs a source's blocking calls on a thread of its own.
 //!
-//! Tokio's blocking pool is no substitute: a runtime waits for that pool when it shuts down, so a long read would keep a
-//! stopped job's process alive.
+//! Tokio's blocking pool is no substitute: a runtime waits for that pool when it shuts down, so a long read would keep
+//! a stopped job's process alive.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},

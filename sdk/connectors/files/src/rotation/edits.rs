@@ -18,8 +18,8 @@ impl Tail {
         self.follow || self.require_line_end || rotated::has_log_extension(&path.to_string_lossy())
     }
 
-    /// Whether a file is an edited version of its backup, rather than a log that was rotated: most of its first lines are
-    /// in both. A file that is declared to grow is taken for a log.
+    /// Whether a file is an edited version of its backup, rather than a log that was rotated: most of its first lines
+    /// are in both. A file that is declared to grow is taken for a log.
     pub(crate) fn is_edit(self, path: &Path, backup: &Path) -> bool {
         if self.follow || self.require_line_end {
             return false;

@@ -1,7 +1,7 @@
 //! Follows one file through rotation.
 //!
-//! A position identifies its file by content. If the path no longer holds that content, reading continues in the rotated
-//! file that does, and then in each newer one.
+//! A position identifies its file by content. If the path no longer holds that content, reading continues in the
+//! rotated file that does, and then in each newer one.
 
 use std::{
     fs, io,
@@ -28,7 +28,7 @@ use crate::{
 };
 
 pub(crate) const TRUNCATION_WARNING: &str = "the log was copied and truncated; lines written between the copy and the \
-                                             truncation are lost unless they were read in time. Rotate by renaming instead";
+    truncation are lost unless they were read in time. Rotate by renaming instead";
 
 /// A writer that has not reopened the log yet still appends to the rotated file.
 const ROTATION_WAIT: Duration = Duration::from_secs(5);
@@ -130,7 +130,9 @@ impl<T: Send + 'static> Log<T> {
             if let Some(oldest) = generations.iter().find(|file| file.kinship == Kinship::Named) {
                 let path = self.path.display();
                 let oldest = oldest.path.display();
-                tracing::warn!(path = %escaped(&path), oldest = %escaped(&oldest), "no rotated file has the lines that were read last. Starting over reads only the log itself, so load any unread rotated files separately");
+                tracing::warn!(path = %escaped(&path), oldest = %escaped(&oldest), "no rotated file has the lines that \
+                    were read last. Starting over reads only the log itself, so load any unread rotated files \
+                    separately");
             }
             return Err(error);
         };
@@ -174,7 +176,8 @@ impl<T: Send + 'static> LogReader<T> {
         self.file.decode(demand, out)
     }
 
-    /// The next generation that has a record, and that record. Until there is one, the writer may still append to this one.
+    /// The next generation that has a record, and that record. Until there is one, the writer may still append to this
+    /// one.
     fn next_generation(&mut self) -> Result<Option<(Self, FileRecord<T>)>, FileSourceError> {
         let own = self.file.input().stamp();
         let name = self.file.input().path().to_string_lossy().into_owned();
@@ -208,8 +211,8 @@ impl<T: Send + 'static> LogReader<T> {
         let has_grown = |(file, length): &mut (fs::File, u64)| file.metadata().is_ok_and(|now| now.len() > *length);
         let Some((_, length)) = self.previous.take_if(has_grown) else { return Ok(()) };
         Err(failed(&self.log.path)(io::Error::other(format!(
-            "the rotated file grew beyond {length} bytes after the job had left it, and those lines were not read; copy \
-             them to the log. Read a log with several writers through DirectorySource"
+            "the rotated file grew beyond {length} bytes after the job had left it, and those lines were not read; \
+             copy them to the log. Read a log with several writers through DirectorySource"
         ))))
     }
 

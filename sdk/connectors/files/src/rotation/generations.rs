@@ -37,7 +37,8 @@ fn target(link: &Path) -> Option<PathBuf> {
     Some(parent(&target).canonicalize().ok()?.join(target.file_name()?))
 }
 
-/// The candidates in a log's own directory and [`elsewhere`], oldest first. A file that is being compressed counts once.
+/// The candidates in a log's own directory and [`elsewhere`], oldest first. A file that is being compressed counts
+/// once.
 pub(crate) fn of_log(log: &Path, is_wanted: &dyn Fn(&Path, Kinship) -> bool) -> io::Result<Vec<Generation>> {
     let mut paths: Vec<_> =
         elsewhere(&[log], &|_| true).into_iter().map(|(_, path, kinship)| (path, kinship)).collect();

@@ -37,8 +37,8 @@ pub(crate) fn origins(name: &str) -> impl Iterator<Item = &str> {
 pub(crate) enum Kinship {
     /// The name suffices.
     Named,
-    /// It counts if it has lines that were read from the log, or is named like a file that has. `app-2.log` may as well be
-    /// the log of another process.
+    /// It counts if it has lines that were read from the log, or is named like a file that has. `app-2.log` may as well
+    /// be the log of another process.
     Likely,
     /// The same, but only for a file that is known to be a log.
     Unrelated,
@@ -81,8 +81,8 @@ pub(crate) fn are_siblings(one: &str, other: &str) -> bool {
     Path::new(one).parent() == Path::new(other).parent()
 }
 
-/// Orders the generations of one log, oldest first. The kubelet compresses a generation after the next one was written, so
-/// its stamp, as in `0.log.20240304-101500`, goes before the modification time.
+/// Orders the generations of one log, oldest first. The kubelet compresses a generation after the next one was written,
+/// so its stamp, as in `0.log.20240304-101500`, goes before the modification time.
 pub(crate) fn age_key<Time>(name: &str, modified: Time) -> (Option<(u32, u32)>, Time, Reverse<u32>, String) {
     let plain = uncompressed(name).unwrap_or(name);
     let number = plain.rsplit('.').take(2).find_map(|suffix| suffix.parse().ok());

@@ -53,7 +53,8 @@ use crate::{
 /// Reads every file of a directory tree or glob once, including files that arrive late and lines that are appended.
 ///
 /// Each listing is read in the order of names. Files may be renamed, rotated, compressed in place and, once finished,
-/// removed. Hidden names, markers such as `_SUCCESS`, temporary names such as `*.tmp` and the job's own files are ignored.
+/// removed. Hidden names, markers such as `_SUCCESS`, temporary names such as `*.tmp` and the job's own files are
+/// ignored.
 ///
 /// ```
 /// # use ratified::job::{DirectorySource, JsonLinesSource};
@@ -68,24 +69,25 @@ use crate::{
 /// * Markers and working directories, such as `_SUCCESS` and `_temporary`.
 /// * Names that end in `.tmp`, `.part`, `.partial`, `.filepart`, `.crdownload` or `._COPYING_`.
 ///
-/// The job's own output, dead letters and state are ignored wherever they are. Keep the files of a custom sink outside the
-/// input. A symbolic link is followed, unless its target is also read under its own name.
+/// The job's own output, dead letters and state are ignored wherever they are. Keep the files of a custom sink outside
+/// the input. A symbolic link is followed, unless its target is also read under its own name.
 ///
 /// # Renamed files
-/// A file is identified by its path relative to the directory. A rename is recognized by inode, creation time and content. On
-/// a file system without creation times, the file must also be unmodified since it was read.
+/// A file is identified by its path relative to the directory. A rename is recognized by inode, creation time and
+/// content. On a file system without creation times, the file must also be unmodified since it was read.
 ///
-/// Reading continues in a file that is compressed or unpacked in place, as from `a.csv` to `a.csv.gz`. It also continues in a
-/// rotated log, even if the glob matches only the current name, as `*.log` does.
+/// Reading continues in a file that is compressed or unpacked in place, as from `a.csv` to `a.csv.gz`. It also
+/// continues in a rotated log, even if the glob matches only the current name, as `*.log` does.
 ///
 /// A file that reappears with the name, the modification time and the bytes of one that was read is not read again.
 ///
-/// A copy under an unrelated name is read again, so choose a glob that excludes such names. A rerun of a Spark job gives its
-/// parts new names, so they load again too. To absorb that, upsert by the rows' key. Rows that the rerun has dropped stay in
-/// the table.
+/// A copy under an unrelated name is read again, so choose a glob that excludes such names. A rerun of a Spark job
+/// gives its parts new names, so they load again too. To absorb that, upsert by the rows' key. Rows that the rerun has
+/// dropped stay in the table.
 ///
 /// # Buckets
-/// With the feature `object_store`, the methods `s3` and `store` make the source read a URL such as `s3://bucket/in/*.csv`.
+/// With the feature `object_store`, the methods `s3` and `store` make the source read a URL such as
+/// `s3://bucket/in/*.csv`.
 pub struct DirectorySource<T> {
     settings: Settings,
     format: Format<T>,
@@ -142,8 +144,8 @@ impl<T> DirectorySource<T> {
     ///
     /// With `require_line_end`, such a line waits indefinitely.
     ///
-    /// If an upload resumes after this time, its fragment is already committed, and the job stops. Correct that record in the
-    /// sink. `skip` or [`set_aside_bad_files`](Self::set_aside_bad_files) then continues with the next line.
+    /// If an upload resumes after this time, its fragment is already committed, and the job stops. Correct that record
+    /// in the sink. `skip` or [`set_aside_bad_files`](Self::set_aside_bad_files) then continues with the next line.
     #[must_use]
     pub fn settle_time(mut self, time: Duration) -> Self {
         self.settings.settle_time = Some(time);
@@ -157,11 +159,13 @@ impl<T> DirectorySource<T> {
         self
     }
 
-    /// Turns a file that cannot be read, such as a corrupt archive or a CSV file with the wrong header, into one unreadable
-    /// record and continues with the next. The rest of that file is read once it changes. By default the job stops.
+    /// Turns a file that cannot be read, such as a corrupt archive or a CSV file with the wrong header, into one
+    /// unreadable record and continues with the next. The rest of that file is read once it changes. By default the job
+    /// stops.
     ///
-    /// The record has the path and the cause, and the file stays where it is. Once the file is changed or touched, the job
-    /// reads it from the line where it stopped. A JSON document above the limit is also read once the limit is raised.
+    /// The record has the path and the cause, and the file stays where it is. Once the file is changed or touched, the
+    /// job reads it from the line where it stopped. A JSON document above the limit is also read once the limit is
+    /// raised.
     ///
     /// In a bucket, an archived object is a bad file. So is a denied one, unless the others are denied too.
     #[must_use]
@@ -170,8 +174,8 @@ impl<T> DirectorySource<T> {
         self
     }
 
-    /// Sets the pause between listings, at most a day. Default: 500 ms for a directory. For a bucket, it is 10 s, or ten
-    /// times the duration of a listing if that is longer.
+    /// Sets the pause between listings, at most a day. Default: 500 ms for a directory. For a bucket, it is 10 s, or
+    /// ten times the duration of a listing if that is longer.
     #[must_use]
     pub fn poll_interval(mut self, interval: Duration) -> Self {
         self.settings.poll_interval = Some(interval.min(Duration::from_secs(24 * 60 * 60)));
@@ -185,8 +189,8 @@ impl<T> DirectorySource<T> {
         self
     }
 
-    /// Reads exactly these files, given relative to the directory. The job keeps what it knows about all others, so each run
-    /// may name different ones. Rotation is not followed.
+    /// Reads exactly these files, given relative to the directory. The job keeps what it knows about all others, so
+    /// each run may name different ones. Rotation is not followed.
     #[must_use]
     pub fn only(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.settings.only = Some(Arc::new(names.into_iter().map(Into::into).collect()));
@@ -197,8 +201,9 @@ impl<T> DirectorySource<T> {
     /// Default: `files` in the job's `state_dir` if it has one, otherwise `.ratified` in the input directory. A job
     /// that keeps its state in the destination uses its state store, unless this is a `durable_dir`.
     ///
-    /// The position itself lists up to 96 finished files, in about 7 KiB. Earlier files are in immutable pages, which the
-    /// position refers to by hash. A missing page stops the job, so the directory must be reachable wherever the job restarts.
+    /// The position itself lists up to 96 finished files, in about 7 KiB. Earlier files are in immutable pages, which
+    /// the position refers to by hash. A missing page stops the job, so the directory must be reachable wherever the
+    /// job restarts.
     ///
     /// The index never forgets a name. Each file takes about 350 bytes on disk and 250 in memory.
     #[must_use]

@@ -51,22 +51,22 @@ pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// * Pipes are rejected, because they cannot be read again.
 /// * One read ends after about 1 MiB.
 /// * The dead letter of a line that is too long or not UTF-8 may be cut to 64 KiB.
-/// * Compression is detected by content, and concatenated members are read. An archive is verified in full before its first
-///   record.
+/// * Compression is detected by content, and concatenated members are read. An archive is verified in full before its
+///   first record.
 /// * To reread compressed input after a rejected record, the source uses a temporary file of up to 256 MiB.
 ///
 /// # Changes to the file
-/// You may append to the file, add a missing final line end, or replace the file with a copy. A change to bytes that were
-/// already read stops the job, and the error says whether the file is new or edited. An edit far before the position is
-/// detected with a delay while the file is over 1 MiB and growing, or is appended to many times a second.
+/// You may append to the file, add a missing final line end, or replace the file with a copy. A change to bytes that
+/// were already read stops the job, and the error says whether the file is new or edited. An edit far before the
+/// position is detected with a delay while the file is over 1 MiB and growing, or is appended to many times a second.
 ///
-/// A last line without a line end is read only after the file has been unchanged for a second. If such a fragment became a
-/// dead letter and is completed later, the source reads the completed line.
+/// A last line without a line end is read only after the file has been unchanged for a second. If such a fragment
+/// became a dead letter and is completed later, the source reads the completed line.
 ///
 /// # Rotation
-/// After a rotation, reading continues in the rotated file, then in each newer generation, and then in the new file. Newer
-/// generations are the files whose names differ from the rotated file's only in their numbers. The source looks for the
-/// content that it was reading in these places:
+/// After a rotation, reading continues in the rotated file, then in each newer generation, and then in the new file.
+/// Newer generations are the files whose names differ from the rotated file's only in their numbers. The source looks
+/// for the content that it was reading in these places:
 ///
 /// | The rotated file is | Example |
 /// |---|---|
@@ -76,8 +76,8 @@ pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// | Up to two directories below a `.log` file, with a related name | `archive/2024-03/app-1.log.gz` |
 ///
 /// * An incomplete last line of a rotated file becomes a dead letter.
-/// * A following job leaves the rotated file once it has been unchanged for five seconds. If that file grows later, a running
-///   job stops. A job that is down does not notice.
+/// * A following job leaves the rotated file once it has been unchanged for five seconds. If that file grows later, a
+///   running job stops. A job that is down does not notice.
 /// * After `copytruncate`, the job stops if it finds no copy with the lines that it last read.
 pub struct FileSource<T> {
     pub(crate) cursor: Cursor<Decoder<T>>,

@@ -41,7 +41,8 @@ impl<T: Send + 'static> Located<T> {
             (Relocate::End, _) => u64::MAX,
             (Relocate::At(text), _) => text.parse::<u64>().ok().and_then(|line| line.checked_sub(1)).ok_or_else(|| {
                 Cause::new(format!(
-                    "{text:?} is not a position in a file; give the number of the next line to read, or start, end or next"
+                    "{text:?} is not a position in a file; give the number of the next line to read, or start, end or \
+                     next"
                 ))
             })?,
             (Relocate::Time(_), _) => {

@@ -1,4 +1,5 @@
-//! Binary files of rows, such as Parquet files, as a format of the directory source. Their decoders are in other crates.
+//! Binary files of rows, such as Parquet files, as a format of the directory source. Their decoders are in other
+//! crates.
 
 use std::{
     fs::File,

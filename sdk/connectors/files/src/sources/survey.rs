@@ -20,8 +20,8 @@ use crate::{
 
 /// Sees all unread input before a job reads it, for example to infer a schema. Pass it to [`FileSource::survey`].
 ///
-/// The methods may block. Their errors stop the job. The survey leaves out input that it cannot read, which the job reports
-/// when it gets there. Commands that read no input, such as `status`, run no survey.
+/// The methods may block. Their errors stop the job. The survey leaves out input that it cannot read, which the job
+/// reports when it gets there. Commands that read no input, such as `status`, run no survey.
 pub trait Survey: Send + Sync + 'static {
     /// What the survey's own [format](crate::BatchFormat) makes of a batch of rows.
     type Batch: Send + 'static;

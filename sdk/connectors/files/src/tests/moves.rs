@@ -34,8 +34,8 @@ fn compress(dir: &Path, name: &str) {
     fs::remove_file(dir.join(name)).unwrap();
 }
 
-/// Reads so many lines of `app.log`, and makes one change. The next run meets the other change at each call of its filter in
-/// turn, which precedes each look at a file.
+/// Reads so many lines of `app.log`, and makes one change. The next run meets the other change at each call of its
+/// filter in turn, which precedes each look at a file.
 async fn is_exact_whenever(lines_read: usize, before_run: Change, during_run: Change) {
     for due_call in 0.. {
         let dir = TempDir::new().unwrap();
@@ -111,8 +111,8 @@ async fn an_archive_may_be_renamed_at_any_time() {
     }
 }
 
-/// The source spends most of each listing on the comparison, so that is where the removal usually falls. The delays only
-/// vary that moment, and the assertions hold for any.
+/// The source spends most of each listing on the comparison, so that is where the removal usually falls. The delays
+/// only vary that moment, and the assertions hold for any.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_is_not_read_again_if_its_original_is_removed_during_their_comparison() {
     for delay_ms in [20, 35, 50] {

@@ -272,8 +272,8 @@ fn redirected(configured: &Url, uri: &str) -> Result<Url, SinkError> {
     let url = parse_url(uri).map_err(|error| SinkError::unusable(format!("the catalog overrides its uri: {error}")))?;
     if configured.scheme() == "https" && url.scheme() != "https" {
         return Err(SinkError::unusable(format!(
-            "the catalog at {configured} overrides its uri with {url}, which would expose the credentials; configure its \
-             external URL with https"
+            "the catalog at {configured} overrides its uri with {url}, which would expose the credentials; configure \
+             its external URL with https"
         )));
     }
     Ok(url)

@@ -31,7 +31,8 @@ pub(super) struct Signer {
 }
 
 impl Signer {
-    /// `None` unless the properties enable signing. Without `rest.*` credentials, it uses those of the user's S3 settings.
+    /// `None` unless the properties enable signing. Without `rest.*` credentials, it uses those of the user's S3
+    /// settings.
     pub(super) fn new(properties: &Properties, s3: &Options) -> Result<Option<Self>, SinkError> {
         let is = |key: &str, wanted: &str| properties.get(key).is_some_and(|value| value.eq_ignore_ascii_case(wanted));
         if !is("rest.sigv4-enabled", "true") && !is("rest.auth.type", "sigv4") {

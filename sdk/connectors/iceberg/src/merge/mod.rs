@@ -3,9 +3,9 @@
 //! Only manifests with the same Avro type are merged, and each file's description is copied byte for byte. No writer's
 //! metrics or partition values can therefore change.
 //!
-//! A merge writes out the snapshot id, the sequence numbers and the first row id that each entry had inherited. It leaves
-//! delete manifests, manifests of other partition specs, and manifests from before an upgrade to format version 2 as they
-//! are.
+//! A merge writes out the snapshot id, the sequence numbers and the first row id that each entry had inherited. It
+//! leaves delete manifests, manifests of other partition specs, and manifests from before an upgrade to format version
+//! 2 as they are.
 
 mod entries;
 

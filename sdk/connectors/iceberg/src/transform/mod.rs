@@ -1,4 +1,5 @@
-//! Iceberg's partition transforms. The `iceberg` crate implements them for another Arrow version; the tests compare both.
+//! Iceberg's partition transforms. The `iceberg` crate implements them for another Arrow version; the tests compare
+//! both.
 
 #[cfg(test)]
 mod tests;

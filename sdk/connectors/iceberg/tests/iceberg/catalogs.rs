@@ -212,7 +212,8 @@ async fn botocore_computes_the_same_signatures(catalog: &IcebergCatalog) {
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), format!("{} valid", requests.len()), "{output:?}");
 }
 
-/// The vended key reaches only the table's buckets and cannot list them. The job's own key reaches only its staging bucket.
+/// The vended key reaches only the table's buckets and cannot list them. The job's own key reaches only its staging
+/// bucket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn vended_credentials_work_with_a_separate_staging_location() {
     let identity = |name: &str, actions: Value| json!({"name": name, "credentials": [{"accessKey": name, "secretKey": "s"}], "actions": actions});

@@ -232,15 +232,15 @@ pub(super) async fn check_source(api: &CoordinatorApi, name: &ClientName, settin
 pub(super) fn newer_source(client: &ClientName) -> String {
     format!(
         "{client} has run without a consumer group, and the group's positions do not include its output. To continue \
-         after it, stop it and use {TAKE_OVER}, or list it in migrate_from at the group's first start. To start over, use \
-         `reset`"
+         after it, stop it and use {TAKE_OVER}, or list it in migrate_from at the group's first start. To start over, \
+         use `reset`"
     )
 }
 
 pub(super) fn newer_group(group: &str) -> String {
     format!(
-        "{group} has run as a KafkaGroup, and this KafkaSource's position does not include its output. To continue after \
-         it, stop all its copies and use {TAKE_OVER}. To start over, use `reset`"
+        "{group} has run as a KafkaGroup, and this KafkaSource's position does not include its output. To continue \
+         after it, stop all its copies and use {TAKE_OVER}. To start over, use `reset`"
     )
 }
 
@@ -257,8 +257,8 @@ fn check_takeover<S>(job: &Runner<S>, command: &Command, stop: impl FnOnce() -> 
     match command {
         Command::Reset | Command::Seek(SeekTarget::Start) => Ok(()),
         _ if job.is_stateful() => Err(JobError::Command(
-            "a transform's state cannot move between a KafkaSource and a KafkaGroup; restore the source, or rebuild the \
-             state and repeat all output with `seek --to start`"
+            "a transform's state cannot move between a KafkaSource and a KafkaGroup; restore the source, or rebuild \
+             the state and repeat all output with `seek --to start`"
                 .to_owned(),
         )),
         Command::Seek(target) if !matches!(target, SeekTarget::Destination | SeekTarget::Initial) => Ok(()),
@@ -302,8 +302,8 @@ async fn reject_members(settings: &Settings) -> Result<(), JobError> {
     let members = members.await.map_err(JobError::Source)?;
     let Some(member) = members.first() else { return Ok(()) };
     Err(JobError::Command(format!(
-        "the consumer group {} has {} live members, one of them on {}; stop them first. A killed member leaves after its \
-         session.timeout.ms",
+        "the consumer group {} has {} live members, one of them on {}; stop them first. A killed member leaves after \
+         its session.timeout.ms",
         settings.group,
         members.len(),
         member.host

@@ -121,8 +121,8 @@ impl Identity {
             Some((store, destination)) if store != self.store => Err(format!(
                 "the consumer group {group} belongs to a job with coordinator store {store} and destination \
                  {destination}, and this one has {self}. If that is another job, give this one another name. Otherwise \
-                 check the coordinator's URL. If its store was lost, use `seek --to destination`. To take the group over \
-                 with this job's own positions, use `seek --to committed`",
+                 check the coordinator's URL. If its store was lost, use `seek --to destination`. To take the group \
+                 over with this job's own positions, use `seek --to committed`",
                 store = shown(store),
                 destination = shown(destination)
             )),
@@ -132,8 +132,8 @@ impl Identity {
 
     fn conflict(&self, group: &str, other: &Self, host: &str) -> String {
         format!(
-            "the consumer group {group} is in use by a job on {host} with {other}, and this one has {self}. Give this job \
-             another name. To change the destination, stop all copies first; a killed copy leaves after its \
+            "the consumer group {group} is in use by a job on {host} with {other}, and this one has {self}. Give this \
+             job another name. To change the destination, stop all copies first; a killed copy leaves after its \
              session.timeout.ms"
         )
     }

@@ -160,8 +160,8 @@ impl Context {
             self.foreign_warning.log(|| {
                 tracing::warn!(
                     group, client_id = %shown(&first.client_id), host = %shown(&first.host),
-                    "{count} foreign consumers hold {held} partitions, which this job does not read until they leave; give \
-                     them another group.id"
+                    "{count} foreign consumers hold {held} partitions, which this job does not read until they leave; \
+                     give them another group.id"
                 );
             });
         }

@@ -223,8 +223,8 @@ async fn reject_unknown_offsets(
     }
     Err(invalid(format!(
         "the consumer group {} has offsets in {topic}, but this coordinator has no record of its start. Check the \
-         coordinator's URL and store. To replace a consumer that was stopped gracefully, use {}. To read everything, use \
-         `seek --to start`",
+         coordinator's URL and store. To replace a consumer that was stopped gracefully, use {}. To read everything, \
+         use `seek --to start`",
         settings.group,
         seek_command(offsets.iter().map(|(partition, offset)| (topic, *partition, offset.next)))
     )))

@@ -57,7 +57,8 @@ impl Plan {
             let split = position.origin.split;
             if !position.origin.is_same_log(&self.start.origin) {
                 return Err(format!(
-                    "a job in migrate_from read {topic} in another cluster, or before it was recreated; check the brokers"
+                    "a job in migrate_from read {topic} in another cluster, or before it was recreated; check the \
+                     brokers"
                 ));
             }
             if split.of != total || !seen.insert(split.number) {

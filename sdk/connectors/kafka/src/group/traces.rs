@@ -185,16 +185,16 @@ impl GroupOutput {
         let unknown: Vec<_> = unknown.map(|(topic, number, ..)| format!("{topic}:{number}")).collect();
         if !unknown.is_empty() {
             return Err(format!(
-                "the destination has no offset of the group {group} for {}. Stop all its copies, put the first offset to \
-                 read there into {seek}, and use that command",
+                "the destination has no offset of the group {group} for {}. Stop all its copies, put the first offset \
+                 to read there into {seek}, and use that command",
                 unknown.join(", ")
             ));
         }
         // Without that coordinator, nothing fences a frozen copy.
         match &self.claimed_by {
             Some(owner) => Err(format!(
-                "the copy {owner:?} has not stopped gracefully, and may commit again. If all copies have ended, use {seek}. \
-                 Otherwise stop them first"
+                "the copy {owner:?} has not stopped gracefully, and may commit again. If all copies have ended, use \
+                 {seek}. Otherwise stop them first"
             )),
             None => Ok(()),
         }
@@ -244,8 +244,8 @@ pub(super) async fn reject_source(positions: &SplitPositions, settings: &Setting
         format!("use {}", seek_command(offsets))
     };
     Err(invalid(format!(
-        "{group} has run without a consumer group, and this coordinator has no record of its output. To continue after it, \
-         {remedy}. To read everything, use `seek --to start`"
+        "{group} has run without a consumer group, and this coordinator has no record of its output. To continue after \
+         it, {remedy}. To read everything, use `seek --to start`"
     )))
 }
 

@@ -69,8 +69,8 @@ impl Schemas {
         decoded.map_err(|problem| match problem {
             Problem::Invalid(why) => Undecoded::Invalid(format!("schema {id}: {why}")),
             Problem::Mismatch(why) => Undecoded::Mismatch(format!(
-                "schema {id} does not fit {}: {why}. Change the type{}. If the job needs no record of that schema, add its \
-                 id to {DEAD_LETTER_OPTION}",
+                "schema {id} does not fit {}: {why}. Change the type{}. If the job needs no record of that schema, add \
+                 its id to {DEAD_LETTER_OPTION}",
                 std::any::type_name::<T>(),
                 if self.reader.is_some() { " or the reader_schema" } else { "" }
             )),

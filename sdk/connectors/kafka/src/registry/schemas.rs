@@ -210,7 +210,8 @@ impl Schemas {
         let text = match self.options.values_as_written {
             true => "values_as_written(true): a serde_json::Value gets Avro messages as they were written",
             false => {
-                "values_as_written(false): a serde_json::Value gets the reader schema's fields, and Debezium's types converted"
+                "values_as_written(false): a serde_json::Value gets the reader schema's fields, and Debezium's types \
+                 converted"
             }
         };
         (!self.parts.is_empty()).then(|| text.to_owned())

@@ -122,7 +122,8 @@ pub(super) async fn open(
     let max_timeout = described.max_timeout.unwrap_or(settings.transaction_timeout);
     if max_timeout < settings.transaction_timeout {
         return Err(SinkError::unusable(format!(
-            "transaction_timeout is {:?}, more than the {max_timeout:?} that the brokers allow ({TRANSACTION_MAX_TIMEOUT}); lower it",
+            "transaction_timeout is {:?}, more than the {max_timeout:?} that the brokers allow \
+             ({TRANSACTION_MAX_TIMEOUT}); lower it",
             settings.transaction_timeout
         )));
     }

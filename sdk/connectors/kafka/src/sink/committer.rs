@@ -174,8 +174,8 @@ impl SinkCommitter for KafkaCommitter {
             || (direct.is_none() && self.settings.has_staging_topic.load(Ordering::Relaxed));
         if link.log.state.is_committed(txn.txn_id) {
             return Err(SinkError::unusable(format!(
-                "cannot abort {} of {}: its marker in {} shows that it is already published. Continuing would duplicate \
-                 its rows; check whether the coordinator was restored from a backup",
+                "cannot abort {} of {}: its marker in {} shows that it is already published. Continuing would \
+                 duplicate its rows; check whether the coordinator was restored from a backup",
                 txn.txn_id,
                 txn.client,
                 self.settings.markers()

@@ -62,8 +62,8 @@ pub(super) fn check(bytes: u64, throughput: &Throughput, max_timeout: Duration) 
         return Ok(());
     }
     Err(format!(
-        "publishing {bytes} bytes may take {needed:.0?}, but the brokers' transaction.max.timeout.ms is {max_timeout:.0?}; \
-         take checkpoints more often, or raise it"
+        "publishing {bytes} bytes may take {needed:.0?}, but the brokers' transaction.max.timeout.ms is \
+         {max_timeout:.0?}; take checkpoints more often, or raise it"
     ))
 }
 

@@ -145,9 +145,9 @@ const PRODUCER_THREADS: usize = 5;
 ///
 /// # Missed commits
 ///
-/// Rows whose commit Kafka has missed stay open, and the producer's next commit there publishes them. An abort discards them
-/// instead. After a start or an abort, the sink therefore reads its last commit back. If rows were discarded, the job stops and
-/// names their offsets. This check needs the permission to read the output topics.
+/// Rows whose commit Kafka has missed stay open, and the producer's next commit there publishes them. An abort discards
+/// them instead. After a start or an abort, the sink therefore reads its last commit back. If rows were discarded, the
+/// job stops and names their offsets. This check needs the permission to read the output topics.
 ///
 /// # Markers
 ///

@@ -1,8 +1,8 @@
 //! Notices committed rows that Kafka has aborted afterwards. All calls block.
 //!
-//! Kafka can miss a commit in a partition. Those rows stay open, and the producer's next abort there discards them. So after a
-//! fence or an abort, the sink reads the first row of its last commit in each partition. The row is lost if only a reader of
-//! uncommitted records gets it.
+//! Kafka can miss a commit in a partition. Those rows stay open, and the producer's next abort there discards them. So
+//! after a fence or an abort, the sink reads the first row of its last commit in each partition. The row is lost if
+//! only a reader of uncommitted records gets it.
 //!
 //! The sink cannot write the rows again, because it cannot tell them from another producer's in the same offsets.
 
@@ -90,7 +90,8 @@ fn aborted(
     if rows.is_empty() {
         return Ok(rows);
     }
-    // Retention or compaction may have removed the row instead. In this order, that cannot happen between the two reads.
+    // Retention or compaction may have removed the row instead. In this order, that cannot happen between the two
+    // reads.
     let present = Reader::uncommitted(&settings.brokers)?.has_records_at(topic, starts(&rows))?;
     rows.retain(|partition, _| present.contains(partition));
     Ok(rows)

@@ -67,8 +67,8 @@ pub(super) fn abort_if_needed(
 
 pub(super) fn unrepaired() -> SinkError {
     SinkError::indeterminate(
-        "an output partition may still have open rows of an aborted Kafka transaction; this transaction was aborted and must \
-         be written again",
+        "an output partition may still have open rows of an aborted Kafka transaction; this transaction was aborted \
+         and must be written again",
     )
 }
 

@@ -175,8 +175,8 @@ impl KafkaCommitter {
             return Ok(());
         }
         Err(SinkError::lost(format!(
-            "the outcome of {txn_id} is in Kafka topic {topic} with id {topic_id}, which the brokers {} do not have: the \
-             topic was recreated, or this is another cluster",
+            "the outcome of {txn_id} is in Kafka topic {topic} with id {topic_id}, which the brokers {} do not have: \
+             the topic was recreated, or this is another cluster",
             self.settings.brokers.sorted_servers()
         )))
     }

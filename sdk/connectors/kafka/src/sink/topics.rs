@@ -150,8 +150,8 @@ pub(super) fn check_staging(partitions: i32, settings: &Settings, min_retention:
     let kept = limit(settings, RETENTION_MS).unwrap_or_default();
     if expires(settings) && kept < needed {
         return Err(format!(
-            "its {RETENTION_MS} is {kept}, less than the {needed} that staged rows may have to wait for a decision: raise it, or \
-             lower the sink's min_retention"
+            "its {RETENTION_MS} is {kept}, less than the {needed} that staged rows may have to wait for a decision: \
+             raise it, or lower the sink's min_retention"
         ));
     }
     if expires(settings) && limit(settings, RETENTION_BYTES).is_some_and(|bytes| bytes != UNLIMITED) {
@@ -241,7 +241,8 @@ impl Target {
             _ => return Ok(()),
         };
         Err(format!(
-            "the record's timestamp {at} is outside message.timestamp.{side}.max.ms={limit}; correct it or raise the limit"
+            "the record's timestamp {at} is outside message.timestamp.{side}.max.ms={limit}; correct it or raise the \
+             limit"
         ))
     }
 
@@ -364,7 +365,8 @@ mod tests {
         let compacted = target(&[("cleanup.policy", "compact")]);
         assert_eq!(
             check_record(&compacted, &record()).unwrap_err(),
-            "the record has no key, which a compacted topic requires; give it one, or call all_partitions() if it is a truncation"
+            "the record has no key, which a compacted topic requires; give it one, or call all_partitions() if it is a \
+             truncation"
         );
         assert!(check_record(&compacted, &record().key("k")).is_ok());
 

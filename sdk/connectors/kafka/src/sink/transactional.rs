@@ -120,8 +120,8 @@ impl Transactional {
             return Ok(());
         }
         Err(SinkError::indeterminate(
-            "librdkafka reports the transaction coordinator neither in its log nor in its statistics, so a commit could \
-             lose rows; upgrade ratified-kafka, or use an earlier rdkafka-sys",
+            "librdkafka reports the transaction coordinator neither in its log nor in its statistics, so a commit \
+             could lose rows; upgrade ratified-kafka, or use an earlier rdkafka-sys",
         ))
     }
 

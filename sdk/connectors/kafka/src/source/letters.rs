@@ -110,8 +110,8 @@ impl Originals {
         let original = off_thread(move || probe.record(partition, offset)).await?.ok_or_else(|| {
             let position = &letter.position;
             Cause::invalid_record(format!(
-                "the record {position} is no longer in its topic, so its key and headers are unknown; to send it without \
-                 them, change the letter's position to \"expired {position}\""
+                "the record {position} is no longer in its topic, so its key and headers are unknown; to send it \
+                 without them, change the letter's position to \"expired {position}\""
             ))
         })?;
         let empty = original.value.as_ref().map(|_| Default::default());

@@ -134,11 +134,11 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 /// The source verifies batch checksums. At startup, it compares each partition's last processed record and leader epoch
 /// with the log. Records that expire unread stop the job even in a partition that was empty at the first start.
 ///
-/// A job that resumes a compacted topic after more than `delete.retention.ms` stops at a gap in the old offsets, because a
-/// tombstone may have expired there. This check needs `DescribeConfigs` on the topic.
+/// A job that resumes a compacted topic after more than `delete.retention.ms` stops at a gap in the old offsets,
+/// because a tombstone may have expired there. This check needs `DescribeConfigs` on the topic.
 ///
-/// A job without a position stops if its group has offsets, unless its destination is known to be empty. Any job stops if
-/// another consumer has moved the group beyond it. Both errors have the `seek` commands to continue.
+/// A job without a position stops if its group has offsets, unless its destination is known to be empty. Any job stops
+/// if another consumer has moved the group beyond it. Both errors have the `seek` commands to continue.
 ///
 /// # Dead letters
 ///
@@ -162,8 +162,8 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 ///   them from the topic, and reports a record that has expired.
 /// - `reset` also deletes the group's offsets. Without that permission, it marks them as obsolete.
 ///
-/// `kafka-consumer-groups.sh --reset-offsets` does not move a job. Later offsets stop it. It overwrites earlier ones, and
-/// logs a warning with the `seek` command that applies them.
+/// `kafka-consumer-groups.sh --reset-offsets` does not move a job. Later offsets stop it. It overwrites earlier ones,
+/// and logs a warning with the `seek` command that applies them.
 ///
 /// # Lag
 ///
@@ -404,8 +404,8 @@ impl KafkaSource {
         self
     }
 
-    /// Like [`continue_group`](Self::continue_group), but a new job stops if the group has no offset for a topic that has
-    /// records. That catches a mistyped group.
+    /// Like [`continue_group`](Self::continue_group), but a new job stops if the group has no offset for a topic that
+    /// has records. That catches a mistyped group.
     #[must_use]
     pub fn adopt_group(mut self) -> Self {
         self.settings.adopts_group = true;
@@ -427,7 +427,8 @@ impl KafkaSource {
         Ok(if self.readers.iter().all(TopicReader::is_over) { Read::End } else { Read::Idle })
     }
 
-    /// Fails if the group's offsets show that another consumer has processed records which this job would read, or the reverse.
+    /// Fails if the group's offsets show that another consumer has processed records which this job would read, or the
+    /// reverse.
     async fn check_disagreement(&mut self, disagreement: &Disagreement, has_position: bool) -> Result<(), Cause> {
         let group = &self.settings.group;
         if disagreement.is_empty() {

@@ -27,7 +27,8 @@ impl GroupOffset {
         self.stamp.split(' ').next() != Some(STAMP)
     }
 
-    /// Whether anyone but a `KafkaSource`, or anyone but a `KafkaGroup`, has written this offset. They have separate positions.
+    /// Whether anyone but a `KafkaSource`, or anyone but a `KafkaGroup`, has written this offset. They have separate
+    /// positions.
     pub(crate) fn is_of_other_than(&self, is_source: bool) -> bool {
         self.is_foreign() || if is_source { self.writer().is_some() } else { self.stamp == STAMP }
     }
@@ -108,8 +109,8 @@ impl Disagreement {
     /// The error of a job that has no position. `command` starts it where its program says.
     pub(super) fn at_first_start(&self, group: &str, command: &str) -> String {
         format!(
-            "consumer group {group} has offsets, but the job has no position, and its destination may have the output of \
-             the records before them. If their consumer was stopped gracefully, continue after it with {}, or call \
+            "consumer group {group} has offsets, but the job has no position, and its destination may have the output \
+             of the records before them. If their consumer was stopped gracefully, continue after it with {}, or call \
              adopt_group(). To ignore them, use `{command}`, or give the source another group",
             command_for(&self.group)
         )
@@ -117,8 +118,8 @@ impl Disagreement {
 
     pub(super) fn with_position(&self, group: &str) -> String {
         format!(
-            "another consumer has moved group {group} beyond the job's position. Stop it, and continue after its records \
-             with {}. To read those records too, use {}, or give the source another group",
+            "another consumer has moved group {group} beyond the job's position. Stop it, and continue after its \
+             records with {}. To read those records too, use {}, or give the source another group",
             command_for(&self.group),
             command_for(&self.own)
         )
@@ -129,7 +130,8 @@ fn command_for(offsets: &BTreeMap<Partition, i64>) -> String {
     seek_command(offsets.iter().map(|((topic, partition), next)| (&**topic, *partition, *next)))
 }
 
-/// The error of a job whose number of splits has changed. Its own offsets are exact, and the group has those of the other splits.
+/// The error of a job whose number of splits has changed. Its own offsets are exact, and the group has those of the
+/// other splits.
 pub(super) fn other_split(stored: &KafkaPosition, info: &TopicInfo, group: &BTreeMap<i32, GroupOffset>) -> String {
     let current = group.iter().filter(|(_, offset)| offset.stamp != RELEASED);
     let mut offsets: BTreeMap<_, _> = current.map(|(partition, offset)| (*partition, offset.next)).collect();
@@ -137,8 +139,8 @@ pub(super) fn other_split(stored: &KafkaPosition, info: &TopicInfo, group: &BTre
     let was = stored.origin.split;
     let is = info.origin.split;
     let fact = format!(
-        "the stored position belongs to split {} of {}, and this is split {} of {}: restore the setting, or stop all the \
-         earlier splits gracefully and",
+        "the stored position belongs to split {} of {}, and this is split {} of {}: restore the setting, or stop all \
+         the earlier splits gracefully and",
         was.number, was.of, is.number, is.of
     );
     let command = seek_command(offsets.iter().map(|(partition, next)| (&*info.origin.topic, *partition, *next)));

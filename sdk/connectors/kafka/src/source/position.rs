@@ -228,7 +228,8 @@ impl KafkaPosition {
         let Ends { low, high } = ends;
         if next < low {
             losses.push(format!(
-                "{topic} [{partition}] begins at offset {low}, and the position is {next}: unread records have expired or were deleted"
+                "{topic} [{partition}] begins at offset {low}, and the position is {next}: unread records have expired \
+                 or were deleted"
             ));
         } else if next > high {
             losses.push(format!(
@@ -288,7 +289,8 @@ impl KafkaPosition {
         if count > MAX_SPLIT_PARTITIONS {
             let topic = &self.origin.topic;
             return Err(format!(
-                "{count} partitions of {topic} are in one split, and the limit is {MAX_SPLIT_PARTITIONS}; use more splits"
+                "{count} partitions of {topic} are in one split, and the limit is {MAX_SPLIT_PARTITIONS}; use more \
+                 splits"
             ));
         }
         Ok(())

@@ -1,7 +1,8 @@
 //! Stops a job that may have missed deletes, because it resumes a compacted topic later than its tombstones are kept.
 //!
-//! An expired tombstone leaves only a gap in the offsets. So do overwritten records and the ends of transactions, and a client
-//! cannot tell these apart. A gap therefore counts only among unread offsets that are older than `delete.retention.ms`.
+//! An expired tombstone leaves only a gap in the offsets. So do overwritten records and the ends of transactions, and a
+//! client cannot tell these apart. A gap therefore counts only among unread offsets that are older than
+//! `delete.retention.ms`.
 
 use std::{
     collections::BTreeMap,
@@ -38,8 +39,8 @@ impl Retentions {
     }
 }
 
-/// When the job last had nothing to read, or began to load the topic, in seconds since the Unix epoch. No tombstone that it needs
-/// expires sooner than `delete.retention.ms` after that.
+/// When the job last had nothing to read, or began to load the topic, in seconds since the Unix epoch. No tombstone
+/// that it needs expires sooner than `delete.retention.ms` after that.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct CaughtUp(Option<u64>);
 

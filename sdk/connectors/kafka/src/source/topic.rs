@@ -123,8 +123,8 @@ impl TopicReader {
         let is_adopting = stored.is_none() && settings.adopts_group && info.ends.values().any(|ends| ends.high > 0);
         if is_adopting && cluster.committed(info.ends.keys().copied()).await?.is_empty() {
             return Err(Cause::new(format!(
-                "consumer group {} has no offsets for {}; correct its name, or use continue_group to read that topic from its \
-                 beginning",
+                "consumer group {} has no offsets for {}; correct its name, or use continue_group to read that topic \
+                 from its beginning",
                 settings.group, self.topic
             )));
         }
@@ -170,7 +170,8 @@ impl TopicReader {
         Ok(contradicting)
     }
 
-    /// A job runs without access to its group. Only a first start waits for an outage of the group's coordinator to end.
+    /// A job runs without access to its group. Only a first start waits for an outage of the group's coordinator to
+    /// end.
     async fn offsets_to_check(
         &self,
         cluster: &Cluster,
@@ -236,8 +237,8 @@ impl TopicReader {
         };
         self.open = None;
         Err(Cause::temporary(format!(
-            "the broker that serves {} [{partition}] has not reached offset {expected} within {timeout:?}; check that its \
-             replicas are in sync",
+            "the broker that serves {} [{partition}] has not reached offset {expected} within {timeout:?}; check that \
+             its replicas are in sync",
             self.topic
         )))
     }
@@ -300,7 +301,8 @@ impl TopicReader {
         position.offsets().any(|(partition, next)| found.was_reset(&self.topic, partition, next))
     }
 
-    /// Checks the offsets that `position` is about to overwrite. Fails if someone else has moved them ahead, and warns if back.
+    /// Checks the offsets that `position` is about to overwrite. Fails if someone else has moved them ahead, and warns
+    /// if back.
     async fn check_offsets(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
         let Some(Open { cluster, .. }) = &self.open else { return Ok(()) };
         let topic = &self.topic;

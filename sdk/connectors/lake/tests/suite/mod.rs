@@ -1,4 +1,5 @@
-//! The behaviour that both table formats must have. Each format's test binary includes this module and calls [`tests!`].
+//! The behaviour that both table formats must have. Each format's test binary includes this module and calls
+//! [`tests!`].
 
 pub(crate) mod continuity;
 pub(crate) mod contract;

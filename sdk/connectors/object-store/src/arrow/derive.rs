@@ -16,11 +16,11 @@ const DECIMAL: DataType = DataType::Decimal128(38, 18);
 
 /// Derives a schema from a struct.
 ///
-/// An `Option` is nullable. A `char`, a UUID and an enum without data are strings. Dates and times that serialize as ISO
-/// 8601, as `chrono`'s do, get microseconds. A decimal type becomes `Decimal128(38, 18)`.
+/// An `Option` is nullable. A `char`, a UUID and an enum without data are strings. Dates and times that serialize as
+/// ISO 8601, as `chrono`'s do, get microseconds. A decimal type becomes `Decimal128(38, 18)`.
 ///
-/// `DateTime<Utc>` is a timestamp in UTC, and `NaiveDateTime` one without a zone. A struct or a tuple is a struct, a `Vec`
-/// is a list, and a map is a map.
+/// `DateTime<Utc>` is a timestamp in UTC, and `NaiveDateTime` one without a zone. A struct or a tuple is a struct, a
+/// `Vec` is a list, and a map is a map.
 ///
 /// A `Vec<u8>` is a list too. For a binary column, declare it as `DataType::Binary` with [`schema_with`], or mark it
 /// with `#[serde(with = "serde_bytes")]`.
@@ -32,8 +32,8 @@ pub fn schema_of<T: DeserializeOwned>() -> Result<SchemaRef, Cause> {
     schema_with::<T>(&[])
 }
 
-/// Like [`schema_of`], with declared types for some fields. A nested field is named as in `address.zip`, and the fields of
-/// a list's elements as in `items.price`.
+/// Like [`schema_of`], with declared types for some fields. A nested field is named as in `address.zip`, and the fields
+/// of a list's elements as in `items.price`.
 ///
 /// Serde records supply these columns as text or numbers. Other forms are rejected, as are years outside 1 to 9999.
 ///
@@ -48,9 +48,9 @@ pub fn schema_of<T: DeserializeOwned>() -> Result<SchemaRef, Cause> {
 ///
 /// Parquet has no type for seconds or `Date64`, so Parquet files store them as milliseconds and days.
 ///
-/// In a lake table without a declared unit, an integer counts microseconds. As a safeguard, an integer other than 0 is then
-/// rejected if it gives a time within three years of 1970. The same safeguard applies when `JsonLinesSource::batches` reads
-/// a number into a column of microseconds.
+/// In a lake table without a declared unit, an integer counts microseconds. As a safeguard, an integer other than 0 is
+/// then rejected if it gives a time within three years of 1970. The same safeguard applies when
+/// `JsonLinesSource::batches` reads a number into a column of microseconds.
 ///
 /// # Errors
 /// As for [`schema_of`], or a declared field does not exist.
@@ -80,13 +80,13 @@ fn text_samples() -> [(&'static str, DataType); 7] {
 
 fn underived(name: &str, what: &str) -> String {
     if name.is_empty() {
-        return "it does not reveal its fields; pass a schema to Parquet::with_schema for files, or to create_table_with \
-                for a table"
+        return "it does not reveal its fields; pass a schema to Parquet::with_schema for files, or to \
+            create_table_with for a table"
             .to_owned();
     }
     format!(
-        "field {name:?} is {what}, which has no column type; declare one with column_type({name:?}, ..) for a table, or \
-         with Parquet::from_type_with for files"
+        "field {name:?} is {what}, which has no column type; declare one with column_type({name:?}, ..) for a table, \
+         or with Parquet::from_type_with for files"
     )
 }
 

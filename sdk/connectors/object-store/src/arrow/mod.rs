@@ -65,9 +65,9 @@ pub const UNDECLARED_UNIT: &str = "ratified.undeclared_unit";
 /// integer date or time counts its column's unit, and a time is cut to that unit.
 ///
 /// # Errors
-/// The cause has a [scope](ratified_runtime::ErrorScope). A struct whose field names or kinds differ from the schema is an error
-/// of the sink. A value that its column cannot hold exactly, or a map that differs from the schema, is an error of the
-/// record.
+/// The cause has a [scope](ratified_runtime::ErrorScope). A struct whose field names or kinds differ from the schema is
+/// an error of the sink. A value that its column cannot hold exactly, or a map that differs from the schema, is an
+/// error of the record.
 pub fn to_record_batch<T: Serialize>(schema: &SchemaRef, records: &[T]) -> Result<RecordBatch, Cause> {
     convert(schema, records, None)
 }

@@ -19,8 +19,8 @@ use serde::{Serialize, Serializer, ser::Error};
 
 use super::{cast::counts, exact::whole_float};
 
-/// One value of an array. It serializes as the Rust type that the column would be derived from: dates, times, decimals and
-/// UUIDs as text, lists as sequences, and structs and maps as maps.
+/// One value of an array. It serializes as the Rust type that the column would be derived from: dates, times, decimals
+/// and UUIDs as text, lists as sequences, and structs and maps as maps.
 #[derive(Debug, Clone, Copy)]
 pub struct ArrowValue<'a> {
     array: &'a dyn Array,

@@ -5,7 +5,8 @@ use arrow_schema::DataType;
 
 const VIEW_BYTES: usize = 16;
 
-/// The size of the rows with dictionaries unpacked, and without the rest of any buffers that they share with other batches.
+/// The size of the rows with dictionaries unpacked, and without the rest of any buffers that they share with other
+/// batches.
 pub fn data_bytes(batch: &RecordBatch) -> usize {
     batch.columns().iter().map(|column| array_bytes(column)).sum()
 }

@@ -1,7 +1,8 @@
 //! CSV, JSON Lines and Parquet files as sources of Arrow batches.
 //!
-//! Arrow's CSV and JSON readers report no byte positions, fail a whole batch for one value, and round some numbers. Text
-//! files are therefore framed and parsed by the row sources, so both give the same values, positions and dead letters.
+//! Arrow's CSV and JSON readers report no byte positions, fail a whole batch for one value, and round some numbers.
+//! Text files are therefore framed and parsed by the row sources, so both give the same values, positions and dead
+//! letters.
 
 mod csv;
 mod parquet;
@@ -33,13 +34,13 @@ use crate::arrow::{self, UNDECLARED_UNIT};
 /// # Ok::<(), ratified::Cause>(())
 /// ```
 ///
-/// To build a schema by hand, use Arrow's `array` and `schema` crates, which `ratified::object_store::arrow` re-exports.
-/// [`ArrowFormat`] has the options for unknown columns, exact names and empty text.
+/// To build a schema by hand, use Arrow's `array` and `schema` crates, which `ratified::object_store::arrow`
+/// re-exports. [`ArrowFormat`] has the options for unknown columns, exact names and empty text.
 ///
 /// Values, positions and dead letters are the same as with structs, so a job can switch between the two at a restart.
 ///
-/// To find a row that the sink rejects, the job reads the rows around it again, one per batch. If most checkpoints have a
-/// rejected row, structs are therefore faster than batches.
+/// To find a row that the sink rejects, the job reads the rows around it again, one per batch. If most checkpoints have
+/// a rejected row, structs are therefore faster than batches.
 pub trait IntoBatches {
     /// Reads the columns of a schema, by name. A row with a value that its column cannot hold is one unreadable record.
     fn batches(self, schema: impl Into<ArrowFormat>) -> FileSource<RecordBatch>;
@@ -79,15 +80,15 @@ impl ArrowFormat {
         Self { schema, unknown_fields: UnknownFields::Ignore, has_exact_names: false, keeps_empty_text: false }
     }
 
-    /// Does not skip data that the schema lacks. An extra CSV column stops the source, and an extra JSON field makes its line
-    /// unreadable.
+    /// Does not skip data that the schema lacks. An extra CSV column stops the source, and an extra JSON field makes
+    /// its line unreadable.
     pub const fn deny_unknown_fields(mut self) -> Self {
         self.unknown_fields = UnknownFields::Reject;
         self
     }
 
-    /// Matches CSV columns by their exact names, as [`CsvSource::infer_header`] requires. By default, case, spaces, `_` and
-    /// `-` are ignored.
+    /// Matches CSV columns by their exact names, as [`CsvSource::infer_header`] requires. By default, case, spaces, `_`
+    /// and `-` are ignored.
     pub const fn exact_names(mut self) -> Self {
         self.has_exact_names = true;
         self
@@ -144,8 +145,8 @@ const ARRAY_OVERHEAD_BYTES: usize = 192;
 
 /// Microseconds are the default unit, so they say nothing about the numbers in a file.
 fn guard_units(schema: &SchemaRef) -> SchemaRef {
-    const REMEDY: &str = "as microseconds, it would be a time near 1970; write the time as text, or give the column a type \
-                          with the number's unit";
+    const REMEDY: &str = "as microseconds, it would be a time near 1970; write the time as text, or give the column a \
+        type with the number's unit";
     let guard = |field: &FieldRef| {
         let mut field = Field::clone(field);
         if matches!(field.data_type(), DataType::Timestamp(TimeUnit::Microsecond, _)) {

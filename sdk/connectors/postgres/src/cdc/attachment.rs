@@ -19,7 +19,8 @@ pub(super) struct Attachment {
 /// A query for the transaction that wrote the first row of partition `oid`, as JSON.
 pub(super) fn first_writer(oid: u32, rows: &str) -> String {
     format!(
-        "SELECT xmin::text FROM {rows} WHERE tableoid = {oid}::oid AND ctid < '({SAMPLE_PAGES},0)' ORDER BY ctid LIMIT 1"
+        "SELECT xmin::text FROM {rows} WHERE tableoid = {oid}::oid AND ctid < '({SAMPLE_PAGES},0)' ORDER BY ctid LIMIT \
+         1"
     )
 }
 
@@ -42,10 +43,10 @@ impl Attachment {
             None => return None,
         };
         Some(format!(
-            "SELECT (count(*) > 0 OR pg_relation_size({oid}::oid) <= {SAMPLE_PAGES} * current_setting('block_size')::int) \
-             AND bool_or({may_be_older}) IS NOT TRUE \
-             FROM (SELECT xmin, cmin::text::int8 AS command, ctid = min(ctid) OVER () AS is_first FROM {rows} \
-                   WHERE tableoid = {oid}::oid AND ctid < '({SAMPLE_PAGES},0)') AS sample"
+            "SELECT (count(*) > 0 OR pg_relation_size({oid}::oid) <= {SAMPLE_PAGES} * \
+             current_setting('block_size')::int) AND bool_or({may_be_older}) IS NOT TRUE FROM (SELECT xmin, \
+             cmin::text::int8 AS command, ctid = min(ctid) OVER () AS is_first FROM {rows} WHERE tableoid = {oid}::oid \
+             AND ctid < '({SAMPLE_PAGES},0)') AS sample"
         ))
     }
 }

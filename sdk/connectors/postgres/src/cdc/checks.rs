@@ -27,14 +27,13 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) const QUERY: &str = "SELECT to_json(server)::text FROM (SELECT oid::int8 AS database, \
-         current_setting('server_version_num')::int / 10000 AS version, quote_ident(current_user) AS role, \
-         slots AS max_slots, slots - (SELECT count(*) FROM pg_replication_slots) AS free_slots, \
-         current_setting('max_wal_senders')::int AS max_senders, current_setting('wal_level') AS wal_level, \
-         current_setting('hot_standby_feedback')::bool AS has_feedback, \
-         (SELECT setting::int FROM pg_settings WHERE name = 'wal_writer_delay') AS writer_delay_ms, \
-         pg_is_in_recovery() AS is_standby, (current_setting('max_slot_wal_keep_size', true) = '-1') IS TRUE AS keeps_all_wal \
-         FROM pg_database, CAST(current_setting('max_replication_slots') AS int) AS slots \
-         WHERE datname = current_database()) AS server";
+        current_setting('server_version_num')::int / 10000 AS version, quote_ident(current_user) AS role, slots AS \
+        max_slots, slots - (SELECT count(*) FROM pg_replication_slots) AS free_slots, \
+        current_setting('max_wal_senders')::int AS max_senders, current_setting('wal_level') AS wal_level, \
+        current_setting('hot_standby_feedback')::bool AS has_feedback, (SELECT setting::int FROM pg_settings WHERE \
+        name = 'wal_writer_delay') AS writer_delay_ms, pg_is_in_recovery() AS is_standby, \
+        (current_setting('max_slot_wal_keep_size', true) = '-1') IS TRUE AS keeps_all_wal FROM pg_database, \
+        CAST(current_setting('max_replication_slots') AS int) AS slots WHERE datname = current_database()) AS server";
 
     /// The time within which an asynchronous commit is flushed.
     pub(super) fn async_commit_delay(&self) -> Duration {
@@ -54,10 +53,13 @@ impl Server {
             Self { is_standby: true, version: ..16, .. } => {
                 Err("the source is a standby, which needs PostgreSQL 16 or later; use the primary's URL".to_owned())
             }
-            Self { is_standby: true, has_feedback: false, .. } => Err("the source is a standby without hot_standby_feedback, so \
-                 vacuum on the primary would invalidate the slot; run ALTER SYSTEM SET hot_standby_feedback = on; SELECT pg_reload_conf()"
+            Self { is_standby: true, has_feedback: false, .. } => Err("the source is a standby without \
+                hot_standby_feedback, so vacuum on the primary would invalidate the slot; run ALTER SYSTEM SET \
+                hot_standby_feedback = on; SELECT pg_reload_conf()"
                 .to_owned()),
-            Self { wal_level, is_standby: false, .. } if wal_level != "logical" => set("wal_level", wal_level, "logical"),
+            Self { wal_level, is_standby: false, .. } if wal_level != "logical" => {
+                set("wal_level", wal_level, "logical")
+            }
             Self { max_senders: 0, .. } => set("max_wal_senders", "0", "10"),
             _ => Ok(()),
         }
@@ -75,14 +77,16 @@ pub(super) fn set_full(catalog: &Catalog, table: &Table) -> String {
     let obstacle = match generated.filter(|_| catalog.restricts_generated).min_by_key(is_stored) {
         _ if table.has_column_list => "a publication has a column list for it; remove that list first".to_owned(),
         Some(column) if is_stored(&column) => format!(
-            "generated column {:?} is not published; set publish_generated_columns = stored in all its publications first",
+            "generated column {:?} is not published; set publish_generated_columns = stored in all its publications \
+             first",
             column.name
         ),
         Some(column) => format!("virtual column {:?} cannot be published; drop it first", column.name),
         None => return format!("run ALTER TABLE {} REPLICA IDENTITY FULL", table.quoted()),
     };
     format!(
-        "table {table} needs a full replica identity, but with that the source would reject updates and deletes, because {obstacle}"
+        "table {table} needs a full replica identity, but with that the source would reject updates and deletes, \
+         because {obstacle}"
     )
 }
 
@@ -123,21 +127,22 @@ pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(),
             .find(|table| !table.is_partitioned && !table.has_full_identity && key(table).is_empty())
         {
             return Err(format!(
-                "a mirror needs every operation, and the source rejects published updates and deletes of a table without \
-                 a replica identity; add a primary key to table {table}, or {}",
+                "a mirror needs every operation, and the source rejects published updates and deletes of a table \
+                 without a replica identity; add a primary key to table {table}, or {}",
                 set_full(catalog, table)
             ));
         }
         return Err(format!(
-            "a mirror needs every operation; run ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')",
+            "a mirror needs every operation; run ALTER PUBLICATION {} SET (publish = 'insert, update, delete, \
+             truncate')",
             identifier(&settings.publication.name)
         ));
     }
     for table in catalog.tables.iter().filter(|table| !table.is_partitioned) {
         if hypertable::is_chunk(&table.schema, &table.name) && !catalog.takes_new_tables {
             return Err(format!(
-                "table {table} is a chunk of a hypertable, whose later chunks would not be published; remove the hypertable \
-                 from the publication, and read it with PostgresSource"
+                "table {table} is a chunk of a hypertable, whose later chunks would not be published; remove the \
+                 hypertable from the publication, and read it with PostgresSource"
             ));
         }
         if !table.is_logged {
@@ -179,7 +184,8 @@ fn check_identity(catalog: &Catalog, table: &Table, whole_rows: bool) -> Result<
     }
     if let Some(column) = published.columns.iter().find(|column| column.is_key() && !column.is_published) {
         return Err(format!(
-            "key column {:?} of table {published} is not published; add it to the column list or, if it is generated, {}",
+            "key column {:?} of table {published} is not published; add it to the column list or, if it is generated, \
+             {}",
             column.name,
             set_full(catalog, published)
         ));
@@ -198,7 +204,8 @@ fn check_identity(catalog: &Catalog, table: &Table, whole_rows: bool) -> Result<
 pub(super) fn check_readable(table: &Table, role: &str) -> Result<(), String> {
     if !table.published_columns().all(|column| column.is_readable) {
         return Err(format!(
-            "the snapshot cannot read table {table}; run GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO {role}",
+            "the snapshot cannot read table {table}; run GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO \
+             {role}",
             identifier(&table.schema),
             table.quoted()
         ));

@@ -56,7 +56,8 @@ enum State {
 
 pub(super) struct Decoder {
     parser: LogicalReplicationParser,
-    /// The server also describes partitions whose rows it sends under their root, so relations are defined on first use.
+    /// The server also describes partitions whose rows it sends under their root, so relations are defined on first
+    /// use.
     relations: BTreeMap<u32, (Relation, State)>,
     /// The last relation that was described since the previous row.
     described: Option<u32>,
@@ -115,7 +116,8 @@ impl Decoder {
                     has_full_identity: *replica_identity == b'f',
                     columns: columns.collect(),
                 };
-                // ANALYZE and similar commands repeat an unchanged relation. Under FULL it may have another primary key.
+                // ANALYZE and similar commands repeat an unchanged relation. Under FULL it may have another primary
+                // key.
                 if relation.has_full_identity || self.relations.get(relation_id).is_none_or(|(old, _)| *old != relation)
                 {
                     self.relations.insert(*relation_id, (relation, State::Undefined));
@@ -188,7 +190,8 @@ impl Decoder {
 }
 
 impl Definition {
-    /// Encodes a tuple, taking unchanged values from `old` where it has them. Also returns whether any remain unchanged.
+    /// Encodes a tuple, taking unchanged values from `old` where it has them. Also returns whether any remain
+    /// unchanged.
     fn line(&self, tuple: &TupleData, old: Option<&TupleData>) -> Result<(Text, bool), Cause> {
         let Self { table, layout, .. } = self;
         let wrong_width = || malformed(format!("a row of table {table} has {} values", tuple.columns.len()));

@@ -55,8 +55,8 @@ impl Change {
     /// The change as keyed messages. A delete is followed by a tombstone, and an update that changes the key becomes a
     /// delete, a tombstone and a create, so that log compaction keeps exactly the current rows.
     ///
-    /// The key consists of the columns of the replica identity's index. Under `FULL`, it is the primary key, unless that is
-    /// deferrable. Changing a table's replica identity can therefore change its keys.
+    /// The key consists of the columns of the replica identity's index. Under `FULL`, it is the primary key, unless
+    /// that is deferrable. Changing a table's replica identity can therefore change its keys.
     ///
     /// # Errors
     /// A value's text is not valid for its type.

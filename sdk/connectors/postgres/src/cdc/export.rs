@@ -62,7 +62,8 @@ impl Inspection {
     pub(crate) async fn has_backlog(&self) -> Result<bool, Cause> {
         let sql = format!(
             "SELECT (count(*) >= {PEEKED} OR bool_or(chr(get_byte(data, 0)) IN ('I', 'U', 'D', 'T')) IS TRUE)::text \
-             FROM pg_logical_slot_peek_binary_changes($1, NULL, {PEEKED}, 'proto_version', '1', 'publication_names', $2)"
+             FROM pg_logical_slot_peek_binary_changes($1, NULL, {PEEKED}, 'proto_version', '1', 'publication_names', \
+             $2)"
         );
         let publication = identifier(&self.control.publication.name);
         Ok(query_json(self.session(), &sql, &[(&self.slot, Type::NAME), (&publication, Type::TEXT)]).await?

@@ -162,7 +162,8 @@ impl Known {
     pub(super) fn encode(&self) -> Result<Bytes, Cause> {
         if self.tables.len() > MAX_TABLES {
             return Err(Cause::new(format!(
-                "the publication has {} tables and partitions, and the limit is {MAX_TABLES}; split it among several jobs",
+                "the publication has {} tables and partitions, and the limit is {MAX_TABLES}; split it among several \
+                 jobs",
                 self.tables.len()
             )));
         }

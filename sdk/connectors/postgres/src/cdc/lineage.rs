@@ -6,8 +6,8 @@ use super::{CdcPosition, Lsn, gap::gap, record::Commit, wire::Connection};
 
 fn restored(detail: &str, position: Lsn) -> Cause {
     gap(format!(
-        "the source was restored or failed over: {detail} the job's position {position}. Connect to the original server if \
-         you can"
+        "the source was restored or failed over: {detail} the job's position {position}. Connect to the original \
+         server if you can"
     ))
 }
 
@@ -45,8 +45,8 @@ fn end_of_timeline(history: &str, timeline: u32) -> Option<Lsn> {
     })
 }
 
-/// Rereads the unconfirmed WAL just before a position. A server restored from a disk snapshot keeps its timeline and its
-/// slot, and may since have written other transactions there.
+/// Rereads the unconfirmed WAL just before a position. A server restored from a disk snapshot keeps its timeline and
+/// its slot, and may since have written other transactions there.
 pub(super) struct Overlap {
     expected: Option<(Lsn, i64)>,
     end: Lsn,

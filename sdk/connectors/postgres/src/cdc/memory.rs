@@ -27,7 +27,8 @@ const HOLD: Duration = Duration::from_secs(15);
 pub(super) struct Memory {
     /// A mirror's definitions at the source's position.
     pub(super) history: Option<Arc<Catalog>>,
-    /// The job ended between the commit of a migration's position and the migration, so the history is from before that.
+    /// The job ended between the commit of a migration's position and the migration, so the history is from before
+    /// that.
     pub(super) is_history_behind: bool,
     pub(super) doubts: Doubts,
     /// The open transaction that a verification waits for, and how many it has waited for.

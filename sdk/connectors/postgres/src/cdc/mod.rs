@@ -1,8 +1,8 @@
 //! Change data capture through logical replication.
 //!
 //! A [`CdcSource`] reads a consistent snapshot of a publication's tables and then every later change, with no gap or
-//! overlap. A job never splits a source transaction across commits. `docs/connectors/postgresql-cdc.md` in the repository
-//! covers setup and operation.
+//! overlap. A job never splits a source transaction across commits. `docs/connectors/postgresql-cdc.md` in the
+//! repository covers setup and operation.
 
 mod attachment;
 mod batch;

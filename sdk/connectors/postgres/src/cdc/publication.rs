@@ -27,11 +27,11 @@ const DOING: &str = "read the source's catalog";
 /// Stands in for a catalog that PostgreSQL 14 lacks.
 const NO_SCHEMAS: &str = "(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid, NULL::xid AS xmin)";
 /// Follows domains and at most one array level down to the base type.
-const TYPE: &str = "WITH RECURSIVE chain AS (SELECT $1 AS oid, NULL::text AS delimiter, 0 AS depth UNION ALL \
-       SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, \
-         CASE typtype WHEN 'd' THEN delimiter ELSE typdelim::text END, depth + 1 \
-       FROM chain JOIN pg_type USING (oid) WHERE typtype = 'd' OR (typoutput = 'array_out'::regproc AND delimiter IS NULL)) \
-     SELECT json_build_array(format_type($1, $2), oid::int8, delimiter)::text FROM chain ORDER BY depth DESC LIMIT 1";
+const TYPE: &str = "WITH RECURSIVE chain AS (SELECT $1 AS oid, NULL::text AS delimiter, 0 AS depth UNION ALL SELECT \
+    CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, CASE typtype WHEN 'd' THEN delimiter ELSE typdelim::text \
+    END, depth + 1 FROM chain JOIN pg_type USING (oid) WHERE typtype = 'd' OR (typoutput = 'array_out'::regproc AND \
+    delimiter IS NULL)) SELECT json_build_array(format_type($1, $2), oid::int8, delimiter)::text FROM chain ORDER BY \
+    depth DESC LIMIT 1";
 /// The WAL that a stream can read.
 pub(super) const WAL_END: &str =
     "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END";
@@ -101,8 +101,8 @@ fn from_json<T: DeserializeOwned>(row: &tokio_postgres::Row) -> Result<T, Cause>
 /// Selects the OID and the row filter of each of these tables.
 pub(super) fn filters_query(publication: &Publication, oids: &[u32]) -> String {
     format!(
-        "SELECT prrelid::int8, pg_get_expr(prqual, prrelid) FROM pg_publication_rel JOIN pg_publication AS p ON p.oid = prpubid \
-         WHERE pubname = {} AND prrelid = ANY (ARRAY{oids:?}::oid[])",
+        "SELECT prrelid::int8, pg_get_expr(prqual, prrelid) FROM pg_publication_rel JOIN pg_publication AS p ON p.oid \
+         = prpubid WHERE pubname = {} AND prrelid = ANY (ARRAY{oids:?}::oid[])",
         literal(&publication.name)
     )
 }
@@ -170,7 +170,8 @@ impl Control {
             let name = identifier(&self.publication.name);
             Cause::new(format!(
                 "publication {name} does not exist in the source database; correct the name, or run CREATE PUBLICATION \
-                 {name} FOR TABLE ... Tables that are updated or deleted from need a primary key or REPLICA IDENTITY FULL"
+                 {name} FOR TABLE ... Tables that are updated or deleted from need a primary key or REPLICA IDENTITY \
+                 FULL"
             ))
         })?;
         if catalog.types.iter().any(|kind| kind.name == DROPPED_TYPE) {

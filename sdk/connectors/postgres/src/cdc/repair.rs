@@ -2,9 +2,9 @@
 //!
 //! DDL has no place in the stream, so all transactions from the position to a moment after the DDL form one span.
 //!
-//! A mirror commits a span as a whole. Its copied rows come first, and replace their tables' changes. Any other job gets
-//! every change and then the copy. It may checkpoint between the transactions, at positions that still have the earlier
-//! state of the publication, so that a restart finds the same need for a copy.
+//! A mirror commits a span as a whole. Its copied rows come first, and replace their tables' changes. Any other job
+//! gets every change and then the copy. It may checkpoint between the transactions, at positions that still have the
+//! earlier state of the publication, so that a restart finds the same need for a copy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

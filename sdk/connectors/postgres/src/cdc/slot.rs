@@ -19,17 +19,17 @@ use crate::database::{Failure, Session, identifier};
 const POLL: Duration = Duration::from_millis(10);
 const MAX_POLL: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-const STATE: &str = "active_pid, (wal_status = 'lost' OR to_jsonb(slot) ->> 'conflicting' = 'true') IS TRUE AS is_lost, \
-     (plugin = 'pgoutput' AND database = current_database() AND NOT two_phase) IS TRUE AS is_suitable, \
-     (to_jsonb(slot) ->> 'failover' = 'false') IS TRUE AS lacks_failover, \
-     current_setting('synchronous_standby_names') AS synchronous_names, coalesce(confirmed_flush_lsn - '0/0', 0) AS confirmed, \
-     wal_end - '0/0' AS wal_end, coalesce(wal_end - restart_lsn, 0) AS retained_bytes";
+const STATE: &str = "active_pid, (wal_status = 'lost' OR to_jsonb(slot) ->> 'conflicting' = 'true') IS TRUE AS \
+    is_lost, (plugin = 'pgoutput' AND database = current_database() AND NOT two_phase) IS TRUE AS is_suitable, \
+    (to_jsonb(slot) ->> 'failover' = 'false') IS TRUE AS lacks_failover, current_setting('synchronous_standby_names') \
+    AS synchronous_names, coalesce(confirmed_flush_lsn - '0/0', 0) AS confirmed, wal_end - '0/0' AS wal_end, \
+    coalesce(wal_end - restart_lsn, 0) AS retained_bytes";
 /// Its description, and whether it is prepared.
-const OLDEST_WRITER: &str = "SELECT json_build_array(name, is_prepared)::text FROM ( \
-       SELECT format('prepared transaction %L in database %I, which may belong to a stopped job', gid, database), true, transaction \
-       FROM pg_prepared_xacts UNION ALL \
-       SELECT format('the transaction of process %s (%L) in database %L', pid, application_name, datname), false, backend_xid \
-       FROM pg_stat_activity WHERE backend_xid IS NOT NULL) AS open (name, is_prepared, id) ORDER BY age(id) DESC LIMIT 1";
+const OLDEST_WRITER: &str = "SELECT json_build_array(name, is_prepared)::text FROM ( SELECT format('prepared \
+    transaction %L in database %I, which may belong to a stopped job', gid, database), true, transaction FROM \
+    pg_prepared_xacts UNION ALL SELECT format('the transaction of process %s (%L) in database %L', pid, \
+    application_name, datname), false, backend_xid FROM pg_stat_activity WHERE backend_xid IS NOT NULL) AS open (name, \
+    is_prepared, id) ORDER BY age(id) DESC LIMIT 1";
 
 /// No slot can be created before the transaction with this id has ended.
 #[derive(Debug, thiserror::Error)]
@@ -101,12 +101,12 @@ impl Slot {
     pub(super) fn usable(slot: Option<Self>, name: &str) -> Result<Self, Cause> {
         match slot {
             None => Err(gap(format!(
-                "replication slot {name} does not exist. A slot survives a failover only on PostgreSQL 17 and later, with \
-                 sync_replication_slots on the standby. If another server has the slot, connect to that"
+                "replication slot {name} does not exist. A slot survives a failover only on PostgreSQL 17 and later, \
+                 with sync_replication_slots on the standby. If another server has the slot, connect to that"
             ))),
             Some(Self { is_lost: true, .. }) => Err(gap(format!(
-                "replication slot {name} has lost its WAL (see max_slot_wal_keep_size). If another server has an intact \
-                 slot, connect to that"
+                "replication slot {name} has lost its WAL (see max_slot_wal_keep_size). If another server has an \
+                 intact slot, connect to that"
             ))),
             Some(slot) => Ok(slot),
         }

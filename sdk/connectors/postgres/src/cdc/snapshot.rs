@@ -159,7 +159,8 @@ impl Snapshot {
                 notes.announce(&first, lsn).await?;
             }
             let migration = settings.feeds_mirror().then(|| Arc::new(first));
-            // The first streamed transaction can commit exactly at the consistent point, and must sort after the snapshot.
+            // The first streamed transaction can commit exactly at the consistent point, and must sort after the
+            // snapshot.
             let place = (Lsn(lsn.0.saturating_sub(1)), 0);
             let mut snapshot = Self::start(&settings, frozen, &mut control, &scopes, migration, place).await?;
             snapshot.truncates = settings.follows_gap;
@@ -346,7 +347,8 @@ async fn check_copy(settings: &Settings, control: &Control, catalog: &Catalog, t
                 format!("SELECT pg_relation_size(reltoastrelid) > 0 FROM pg_class WHERE oid = {}", table.oid);
             if table.published_columns().any(|column| column.can_be_large) && control.is_true(&has_large).await? {
                 return Err(Cause::new(format!(
-                    "table {table} has large values, which PostgreSQL omits when an update moves a row into the row filter; {}",
+                    "table {table} has large values, which PostgreSQL omits when an update moves a row into the row \
+                     filter; {}",
                     checks::set_full(catalog, table)
                 )));
             }

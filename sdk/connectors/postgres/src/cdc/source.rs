@@ -64,36 +64,38 @@ enum Phase {
 /// * The slot advances with the job's commits, and also while the publication is quiet.
 /// * A job rejects a slot that it did not create, until `accept` takes it over. A source that is read outside a job
 ///   takes it over with a warning.
-/// * The temporary slot of every snapshot waits for the cluster's open and prepared transactions, as the job's own slot does.
+/// * The temporary slot of every snapshot waits for the cluster's open and prepared transactions, as the job's own slot
+///   does.
 /// * `Job::named` releases the slot after a failed attempt, and a waiting standby does not use it.
-/// * When `Job::named` starts to read, it terminates an earlier copy's connection to the slot. It recognizes that connection
-///   by a shared advisory lock that is derived from the job's name. It leaves the connection alone if the slot is past the
-///   job's position. The copies need the same role, or membership in `pg_signal_backend`.
-/// * If the slot is otherwise in use, or a prepared transaction blocks its creation, a temporary error names the blocker after half of
-///   `Database::timeout`.
+/// * When `Job::named` starts to read, it terminates an earlier copy's connection to the slot. It recognizes that
+///   connection by a shared advisory lock that is derived from the job's name. It leaves the connection alone if the
+///   slot is past the job's position. The copies need the same role, or membership in `pg_signal_backend`.
+/// * If the slot is otherwise in use, or a prepared transaction blocks its creation, a temporary error names the
+///   blocker after half of `Database::timeout`.
 /// * On PostgreSQL 17 or later, the slot of a primary has `FAILOVER` set.
-/// * With `synchronous_standby_names = '*'`, the job never counts as a synchronous standby. It reconnects every 30 seconds to
-///   advance its slot.
-/// * `reset` keeps a slot that may be another job's, and logs a warning. That is the case if the job's position is lost,
-///   belongs to another server or slot, or is before the slot's.
-/// * To start again after lost changes, a program without commands calls [`retire`](Self::retire) and uses a new job name.
+/// * With `synchronous_standby_names = '*'`, the job never counts as a synchronous standby. It reconnects every 30
+///   seconds to advance its slot.
+/// * `reset` keeps a slot that may be another job's, and logs a warning. That is the case if the job's position is
+///   lost, belongs to another server or slot, or is before the slot's.
+/// * To start again after lost changes, a program without commands calls [`retire`](Self::retire) and uses a new job
+///   name.
 ///
-/// Before PostgreSQL 18, the server cannot decode past a write that was made while the publication did not exist. The job
-/// commits the earlier changes and stops, as after the loss of its slot.
+/// Before PostgreSQL 18, the server cannot decode past a write that was made while the publication did not exist. The
+/// job commits the earlier changes and stops, as after the loss of its slot.
 ///
 /// # New partitions
-/// A new partition is captured automatically. So is a table that is attached while it is empty, as pg_partman does it, in two
-/// cases:
+/// A new partition is captured automatically. So is a table that is attached while it is empty, as pg_partman does it,
+/// in two cases:
 ///
 /// 1. `ATTACH PARTITION` is in the transaction that created the table.
 /// 2. `ATTACH PARTITION` is the first write of its transaction.
 ///
 /// In the second case, another session may insert rows while the statement waits for its lock, and those rows are not
-/// published. If the partition has rows, the job therefore looks up the transaction that inserted the first one. It stops
-/// unless it has received that transaction from the slot.
+/// published. If the partition has rows, the job therefore looks up the transaction that inserted the first one. It
+/// stops unless it has received that transaction from the slot.
 ///
-/// A partition whose replica identity has other columns than its table's key stops the job. The error has the statements that
-/// fix it.
+/// A partition whose replica identity has other columns than its table's key stops the job. The error has the
+/// statements that fix it.
 ///
 /// # Undetected changes
 /// * The job may notice a truncated partition only after it has committed later rows.
@@ -101,14 +103,16 @@ enum Phase {
 /// * Without [`copy_tables`](Self::copy_tables), a change of columns hides a rewrite of the same table.
 ///
 /// # Load on the source
-/// While WAL is being written, the job reads a fingerprint of the catalog up to five times a second, and less often if that is
-/// slow. It reads the definitions only when the fingerprint changes. Warnings from the server appear in the job's log.
+/// While WAL is being written, the job reads a fingerprint of the catalog up to five times a second, and less often if
+/// that is slow. It reads the definitions only when the fingerprint changes. Warnings from the server appear in the
+/// job's log.
 ///
-/// A snapshot logs its progress every 10 seconds. If another session waits half a second for one of its locks, the snapshot
-/// ends with a temporary error, and `Job::named` starts it again.
+/// A snapshot logs its progress every 10 seconds. If another session waits half a second for one of its locks, the
+/// snapshot ends with a temporary error, and `Job::named` starts it again.
 ///
-/// A snapshot uses two more connections, which watch its locks. One runs a PL/pgSQL loop that ends the snapshot if the job's
-/// process is frozen or unreachable for `Database::timeout`, but at least 5 and at most 60 seconds. A slow sink does not end it.
+/// A snapshot uses two more connections, which watch its locks. One runs a PL/pgSQL loop that ends the snapshot if the
+/// job's process is frozen or unreachable for `Database::timeout`, but at least 5 and at most 60 seconds. A slow sink
+/// does not end it.
 ///
 /// # Lag
 /// A separate connection measures the lag, so it grows while the sink is down.
@@ -199,8 +203,8 @@ impl CdcSource {
     /// Requires REPLICA IDENTITY FULL of every table whose updates could otherwise have an
     /// [unchanged](super::Value::Unchanged) value. Set it if the sink replaces whole rows. Default: `false`.
     ///
-    /// A new partition does not inherit REPLICA IDENTITY FULL. Without it, the partition's `before` holds at most the key, and
-    /// the job stops at the first update that omits a value.
+    /// A new partition does not inherit REPLICA IDENTITY FULL. Without it, the partition's `before` holds at most the
+    /// key, and the job stops at the first update that omits a value.
     #[must_use]
     pub fn whole_rows(mut self, enabled: bool) -> Self {
         self.settings.whole_rows = enabled;
@@ -223,8 +227,9 @@ impl CdcSource {
         self
     }
 
-    /// Sends a table again, instead of stopping, if its rows may have changed without row events. After its changes come a
-    /// truncation and all rows as [`Operation::Snapshot`](super::Operation::Snapshot). A mirror always does this. Default: `false`.
+    /// Sends a table again, instead of stopping, if its rows may have changed without row events. After its changes
+    /// come a truncation and all rows as [`Operation::Snapshot`](super::Operation::Snapshot). A mirror always does
+    /// this. Default: `false`.
     ///
     /// These statements change the published data without row events:
     ///
@@ -233,11 +238,11 @@ impl CdcSource {
     /// * A partition with rows is attached.
     /// * A column is replaced under the same name, or is rewritten.
     /// * A value of an enum is renamed.
-    /// * A single partition is truncated under `publish_via_partition_root`. `VACUUM FULL` of a partition looks the same if
-    ///   all its rows are newer than the job's position.
+    /// * A single partition is truncated under `publish_via_partition_root`. `VACUUM FULL` of a partition looks the
+    ///   same if all its rows are newer than the job's position.
     ///
-    /// The job sends every change up to a new snapshot, and then the copy in one commit. In Kafka, send the truncation with
-    /// `all_partitions()`. Each partition then has its changes, the truncation and its copied rows, in that order.
+    /// The job sends every change up to a new snapshot, and then the copy in one commit. In Kafka, send the truncation
+    /// with `all_partitions()`. Each partition then has its changes, the truncation and its copied rows, in that order.
     #[must_use]
     pub fn copy_tables(mut self, enabled: bool) -> Self {
         self.settings.copies_tables = enabled;
@@ -247,9 +252,9 @@ impl CdcSource {
     /// Continues past the schema or publication change whose error gave this token. A later change has another token.
     /// May be called more than once. A job's `accept` command does the same without a token.
     ///
-    /// The command reads the stream up to the change, so it can also pass a change that was made after the job stopped. Its
-    /// preview lists those. A change that is made after the command stops the job again. To pass exactly what an error named,
-    /// give its token to `CdcSource::accept` or to `pg-mirror --accept`.
+    /// The command reads the stream up to the change, so it can also pass a change that was made after the job stopped.
+    /// Its preview lists those. A change that is made after the command stops the job again. To pass exactly what an
+    /// error named, give its token to `CdcSource::accept` or to `pg-mirror --accept`.
     #[must_use]
     pub fn accept(mut self, token: impl Into<String>) -> Self {
         self.settings.accepted.push(token.into());
@@ -333,7 +338,8 @@ impl CdcSource {
                 notes.request_copies(doubts).await?;
             }
         }
-        // A successor may have ended the connection. The job checks that in a restart, and must not race it for the slot.
+        // A successor may have ended the connection. The job checks that in a restart, and must not race it for the
+        // slot.
         if self.settings.job_key.is_some() && has_state(&error, &SqlState::ADMIN_SHUTDOWN) {
             return Err(error);
         }

@@ -214,8 +214,8 @@ impl Stream {
         self.tracker.control
     }
 
-    /// Whether a failed stream can be replaced at once. One that made no progress may fail the same way again, and is left
-    /// to the job's backoff.
+    /// Whether a failed stream can be replaced at once. One that made no progress may fail the same way again, and is
+    /// left to the job's backoff.
     pub(super) fn can_reconnect(&self, delivered: Lsn) -> bool {
         !self.is_inside && (self.tracker.has_caught_up || delivered > self.start)
     }
@@ -319,8 +319,8 @@ impl Stream {
         if changes.is_empty() { Read::Idle } else { Read::Records(changes) }
     }
 
-    /// Before PostgreSQL 18, the server cannot decode changes from a time without the publication. A mirror can do without
-    /// them. Any other error is passed on.
+    /// Before PostgreSQL 18, the server cannot decode changes from a time without the publication. A mirror can do
+    /// without them. Any other error is passed on.
     fn as_gap(&self, error: Cause) -> Result<Cause, Cause> {
         let fact = "the publication was missing for a time";
         if !has_state(&error, &SqlState::UNDEFINED_OBJECT) {
@@ -433,8 +433,8 @@ impl Stream {
         self.tracker.store(&mut self.position)
     }
 
-    /// Whether the job has committed all earlier transactions. A job that stops at a schema change then leaves its target
-    /// exactly where the same ALTER TABLE applies. The wait is bounded, because checkpoints may be far apart.
+    /// Whether the job has committed all earlier transactions. A job that stops at a schema change then leaves its
+    /// target exactly where the same ALTER TABLE applies. The wait is bounded, because checkpoints may be far apart.
     fn is_drained(&mut self, is_allowed: bool) -> bool {
         let since = *self.draining_since.get_or_insert_with(Instant::now);
         let (lsn, time) = self.position.last_commit;

@@ -46,9 +46,9 @@ pub(super) async fn evict(settings: &Settings, control: &Control, committed: Opt
     let Some(JobKey(high, low)) = settings.job_key else { return Ok(()) };
     let is_not_ahead = committed.map(|lsn| format!("AND confirmed_flush_lsn <= '{lsn}'")).unwrap_or_default();
     let sql = format!(
-        "SELECT active_pid, pg_terminate_backend(active_pid) FROM pg_replication_slots \
-         WHERE slot_name = $1 AND database = current_database() {is_not_ahead} AND active_pid IN ( \
-           SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND classid = {high} AND objid = {low} AND objsubid = 2)"
+        "SELECT active_pid, pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1 AND \
+         database = current_database() {is_not_ahead} AND active_pid IN ( SELECT pid FROM pg_locks WHERE locktype = \
+         'advisory' AND classid = {high} AND objid = {low} AND objsubid = 2)"
     );
     let slot = &settings.slot;
     let started = Instant::now();

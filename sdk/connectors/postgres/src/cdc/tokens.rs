@@ -37,8 +37,8 @@ pub(super) fn require_accepted<'a>(
         )
     } else {
         format!(
-            "The stream does not carry the affected rows. Set copy_tables(true) to send a truncation and all rows of those \
-             tables. To continue without them, use `accept` or resume with accept({token:?})"
+            "The stream does not carry the affected rows. Set copy_tables(true) to send a truncation and all rows of \
+             those tables. To continue without them, use `accept` or resume with accept({token:?})"
         )
     };
     Err(Cause::new(Unaccepted { token, change: texts.join("; "), remedy }))
@@ -49,7 +49,8 @@ pub(super) fn require_allowed(settings: &Settings, change: &str, catalog: &Catal
     let present: Vec<_> = catalog.published().map(KnownTable::of).map(|table| (table.shape, table.versions)).collect();
     if let Some(token) = unaccepted(settings, digest(&present)).filter(|_| !settings.allow_schema_changes) {
         let remedy = format!(
-            "Alter the target to match, and use `accept` or resume with accept({token:?}), or set allow_schema_changes(true)"
+            "Alter the target to match, and use `accept` or resume with accept({token:?}), or set \
+             allow_schema_changes(true)"
         );
         return Err(Cause::new(Unaccepted { token, change: change.to_owned(), remedy }));
     }

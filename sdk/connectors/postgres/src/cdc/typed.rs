@@ -45,8 +45,8 @@ pub(super) fn from_columns<'a, T: DeserializeOwned>(
 struct Reading<'de> {
     numbers: &'de LongNumbers,
     rejects_quoted_json: bool,
-    /// serde's buffer gets the document `null` as `Some`, so that an `Option<serde_json::Value>` keeps it. Other types may
-    /// reject that.
+    /// serde's buffer gets the document `null` as `Some`, so that an `Option<serde_json::Value>` keeps it. Other types
+    /// may reject that.
     wraps_null: bool,
     has_wrapped_null: &'de Cell<bool>,
 }
@@ -118,8 +118,8 @@ impl<'de> Deserializer<'de> for Field<'de> {
         match self.datum {
             Datum::Null => visitor.visit_unit(),
             Datum::Unchanged => Err(Error::custom(
-                "the update omits this large, unchanged value; run ALTER TABLE ... REPLICA IDENTITY FULL to include it in \
-                 future updates",
+                "the update omits this large, unchanged value; run ALTER TABLE ... REPLICA IDENTITY FULL to include it \
+                 in future updates",
             )),
             Datum::Array(items) => {
                 SeqDeserializer::new(items.iter().map(|datum| Self { datum, ..self })).deserialize_any(visitor)

@@ -1,7 +1,7 @@
 //! Ends a copy that blocks another session, or whose client has vanished.
 //!
-//! A copy holds a shared lock on its tables for as long as the sink takes. DDL waits for that lock, and every later query
-//! of the table waits behind the DDL.
+//! A copy holds a shared lock on its tables for as long as the sink takes. DDL waits for that lock, and every later
+//! query of the table waits behind the DDL.
 //!
 //! TCP cannot detect a vanished client here. Keepalives do not run while the server has rows to send, and
 //! `tcp_user_timeout` would also end a copy behind a slow sink. The polls for blocked sessions therefore double as a
@@ -30,7 +30,8 @@ const POLL: Duration = Duration::from_millis(250);
 const START_POLL: Duration = Duration::from_millis(5);
 /// A short copy ends by itself within this time.
 const GRACE_PERIOD: &str = "500 ms";
-/// The bounds of the time without a poll after which the server ends the copy. Between them, `Database::timeout` applies.
+/// The bounds of the time without a poll after which the server ends the copy. Between them, `Database::timeout`
+/// applies.
 const MIN_SILENCE: Duration = Duration::from_secs(5);
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
@@ -105,14 +106,12 @@ async fn run_guard(database: &Database, pid: i32) -> Result<(), Failure> {
     session.run(doing, &format!("{}; SET client_connection_check_interval = 0", session_settings())).await?;
     // Without track_activities there is no state_change, and the existence of the session has to suffice.
     let block = format!(
-        "DECLARE seen timestamptz := clock_timestamp(); \
-           started timestamptz := (SELECT backend_start FROM pg_stat_activity WHERE pid = {pid} AND backend_type = 'walsender'); \
-         BEGIN WHILE EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid} AND backend_start = started) LOOP \
-           seen := greatest(seen, (SELECT max(coalesce(state_change, clock_timestamp())) FROM pg_stat_activity \
-                                   WHERE application_name = {})); \
-           IF clock_timestamp() - seen > interval '{} ms' THEN PERFORM pg_terminate_backend({pid}); END IF; \
-           PERFORM pg_sleep({}); PERFORM pg_stat_clear_snapshot(); \
-         END LOOP; END",
+        "DECLARE seen timestamptz := clock_timestamp(); started timestamptz := (SELECT backend_start FROM \
+         pg_stat_activity WHERE pid = {pid} AND backend_type = 'walsender'); BEGIN WHILE EXISTS (SELECT FROM \
+         pg_stat_activity WHERE pid = {pid} AND backend_start = started) LOOP seen := greatest(seen, (SELECT \
+         max(coalesce(state_change, clock_timestamp())) FROM pg_stat_activity WHERE application_name = {})); IF \
+         clock_timestamp() - seen > interval '{} ms' THEN PERFORM pg_terminate_backend({pid}); END IF; PERFORM \
+         pg_sleep({}); PERFORM pg_stat_clear_snapshot(); END LOOP; END",
         literal(&application(pid)),
         max_silence(database).as_millis(),
         POLL.as_secs_f64()
@@ -134,10 +133,10 @@ async fn poll(
         *guard_task = Some(Task::spawn(guard(database.clone(), pid, attempted.clone())));
     }
     let sql = format!(
-        "SELECT json_build_array(blocked, pg_terminate_backend(pid))::text FROM pg_stat_activity, LATERAL ( \
-           SELECT min(waiting.pid) FROM pg_locks AS waiting WHERE locktype = 'relation' AND NOT granted \
-             AND waitstart < now() - interval '{GRACE_PERIOD}' AND {pid} = ANY (pg_blocking_pids(waiting.pid))) AS found (blocked) \
-         WHERE pid = {pid} AND backend_type = 'walsender' AND blocked IS NOT NULL"
+        "SELECT json_build_array(blocked, pg_terminate_backend(pid))::text FROM pg_stat_activity, LATERAL ( SELECT \
+         min(waiting.pid) FROM pg_locks AS waiting WHERE locktype = 'relation' AND NOT granted AND waitstart < now() - \
+         interval '{GRACE_PERIOD}' AND {pid} = ANY (pg_blocking_pids(waiting.pid))) AS found (blocked) WHERE pid = \
+         {pid} AND backend_type = 'walsender' AND blocked IS NOT NULL"
     );
     loop {
         if let Some((process, true)) = query_json::<(i32, bool)>(&session, &sql, &[]).await? {

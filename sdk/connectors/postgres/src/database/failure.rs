@@ -12,8 +12,8 @@ use tokio_postgres::{
 use ratified_runtime::Cause;
 use ratified_runtime::{SinkError, spi::Certainty};
 
-const READ_ONLY: &str = "the server is a standby, or default_transaction_read_only is on, as during a switchover or when \
-     the disk is full. A running job continues once the server allows writes";
+const READ_ONLY: &str = "the server is a standby, or default_transaction_read_only is on, as during a switchover or \
+    when the disk is full. A running job continues once the server allows writes";
 
 /// A call that failed.
 #[derive(Debug)]

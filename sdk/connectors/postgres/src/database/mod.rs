@@ -80,16 +80,17 @@ pub enum PostgresError {
 /// Transaction poolers work, except for change capture and [`Staging::Prepared`](crate::Staging::Prepared).
 ///
 /// # A silent server
-/// * `connect_timeout` defaults to 5 seconds, or to each host's share of [`timeout`](Self::timeout) if that is less. It limits
-///   the TCP handshake. For every host but the last, it also limits the login.
+/// * `connect_timeout` defaults to 5 seconds, or to each host's share of [`timeout`](Self::timeout) if that is less. It
+///   limits the TCP handshake. For every host but the last, it also limits the login.
 /// * After a host has timed out, the process tries the other hosts first for 30 seconds.
 /// * TCP keepalives end an idle connection after 30 seconds: `keepalives_idle=15`, `keepalives_interval=5` and
 ///   `keepalives_count=3`. The URL overrides each. `keepalives_idle=7200` is the driver's default and counts as unset.
 /// * A call that has had no response for 30 seconds logs one warning with the server's address.
 ///
 /// # A vanished client
-/// Sinks and sources set the server's `tcp_keepalives_*` and `tcp_user_timeout` for their own transactions. The server then
-/// ends the session of a vanished host after about 40 seconds, or once a statement that is still running has finished.
+/// Sinks and sources set the server's `tcp_keepalives_*` and `tcp_user_timeout` for their own transactions. The server
+/// then ends the session of a vanished host after about 40 seconds, or once a statement that is still running has
+/// finished.
 ///
 /// These settings apply to the server's TCP peer. Behind a pooler or a proxy, configure keepalives there. PgBouncer has
 /// `tcp_keepidle`, `tcp_keepintvl`, `tcp_keepcnt` and `tcp_user_timeout`.
@@ -107,8 +108,8 @@ pub struct Database {
 }
 
 impl Database {
-    /// Parses a URL such as `postgresql://user:password@host:5432/name?sslmode=verify-full`, or libpq's `key=value` pairs.
-    /// `PGPASSWORD` and similar variables supply missing parameters.
+    /// Parses a URL such as `postgresql://user:password@host:5432/name?sslmode=verify-full`, or libpq's `key=value`
+    /// pairs. `PGPASSWORD` and similar variables supply missing parameters.
     ///
     /// With TLS, the server's certificate is always verified, against `sslrootcert` or the system's authorities.
     /// `sslrootcert` without `sslmode` requires TLS, except on a Unix socket.
@@ -127,8 +128,8 @@ impl Database {
     /// | `application_name`; other drivers' hints, such as `pgbouncer` and `connection_limit` | Ignored |
     /// | Others | Rejected by name |
     ///
-    /// Every new connection rereads the `passfile`. Its lines have libpq's format, `host:port:database:user:password`, where
-    /// `*` matches anything. Its permissions are not checked. All hosts of a URL get one password.
+    /// Every new connection rereads the `passfile`. Its lines have libpq's format, `host:port:database:user:password`,
+    /// where `*` matches anything. Its permissions are not checked. All hosts of a URL get one password.
     ///
     /// # Errors
     /// [`PostgresError::Url`].
@@ -141,8 +142,8 @@ impl Database {
         Ok(Self { tls_files, password, query_settings, ..Self::from_config(config) })
     }
 
-    /// The same, but the driver skips read-only hosts. `None` if there is only one host. This is not the default, because
-    /// it also skips a primary whose transactions are read-only by default.
+    /// The same, but the driver skips read-only hosts. `None` if there is only one host. This is not the default,
+    /// because it also skips a primary whose transactions are read-only by default.
     pub(crate) fn without_standbys(&self) -> Option<Self> {
         let mut database = self.clone();
         database.config.target_session_attrs(tokio_postgres::config::TargetSessionAttrs::ReadWrite);
@@ -179,8 +180,8 @@ impl Database {
     /// Calls `fetch` for the password of each new connection, for example to get a short-lived token. It replaces any
     /// password of the URL. A [temporary](Cause::temporary) error is retried, and any other stops the job.
     ///
-    /// Replication connections call it too. Once a password has worked, a failed login is retried until the server and the
-    /// password agree again.
+    /// Replication connections call it too. Once a password has worked, a failed login is retried until the server and
+    /// the password agree again.
     ///
     /// ```no_run
     /// # use ratified::Cause;
@@ -200,8 +201,8 @@ impl Database {
         self
     }
 
-    /// Limits each call, including lock waits: from 1 ms to [`MAX_TIMEOUT`], by default one minute. A timeout is a temporary
-    /// failure and closes the connection.
+    /// Limits each call, including lock waits: from 1 ms to [`MAX_TIMEOUT`], by default one minute. A timeout is a
+    /// temporary failure and closes the connection.
     ///
     /// # Errors
     /// [`PostgresError::OutOfBounds`].
@@ -256,7 +257,8 @@ impl Database {
         ratified_postgres_connect::address(&self.config)
     }
 
-    /// Runs statements without parameters in one transaction on a new connection, for example to create tables. Never retries.
+    /// Runs statements without parameters in one transaction on a new connection, for example to create tables. Never
+    /// retries.
     ///
     /// # Errors
     /// The database's error. After a timeout or a lost connection the statements may have run.

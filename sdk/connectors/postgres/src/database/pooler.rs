@@ -28,8 +28,8 @@ impl Session {
                 if other.backend().await? == own || self.backend().await? != own {
                     return Err(Failure::permanent(
                         DOING,
-                        "the URL leads to a transaction pooler, but this connector needs its own server sessions; use the \
-                     database's direct URL or a session pool (PgBouncer: pool_mode = session)",
+                        "the URL leads to a transaction pooler, but this connector needs its own server sessions; use \
+                         the database's direct URL or a session pool (PgBouncer: pool_mode = session)",
                     ));
                 }
             }

@@ -208,8 +208,8 @@ impl Session {
         result.map_err(|error| Failure::of_call(doing, &self.address, error))
     }
 
-    /// Ends the server's session, which keeps a read-only default of its database or role after that is lifted. A pooler
-    /// closes its own connection only if the client leaves a transaction open.
+    /// Ends the server's session, which keeps a read-only default of its database or role after that is lifted. A
+    /// pooler closes its own connection only if the client leaves a transaction open.
     async fn discard(&self) {
         self.is_in_transaction.store(true, Ordering::Relaxed);
         let _best_effort = self.within("begin", self.client.batch_execute("BEGIN")).await;
@@ -299,8 +299,8 @@ pub(crate) fn is_working<'a>(
     doing: &'a str,
 ) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>> {
     Box::pin(async move {
-        let sql = "SELECT extract(epoch FROM now() - query_start)::int8, coalesce(wait_event, '') FROM pg_stat_activity \
-             WHERE pid = $1 AND state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'";
+        let sql = "SELECT extract(epoch FROM now() - query_start)::int8, coalesce(wait_event, '') FROM \
+            pg_stat_activity WHERE pid = $1 AND state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'";
         let Ok(session) = Session::connect(database, "ratified-progress").await else { return false };
         let Ok(Some(row)) = session.query_opt("check a slow statement", sql, &[&pid]).await else { return false };
         let seconds = row.try_get::<_, i64>(0).ok();

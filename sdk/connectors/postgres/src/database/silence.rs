@@ -9,8 +9,8 @@ pub(crate) const WARN_AFTER: Duration = Duration::from_secs(30);
 
 /// Makes the server end the session, and release its locks, about 40 seconds after the client has vanished.
 ///
-/// Keepalives cover an idle connection, and `tcp_user_timeout` covers an unacknowledged response. Linux also applies that
-/// timeout to a live client that stops reading, so a session that relies on backpressure must turn it off.
+/// Keepalives cover an idle connection, and `tcp_user_timeout` covers an unacknowledged response. Linux also applies
+/// that timeout to a live client that stops reading, so a session that relies on backpressure must turn it off.
 const DEAD_CLIENT_SETTINGS: [(&str, u32); 4] = [
     ("tcp_keepalives_idle", 10),
     ("tcp_keepalives_interval", 10),

@@ -98,7 +98,8 @@ impl Fault {
             return Ok(());
         }
         let message = format!(
-            "a BEFORE trigger on table {} skipped a row by returning NULL; if that is intended, set allow_skipped_rows(true)",
+            "a BEFORE trigger on table {} skipped a row by returning NULL; if that is intended, set \
+             allow_skipped_rows(true)",
             target.table
         );
         match target.behaviour.may_route {
@@ -189,8 +190,8 @@ fn scope_of_constraint(error: &DbError, target: &Target) -> Option<ErrorScope> {
     }
 }
 
-/// The number in a context like `COPY orders, line 7, column cents: "x"`, and the text after it. A server with translated
-/// messages gives none, and the row is then found by bisection.
+/// The number in a context like `COPY orders, line 7, column cents: "x"`, and the text after it. A server with
+/// translated messages gives none, and the row is then found by bisection.
 fn copy_line(error: &DbError) -> Option<(usize, &str)> {
     let (_, rest) = error.where_()?.lines().find(|line| line.starts_with("COPY "))?.split_once(", line ")?;
     let (digits, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));

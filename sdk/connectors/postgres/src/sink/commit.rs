@@ -13,8 +13,8 @@ use super::{
 };
 use crate::database::{Failure, literal};
 
-/// PostgreSQL allows `COMMIT PREPARED` while transactions are read-only. This check then divides by zero and leaves a failed
-/// transaction open, so that a commit in the same round trip fails too.
+/// PostgreSQL allows `COMMIT PREPARED` while transactions are read-only. This check then divides by zero and leaves a
+/// failed transaction open, so that a commit in the same round trip fails too.
 const REQUIRE_WRITES: &str = "BEGIN; SELECT 1 / (current_setting('transaction_read_only') = 'off')::int; COMMIT";
 
 /// Adds the marker to the open transaction and prepares it, which also checks deferred constraints.

@@ -22,8 +22,8 @@ use super::{
 };
 use crate::database::Session;
 
-/// Commits and aborts transactions one at a time, reconnecting when needed. On a new connection, it publishes nothing for
-/// a client until it has found that client's last commit there.
+/// Commits and aborts transactions one at a time, reconnecting when needed. On a new connection, it publishes nothing
+/// for a client until it has found that client's last commit there.
 #[derive(Clone)]
 pub struct PostgresCommitter {
     pub(super) settings: Arc<Settings>,
@@ -38,7 +38,8 @@ struct State {
     pruner: Pruner,
 }
 
-/// The connection, for one call. It closes unless it is released: after a failure, the server may still be working on it.
+/// The connection, for one call. It closes unless it is released: after a failure, the server may still be working on
+/// it.
 pub(super) struct Lease<'a> {
     state: MutexGuard<'a, State>,
     pool: &'a Pool,
@@ -163,7 +164,8 @@ impl SinkCommitter for PostgresCommitter {
     /// Ends the client's open transactions up to the caller's epoch, and then reads the marker.
     ///
     /// # Errors
-    /// [`SinkError::Rejected`] if a missing marker proves nothing: this is another database, or it may have been pruned.
+    /// [`SinkError::Rejected`] if a missing marker proves nothing: this is another database, or it may have been
+    /// pruned.
     async fn settle(&self, txn: &TxnContext, handle: &PostgresHandle) -> Result<Option<Outcome>, SinkError> {
         let Method::Direct { origin } = &handle.method else { return Ok(None) };
         self.check_name(txn, handle)?;

@@ -225,27 +225,27 @@ impl<R: Serialize> PostgresSink<R> {
     /// A field of a type that its column cannot hold stops the job. So does a field without a column, unless
     /// [`unknown_fields`](PostgresSinkBuilder::unknown_fields) is set.
     ///
-    /// For an `Option`, the sink learns the type at the first `Some`. Whether a string, a `serde_json::Value` or an omitted
-    /// field fits can vary by record, so those follow the rule of
+    /// For an `Option`, the sink learns the type at the first `Some`. Whether a string, a `serde_json::Value` or an
+    /// omitted field fits can vary by record, so those follow the rule of
     /// [`trust_column_types`](PostgresSinkBuilder::trust_column_types).
     ///
     /// # Omitted fields
-    /// A column whose field is omitted by `skip_serializing_if` gets its default. Each combination of omitted fields may need
-    /// its own statement, and the sink allows 256 combinations. Alternating between combinations is slow if the table has
-    /// keys, triggers or sequences, because the order of rows then matters.
+    /// A column whose field is omitted by `skip_serializing_if` gets its default. Each combination of omitted fields
+    /// may need its own statement, and the sink allows 256 combinations. Alternating between combinations is slow if
+    /// the table has keys, triggers or sequences, because the order of rows then matters.
     ///
     /// # JSON columns
     /// * A `String` must hold JSON text. A `Box<str>` or `Arc<str>` that holds JSON is that text too.
     /// * A `serde_json::Value` is stored as it is.
-    /// * If the record is a `serde_json::Value` or a map of them, null is NULL, as in `jsonb_populate_record`. A JSON column
-    ///   that is NOT NULL gets the document `null` instead.
+    /// * If the record is a `serde_json::Value` or a map of them, null is NULL, as in `jsonb_populate_record`. A JSON
+    ///   column that is NOT NULL gets the document `null` instead.
     /// * To store both NULL and the document `null` in one column, use an `Option<Value>` field.
     pub fn table(database: &Database, name: &str) -> PostgresSinkBuilder<R> {
         PostgresSinkBuilder::of_table(database, name, Mapping::by_name())
     }
 
-    /// Like [`table`](Self::table), for several tables in one transaction. `route` returns the name of a record's table,
-    /// as it is given in `tables`. A record with another name is rejected.
+    /// Like [`table`](Self::table), for several tables in one transaction. `route` returns the name of a record's
+    /// table, as it is given in `tables`. A record with another name is rejected.
     ///
     /// A table is a name, or for example `Table::from("orders").upsert(["id"])`. Use an untagged enum for records of
     /// different types.
@@ -253,8 +253,8 @@ impl<R: Serialize> PostgresSink<R> {
     /// To append to every table, pass only the names: `["orders", "refunds"]`. Each [`Table`] has its own `upsert`,
     /// `insert_or_ignore` and `version_column`.
     ///
-    /// Unrelated tables can also be members of a `Composite`, each with its own [`name`](PostgresSinkBuilder::name). Only the
-    /// first member commits directly, so one routed sink is usually simpler.
+    /// Unrelated tables can also be members of a `Composite`, each with its own [`name`](PostgresSinkBuilder::name).
+    /// Only the first member commits directly, so one routed sink is usually simpler.
     pub fn routed(
         database: &Database,
         tables: impl IntoIterator<Item = impl Into<Table>>,
@@ -267,8 +267,8 @@ impl<R: Serialize> PostgresSink<R> {
 
 #[cfg(feature = "arrow")]
 impl PostgresSink<RecordBatch> {
-    /// Like [`table`](Self::table), for the rows of Arrow batches. One invalid row rejects its whole batch, unless the source
-    /// can [split it](ratified_runtime::job::Source::split_records) as the file sources do.
+    /// Like [`table`](Self::table), for the rows of Arrow batches. One invalid row rejects its whole batch, unless the
+    /// source can [split it](ratified_runtime::job::Source::split_records) as the file sources do.
     ///
     /// It has the options of `table`, except `delete_when`.
     pub fn batches(database: &Database, name: &str) -> PostgresSinkBuilder<RecordBatch> {
@@ -295,15 +295,16 @@ impl<R> PostgresSinkBuilder<R> {
     /// Inserts each record, or updates the row with the same key. Columns that the record does not fill keep their
     /// values. The key needs a unique index and NOT NULL columns. Applies to all of the sink's tables.
     ///
-    /// Keyed writes need a job, which commits directly or uses [`Staging::Prepared`]. Engines and half messages may commit
-    /// out of order.
+    /// Keyed writes need a job, which commits directly or uses [`Staging::Prepared`]. Engines and half messages may
+    /// commit out of order.
     ///
-    /// Each checkpoint waits for the previous commit, also in a `Composite`. The sink merges records with the same key, unless
-    /// the table has triggers, foreign keys or other unique indexes.
+    /// Each checkpoint waits for the previous commit, also in a `Composite`. The sink merges records with the same key,
+    /// unless the table has triggers, foreign keys or other unique indexes.
     ///
     /// # Debezium's placeholder
-    /// A column whose value is `__debezium_unavailable_value` keeps its stored value. That includes the forms that Debezium
-    /// gives it in JSON, `bytea`, `hstore` and array columns. If the row does not exist, the record is rejected.
+    /// A column whose value is `__debezium_unavailable_value` keeps its stored value. That includes the forms that
+    /// Debezium gives it in JSON, `bytea`, `hstore` and array columns. If the row does not exist, the record is
+    /// rejected.
     ///
     /// # Startup checks
     /// The sink rejects these at startup, and names the object and the remedy:
@@ -317,17 +318,17 @@ impl<R> PostgresSinkBuilder<R> {
     /// | PL/pgSQL BEFORE trigger | Assigns a key column, or returns NULL without `allow_skipped_rows(true)` |
     /// | Role | Lacks SELECT, INSERT, or the UPDATE or DELETE privilege in use |
     ///
-    /// The trigger check reads the function's text, so it misses other languages and indirect assignments. On a table with a
-    /// BEFORE row trigger, the sink therefore also counts the rows that each statement changes. A skipped insert, update or
-    /// delete is treated like a [skipped append](Self::allow_skipped_rows). An update that
+    /// The trigger check reads the function's text, so it misses other languages and indirect assignments. On a table
+    /// with a BEFORE row trigger, the sink therefore also counts the rows that each statement changes. A skipped
+    /// insert, update or delete is treated like a [skipped append](Self::allow_skipped_rows). An update that
     /// `suppress_redundant_updates_trigger` skips is not an error, because the row already has those values.
     ///
     /// # Locks
-    /// Writers of the same keys can deadlock once. For the next ten minutes, the writer that PostgreSQL aborted takes an
-    /// advisory lock on the table for each checkpoint. Writers that meet that lock commit after half a second.
+    /// Writers of the same keys can deadlock once. For the next ten minutes, the writer that PostgreSQL aborted takes
+    /// an advisory lock on the table for each checkpoint. Writers that meet that lock commit after half a second.
     ///
-    /// If another transaction locks a row, the sink waits for half of `Database::timeout`. Its error then names the blocking
-    /// transactions.
+    /// If another transaction locks a row, the sink waits for half of `Database::timeout`. Its error then names the
+    /// blocking transactions.
     #[must_use]
     pub fn upsert(mut self, key: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let key: Vec<String> = key.into_iter().map(Into::into).collect();
@@ -343,10 +344,11 @@ impl<R> PostgresSinkBuilder<R> {
         self
     }
 
-    /// Applies an [upsert](Self::upsert) or a delete only if its value in this NOT NULL column is at least the row's. Records
-    /// of one key may then arrive in any order. Applies to all of the sink's tables.
+    /// Applies an [upsert](Self::upsert) or a delete only if its value in this NOT NULL column is at least the row's.
+    /// Records of one key may then arrive in any order. Applies to all of the sink's tables.
     ///
-    /// The version of a delete is [remembered](Self::remember_deletes), so an older record does not insert the row again.
+    /// The version of a delete is [remembered](Self::remember_deletes), so an older record does not insert the row
+    /// again.
     #[must_use]
     pub fn version_column(mut self, column: &str) -> Self {
         self.settings.tables = self.settings.tables.into_iter().map(|table| table.version_column(column)).collect();
@@ -362,29 +364,31 @@ impl<R> PostgresSinkBuilder<R> {
         self
     }
 
-    /// Whether an upsert is dropped if its key was deleted with a higher [version](Self::version_column). Pass `false` if a
-    /// key's versions start again after a delete, as an ORM's row counter does. The sink then needs no table of deleted keys.
+    /// Whether an upsert is dropped if its key was deleted with a higher [version](Self::version_column). Pass `false`
+    /// if a key's versions start again after a delete, as an ORM's row counter does. The sink then needs no table of
+    /// deleted keys.
     ///
-    /// The job records the choice in the control schema, and `status` shows it. Without this call, a job continues as it last
-    /// ran. That is `false` for a job of 0.3.0 or earlier. A new job must make this call if its version is a number, and
-    /// otherwise remembers deletes.
+    /// The job records the choice in the control schema, and `status` shows it. Without this call, a job continues as
+    /// it last ran. That is `false` for a job of 0.3.0 or earlier. A new job must make this call if its version is a
+    /// number, and otherwise remembers deletes.
     ///
-    /// The sink logs dropped upserts at most once a minute, and counts them in `ratified_postgres_dropped_upserts_total`. A
-    /// checkpoint that is written again counts again.
+    /// The sink logs dropped upserts at most once a minute, and counts them in
+    /// `ratified_postgres_dropped_upserts_total`. A checkpoint that is written again counts again.
     #[must_use]
     pub fn remember_deletes(mut self, remembers: bool) -> Self {
         self.settings.remembers_deletes = Some(remembers);
         self
     }
 
-    /// How long deletes are [remembered](Self::remember_deletes), up to a hundred years. An older record that arrives later
-    /// than this inserts the row again. Default: 30 days. This call turns `remember_deletes` on, unless that is set.
+    /// How long deletes are [remembered](Self::remember_deletes), up to a hundred years. An older record that arrives
+    /// later than this inserts the row again. Default: 30 days. This call turns `remember_deletes` on, unless that is
+    /// set.
     ///
     /// The keys and versions are in a table `deleted_<hash>` in the control schema, whose comment names the target. All
     /// writers of the target share it. To reload a target with versions that start again, truncate that table too.
     ///
-    /// The sink creates the table. If the role may not, the error has the SQL to run. A sink without deletes also runs without
-    /// that permission, and uses the table once another writer has created it.
+    /// The sink creates the table. If the role may not, the error has the SQL to run. A sink without deletes also runs
+    /// without that permission, and uses the table once another writer has created it.
     ///
     /// At its start, the first writer with deletes waits for the open checkpoints of the other writers.
     #[must_use]
@@ -396,8 +400,8 @@ impl<R> PostgresSinkBuilder<R> {
 
     /// Lets BEFORE triggers filter or redirect rows by returning NULL. Default: `false`.
     ///
-    /// Without it, a skipped row stops the job if the trigger can write to a table, because it may have routed the row. Any
-    /// other skipped row is treated like a plain `RAISE`, which [`PostgresSink`] describes.
+    /// Without it, a skipped row stops the job if the trigger can write to a table, because it may have routed the row.
+    /// Any other skipped row is treated like a plain `RAISE`, which [`PostgresSink`] describes.
     #[must_use]
     pub fn allow_skipped_rows(mut self, allows: bool) -> Self {
         self.settings.allows_skipped_rows = allows;
@@ -412,16 +416,16 @@ impl<R> PostgresSinkBuilder<R> {
     /// * The column accepted a value in this checkpoint.
     /// * The column already holds a value, and the job has committed since the column was last altered.
     ///
-    /// Otherwise `PostgresSink::table` stops at the first such row, and `PostgresSink::builder` at the second. The rule covers
-    /// values that a column cannot parse. With `table`, it also covers NULL in a NOT NULL column.
+    /// Otherwise `PostgresSink::table` stops at the first such row, and `PostgresSink::builder` at the second. The rule
+    /// covers values that a column cannot parse. With `table`, it also covers NULL in a NOT NULL column.
     #[must_use]
     pub fn trust_column_types(mut self, trusts: bool) -> Self {
         self.settings.trusts_column_types = trusts;
         self
     }
 
-    /// Lets the server change the fields of serde records as it does in SQL: `numeric(10,2)` rounds, `date` drops a time,
-    /// and `timestamp` ignores an offset. By default such a record is rejected.
+    /// Lets the server change the fields of serde records as it does in SQL: `numeric(10,2)` rounds, `date` drops a
+    /// time, and `timestamp` ignores an offset. By default such a record is rejected.
     #[must_use]
     pub fn coerce_values(mut self, coerces: bool) -> Self {
         self.settings.coerces_values = coerces;
@@ -430,20 +434,21 @@ impl<R> PostgresSinkBuilder<R> {
 
     /// The policy for a field of a serde record that has no column. Default: [`UnknownFields::Stop`].
     ///
-    /// [`UnknownFields::Add`] needs the role to own the table. A checkpoint that finds new fields adds their columns and
-    /// fails with a temporary error, after which `Job::named` writes it again.
+    /// [`UnknownFields::Add`] needs the role to own the table. A checkpoint that finds new fields adds their columns
+    /// and fails with a temporary error, after which `Job::named` writes it again.
     ///
     /// A record with more than 500 new fields is rejected, and adds none.
     ///
-    /// Other drivers need a restart. A new column's type comes from all records of that checkpoint. `ALTER TABLE` waits up to
-    /// `Database::timeout` for other transactions on the table, and new queries wait behind it.
+    /// Other drivers need a restart. A new column's type comes from all records of that checkpoint. `ALTER TABLE` waits
+    /// up to `Database::timeout` for other transactions on the table, and new queries wait behind it.
     #[must_use]
     pub fn unknown_fields(mut self, policy: UnknownFields) -> Self {
         self.settings.unknown_fields = policy;
         self
     }
 
-    /// Stages rows by this method, and never commits directly. Pending transactions of other methods are still finished.
+    /// Stages rows by this method, and never commits directly. Pending transactions of other methods are still
+    /// finished.
     ///
     /// By default, `Job::named` commits directly. Other users of the sink get [`Staging::Prepared`], or the slower
     /// [`Staging::Ledger`] if the server or a pooler does not support prepared transactions.

@@ -67,7 +67,8 @@ impl State {
     }
 }
 
-/// Connects to a primary, wherever it stands among the URL's hosts, and checks that it supports the staging that the program has chosen.
+/// Connects to a primary, wherever it stands among the URL's hosts, and checks that it supports the staging that the
+/// program has chosen.
 pub(super) fn connect<'a>(settings: &'a Settings, application: &'a str) -> BoxFuture<'a, Result<Connected, SinkError>> {
     Box::pin(async move {
         let mut connected =

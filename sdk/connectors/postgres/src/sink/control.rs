@@ -32,10 +32,11 @@ pub(crate) const DDL_LOCK: i64 = 0x7261_7469_6669_6564;
 /// ```
 ///
 /// # Rotating logins
-/// Let a group role own the control schema, and make each login a member. The job gives its control tables to that role.
+/// Let a group role own the control schema, and make each login a member. The job gives its control tables to that
+/// role.
 ///
-/// A new login waits for the old one's open transaction. With `pg_signal_backend`, it also ends the transaction of a frozen
-/// copy.
+/// A new login waits for the old one's open transaction. With `pg_signal_backend`, it also ends the transaction of a
+/// frozen copy.
 ///
 /// Only the role that prepared a transaction can finish it. With prepared transactions, run
 /// `ALTER ROLE login SET role = the_group`.
@@ -187,14 +188,13 @@ const OWN: [Own; 3] = [
     },
 ];
 
-const OWN_TABLE: &str = "SELECT c.relkind = 'r' AND EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary), \
-     c.relpersistence = 'p', row_security_active(c.oid), \
-     (SELECT string_agg(attname || ' ' || format_type(atttypid, atttypmod), ', ' ORDER BY attname::text COLLATE \"C\") \
-      FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped \
-      AND (attname::text = ANY($4::text[]) OR attnotnull AND NOT atthasdef AND attidentity = '')), \
-     (SELECT string_agg(p, ', ') FROM unnest($3::text[]) p WHERE NOT has_table_privilege(c.oid, p)), \
-     substring(obj_description(c.oid, 'pg_class') FROM '^ratified format ([0-9]+)') \
-     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE nspname = $1 AND relname = $2";
+const OWN_TABLE: &str = "SELECT c.relkind = 'r' AND EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND \
+    indisprimary), c.relpersistence = 'p', row_security_active(c.oid), (SELECT string_agg(attname || ' ' || \
+    format_type(atttypid, atttypmod), ', ' ORDER BY attname::text COLLATE \"C\") FROM pg_attribute WHERE attrelid = \
+    c.oid AND attnum > 0 AND NOT attisdropped AND (attname::text = ANY($4::text[]) OR attnotnull AND NOT atthasdef AND \
+    attidentity = '')), (SELECT string_agg(p, ', ') FROM unnest($3::text[]) p WHERE NOT has_table_privilege(c.oid, \
+    p)), substring(obj_description(c.oid, 'pg_class') FROM '^ratified format ([0-9]+)') FROM pg_class c JOIN \
+    pg_namespace n ON n.oid = c.relnamespace WHERE nspname = $1 AND relname = $2";
 
 /// Checks that the control tables have the expected definitions, and that the role has the permissions it needs on
 /// them. Otherwise a commit or an abort would fail only after the decision.

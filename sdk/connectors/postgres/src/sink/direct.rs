@@ -35,8 +35,9 @@ pub(super) async fn has_row_security(session: &Session, settings: &Settings) -> 
     Ok(session.query_opt("check the target tables for row security", query, &[&names]).await?.is_some())
 }
 
-/// Checks deferred constraints and adds the marker, so that only an outage can fail the commit. It can be repeated after
-/// more rows. `filled` is `None` if the record of those tables is current. Sends its requests when it is first polled.
+/// Checks deferred constraints and adds the marker, so that only an outage can fail the commit. It can be repeated
+/// after more rows. `filled` is `None` if the record of those tables is current. Sends its requests when it is first
+/// polled.
 pub(super) async fn mark<E: From<Failure>>(
     connected: &Connected,
     settings: &Settings,

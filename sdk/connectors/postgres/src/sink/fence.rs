@@ -16,8 +16,8 @@ use crate::database::{Failure, Session, TypedValues, literal};
 /// The interval between checks for whether a terminated session has gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Begins a transaction under the owner's name, by which a newer owner finds and ends it. The server ends it too, once it
-/// has been idle for this long; 0 means never.
+/// Begins a transaction under the owner's name, by which a newer owner finds and ends it. The server ends it too, once
+/// it has been idle for this long; 0 means never.
 pub(super) async fn begin_as_owner(
     session: &Session,
     settings: &Settings,

@@ -10,38 +10,31 @@ use super::{
 };
 use crate::database::{Failure, Session};
 
-const TABLE: &str = "SELECT relkind::text, row_security_active(c.oid), \
-     (SELECT string_agg(quote_ident(rulename), ', ') FROM pg_rewrite \
-      WHERE ev_class = c.oid AND ev_type = '3' AND ev_enabled <> 'D'), \
-     (SELECT string_agg(p.oid::regclass::text, ', ') FROM pg_partition_tree(c.oid) t JOIN pg_class p ON p.oid = t.relid \
-      WHERE p.relkind = 'f' OR p.relpersistence <> 'p') \
-     FROM pg_class c WHERE c.oid = to_regclass($1)";
+const TABLE: &str = "SELECT relkind::text, row_security_active(c.oid), (SELECT string_agg(quote_ident(rulename), ', ') \
+    FROM pg_rewrite WHERE ev_class = c.oid AND ev_type = '3' AND ev_enabled <> 'D'), (SELECT \
+    string_agg(p.oid::regclass::text, ', ') FROM pg_partition_tree(c.oid) t JOIN pg_class p ON p.oid = t.relid WHERE \
+    p.relkind = 'f' OR p.relpersistence <> 'p') FROM pg_class c WHERE c.oid = to_regclass($1)";
 /// Describes each column. A BEFORE INSERT row trigger may fill any column, so it excuses a missing default. Of the
 /// privileges that a default needs, this query checks those on sequences. It uses CASE because the planner may reorder
 /// conditions.
-const COLUMNS: &str = "SELECT attname::text, attname = ANY($2), attgenerated <> '', \
-     has_column_privilege(attrelid, attnum, 'INSERT'), \
-     (attnotnull OR typnotnull) AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL \
-       AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = attrelid AND NOT tgisinternal AND tgtype & 7 = 7), \
-     (SELECT string_agg(s.oid::regclass::text, ', ') FROM pg_attrdef f \
-      JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass AND d.objid = f.oid AND d.refclassid = 'pg_class'::regclass \
-      JOIN pg_class s ON s.oid = d.refobjid \
-      WHERE f.adrelid = attrelid AND f.adnum = attnum \
-        AND CASE WHEN s.relkind = 'S' THEN NOT has_sequence_privilege(s.oid, 'USAGE, UPDATE') ELSE false END) \
-     FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid \
-     WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+const COLUMNS: &str = "SELECT attname::text, attname = ANY($2), attgenerated <> '', has_column_privilege(attrelid, \
+    attnum, 'INSERT'), (attnotnull OR typnotnull) AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL AND \
+    NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = attrelid AND NOT tgisinternal AND tgtype & 7 = 7), (SELECT \
+    string_agg(s.oid::regclass::text, ', ') FROM pg_attrdef f JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass \
+    AND d.objid = f.oid AND d.refclassid = 'pg_class'::regclass JOIN pg_class s ON s.oid = d.refobjid WHERE f.adrelid \
+    = attrelid AND f.adnum = attnum AND CASE WHEN s.relkind = 'S' THEN NOT has_sequence_privilege(s.oid, 'USAGE, \
+    UPDATE') ELSE false END) FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid WHERE attrelid = to_regclass($1) \
+    AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
 /// Finds functions that an insert calls and that the role may not execute. Moving staged rows calls more of them than
 /// the COPY into the staging table does: those of defaults, generated columns and indexes.
-const FUNCTIONS: &str = "SELECT string_agg(DISTINCT p.oid::regprocedure::text, ', ') FROM pg_depend d \
-     JOIN pg_proc p ON d.refclassid = 'pg_proc'::regclass AND p.oid = d.refobjid \
-     WHERE NOT has_function_privilege(p.oid, 'EXECUTE') AND ( \
-     d.classid = 'pg_attrdef'::regclass AND d.objid IN ( \
-         SELECT f.oid FROM pg_attrdef f JOIN pg_attribute a ON a.attrelid = f.adrelid AND a.attnum = f.adnum \
-         WHERE f.adrelid = to_regclass($1) AND (a.attgenerated <> '' OR NOT a.attname = ANY($2))) \
-     OR d.classid = 'pg_class'::regclass AND d.objid IN (SELECT indexrelid FROM pg_index WHERE indrelid = to_regclass($1)) \
-     OR d.classid = 'pg_constraint'::regclass AND d.objid IN ( \
-         SELECT oid FROM pg_constraint WHERE conrelid = to_regclass($1) AND contype = 'c'))";
+const FUNCTIONS: &str = "SELECT string_agg(DISTINCT p.oid::regprocedure::text, ', ') FROM pg_depend d JOIN pg_proc p \
+    ON d.refclassid = 'pg_proc'::regclass AND p.oid = d.refobjid WHERE NOT has_function_privilege(p.oid, 'EXECUTE') \
+    AND ( d.classid = 'pg_attrdef'::regclass AND d.objid IN ( SELECT f.oid FROM pg_attrdef f JOIN pg_attribute a ON \
+    a.attrelid = f.adrelid AND a.attnum = f.adnum WHERE f.adrelid = to_regclass($1) AND (a.attgenerated <> '' OR NOT \
+    a.attname = ANY($2))) OR d.classid = 'pg_class'::regclass AND d.objid IN (SELECT indexrelid FROM pg_index WHERE \
+    indrelid = to_regclass($1)) OR d.classid = 'pg_constraint'::regclass AND d.objid IN ( SELECT oid FROM \
+    pg_constraint WHERE conrelid = to_regclass($1) AND contype = 'c'))";
 
 /// Rejects a table that could never accept the rows in this staging mode.
 pub(super) async fn check(session: &Session, table: &Table, staging: Staging) -> Result<(), SinkError> {
@@ -63,8 +56,8 @@ pub(super) async fn check(session: &Session, table: &Table, staging: Staging) ->
     let functions: Option<String> = row.map_err(Failure::into_determinate)?.try_get(0).map_err(read)?;
     let why = |functions| {
         format!(
-            "has a default, generated column, check or index that calls a function this role cannot execute: GRANT EXECUTE \
-             ON FUNCTION {functions} to it"
+            "has a default, generated column, check or index that calls a function this role cannot execute: GRANT \
+             EXECUTE ON FUNCTION {functions} to it"
         )
     };
     reject_if_unfit(&name, "", functions.map(why))

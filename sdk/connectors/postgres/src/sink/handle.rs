@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// How rows are kept invisible until the commit, if the sink does not commit directly.
 ///
-/// A job can change its method between runs, even with commits pending. Finish its prepared transactions before you move it
-/// behind a transaction pooler.
+/// A job can change its method between runs, even with commits pending. Finish its prepared transactions before you
+/// move it behind a transaction pooler.
 ///
 /// # Leftover transactions
 /// A direct commit leaves nothing to clean up. If the sink stages, alert on transactions that are older than a few
@@ -17,13 +17,13 @@ use serde::{Deserialize, Serialize};
 /// SELECT client, txn_id, staged_at FROM ratified.staged WHERE id > 0;
 /// ```
 ///
-/// Restart the job to finish them. With `Mode::AtLeastOnce`, the job needs its original `FileStore` for that. To retire a job,
-/// run its `reset` command, which finishes them too.
+/// Restart the job to finish them. With `Mode::AtLeastOnce`, the job needs its original `FileStore` for that. To retire
+/// a job, run its `reset` command, which finishes them too.
 ///
 /// If the program no longer exists, finish each transaction manually:
 ///
-/// 1. Take the client and the transaction id from the `gid`, which has the form `ratified:<sink>:<database>:<txnId>:<client>`.
-///    A long client name is shortened and ends in a hash.
+/// 1. Take the client and the transaction id from the `gid`, which has the form
+///    `ratified:<sink>:<database>:<txnId>:<client>`. A long client name is shortened and ends in a hash.
 /// 2. Request its state from the coordinator: `curl "$RATIFY_URL/v1/clients/CLIENT/txns/ID"`.
 /// 3. Act on that state as this table says.
 ///
@@ -56,19 +56,20 @@ pub enum Staging {
     /// `PREPARE TRANSACTION`. Rows are written once. Needs `max_prepared_transactions` above 0. An undecided
     /// transaction holds its locks and delays vacuum, even across restarts.
     ///
-    /// A job needs up to `max_pending` + 1 prepared transactions, which is 17 by default. An engine needs one per incomplete
-    /// checkpoint.
+    /// A job needs up to `max_pending` + 1 prepared transactions, which is 17 by default. An engine needs one per
+    /// incomplete checkpoint.
     Prepared,
     /// Staging tables, from which the commit moves the rows. Slower, but needs no server setting and holds no locks. A
     /// conflict that arises after the decision stops the job until an operator resolves it.
     ///
-    /// After the decision, rows can no longer become dead letters. A target may reject rows that its staging table accepts,
-    /// for example because of a unique index. For such a target, the sink first makes a trial insert and rolls it back. The
-    /// trial runs triggers and advances sequences. With engines and half messages, it reports only duplicate keys.
+    /// After the decision, rows can no longer become dead letters. A target may reject rows that its staging table
+    /// accepts, for example because of a unique index. For such a target, the sink first makes a trial insert and rolls
+    /// it back. The trial runs triggers and advances sequences. With engines and half messages, it reports only
+    /// duplicate keys.
     ///
     /// Another writer or a schema change can still cause a conflict after the decision. The job then stops with
-    /// `move staged rows to ...`. Fix the target and restart the job. Alternatively, set the offending rows aside with the
-    /// statement from the error:
+    /// `move staged rows to ...`. Fix the target and restart the job. Alternatively, set the offending rows aside with
+    /// the statement from the error:
     ///
     /// ```sql
     /// UPDATE ratified.staged_0123456789abcdef SET ratified_id = -42 WHERE ratified_id = 42 AND id = 7;

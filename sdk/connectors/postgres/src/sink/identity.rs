@@ -2,7 +2,8 @@
 //! in the search path.
 //!
 //! A transaction records the OIDs of those tables whenever they differ from the last record. A dump and restore changes
-//! the OIDs but keeps the rows, so a record counts only in the cluster, database and control table that it was written in.
+//! the OIDs but keeps the rows, so a record counts only in the cluster, database and control table that it was written
+//! in.
 //!
 //! A job that starts on a restored dump records the new OIDs. A partitioned table always counts as having rows.
 
@@ -80,14 +81,13 @@ pub(super) async fn renew(connected: &Connected, settings: &Settings, client: &C
     let origin = origin(connected, settings);
     // The role may lack UPDATE.
     let sql = format!(
-        "WITH outdated AS (DELETE FROM {table} WHERE sink = $1 AND client = '' \
-             AND CASE WHEN sink = $1 THEN parts::jsonb ->> 'origin' <> {origin} END RETURNING txn_id, parts::jsonb AS note) \
-         INSERT INTO {table} (sink, client, txn_id, parts, id, staged_at) \
-         SELECT $1, '', txn_id, jsonb_build_object('origin', {origin}, 'tables', \
-             (SELECT coalesce(jsonb_agg(jsonb_build_object('schema', t.schema, 'name', t.name, 'oid', c.oid) ORDER BY c.oid), '[]') \
-              FROM jsonb_to_recordset(note -> 'tables') AS t (schema text, name text) \
-              JOIN pg_namespace AS n ON nspname = t.schema JOIN pg_class AS c ON relnamespace = n.oid AND relname = t.name) \
-             )::text, {NOT_STAGED} FROM outdated ON CONFLICT DO NOTHING"
+        "WITH outdated AS (DELETE FROM {table} WHERE sink = $1 AND client = '' AND CASE WHEN sink = $1 THEN \
+         parts::jsonb ->> 'origin' <> {origin} END RETURNING txn_id, parts::jsonb AS note) INSERT INTO {table} (sink, \
+         client, txn_id, parts, id, staged_at) SELECT $1, '', txn_id, jsonb_build_object('origin', {origin}, 'tables', \
+         (SELECT coalesce(jsonb_agg(jsonb_build_object('schema', t.schema, 'name', t.name, 'oid', c.oid) ORDER BY \
+         c.oid), '[]') FROM jsonb_to_recordset(note -> 'tables') AS t (schema text, name text) JOIN pg_namespace AS n \
+         ON nspname = t.schema JOIN pg_class AS c ON relnamespace = n.oid AND relname = t.name) )::text, {NOT_STAGED} \
+         FROM outdated ON CONFLICT DO NOTHING"
     );
     let sink = Kind::Tables.of(settings, client);
     connected.session.query_typed("record the target tables", &sql, &[(&sink, Type::TEXT)]).await.map(drop)
@@ -116,8 +116,8 @@ impl IntactTables {
         row.try_get(0).map(Self).map_err(|error| Failure::new(Self::DOING, error))
     }
 
-    /// Removes the tables that the open transaction has since dropped or renamed from the records. A migration without rows
-    /// is no commit of the job, so it writes no record of its own.
+    /// Removes the tables that the open transaction has since dropped or renamed from the records. A migration without
+    /// rows is no commit of the job, so it writes no record of its own.
     pub(super) async fn forget_displaced(mut self, session: &Session, settings: &Settings) -> Result<(), Failure> {
         let present = BTreeSet::from_iter(Self::read(session, settings).await?.0);
         self.0.retain(|oid| !present.contains(oid));
@@ -178,16 +178,14 @@ impl Displaced {
     ) -> Result<Vec<Self>, Failure> {
         // The subquery looks each table up by index, however many the database has.
         let sql = format!(
-            "WITH stored AS MATERIALIZED (SELECT parts::jsonb AS note {}) \
-             SELECT t.schema, t.name, nspname::text, relname::text, \
-                 (SELECT n.nspname::text FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
-                  WHERE is_in_place AND c.oid = to_regclass(quote_ident(t.name))) \
-             FROM stored, jsonb_to_recordset(note -> 'tables') AS t (schema text, name text, oid oid) \
-             LEFT JOIN LATERAL (SELECT nspname, relname FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
-                                WHERE c.oid = t.oid LIMIT 1) AS present ON true, \
-             LATERAL (SELECT (nspname::text, relname::text) IS NOT DISTINCT FROM (t.schema, t.name)) AS kept (is_in_place) \
-             WHERE note ->> 'origin' = {} \
-                 AND (NOT is_in_place OR t.name = ANY ($3) AND to_regclass(quote_ident(t.name))::oid <> t.oid)",
+            "WITH stored AS MATERIALIZED (SELECT parts::jsonb AS note {}) SELECT t.schema, t.name, nspname::text, \
+             relname::text, (SELECT n.nspname::text FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
+             WHERE is_in_place AND c.oid = to_regclass(quote_ident(t.name))) FROM stored, jsonb_to_recordset(note -> \
+             'tables') AS t (schema text, name text, oid oid) LEFT JOIN LATERAL (SELECT nspname, relname FROM pg_class \
+             AS c JOIN pg_namespace AS n ON n.oid = relnamespace WHERE c.oid = t.oid LIMIT 1) AS present ON true, \
+             LATERAL (SELECT (nspname::text, relname::text) IS NOT DISTINCT FROM (t.schema, t.name)) AS kept \
+             (is_in_place) WHERE note ->> 'origin' = {} AND (NOT is_in_place OR t.name = ANY ($3) AND \
+             to_regclass(quote_ident(t.name))::oid <> t.oid)",
             last_record(settings),
             origin(connected, settings)
         );

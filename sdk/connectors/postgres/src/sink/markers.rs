@@ -104,7 +104,8 @@ pub(super) async fn verify_seen(
 ) -> Result<(), SinkError> {
     let markers = format!("FROM {} WHERE sink = $1 AND client = $2", settings.own("marker"));
     let query = format!(
-        "SELECT WHERE EXISTS (SELECT {markers} AND txn_id = $3) OR (SELECT txn_id {markers} ORDER BY txn_id LIMIT 1) > $3"
+        "SELECT WHERE EXISTS (SELECT {markers} AND txn_id = $3) OR (SELECT txn_id {markers} ORDER BY txn_id LIMIT 1) > \
+         $3"
     );
     proof(session, settings, client, txn_id, &query).await.map(drop)
 }
@@ -213,15 +214,12 @@ async fn prune(session: &Session, settings: &Settings, txn: &TxnContext, after: 
     let notes = settings.own("staged");
     let note = Kind::Pruned.of(settings, &txn.client);
     let remove = format!(
-        "WITH removed AS (DELETE FROM {table} WHERE sink = $1 AND client = $2 AND txn_id IN (SELECT txn_id FROM {table} \
-         WHERE sink = $1 AND client = $2 AND txn_id > $7 AND {is_old} \
-         AND {age} < (SELECT {age} FROM {table} WHERE sink = $1 AND client = $2 \
-                       ORDER BY {age} DESC OFFSET $4 LIMIT 1) ORDER BY txn_id LIMIT $5) RETURNING txn_id), \
-         newest AS (SELECT txn_id FROM removed ORDER BY txn_id DESC LIMIT 1), \
-         outdated AS (DELETE FROM {notes} WHERE sink = $6 AND txn_id < (TABLE newest)), \
-         noted AS (INSERT INTO {notes} (sink, client, txn_id, parts, id, staged_at) \
-                   SELECT $6, '', txn_id, '', {NOT_STAGED} FROM newest ON CONFLICT DO NOTHING) \
-         TABLE newest"
+        "WITH removed AS (DELETE FROM {table} WHERE sink = $1 AND client = $2 AND txn_id IN (SELECT txn_id FROM \
+         {table} WHERE sink = $1 AND client = $2 AND txn_id > $7 AND {is_old} AND {age} < (SELECT {age} FROM {table} \
+         WHERE sink = $1 AND client = $2 ORDER BY {age} DESC OFFSET $4 LIMIT 1) ORDER BY txn_id LIMIT $5) RETURNING \
+         txn_id), newest AS (SELECT txn_id FROM removed ORDER BY txn_id DESC LIMIT 1), outdated AS (DELETE FROM \
+         {notes} WHERE sink = $6 AND txn_id < (TABLE newest)), noted AS (INSERT INTO {notes} (sink, client, txn_id, \
+         parts, id, staged_at) SELECT $6, '', txn_id, '', {NOT_STAGED} FROM newest ON CONFLICT DO NOTHING) TABLE newest"
     );
     let behind = i64::from(kept) - 1;
     let newest =

@@ -73,54 +73,55 @@ pub(crate) use self::{control::DDL_LOCK, pool::SharedPool};
 /// The server idles during each checkpoint, but a larger one takes longer to repeat after a rejection.
 const CHECKPOINT_ROWS: u64 = 200_000;
 
-/// Writes records to tables of a database exactly once. See the [crate](crate) for an overview, and [`PostgresSinkBuilder`]
-/// for the options.
+/// Writes records to tables of a database exactly once. See the [crate](crate) for an overview, and
+/// [`PostgresSinkBuilder`] for the options.
 ///
 /// Needs the feature `postgres`.
 ///
 /// # Transactions
 /// `Job::named` and `JobSink::named` commit directly. A `JobSinkBuilder` needs `direct_commit(true)` for that, and
-/// otherwise uses a [`Staging`] method. A direct checkpoint of up to 256 KiB takes two round trips, and holds its row locks
-/// only for that time.
+/// otherwise uses a [`Staging`] method. A direct checkpoint of up to 256 KiB takes two round trips, and holds its row
+/// locks only for that time.
 ///
 /// In its own transactions, the sink overrides `synchronous_commit = off`, the default isolation level and
 /// timeouts. Use [`Database::timeout`](crate::Database::timeout) to limit each call.
 ///
-/// While `default_transaction_read_only` is on, writes fail with a temporary error, so a job waits. Each retry uses a new
-/// connection, because an old one keeps the setting of its database or role.
+/// While `default_transaction_read_only` is on, writes fail with a temporary error, so a job waits. Each retry uses a
+/// new connection, because an old one keeps the setting of its database or role.
 ///
 /// If a host vanishes without closing its connections, the server ends its transaction after about 40 seconds. See
-/// [`Database`](crate::Database). A new owner raises the epoch in `ratified.owner`, and terminates the sessions of older
-/// owners.
+/// [`Database`](crate::Database). A new owner raises the epoch in `ratified.owner`, and terminates the sessions of
+/// older owners.
 ///
-/// A job stores its state before it begins a transaction, unless a backlog has already begun one. If a commit waits for its
-/// state, its dead letters or its coordinator while a second connection to the database is blocked, the sink rolls it back
-/// after about 5 s. A pooler's `PAUSE` and `VACUUM FULL` can then proceed, and the job repeats the checkpoint.
+/// A job stores its state before it begins a transaction, unless a backlog has already begun one. If a commit waits for
+/// its state, its dead letters or its coordinator while a second connection to the database is blocked, the sink rolls
+/// it back after about 5 s. A pooler's `PAUSE` and `VACUUM FULL` can then proceed, and the job repeats the checkpoint.
 ///
 /// If two writers wait for each other, PostgreSQL aborts one transaction after `deadlock_timeout`. That job reads its
 /// checkpoint again.
 ///
 /// # Replaced tables
 ///
-/// The job stops if a table with rows is replaced, or if a table of the same name appears earlier in `search_path`. In the
-/// second case, specify the table's schema to continue in the original. Neither change stops the job for a dead-letter
-/// table, or for a table that has never had rows.
+/// The job stops if a table with rows is replaced, or if a table of the same name appears earlier in `search_path`. In
+/// the second case, specify the table's schema to continue in the original. Neither change stops the job for a
+/// dead-letter table, or for a table that has never had rows.
 ///
-/// The job also continues after `DELETE`, `TRUNCATE`, `VACUUM FULL` or a dropped partition. So it does if the whole database
-/// is dumped and restored with all its commits, or upgraded with `pg_upgrade`.
+/// The job also continues after `DELETE`, `TRUNCATE`, `VACUUM FULL` or a dropped partition. So it does if the whole
+/// database is dumped and restored with all its commits, or upgraded with `pg_upgrade`.
 ///
 /// # Foreign keys
-/// Emit parent rows before their children, and keep related tables in one sink. The sink then writes the rows in a valid
-/// order. A job finishes each commit before it writes the next transaction, so a child can refer to a parent in an earlier
-/// checkpoint.
+/// Emit parent rows before their children, and keep related tables in one sink. The sink then writes the rows in a
+/// valid order. A job finishes each commit before it writes the next transaction, so a child can refer to a parent in
+/// an earlier checkpoint.
 ///
 /// * A child that precedes its parent succeeds only if both fall into the same checkpoint.
-/// * Emit rows that refer to each other from one input. Otherwise an unrelated missing reference in their checkpoint can make
-///   them dead letters.
+/// * Emit rows that refer to each other from one input. Otherwise an unrelated missing reference in their checkpoint
+///   can make them dead letters.
 /// * With keyed writes, rows that need each other under a deferred constraint must come from one input.
-/// * Engines and half messages do not wait for earlier commits. A parent must be in the same transaction, or already visible.
-/// * Cyclic foreign keys are slow, because the sink starts a new COPY whenever consecutive rows go to different tables. The
-///   same applies to a trigger that may access another of the sink's tables.
+/// * Engines and half messages do not wait for earlier commits. A parent must be in the same transaction, or already
+///   visible.
+/// * Cyclic foreign keys are slow, because the sink starts a new COPY whenever consecutive rows go to different tables.
+///   The same applies to a trigger that may access another of the sink's tables.
 ///
 /// # Errors from triggers
 /// | Error | Result |
@@ -135,11 +136,12 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 /// [`allow_skipped_rows`](PostgresSinkBuilder::allow_skipped_rows) covers triggers that return NULL.
 ///
 /// # Duplicate keys
-/// Of appended rows with the same key, the first one that the server accepts is stored. That is not always the first in the
-/// input. A row whose parent comes later in the checkpoint is retried after that parent, so a row in between can take its key.
+/// Of appended rows with the same key, the first one that the server accepts is stored. That is not always the first in
+/// the input. A row whose parent comes later in the checkpoint is retried after that parent, so a row in between can
+/// take its key.
 ///
-/// After a duplicate key, a job with a dead-letter sink looks up the keys of each batch with one query. It copies the rows
-/// with new keys together, and the server still rejects each duplicate itself. The lookup needs:
+/// After a duplicate key, a job with a dead-letter sink looks up the keys of each batch with one query. It copies the
+/// rows with new keys together, and the server still rejects each duplicate itself. The lookup needs:
 ///
 /// * `SELECT` on the key;
 /// * a unique index on plain columns;
@@ -148,17 +150,17 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 /// Any other rejection ends the lookups until the next checkpoint. So does a key with two spellings in one batch.
 ///
 /// # The cost of rejections
-/// After a rejection, the sink takes a savepoint for each batch, until a checkpoint has no rejection. A table with only CHECK
-/// and NOT NULL constraints avoids that cost if the role has `SELECT` on it. The sink then validates a batch without inserting
-/// it.
+/// After a rejection, the sink takes a savepoint for each batch, until a checkpoint has no rejection. A table with only
+/// CHECK and NOT NULL constraints avoids that cost if the role has `SELECT` on it. The sink then validates a batch
+/// without inserting it.
 ///
 /// More than 64 savepoints in one transaction can slow other sessions, so keep checkpoints small if rejections are
 /// frequent. Retried rows also leave gaps in sequences.
 ///
 /// # Half messages after a failover
 ///
-/// If a failover or a restore has removed commits, a half-message service stops at its next new connection. Restart it to
-/// continue without the lost messages.
+/// If a failover or a restore has removed commits, a half-message service stops at its next new connection. Restart it
+/// to continue without the lost messages.
 pub struct PostgresSink<R> {
     settings: Arc<Settings>,
     mapping: Arc<Mapping<R>>,

@@ -103,8 +103,8 @@ pub(super) fn hash(texts: &[&str]) -> String {
     hash
 }
 
-/// The application name of the sessions that write for one owner of a client: `ratified:<hash of sink and client>:<epoch>`.
-/// At most 62 bytes; the server truncates names longer than 63.
+/// The application name of the sessions that write for one owner of a client:
+/// `ratified:<hash of sink and client>:<epoch>`. At most 62 bytes; the server truncates names longer than 63.
 pub(super) fn session_name(sink: &SinkId, client: &ClientName, epoch: Epoch) -> String {
     format!("{}{epoch}", session_prefix(sink, client))
 }

@@ -1,8 +1,8 @@
 //! Adds columns for [`UnknownFields::Add`](ratified_runtime::author::UnknownFields::Add).
 //!
-//! `ALTER TABLE` needs a lock that conflicts with the writer's own transaction, and would block readers until the commit
-//! if it ran inside it. So the writer collects a checkpoint's new fields, rolls back, adds the columns and requests a
-//! retry.
+//! `ALTER TABLE` needs a lock that conflicts with the writer's own transaction, and would block readers until the
+//! commit if it ran inside it. So the writer collects a checkpoint's new fields, rolls back, adds the columns and
+//! requests a retry.
 
 use ratified_runtime::{SinkError, spi::Shape};
 
@@ -59,8 +59,8 @@ impl NewFields {
         }
         if self.fields.len() - self.earlier >= MAX_NEW_COLUMNS {
             return Err(Problem::Invalid(format!(
-                "the record has more than {MAX_NEW_COLUMNS} new fields, such as {name:?}; create their columns first, or \
-                 nest them in one jsonb column"
+                "the record has more than {MAX_NEW_COLUMNS} new fields, such as {name:?}; create their columns first, \
+                 or nest them in one jsonb column"
             )));
         }
         if columns + self.fields.len() >= MAX_COLUMNS {

@@ -43,8 +43,8 @@ impl Kind {
     }
 }
 
-/// Statements that remove the notes `replaced` of `sink`, and add the note `key` with the SQL expression `value`. The role
-/// may lack UPDATE.
+/// Statements that remove the notes `replaced` of `sink`, and add the note `key` with the SQL expression `value`. The
+/// role may lack UPDATE.
 pub(super) fn replace(settings: &Settings, sink: &str, replaced: &[&str], key: &str, value: &str) -> String {
     let table = settings.own("staged");
     let sink = literal(sink);

@@ -67,11 +67,12 @@ async fn system_id(settings: Arc<Settings>) -> Result<Option<String>, SinkError>
     Ok(Some(format!("PostgreSQL {system} {database} {started_us}")))
 }
 
-/// Whether a table with a key for its writes, or one without, has rows. For a role that may not read it, its size decides.
+/// Whether a table with a key for its writes, or one without, has rows. For a role that may not read it, its size
+/// decides.
 pub(super) async fn has_rows(settings: Arc<Settings>, is_keyed: bool) -> Result<bool, SinkError> {
-    const SIZE: &str = "SELECT has_table_privilege(t, 'SELECT') AND NOT row_security_active(t), pg_relation_size(t) > 0 OR \
-         EXISTS (SELECT FROM pg_partition_tree(t) WHERE pg_relation_size(relid) > 0) OR \
-         EXISTS (SELECT FROM pg_inherits WHERE inhparent = t AND pg_relation_size(inhrelid) > 0) FROM to_regclass($1) t WHERE t IS NOT NULL";
+    const SIZE: &str = "SELECT has_table_privilege(t, 'SELECT') AND NOT row_security_active(t), pg_relation_size(t) > \
+        0 OR EXISTS (SELECT FROM pg_partition_tree(t) WHERE pg_relation_size(relid) > 0) OR EXISTS (SELECT FROM \
+        pg_inherits WHERE inhparent = t AND pg_relation_size(inhrelid) > 0) FROM to_regclass($1) t WHERE t IS NOT NULL";
     let Connected { session, .. } = connect(&settings, COMMITTER).await?;
     for name in settings.tables.iter().filter(|table| table.is_keyed() == is_keyed).map(Table::quoted) {
         let doing = format!("check whether table {name} is empty");
@@ -94,8 +95,8 @@ pub(super) async fn has_rows(settings: Arc<Settings>, is_keyed: bool) -> Result<
 
 pub(super) async fn text_columns(settings: Arc<Settings>) -> Result<Vec<String>, SinkError> {
     const DOING: &str = "list the text columns";
-    const QUERY: &str = "SELECT attname::text FROM unnest($1) AS name JOIN pg_attribute ON attrelid = to_regclass(name) \
-        JOIN pg_type t ON t.oid = atttypid WHERE attnum > 0 AND typcategory = 'S'";
+    const QUERY: &str = "SELECT attname::text FROM unnest($1) AS name JOIN pg_attribute ON attrelid = \
+        to_regclass(name) JOIN pg_type t ON t.oid = atttypid WHERE attnum > 0 AND typcategory = 'S'";
     let tables: Vec<_> = settings.tables.iter().map(Table::quoted).collect();
     let pool = Pool::of(&settings.database);
     let connected = pool.take(&settings, COMMITTER).await?;

@@ -1,12 +1,13 @@
 //! Rolls a flushed transaction back if it blocks the connection that its job is waiting for.
 //!
 //! Between `pre_commit` and `decide`, a job may need a second connection to the same database: for its dead letters, a
-//! large state, or a `ratifyd` that keeps its store there. A pooler's `PAUSE` holds that connection until the transaction
-//! has ended, and so does `VACUUM FULL` of a control table. The server cannot see that deadlock.
+//! large state, or a `ratifyd` that keeps its store there. A pooler's `PAUSE` holds that connection until the
+//! transaction has ended, and so does `VACUUM FULL` of a control table. The server cannot see that deadlock.
 //!
-//! After a rollback, the job finds its commit aborted, and repeats it. In a pool of one connection, a commit that is only slow
-//! blocks the probe too. Such a commit stays busy after the probe has got through, and the timeout grows by that time until a
-//! commit succeeds. A commit that was blocked ends with the probe, so the next `PAUSE` takes hardly longer.
+//! After a rollback, the job finds its commit aborted, and repeats it. In a pool of one connection, a commit that is
+//! only slow blocks the probe too. Such a commit stays busy after the probe has got through, and the timeout grows by
+//! that time until a commit succeeds. A commit that was blocked ends with the probe, so the next `PAUSE` takes hardly
+//! longer.
 
 use std::{
     future::pending,
@@ -107,8 +108,8 @@ mod tests {
 
     use super::*;
 
-    /// The simulated milliseconds until the rollback of each attempt. The probe gets through a minute after a rollback, and the
-    /// commit then stays busy for `busy_ms`.
+    /// The simulated milliseconds until the rollback of each attempt. The probe gets through a minute after a rollback,
+    /// and the commit then stays busy for `busy_ms`.
     async fn rollbacks(busy_ms: u64) -> Vec<u128> {
         let extension = AtomicU32::new(0);
         let mut times = Vec::new();

@@ -70,7 +70,8 @@ impl Table {
         Self { mode: Mode::Upsert, key: key.into_iter().map(Into::into).collect(), ..self }
     }
 
-    /// Like [`PostgresSinkBuilder::insert_or_ignore`](crate::PostgresSinkBuilder::insert_or_ignore), for this table only.
+    /// Like [`PostgresSinkBuilder::insert_or_ignore`](crate::PostgresSinkBuilder::insert_or_ignore), for this table
+    /// only.
     #[must_use]
     pub fn insert_or_ignore(self, key: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { mode: Mode::InsertOrIgnore, ..self.upsert(key) }
@@ -169,8 +170,8 @@ impl Table {
     }
 }
 
-/// A table for [`PostgresSink::routed`](crate::PostgresSink::routed), whose columns the records' fields name. The name is
-/// `table` or `schema.table`.
+/// A table for [`PostgresSink::routed`](crate::PostgresSink::routed), whose columns the records' fields name. The name
+/// is `table` or `schema.table`.
 impl From<&str> for Table {
     fn from(name: &str) -> Self {
         name.split_once('.').map_or_else(|| Self::named(None, name), |(schema, name)| Self::named(Some(schema), name))

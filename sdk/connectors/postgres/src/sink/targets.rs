@@ -252,15 +252,12 @@ async fn ensure_stage(session: &Session, settings: &Settings, found: &Found) -> 
     }
 }
 
-const STAGE: &str = "SELECT s.oid IS NOT NULL, s.relpersistence IS DISTINCT FROM 'u', \
-     (SELECT string_agg(p, ', ') FROM unnest(ARRAY['SELECT', 'INSERT', 'DELETE']) p WHERE NOT \
-     has_table_privilege(s.oid, p)), \
-     has_schema_privilege($1, 'CREATE'), has_table_privilege($3::text::regclass, 'SELECT'), \
-     has_sequence_privilege($4::text::regclass, 'USAGE, UPDATE'), \
-     EXISTS (SELECT FROM pg_attribute WHERE attrelid = $3::text::regclass AND attname IN ('ratified_id', 'ratified_seq') \
-             AND NOT attisdropped) \
-     FROM (VALUES (1)) v LEFT JOIN pg_namespace n ON nspname = $1 \
-     LEFT JOIN pg_class s ON s.relnamespace = n.oid AND s.relname = $2";
+const STAGE: &str = "SELECT s.oid IS NOT NULL, s.relpersistence IS DISTINCT FROM 'u', (SELECT string_agg(p, ', ') FROM \
+    unnest(ARRAY['SELECT', 'INSERT', 'DELETE']) p WHERE NOT has_table_privilege(s.oid, p)), has_schema_privilege($1, \
+    'CREATE'), has_table_privilege($3::text::regclass, 'SELECT'), has_sequence_privilege($4::text::regclass, 'USAGE, \
+    UPDATE'), EXISTS (SELECT FROM pg_attribute WHERE attrelid = $3::text::regclass AND attname IN ('ratified_id', \
+    'ratified_seq') AND NOT attisdropped) FROM (VALUES (1)) v LEFT JOIN pg_namespace n ON nspname = $1 LEFT JOIN \
+    pg_class s ON s.relnamespace = n.oid AND s.relname = $2";
 
 /// Returns whether the staging table exists. Fails if the role may not use it or, if it is missing, may not create it.
 async fn may_stage(session: &Session, settings: &Settings, found: &Found, stage: &str) -> Result<bool, SinkError> {

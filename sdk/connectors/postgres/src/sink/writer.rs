@@ -63,7 +63,8 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
     type Handle = PostgresHandle;
 
     /// # Errors
-    /// [`SinkError::Rejected`] if a newer owner has fenced this one; [`SinkError::Retry`] if the database is unreachable.
+    /// [`SinkError::Rejected`] if a newer owner has fenced this one; [`SinkError::Retry`] if the database is
+    /// unreachable.
     async fn begin(&mut self, txn: &TxnContext) -> Result<PostgresHandle, SinkError> {
         self.current.clear();
         self.lines.clear();
@@ -212,7 +213,8 @@ impl<R: Send + 'static> PostgresWriter<R> {
                     // Dead letters are few, so their speed does not matter.
                     if settings.guards_tables {
                         settings.fallback_warning.call_once(|| {
-                            tracing::warn!(cause = %escaped(&cause), "rows pass through staging tables, which is slow; setting Staging::Ledger keeps them and ends this warning");
+                            tracing::warn!(cause = %escaped(&cause), "rows pass through staging tables, which is slow; \
+                                setting Staging::Ledger keeps them and ends this warning");
                         });
                     }
                     Arc::make_mut(&mut settings).staging = Staging::Ledger;

@@ -52,8 +52,8 @@ impl Scope<'_> {
             }
         }
         let fact = format!(
-            "a table of the source query was truncated or replaced, and the row at the stored position {} is missing or \
-             different",
+            "a table of the source query was truncated or replaced, and the row at the stored position {} is missing \
+             or different",
             shown(&position.values())
         );
         Err(lost(fact, "restore the table"))
@@ -101,7 +101,8 @@ impl Scope<'_> {
                 shown(&position.values()),
                 self.query.names()
             );
-            let repair = "prevent this with a longer allowed_lateness, and do not turn wait_for_writers off. Give these rows new positions";
+            let repair = "prevent this with a longer allowed_lateness, and do not turn wait_for_writers off. Give \
+                these rows new positions";
             return Err(lost(fact, repair));
         }
         Ok(())
@@ -109,7 +110,8 @@ impl Scope<'_> {
 
     pub(super) fn null_position(&self) -> Trouble {
         Trouble::Refused(format!(
-            "a row of the source query has NULL in position column {}; give it a new position or exclude it in the query",
+            "a row of the source query has NULL in position column {}; give it a new position or exclude it in the \
+             query",
             self.query.names()
         ))
     }

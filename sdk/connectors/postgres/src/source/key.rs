@@ -1,5 +1,5 @@
-//! Position values. Queries exchange them in binary, which no session setting affects. They are stored as text, converted
-//! under fixed settings that never apply to the user's query.
+//! Position values. Queries exchange them in binary, which no session setting affects. They are stored as text,
+//! converted under fixed settings that never apply to the user's query.
 
 use std::error::Error;
 
@@ -16,8 +16,9 @@ use super::{
 use crate::database::{Failure, Session, literal, qualified};
 
 /// Part of the stored format.
-pub(super) const FIXED_SETTINGS: &str = "SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL IntervalStyle = 'postgres'; \
-     SET LOCAL TimeZone = 'UTC'; SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = 'hex'; SET LOCAL lc_monetary = 'C'";
+pub(super) const FIXED_SETTINGS: &str = "SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL IntervalStyle = 'postgres'; SET \
+    LOCAL TimeZone = 'UTC'; SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = 'hex'; SET LOCAL lc_monetary = \
+    'C'";
 
 /// The values of the leading position columns; empty before the first row.
 pub(super) type Key = Vec<Value>;
@@ -72,7 +73,8 @@ impl Column {
         let kind = column.type_().clone();
         if *kind.kind() == Kind::Pseudo {
             return Err(Trouble::Refused(format!(
-                "position column {name:?} has type {kind}, which cannot be stored; use another column, or then_by for several"
+                "position column {name:?} has type {kind}, which cannot be stored; use another column, or then_by for \
+                 several"
             )));
         }
         Ok(Self { index, kind, table: column.table_oid() })

@@ -56,13 +56,13 @@ type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 /// # let _ = source; Ok(()) }
 /// ```
 ///
-/// The query sees the same settings as in psql, including `PGTZ` and `PGDATESTYLE`. Under `Job::named`, the source reconnects
-/// after an outage. A dead letter holds the decoded record in `Debug` format, which `redrive` cannot read back. An error of
-/// the decoding closure stops the job.
+/// The query sees the same settings as in psql, including `PGTZ` and `PGDATESTYLE`. Under `Job::named`, the source
+/// reconnects after an outage. A dead letter holds the decoded record in `Debug` format, which `redrive` cannot read
+/// back. An error of the decoding closure stops the job.
 ///
 /// # Checks
-/// A query may change its layout and comments. VACUUM FULL, CLUSTER, and adding or dropping partitions need no action. Neither
-/// does a restore or rewrite that preserves the last row read.
+/// A query may change its layout and comments. VACUUM FULL, CLUSTER, and adding or dropping partitions need no action.
+/// Neither does a restore or rewrite that preserves the last row read.
 ///
 /// The source finds late rows by recounting at least the last 1,000 rows that it read. It does not detect:
 ///
@@ -83,9 +83,9 @@ type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 /// skipped or repeated.
 ///
 /// # Lag
-/// A separate connection counts the rows after the last commit, for `ratified_sdk_source_lag_records`. If the first position
-/// column is a timestamp or a date, `ratified_sdk_source_lag_seconds` is the age of the first such row. Counts stop at
-/// 1,000,000. A count is reused for 50 times its own duration, so a slow query updates the gauges less often.
+/// A separate connection counts the rows after the last commit, for `ratified_sdk_source_lag_records`. If the first
+/// position column is a timestamp or a date, `ratified_sdk_source_lag_seconds` is the age of the first such row. Counts
+/// stop at 1,000,000. A count is reused for 50 times its own duration, so a slow query updates the gauges less often.
 ///
 /// # Changing the query
 ///
@@ -157,8 +157,8 @@ impl<R> fmt::Debug for PostgresSource<R> {
 }
 
 impl<R> PostgresSource<R> {
-    /// Reads one `SELECT` without ORDER BY or LIMIT. It may end in a semicolon or a comment. Rows passed to `decode` have
-    /// internal columns after the query's own.
+    /// Reads one `SELECT` without ORDER BY or LIMIT. It may end in a semicolon or a comment. Rows passed to `decode`
+    /// have internal columns after the query's own.
     ///
     /// # Errors
     /// [`PostgresError::Identifier`] if the column name is invalid.
@@ -197,9 +197,10 @@ impl<R> PostgresSource<R> {
 
     /// Holds rows back until no open transaction can still commit a smaller position. Default: `true`.
     ///
-    /// Concurrent writers commit sequence values out of order. The source notes the greatest visible position, waits for
-    /// the transactions then writing to the query's tables or their sequences, and reads up to that position. Meanwhile it
-    /// returns [`Read::Idle`]. A standby cannot see writers: use [`allowed_lateness`](Self::allowed_lateness) there.
+    /// Concurrent writers commit sequence values out of order. The source notes the greatest visible position, waits
+    /// for the transactions then writing to the query's tables or their sequences, and reads up to that position.
+    /// Meanwhile it returns [`Read::Idle`]. A standby cannot see writers: use
+    /// [`allowed_lateness`](Self::allowed_lateness) there.
     ///
     /// `now()` is the start of its transaction. With a timestamp position, the source therefore waits for all open
     /// transactions of the database, including readers, unless you set `allowed_lateness`.
@@ -216,8 +217,8 @@ impl<R> PostgresSource<R> {
     ///
     /// Also use it if the source cannot see the writers, as with standbys, foreign tables and tables behind functions.
     ///
-    /// The default is zero. A source that waits for writers uses one second if it has a timestamp position, filters on the
-    /// current time, or reads from a standby.
+    /// The default is zero. A source that waits for writers uses one second if it has a timestamp position, filters on
+    /// the current time, or reads from a standby.
     #[must_use]
     pub fn allowed_lateness(mut self, lateness: Duration) -> Self {
         self.options.lateness = Some(lateness);

@@ -8,14 +8,14 @@ use crate::database::Session;
 
 const DOING: &str = "inspect the tables of the source query";
 /// The text of `files` is part of the stored format.
-const CATALOG: &str = "WITH RECURSIVE scanned AS (SELECT DISTINCT c.oid FROM unnest($1, $2) AS r (schema, name) \
-       JOIN pg_namespace AS n ON n.nspname = r.schema JOIN pg_class AS c ON c.relnamespace = n.oid AND c.relname = r.name), \
-     family AS (SELECT oid FROM scanned UNION SELECT inhparent FROM pg_inherits JOIN family ON inhrelid = family.oid) \
-     SELECT ARRAY(SELECT oid FROM family) AS oids, \
-       array_to_string(ARRAY(SELECT concat(oid, ':', pg_relation_filenode(oid)) FROM scanned ORDER BY oid), ',') AS files, \
-       ARRAY(SELECT oid FROM family WHERE NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = family.oid) ORDER BY oid)::text AS roots, \
-       txid_snapshot_xmin(txid_current_snapshot()) % 4294967296 AS horizon, pg_is_in_recovery() AS is_standby, \
-       current_setting('TimeZone') AS time_zone, current_setting('DateStyle') AS date_style";
+const CATALOG: &str = "WITH RECURSIVE scanned AS (SELECT DISTINCT c.oid FROM unnest($1, $2) AS r (schema, name) JOIN \
+    pg_namespace AS n ON n.nspname = r.schema JOIN pg_class AS c ON c.relnamespace = n.oid AND c.relname = r.name), \
+    family AS (SELECT oid FROM scanned UNION SELECT inhparent FROM pg_inherits JOIN family ON inhrelid = family.oid) \
+    SELECT ARRAY(SELECT oid FROM family) AS oids, array_to_string(ARRAY(SELECT concat(oid, ':', \
+    pg_relation_filenode(oid)) FROM scanned ORDER BY oid), ',') AS files, ARRAY(SELECT oid FROM family WHERE NOT \
+    EXISTS (SELECT FROM pg_inherits WHERE inhrelid = family.oid) ORDER BY oid)::text AS roots, \
+    txid_snapshot_xmin(txid_current_snapshot()) % 4294967296 AS horizon, pg_is_in_recovery() AS is_standby, \
+    current_setting('TimeZone') AS time_zone, current_setting('DateStyle') AS date_style";
 /// INSERT and `nextval` take this lock before a position is drawn, and keep it until the commit is visible. A prepared
 /// transaction keeps it too. The sequences are those that the tables own or name in a default.
 const WRITERS: &str = "SELECT DISTINCT virtualtransaction, pid FROM pg_locks WHERE mode = 'RowExclusiveLock' \
@@ -82,8 +82,8 @@ impl Tables {
         // The age of a very old frozen row can wrap around.
         let is_old = format!("age(xmin) > age('{horizon}'::xid) OR age(xmin) < -1000000");
         let rewritten = format!(
-            "SELECT oid::regclass::text, has_table_privilege(oid, 'SELECT') AND has_schema_privilege(relnamespace, 'USAGE') \
-             FROM pg_class WHERE oid = ANY ($1) AND relfilenode NOT IN (0, oid) AND NOT ({is_old})"
+            "SELECT oid::regclass::text, has_table_privilege(oid, 'SELECT') AND has_schema_privilege(relnamespace, \
+             'USAGE') FROM pg_class WHERE oid = ANY ($1) AND relfilenode NOT IN (0, oid) AND NOT ({is_old})"
         );
         for row in session.query_typed(DOING, &rewritten, &[(&self.oids, Type::OID_ARRAY)]).await? {
             let (table, is_readable): (&str, bool) = (row.try_get(0)?, row.try_get(1)?);

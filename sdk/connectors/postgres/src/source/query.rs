@@ -116,9 +116,9 @@ impl Query {
         let repeats = self.list(usize::MAX, " AND ", |name| format!("{name} = lag({name}) OVER (ORDER BY {names})"));
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         sql.with(format!(
-            "SELECT *, coalesce({repeats}, false) AS ratified_is_repeated, \
-             pg_catalog.hashtextextended({ROWS}::text, 0) AS ratified_hash \
-             FROM (SELECT * FROM {from} WHERE {after} AND {until} ORDER BY {names} LIMIT {limit}) AS {ROWS} ORDER BY {names}"
+            "SELECT *, coalesce({repeats}, false) AS ratified_is_repeated, pg_catalog.hashtextextended({ROWS}::text, \
+             0) AS ratified_hash FROM (SELECT * FROM {from} WHERE {after} AND {until} ORDER BY {names} LIMIT {limit}) \
+             AS {ROWS} ORDER BY {names}"
         ))
     }
 
@@ -199,7 +199,8 @@ impl Query {
         let mut sql = self.first(after, "ASC");
         let first = self.list(1, "", str::to_owned);
         sql.text = format!(
-            "SELECT greatest(0, (SELECT extract(epoch FROM now()) - extract(epoch FROM {first}::timestamptz) FROM ({}) AS q))::float8",
+            "SELECT greatest(0, (SELECT extract(epoch FROM now()) - extract(epoch FROM {first}::timestamptz) FROM ({}) \
+             AS q))::float8",
             sql.text
         );
         sql

@@ -81,7 +81,8 @@ impl Scope<'_> {
     async fn key_before(&self, time: &SystemTime) -> Result<Key, Trouble> {
         if !self.has_time_position() {
             return Err(Trouble::Refused(format!(
-                "cannot seek to a time, because position column {} is not a timestamp or date; give a value of it instead",
+                "cannot seek to a time, because position column {} is not a timestamp or date; give a value of it \
+                 instead",
                 self.query.names()
             )));
         }

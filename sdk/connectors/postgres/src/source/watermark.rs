@@ -62,7 +62,8 @@ impl Watermark {
         if candidate.seen.elapsed() < lateness {
             return Ok(Bound::Waiting);
         }
-        // A program that sets the lateness has stated how long a transaction can take to write. A standby has only readers.
+        // A program that sets the lateness has stated how long a transaction can take to write. A standby has only
+        // readers.
         let waits_for_all = is_timestamp(scope) && scope.options.lateness.is_none() && !scope.tables.is_standby;
         if waits && candidate.is_blocked_by(scope.tables.writers(scope.session, waits_for_all).await?) {
             return Ok(Bound::Waiting);
@@ -85,7 +86,8 @@ impl Candidate {
             tracing::warn!(
                 ?pids,
                 prepared = open.len() - pids.len(),
-                "PostgreSQL source is waiting for transactions that may write to its tables; see pg_stat_activity and pg_prepared_xacts"
+                "PostgreSQL source is waiting for transactions that may write to its tables; see pg_stat_activity and \
+                 pg_prepared_xacts"
             );
         }
         !open.is_empty()
@@ -97,7 +99,8 @@ fn policy(scope: &Scope<'_>) -> Result<(bool, Duration), Trouble> {
     let Scope { options, tables, .. } = scope;
     if tables.is_standby && options.waits_for_writers == Some(true) {
         return Err(Trouble::Refused(
-            "wait_for_writers cannot see writers from a standby; connect to the primary, or use allowed_lateness instead"
+            "wait_for_writers cannot see writers from a standby; connect to the primary, or use allowed_lateness \
+             instead"
                 .to_owned(),
         ));
     }

@@ -101,9 +101,9 @@ async fn a_server_without_prepared_transactions_is_recognised_at_open_and_the_le
     assert_eq!(
         rejection(place.sink(Staging::Prepared).committer().await),
         "the server has max_prepared_transactions = 0 and cannot prepare transactions; raise it (ALTER SYSTEM SET \
-         max_prepared_transactions = 64), and restart the server, or use Staging::Ledger, which does not need it. \
-         A job's first sink can also commit directly: leave the staging unset, and use Job::named or direct_commit(true). \
-         PostgresSink::routed writes several tables in one such commit"
+         max_prepared_transactions = 64), and restart the server, or use Staging::Ledger, which does not need it. A \
+         job's first sink can also commit directly: leave the staging unset, and use Job::named or \
+         direct_commit(true). PostgresSink::routed writes several tables in one such commit"
     );
     let (committer, mut writer) = open(&place.sink(Staging::Ledger)).await;
     let handle = stage(&mut writer, &txn(1), &[1]).await;

@@ -258,8 +258,8 @@ async fn a_channel_waits_out_an_outage_and_reports_its_dead_letters() {
         site.clear(has_disk);
         // The first write of customer 12 also loses its connection, and with it the open transaction.
         site.server.sql(
-            "CREATE SEQUENCE tries OWNED BY totals.cents; ALTER TABLE totals ADD CHECK (CASE WHEN customer <> 12 THEN true \
-             WHEN nextval('tries') > 1 THEN true ELSE pg_terminate_backend(pg_backend_pid()) END)",
+            "CREATE SEQUENCE tries OWNED BY totals.cents; ALTER TABLE totals ADD CHECK (CASE WHEN customer <> 12 THEN \
+             true WHEN nextval('tries') > 1 THEN true ELSE pg_terminate_backend(pg_backend_pid()) END)",
         );
         let (mut sender, source) = channel::<i64, i64>(4);
         let job = Job::named("totals").source(source).map(total).sink(site.table("totals"));

@@ -41,7 +41,8 @@ async fn a_role_with_only_the_permissions_that_earlier_releases_checked_keeps_cl
     let place = Place::new();
     let name = &place.name;
     place.server.sql(&format!(
-        "CREATE ROLE job LOGIN; {} GRANT USAGE ON SCHEMA own, {name} TO job; GRANT INSERT ON {name}.low, {name}.high TO job;
+        "CREATE ROLE job LOGIN; {} GRANT USAGE ON SCHEMA own, {name} TO job; GRANT INSERT ON {name}.low, {name}.high \
+         TO job;
          GRANT SELECT, INSERT, UPDATE, DELETE ON own.marker TO job; GRANT SELECT, INSERT, UPDATE ON own.owner TO job;
          GRANT SELECT, INSERT, DELETE ON own.staged TO job; REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC",
         control_tables("own")

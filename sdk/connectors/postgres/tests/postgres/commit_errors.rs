@@ -23,14 +23,15 @@ struct Obstacle {
 
 const OBSTACLES: [Obstacle; 10] = [
     Obstacle {
-        before: "CREATE TABLE t (n bigint) PARTITION BY RANGE (n); CREATE TABLE p PARTITION OF t FOR VALUES FROM (0) TO (10)",
+        before: "CREATE TABLE t (n bigint) PARTITION BY RANGE (n); CREATE TABLE p PARTITION OF t FOR VALUES FROM (0) \
+            TO (10)",
         after: "",
         expected: "ERROR: no partition of relation \"t\" found for row (SQLSTATE 23514)",
         fix: "CREATE TABLE q PARTITION OF t FOR VALUES FROM (10) TO (20); GRANT ALL ON q TO job",
     },
     Obstacle {
-        before: "CREATE TABLE t (n bigint); CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS \
-                 'BEGIN RAISE EXCEPTION ''not %'', NEW.n; END'; CREATE TRIGGER no BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()",
+        before: "CREATE TABLE t (n bigint); CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE \
+            EXCEPTION ''not %'', NEW.n; END'; CREATE TRIGGER no BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()",
         after: "",
         expected: "ERROR: not 11 (SQLSTATE P0001)",
         fix: "DROP TRIGGER no ON t",
@@ -48,9 +49,9 @@ const OBSTACLES: [Obstacle; 10] = [
         fix: "ALTER TABLE t ALTER most SET DEFAULT 20",
     },
     Obstacle {
-        before: "CREATE TABLE gate (shut bool); INSERT INTO gate VALUES (false); GRANT SELECT ON gate TO job; \
-                 CREATE FUNCTION is_open() RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT NOT shut FROM SCHEMA.gate); END'; \
-                 CREATE TABLE t (n bigint CHECK (is_open()))",
+        before: "CREATE TABLE gate (shut bool); INSERT INTO gate VALUES (false); GRANT SELECT ON gate TO job; CREATE \
+            FUNCTION is_open() RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT NOT shut FROM SCHEMA.gate); \
+            END'; CREATE TABLE t (n bigint CHECK (is_open()))",
         after: "UPDATE gate SET shut = true",
         expected: "violates check constraint \"t_check\" (SQLSTATE 23514)",
         fix: "UPDATE gate SET shut = false",

@@ -160,7 +160,8 @@ async fn a_transaction_pool_is_left_unchanged() {
     let neighbour = client(&pooler.url()).await;
     let state = async || {
         let query = "SELECT pg_backend_pid()::text UNION SELECT name FROM pg_prepared_statements WHERE name LIKE 's%' \
-             UNION SELECT name || setting FROM pg_settings WHERE source = 'session' AND name <> 'application_name' ORDER BY 1";
+            UNION SELECT name || setting FROM pg_settings WHERE source = 'session' AND name <> 'application_name' \
+            ORDER BY 1";
         neighbour.query_typed(query, &[]).await.unwrap().iter().map(|row| row.get(0)).collect::<Vec<String>>()
     };
     let before = state().await;

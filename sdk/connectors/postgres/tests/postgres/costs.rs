@@ -92,7 +92,8 @@ async fn a_commit_reads_no_more_pages_while_a_snapshot_is_held() {
             sent += 1;
         }
         rows(&place, sent).await;
-        let pages = "SELECT sum(shared_blks_hit + shared_blks_read) FROM pg_stat_statements WHERE query NOT LIKE 'SELECT count%'";
+        let pages = "SELECT sum(shared_blks_hit + shared_blks_read) FROM pg_stat_statements WHERE query NOT LIKE \
+            'SELECT count%'";
         place.server.sql(pages).parse::<u64>().unwrap() / commits
     };
     pages_per_commit(128).await;

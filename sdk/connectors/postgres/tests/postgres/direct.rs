@@ -62,8 +62,8 @@ async fn an_ordinary_role_ends_a_frozen_owner_behind_a_pooler_and_a_dropped_one_
     commit(&mut killed, 2).await;
     stage(&mut killed, &txn(3), &[3]).await;
     let holds = format!(
-        "SELECT EXISTS (SELECT FROM pg_locks WHERE relation = '{}.low'::regclass), \
-         EXISTS (SELECT FROM pg_stat_activity WHERE usename = '{JOB_ROLE}' AND coalesce(backend_xid, backend_xmin) IS NOT NULL)",
+        "SELECT EXISTS (SELECT FROM pg_locks WHERE relation = '{}.low'::regclass), EXISTS (SELECT FROM \
+         pg_stat_activity WHERE usename = '{JOB_ROLE}' AND coalesce(backend_xid, backend_xmin) IS NOT NULL)",
         place.name
     );
     assert_eq!(place.server.sql(&holds), "t|t");

@@ -66,7 +66,8 @@ async fn jobs_with_and_without_a_disk_continue_in_the_target_of_a_cutover() {
         copy.state_dir(dir.path().join("copy")).run().await.unwrap();
     };
     run_jobs(&source, 4).await;
-    // As in a Kafka group, whose choice is stored under the job's name, and whose commits are under those of its partitions.
+    // As in a Kafka group, whose choice is stored under the job's name, and whose commits are under those of its
+    // partitions.
     source
         .server
         .sql("UPDATE ratified.staged SET sink = left(sink, -2), parts = 'false' WHERE sink LIKE 'deletes:%.0'");

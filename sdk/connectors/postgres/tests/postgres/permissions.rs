@@ -54,7 +54,8 @@ async fn each_missing_permission_on_the_control_tables_is_reported_at_open() {
             for privilege in privileges.split(' ') {
                 place.server.sql(&format!("REVOKE {privilege} ON own.{table} FROM job"));
                 let expected = format!(
-                    "control table \"own\".\"{table}\" lacks a permission: GRANT {privilege} ON \"own\".\"{table}\" TO job"
+                    "control table \"own\".\"{table}\" lacks a permission: GRANT {privilege} ON \"own\".\"{table}\" TO \
+                     job"
                 );
                 assert_eq!(open_error(&place, staging, "low").await, expected, "{staging:?}");
                 place.server.sql(expected.rsplit_once(": ").unwrap().1);
@@ -138,7 +139,8 @@ async fn functions_that_the_role_may_not_call_for_a_row_are_reported_at_open() {
          REVOKE EXECUTE ON FUNCTION f FROM PUBLIC;
          CREATE TABLE defaulted (n bigint, m bigint DEFAULT f(7)); CREATE TABLE filled (n bigint DEFAULT f(7));
          CREATE TABLE generated (n bigint, m bigint GENERATED ALWAYS AS (f(n)) STORED);
-         CREATE TABLE checked (n bigint CHECK (f(n) > 0)); CREATE TABLE indexed (n bigint); CREATE INDEX ON indexed (f(n));
+         CREATE TABLE checked (n bigint CHECK (f(n) > 0)); CREATE TABLE indexed (n bigint); CREATE INDEX ON indexed \
+           (f(n));
          GRANT SELECT, INSERT ON ALL TABLES IN SCHEMA {name} TO job"
     ));
     for staging in STAGINGS {

@@ -63,8 +63,8 @@ const TYPES: [(&str, &[&str]); 46] = [
 fn server_with_types() -> Postgres {
     let server = Postgres::start();
     server.sql(
-        "CREATE COLLATION nocase (provider = icu, locale = 'und-u-ks-level2', deterministic = false); \
-         CREATE SEQUENCE n; CREATE SCHEMA ext; CREATE EXTENSION citext SCHEMA ext; CREATE TYPE mood AS ENUM ('sad', 'o k', 'Happy'); \
+        "CREATE COLLATION nocase (provider = icu, locale = 'und-u-ks-level2', deterministic = false); CREATE SEQUENCE \
+         n; CREATE SCHEMA ext; CREATE EXTENSION citext SCHEMA ext; CREATE TYPE mood AS ENUM ('sad', 'o k', 'Happy'); \
          CREATE DOMAIN code AS char(3); CREATE TYPE pair AS (a int, b char(4))",
     );
     server
@@ -125,8 +125,8 @@ async fn a_column_that_has_no_order_or_does_not_round_trip_as_text_is_rejected_w
         assert!(error.contains(expected), "{error}");
     }
     server.sql(
-        "CREATE FUNCTION told(mood) RETURNS text LANGUAGE sql AS $$ SELECT 'sad' $$; CREATE CAST (mood AS text) WITH FUNCTION told; \
-         CREATE TABLE m AS SELECT 'a' AS note, 'o k'::mood AS p",
+        "CREATE FUNCTION told(mood) RETURNS text LANGUAGE sql AS $$ SELECT 'sad' $$; CREATE CAST (mood AS text) WITH \
+         FUNCTION told; CREATE TABLE m AS SELECT 'a' AS note, 'o k'::mood AS p",
     );
     let mut lossy = source(&server, "SELECT * FROM m", "p");
     lossy.seek(None).await.unwrap();

@@ -18,8 +18,9 @@ use crate::{
     source::{read_all, source},
 };
 
-const SETTINGS: &str = "concat_ws(' ', current_setting('tcp_keepalives_idle'), current_setting('tcp_keepalives_interval'), \
-     current_setting('tcp_keepalives_count'), current_setting('tcp_user_timeout'))";
+const SETTINGS: &str = "concat_ws(' ', current_setting('tcp_keepalives_idle'), \
+    current_setting('tcp_keepalives_interval'), current_setting('tcp_keepalives_count'), \
+    current_setting('tcp_user_timeout'))";
 const EXPECTED_SETTINGS: &str = "10 10 3 40000";
 
 #[test]

@@ -46,7 +46,8 @@ impl Place {
         let name = format!("place{}", COUNT.fetch_add(1, Ordering::SeqCst));
         let table = |table: &str| {
             format!(
-                "CREATE TABLE {name}.{table} (seq bigint GENERATED ALWAYS AS IDENTITY, n bigint NOT NULL CHECK (n >= 0));"
+                "CREATE TABLE {name}.{table} (seq bigint GENERATED ALWAYS AS IDENTITY, n bigint NOT NULL CHECK (n >= \
+                 0));"
             )
         };
         server.sql(&format!("CREATE SCHEMA {name}; {} {}", table("low"), table("high")));

@@ -1,7 +1,8 @@
 //! Collects the messages of one partition into entries.
 //!
-//! A broker dispatches a whole entry by one key. For Key_Shared subscriptions, each key therefore gets its own batches. Other
-//! topics keep the order of all messages, and their entries share one key in case such a subscription is added later.
+//! A broker dispatches a whole entry by one key. For Key_Shared subscriptions, each key therefore gets its own batches.
+//! Other topics keep the order of all messages, and their entries share one key in case such a subscription is added
+//! later.
 
 use std::collections::{HashMap, VecDeque};
 

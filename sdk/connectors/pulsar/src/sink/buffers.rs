@@ -1,7 +1,7 @@
 //! Reads the partitions' transaction buffers from the admin API.
 //!
-//! A consumer cannot replace this. It sees no difference between an open transaction and a committed one that waits behind
-//! another producer's.
+//! A consumer cannot replace this. It sees no difference between an open transaction and a committed one that waits
+//! behind another producer's.
 
 use std::{
     collections::HashMap,
@@ -159,7 +159,8 @@ impl Buffers {
         Ok(open)
     }
 
-    /// The status of each span of a manifest. `is_committed` says that the coordinator's decision is known to be a commit.
+    /// The status of each span of a manifest. `is_committed` says that the coordinator's decision is known to be a
+    /// commit.
     pub(super) async fn statuses(&self, attempt: &Attempt, is_committed: bool) -> Result<Vec<Status>> {
         self.has_had_access.fetch_or(attempt.manifest.confirms, Relaxed);
         let txn = attempt.txn;
@@ -211,7 +212,8 @@ impl Buffers {
         }
     }
 
-    /// Fails if commits cannot be confirmed, unless the program allows that. Says what to grant if they cannot be repaired.
+    /// Fails if commits cannot be confirmed, unless the program allows that. Says what to grant if they cannot be
+    /// repaired.
     pub(super) async fn check_access(&self, allows_unconfirmed: bool) -> Result<()> {
         let output = &self.output;
         let Some(partition) = self.client.partitions(output).await?.into_iter().next() else { return Ok(()) };
@@ -225,8 +227,8 @@ impl Buffers {
             }
         } else if matches!(self.client.admin.call(Method::GET, &peek).await?, Response::Forbidden) {
             tracing::warn!(
-                "cannot read back rows of {output}, so the job may have to stop if Pulsar drops a commit; grant the role \
-                 consume on the topic"
+                "cannot read back rows of {output}, so the job may have to stop if Pulsar drops a commit; grant the \
+                 role consume on the topic"
             );
         }
         Ok(())
@@ -234,9 +236,9 @@ impl Buffers {
 
     fn cannot_confirm(&self) -> Error {
         let why = format!(
-            "cannot confirm commits to {}, so rows could be lost or duplicated when a bundle moves; check that the admin \
-             URL {} is right, and let the role read /admin/v3/transactions there. To accept that risk instead, call \
-             allow_unconfirmed(true) on the sink",
+            "cannot confirm commits to {}, so rows could be lost or duplicated when a bundle moves; check that the \
+             admin URL {} is right, and let the role read /admin/v3/transactions there. To accept that risk instead, \
+             call allow_unconfirmed(true) on the sink",
             self.output, self.client.pulsar.admin
         );
         // An API that has never responded may only be down.
@@ -247,7 +249,8 @@ impl Buffers {
 fn warn_held_back(partition: &Topic, entry: EntryId) {
     tracing::warn!(
         "at the last check, consumers of {partition} could not read the committed message {entry}, because another \
-         producer has an earlier transaction open; if that lasts, find it with `pulsar-admin transactions slow-transactions`"
+         producer has an earlier transaction open; if that lasts, find it with `pulsar-admin transactions \
+         slow-transactions`"
     );
 }
 

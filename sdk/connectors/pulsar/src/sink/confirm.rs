@@ -1,17 +1,19 @@
 //! Commits a transaction, confirms it on every partition, and writes the missing parts again.
 //!
-//! While a bundle unloads, a coordinator's lookup of a partition can fail with `BrokerMetadataException`. Pulsar counts that as
-//! a delivered commit. The partition keeps the transaction open, and aborts it when a later one ends there. So neither the
-//! response nor the marker proves that the rows have committed, and a missing marker does not prove the opposite.
+//! While a bundle unloads, a coordinator's lookup of a partition can fail with `BrokerMetadataException`. Pulsar counts
+//! that as a delivered commit. The partition keeps the transaction open, and aborts it when a later one ends there. So
+//! neither the response nor the marker proves that the rows have committed, and a missing marker does not prove the
+//! opposite.
 //!
 //! 1. Before its commit, a writer stores a [`Manifest`] of its entries in the marker topic.
-//! 2. A transaction counts as committed if the coordinator has said so, or if its marker or any of its rows has committed.
-//! 3. No marker is returned or replaced until the last commit is complete. Its input is therefore not acknowledged, and no
-//!    later row commits. This holds for a successor too, which reads the manifest.
-//! 4. A *repair* completes it: a new transaction with the same marker, and the same entries for each partition that lacks them.
-//!    It starts once the coordinator has forgotten the original, which then cannot commit anywhere else.
-//! 5. A repair commits only if the same parts are still missing after all earlier transactions have ended. It is confirmed like
-//!    any other commit.
+//! 2. A transaction counts as committed if the coordinator has said so, or if its marker or any of its rows has
+//!    committed.
+//! 3. No marker is returned or replaced until the last commit is complete. Its input is therefore not acknowledged, and
+//!    no later row commits. This holds for a successor too, which reads the manifest.
+//! 4. A *repair* completes it: a new transaction with the same marker, and the same entries for each partition that
+//!    lacks them. It starts once the coordinator has forgotten the original, which then cannot commit anywhere else.
+//! 5. A repair commits only if the same parts are still missing after all earlier transactions have ended. It is
+//!    confirmed like any other commit.
 //! 6. Only then is the original discarded, because the broker may delete aborted entries at once.
 
 use std::sync::Arc;

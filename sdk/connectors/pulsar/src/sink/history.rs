@@ -148,8 +148,8 @@ impl History {
     pub(super) fn apply(&mut self, entry: &Entry) -> Result<()> {
         let foreign = || {
             Error::Permanent(format!(
-                "message {} is damaged, or was written by another program or a newer release; use that release, and keep other producers \
-                 off the topic",
+                "message {} is damaged, or was written by another program or a newer release; use that release, and \
+                 keep other producers off the topic",
                 entry.id
             ))
         };

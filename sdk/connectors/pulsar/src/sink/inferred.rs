@@ -1,6 +1,7 @@
 //! Describes a struct with an Avro schema, as Apache's clients do for JSON messages.
 //!
-//! A value shows only some of its type. A field that it does not reveal, such as `None`, is left out, which JSON allows.
+//! A value shows only some of its type. A field that it does not reveal, such as `None`, is left out, which JSON
+//! allows.
 
 use std::{any::type_name, cell::RefCell, collections::BTreeSet, fmt::Error};
 

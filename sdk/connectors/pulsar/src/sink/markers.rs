@@ -1,17 +1,17 @@
 //! A compare-and-set on a topic.
 //!
-//! A Pulsar coordinator forgets a transaction when it ends. A repeated commit then gets `TransactionNotFound`, as does the
-//! commit of a transaction that timed out. This is the problem of PIP-255. Producer deduplication does not solve it: it is
-//! off by default, forgets idle producers, and drops a retried batch with a receipt.
+//! A Pulsar coordinator forgets a transaction when it ends. A repeated commit then gets `TransactionNotFound`, as does
+//! the commit of a transaction that timed out. This is the problem of PIP-255. Producer deduplication does not solve
+//! it: it is off by default, forgets idle producers, and drops a retried batch with a receipt.
 //!
-//! `PulsarSink` is a `DirectSink`, so it must commit rows together with a compare-and-set of a marker. Pulsar has no such
-//! operation. This module builds it from one unpartitioned topic per client, which has three kinds of message:
+//! `PulsarSink` is a `DirectSink`, so it must commit rows together with a compare-and-set of a marker. Pulsar has no
+//! such operation. This module builds it from one unpartitioned topic per client, which has three kinds of message:
 //!
 //! - An *intent* is written outside the transaction, before its first row. It announces the transaction's id, so that a
 //!   successor can abort the transaction.
 //! - A *marker* is written inside the transaction. It is the new value.
-//! - A *barrier* is written outside any transaction. A broker holds readers back at an open transaction, so receiving the
-//!   barrier proves that all earlier markers are final.
+//! - A *barrier* is written outside any transaction. A broker holds readers back at an open transaction, so receiving
+//!   the barrier proves that all earlier markers are final.
 //!
 //! # Protocol
 //!
@@ -24,26 +24,27 @@
 //! 5. [confirms](super::confirm) the commit on every partition.
 //!
 //! Of two writers, the one with the later intent ends the other's transaction before it reads the value. So at most one
-//! commits on top of any value. After any error, the SDK aborts the announced transaction and reads the marker, which gives
-//! the outcome. A reader that is held back for three seconds aborts the transaction in its way.
+//! commits on top of any value. After any error, the SDK aborts the announced transaction and reads the marker, which
+//! gives the outcome. A reader that is held back for three seconds aborts the transaction in its way.
 //!
 //! A broker does not record an abort on a partition that has had no transactional message. A late message of that
-//! transaction then holds readers back until a later transaction of the same coordinator ends there. So all writers of a
-//! topic choose the same coordinator, and a marker reader that is held back aborts a barrier of its own. That sweep takes effect
-//! only after every older transaction of the coordinator has ended. A writer therefore also sweeps before it aborts another
-//! writer's first marker. A first marker that times out, or that an operator aborts, can still wait for older transactions.
+//! transaction then holds readers back until a later transaction of the same coordinator ends there. So all writers of
+//! a topic choose the same coordinator, and a marker reader that is held back aborts a barrier of its own. That sweep
+//! takes effect only after every older transaction of the coordinator has ended. A writer therefore also sweeps before
+//! it aborts another writer's first marker. A first marker that times out, or that an operator aborts, can still wait
+//! for older transactions.
 //!
-//! Each producer has a new name and never reuses a sequence id. A receipt with the id `-1:-1` means that the broker dropped
-//! the message as a duplicate, and fails the transaction.
+//! Each producer has a new name and never reuses a sequence id. A receipt with the id `-1:-1` means that the broker
+//! dropped the message as a duplicate, and fails the transaction.
 //!
 //! # Retention
 //!
-//! A marker holds the whole state, so the subscription `ratified-markers` is acknowledged up to just before the intent of
-//! the last confirmed commit. The subscription also keeps the broker from deleting the idle topic. If the marker is missing or older
-//! than the job's last commit, the continuity check stops the job.
+//! A marker holds the whole state, so the subscription `ratified-markers` is acknowledged up to just before the intent
+//! of the last confirmed commit. The subscription also keeps the broker from deleting the idle topic. If the marker is
+//! missing or older than the job's last commit, the continuity check stops the job.
 //!
-//! A marker also has the creation time of each output partition that has rows. Another time means that the partition was
-//! recreated.
+//! A marker also has the creation time of each output partition that has rows. Another time means that the partition
+//! was recreated.
 
 use std::{sync::Arc, time::Duration};
 
@@ -111,7 +112,8 @@ pub(super) async fn check_settings(client: &Client, topic: &Topic) -> Result<boo
         None => return Ok(false),
         Some(Expiry { ttl_seconds: Some(seconds), .. }) => {
             format!(
-                "its messageTTL is {seconds} seconds; run `pulsar-admin topicPolicies set-message-ttl --ttl 0 {topic}`, or set marker_namespace"
+                "its messageTTL is {seconds} seconds; run `pulsar-admin topicPolicies set-message-ttl --ttl 0 \
+                 {topic}`, or set marker_namespace"
             )
         }
         Some(Expiry { evicts_backlog: true, .. }) => {
@@ -119,11 +121,13 @@ pub(super) async fn check_settings(client: &Client, topic: &Topic) -> Result<boo
                 .to_owned()
         }
         Some(Expiry { max_age_seconds: Some(seconds), .. }) if !lift_age_quota(client, topic).await? => format!(
-            "its backlog quota blocks it once the marker is {seconds} seconds old; remove that quota, or set marker_namespace"
+            "its backlog quota blocks it once the marker is {seconds} seconds old; remove that quota, or set \
+             marker_namespace"
         ),
         Some(_) => match client.admin.subscription_expiry(&topic.namespace).await? {
             Some(minutes) => format!(
-                "its subscriptionExpirationTime is {minutes} minutes; set it to 0 in the namespace, or set marker_namespace"
+                "its subscriptionExpirationTime is {minutes} minutes; set it to 0 in the namespace, or set \
+                 marker_namespace"
             ),
             None => return Ok(true),
         },
@@ -227,8 +231,8 @@ impl MarkerLog {
         self.read_to(barrier, &[], barrier).await
     }
 
-    /// Adds a marker to a transaction, and returns its entry. All earlier transactions have then ended, and the history has
-    /// their markers. Any later one aborts this one before it commits.
+    /// Adds a marker to a transaction, and returns its entry. All earlier transactions have then ended, and the history
+    /// has their markers. Any later one aborts this one before it commits.
     pub(super) async fn propose(
         &mut self,
         txn: TxnId,
@@ -307,7 +311,8 @@ impl MarkerLog {
         self.history.announced.iter().copied().filter(|txn| !own.contains(txn)).collect()
     }
 
-    /// Discards the markers whose end has missed this topic. Afterwards they look aborted, so a commit is recorded first.
+    /// Discards the markers whose end has missed this topic. Afterwards they look aborted, so a commit is recorded
+    /// first.
     async fn discard_orphans(&mut self, own: &[TxnId]) -> Result<()> {
         for txn in self.orphans.among(&self.topic, &self.announced_by_others(own)).await? {
             let attempt = self.history.candidates().into_iter().find(|attempt| attempt.txn == txn);

@@ -64,43 +64,43 @@ struct Settings {
 /// Writes to an existing topic exactly once. Pass it to `Job::named`, or call [`write_ahead`](Self::write_ahead) for an
 /// engine, half messages or dead letters.
 ///
-/// By default, a job commits when it has caught up, at most ten times a second. Under a backlog, it commits once a second.
-/// While the topic's backlog quota blocks producers, the job waits.
+/// By default, a job commits when it has caught up, at most ten times a second. Under a backlog, it commits once a
+/// second. While the topic's backlog quota blocks producers, the job waits.
 ///
-/// Added partitions are used within 10 seconds. Keys then move, as with any Pulsar producer. If a partition that the job has
-/// written to is deleted and recreated, the job stops. The command `accept` continues without the lost output.
+/// Added partitions are used within 10 seconds. Keys then move, as with any Pulsar producer. If a partition that the
+/// job has written to is deleted and recreated, the job stops. The command `accept` continues without the lost output.
 ///
 /// A tombstone is `None` of an `Option<T>`. To relay it with its key, read `PulsarEvent<Option<T>>` and set
 /// [`metadata`](Self::metadata).
 ///
 /// # Dropped commits
 ///
-/// Pulsar can acknowledge a commit that never reaches a partition, so the sink confirms each commit. Confirming takes one
-/// admin request per partition, or three if other transactions write there too. A job that has reached the admin API waits
-/// out its outages, even 404s.
+/// Pulsar can acknowledge a commit that never reaches a partition, so the sink confirms each commit. Confirming takes
+/// one admin request per partition, or three if other transactions write there too. A job that has reached the admin
+/// API waits out its outages, even 404s.
 ///
-/// A partition that has missed a commit or an abort holds back its consumers until the job frees it. That is immediate for
-/// a superuser, and on a broker without authorization. Other roles must wait for all older transactions of the same Pulsar
-/// coordinator, which after a kill can take `transaction_timeout`. The job reports an outage meanwhile.
+/// A partition that has missed a commit or an abort holds back its consumers until the job frees it. That is immediate
+/// for a superuser, and on a broker without authorization. Other roles must wait for all older transactions of the same
+/// Pulsar coordinator, which after a kill can take `transaction_timeout`. The job reports an outage meanwhile.
 ///
-/// Pulsar 4.2.4 can drop a commit while a bundle moves. Pulsar 3.0.7 and 4.0.6 handle that failure with the same code. The
-/// repair has these limits:
+/// Pulsar 4.2.4 can drop a commit while a bundle moves. Pulsar 3.0.7 and 4.0.6 handle that failure with the same code.
+/// The repair has these limits:
 ///
 /// - A job does not start without the admin API, unless you set [`allow_unconfirmed`](Self::allow_unconfirmed).
-/// - Without `consume` on the output topic, the job stops if it must read rows back. It must do so after a crash, or if a
-///   checkpoint exceeds 16 MiB.
-/// - If the job dies before it has confirmed, the broker may delete the rows that it needs. The job then stops, and names the
-///   input range. [`accept_commit`](Self::accept_commit) continues without those rows. If you first `seek` back to that range,
-///   its delivered rows are duplicated instead.
-/// - If the job dies before it has confirmed, and other producers keep committing to the topic, the partition aborts the dropped
-///   rows. If retention deletes that part of the topic before the restart, the loss can go unnoticed.
+/// - Without `consume` on the output topic, the job stops if it must read rows back. It must do so after a crash, or if
+///   a checkpoint exceeds 16 MiB.
+/// - If the job dies before it has confirmed, the broker may delete the rows that it needs. The job then stops, and
+///   names the input range. [`accept_commit`](Self::accept_commit) continues without those rows. If you first `seek`
+///   back to that range, its delivered rows are duplicated instead.
+/// - If the job dies before it has confirmed, and other producers keep committing to the topic, the partition aborts
+///   the dropped rows. If retention deletes that part of the topic before the restart, the loss can go unnoticed.
 ///
 /// A retention policy on the output that outlasts the job's downtime rules out the last two cases.
 ///
 /// # Late messages
 ///
-/// A broker accepts messages of a transaction that has already ended. The sink therefore sends nothing in the last fifth of
-/// `transaction_timeout`. Messages can still be duplicated in these cases:
+/// A broker accepts messages of a transaction that has already ended. The sink therefore sends nothing in the last
+/// fifth of `transaction_timeout`. Messages can still be duplicated in these cases:
 ///
 /// - A frozen process or the network delays them for longer than that.
 /// - They are in flight when another copy of the job takes over.
@@ -140,17 +140,17 @@ impl PulsarSink<PulsarMessage> {
 impl<R: Serialize> PulsarSink<R> {
     /// Writes each record by the topic's schema: as Avro, JSON or a string. `None` with a key is a tombstone.
     ///
-    /// A topic without a schema gets JSON, and a JSON schema that is derived from the first records if they are structs.
-    /// JSON with a NaN or an infinity is rejected.
+    /// A topic without a schema gets JSON, and a JSON schema that is derived from the first records if they are
+    /// structs. JSON with a NaN or an infinity is rejected.
     ///
     /// A JSON schema allows additional fields in a record.
     ///
-    /// A derived schema lets typed consumers subscribe. It has the fields that the first records reveal, so it omits maps,
-    /// variants with data, and options that are `None`. For an exact schema, set [`schema`](Self::schema).
+    /// A derived schema lets typed consumers subscribe. It has the fields that the first records reveal, so it omits
+    /// maps, variants with data, and options that are `None`. For an exact schema, set [`schema`](Self::schema).
     ///
     /// If a later batch does not fit a derived schema, the sink offers the broker a new version. A message that fits no
-    /// version stops the job where schemas are enforced. Elsewhere the sink logs a warning and writes it without a schema
-    /// version, as Apache's bytes producer does.
+    /// version stops the job where schemas are enforced. Elsewhere the sink logs a warning and writes it without a
+    /// schema version, as Apache's bytes producer does.
     ///
     /// # Errors
     /// The topic's name is invalid.
@@ -192,7 +192,8 @@ impl<R> PulsarSink<R> {
         self
     }
 
-    /// Writes with this schema, which the broker adds to the topic if it is new and compatible. Default: the topic's newest.
+    /// Writes with this schema, which the broker adds to the topic if it is new and compatible. Default: the topic's
+    /// newest.
     pub fn schema(mut self, schema: PulsarSchema) -> Self {
         self.settings.schema = Some(schema);
         self
@@ -257,9 +258,9 @@ impl<R> PulsarSink<R> {
         self
     }
 
-    /// Gives each key its own batches, so that a Key_Shared subscription spreads the keys over its consumers. Messages of
-    /// different keys then change their order. Without it, one consumer gets all keys of a partition. Default: on while the
-    /// topic has such a subscription.
+    /// Gives each key its own batches, so that a Key_Shared subscription spreads the keys over its consumers. Messages
+    /// of different keys then change their order. Without it, one consumer gets all keys of a partition. Default: on
+    /// while the topic has such a subscription.
     pub fn batch_by_key(mut self, is_enabled: bool) -> Self {
         self.settings.batches_by_key = Some(is_enabled);
         self
@@ -284,9 +285,9 @@ impl<R> PulsarSink<R> {
         Ok(self)
     }
 
-    /// Lets the job start if the admin API is forbidden or unreachable. It then confirms no commit until the API responds, so
-    /// a [dropped commit](#dropped-commits) can lose or duplicate rows. After the crash of a job that had access, the start
-    /// still waits for the API. Default: `false`.
+    /// Lets the job start if the admin API is forbidden or unreachable. It then confirms no commit until the API
+    /// responds, so a [dropped commit](#dropped-commits) can lose or duplicate rows. After the crash of a job that had
+    /// access, the start still waits for the API. Default: `false`.
     pub fn allow_unconfirmed(mut self, allows: bool) -> Self {
         self.settings.allows_unconfirmed = allows;
         self
@@ -295,7 +296,8 @@ impl<R> PulsarSink<R> {
     /// Continues after a transaction whose commit Pulsar has dropped, although some of its rows may be missing.
     ///
     /// The sink normally repairs such a commit. If the broker has already deleted the rows, the job stops and names the
-    /// transaction, such as `"3:1207"`. This call affects no other transaction, and can be removed after the next start.
+    /// transaction, such as `"3:1207"`. This call affects no other transaction, and can be removed after the next
+    /// start.
     ///
     /// # Errors
     /// The text is not the id of a Pulsar transaction.

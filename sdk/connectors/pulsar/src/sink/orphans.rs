@@ -1,5 +1,5 @@
-//! An *orphan* is a transaction that its coordinator has forgotten, and that a partition still has open. It has no timeout,
-//! and holds back the partition's consumers.
+//! An *orphan* is a transaction that its coordinator has forgotten, and that a partition still has open. It has no
+//! timeout, and holds back the partition's consumers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -73,8 +73,8 @@ impl Orphans {
         while let Some(&txn) = self.buffers.open_among(&partition, abandoned).await?.first() {
             if Instant::now() >= deadline {
                 return Err(Error::Unavailable(format!(
-                    "consumers cannot read {partition}, which has missed the end of transaction {txn}. The job frees it \
-                     once all older transactions of that coordinator have ended; `pulsar-admin transactions \
+                    "consumers cannot read {partition}, which has missed the end of transaction {txn}. The job frees \
+                     it once all older transactions of that coordinator have ended; `pulsar-admin transactions \
                      slow-transactions` lists them"
                 )));
             }

@@ -45,8 +45,9 @@ impl Repair {
         };
         let marker = marker.ok_or_else(|| {
             Error::Permanent(format!(
-                "Pulsar dropped the commit of transaction {txn}, and its marker cannot be read back. Give the job access \
-                 to the admin API at {}, and restart it. A restart without that can duplicate the last checkpoint",
+                "Pulsar dropped the commit of transaction {txn}, and its marker cannot be read back. Give the job \
+                 access to the admin API at {}, and restart it. A restart without that can duplicate the last \
+                 checkpoint",
                 session.client.pulsar.admin
             ))
         })?;
@@ -62,12 +63,14 @@ impl Repair {
                 None => match stored::entry(&session.client, &partition, span.first).await? {
                     Response::Found(_) => Origin::Broker,
                     _ if settings.accepted.contains(&txn) => Origin::Remainder,
-                    // No subscription reads past an open transaction, so retention would have deleted committed rows too.
+                    // No subscription reads past an open transaction, so retention would have deleted committed rows
+                    // too.
                     Response::Missing if *status == Status::Open => Origin::Remainder,
                     Response::Missing => return Err(stop("has since deleted its rows there")),
                     Response::Forbidden => {
                         return Err(stop(
-                            "the role cannot read its rows back. To lose nothing, grant consume on the topic and restart",
+                            "the role cannot read its rows back. To lose nothing, grant consume on the topic and \
+                             restart",
                         ));
                     }
                 },

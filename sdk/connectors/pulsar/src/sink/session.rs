@@ -110,9 +110,9 @@ impl Session {
         if !client.pulsar.trusts_settings && !markers::check_settings(client, &whole).await? {
             self.warning.call_once(|| {
                 tracing::warn!(
-                    "cannot check that the marker topic {whole} has no message TTL, backlog quota or subscription expiry, \
-                     which would stop the job; make the role an admin of the tenant, or check that yourself and set \
-                     Pulsar::trust_settings(true)"
+                    "cannot check that the marker topic {whole} has no message TTL, backlog quota or subscription \
+                     expiry, which would stop the job; make the role an admin of the tenant, or check that yourself \
+                     and set Pulsar::trust_settings(true)"
                 );
             });
         }
@@ -150,8 +150,8 @@ impl Session {
     }
 }
 
-/// Reopens the idle producers after their topic has moved. By default, a broker deletes a topic that has neither producers
-/// nor subscriptions for a minute. Also watches for output that consumers cannot read.
+/// Reopens the idle producers after their topic has moved. By default, a broker deletes a topic that has neither
+/// producers nor subscriptions for a minute. Also watches for output that consumers cannot read.
 async fn keep_open(session: Weak<Session>, settings: Settings) {
     loop {
         tokio::time::sleep(DISCOVERY_INTERVAL).await;

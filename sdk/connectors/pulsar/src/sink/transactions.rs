@@ -302,8 +302,8 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
     }
 
     async fn evict(&self, key: &str) -> Result<(), SinkError> {
-        // A job calls this when it starts. Its producers keep the broker from deleting the output before the first row, whose
-        // write also reports any error.
+        // A job calls this when it starts. Its producers keep the broker from deleting the output before the first row,
+        // whose write also reports any error.
         if let Ok(output) = self.session.output(&self.settings).await {
             self.session.keep(&self.settings, output);
         }

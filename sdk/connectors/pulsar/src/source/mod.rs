@@ -47,12 +47,12 @@ const IDLE_WAIT: Duration = Duration::from_millis(100);
 
 /// Reads the committed messages of all partitions of a topic, in order within each.
 ///
-/// A delayed message is read at once, and its delivery time is part of its metadata. A new job on a compacted topic also
-/// gets the keys whose original messages are gone. A dead letter keeps its message's key and properties.
+/// A delayed message is read at once, and its delivery time is part of its metadata. A new job on a compacted topic
+/// also gets the keys whose original messages are gone. A dead letter keeps its message's key and properties.
 ///
-/// The job acknowledges each commit, so the subscription's backlog is the job's lag. The lag is also exported in bytes and
-/// seconds. Resetting the subscription or clearing its backlog does not move the job, which reads the skipped messages if
-/// they still exist. The job waits while a topic moves or a broker restarts.
+/// The job acknowledges each commit, so the subscription's backlog is the job's lag. The lag is also exported in bytes
+/// and seconds. Resetting the subscription or clearing its backlog does not move the job, which reads the skipped
+/// messages if they still exist. The job waits while a topic moves or a broker restarts.
 ///
 /// # Limits
 ///
@@ -80,15 +80,16 @@ const IDLE_WAIT: Duration = Duration::from_millis(100);
 ///
 /// # Deleted ledgers
 ///
-/// Pulsar keeps no record of skipped or expired messages once their ledger is deleted and the topic has moved. If the ledger
-/// of the job's position is deleted while the job is down, the source decides as follows:
+/// Pulsar keeps no record of skipped or expired messages once their ledger is deleted and the topic has moved. If the
+/// ledger of the job's position is deleted while the job is down, the source decides as follows:
 ///
-/// - The job stops if the backlog was cleared, even an empty one, or has visibly expired. `accept` then reads every unread
-///   message that still exists.
-/// - The job stops if it was down for longer than the topic's TTL or age quota, and the topic has moved more than once. If
-///   nothing was produced meanwhile, `accept` loses nothing.
+/// - The job stops if the backlog was cleared, even an empty one, or has visibly expired. `accept` then reads every
+///   unread message that still exists.
+/// - The job stops if it was down for longer than the topic's TTL or age quota, and the topic has moved more than once.
+///   If nothing was produced meanwhile, `accept` loses nothing.
 /// - The job cannot notice that `expire-messages` was run on its subscription, if the topic has since moved twice, or
-///   once for a partition with transactions. The same holds for a TTL that was set and removed again. The job continues.
+///   once for a partition with transactions. The same holds for a TTL that was set and removed again. The job
+///   continues.
 ///
 /// A retention policy that outlasts the job's downtime prevents a loss in all these cases.
 #[must_use]
@@ -150,10 +151,11 @@ impl<T: DeserializeOwned> PulsarSource<PulsarEvent<T>> {
 }
 
 impl<T> PulsarSource<T> {
-    /// Reads each message by its schema: Avro, JSON or a string. Without a schema it is JSON, and a tombstone is `None`.
+    /// Reads each message by its schema: Avro, JSON or a string. Without a schema it is JSON, and a tombstone is
+    /// `None`.
     ///
-    /// A message that is not a `T` is an unreadable record. At a schema of another type, or at an Avro schema that cannot
-    /// fill `T`, the job commits the earlier messages and stops.
+    /// A message that is not a `T` is an unreadable record. At a schema of another type, or at an Avro schema that
+    /// cannot fill `T`, the job commits the earlier messages and stops.
     ///
     /// # Errors
     /// The topic's name is invalid.
@@ -199,8 +201,8 @@ impl<T> PulsarSource<T> {
 
     /// Resolves every Avro message against this schema, strictly by the specification.
     ///
-    /// By default, the reader schema is the topic's newest at the job's first start. Later versions add their new fields to
-    /// it, and never change the name or the unit of a field that it has.
+    /// By default, the reader schema is the topic's newest at the job's first start. Later versions add their new
+    /// fields to it, and never change the name or the unit of a field that it has.
     ///
     /// # Errors
     /// The text is not an Avro schema.

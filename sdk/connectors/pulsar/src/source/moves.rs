@@ -94,7 +94,8 @@ fn at(text: &str, old: &[Cursor], ends: &[Cursor]) -> Result<Vec<Cursor>> {
         let ((cursor, end), next) = found.ok_or_else(invalid)?;
         if next.previous() > end.entry {
             return Err(Error::Permanent(format!(
-                "{part:?} is after the partition's end, {}, and would skip future messages; correct it, or use `--to end`",
+                "{part:?} is after the partition's end, {}, and would skip future messages; correct it, or use `--to \
+                 end`",
                 end.entry.next()
             )));
         }

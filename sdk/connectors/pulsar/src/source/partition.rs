@@ -93,8 +93,8 @@ impl Place {
         Ok(partition)
     }
 
-    /// The end of the entries that only the compacted ledger still has, if there are any. `start` is the oldest position of
-    /// a subscription, which precedes them while the partition has no entry.
+    /// The end of the entries that only the compacted ledger still has, if there are any. `start` is the oldest
+    /// position of a subscription, which precedes them while the partition has no entry.
     async fn compacted_end(&self, start: EntryId) -> Result<Option<EntryId>> {
         let mut compacted =
             Consumer::compacted(&self.client, &self.topic, &self.subscription, EntryId::EARLIEST).await?;
@@ -133,7 +133,8 @@ impl Partition {
         }
         self.acknowledged = self.acknowledged.max(through);
         self.seal(self.acknowledged);
-        // The broker now moves the subscription past the markers that follow. Seeing that here spares the next entry's check.
+        // The broker now moves the subscription past the markers that follow. Seeing that here spares the next entry's
+        // check.
         if self.has_transactions
             && let Ok(bounds) = self.consumer.bounds().await
             && bounds.last == through
@@ -142,7 +143,8 @@ impl Partition {
         }
     }
 
-    /// The next entry of the compacted ledger. Only a new reader confirms its end, since one can be moved like any other.
+    /// The next entry of the compacted ledger. Only a new reader confirms its end, since one can be moved like any
+    /// other.
     pub(super) async fn next_compacted(&mut self, cursor: Cursor, end: EntryId) -> Result<Option<Entry>> {
         let mut after = Cursor { compacted_to: None, ..cursor }.retained().read_through();
         if let Some(reader) = &mut self.compacted {
@@ -157,8 +159,8 @@ impl Partition {
         Ok(entry)
     }
 
-    /// Whether messages before this entry were skipped, and can still be read. Ids also have gaps between ledgers and for
-    /// transactions.
+    /// Whether messages before this entry were skipped, and can still be read. Ids also have gaps between ledgers and
+    /// for transactions.
     pub(super) async fn has_skipped(&mut self, cursor: Cursor, received: &Entry) -> Result<bool> {
         self.has_transactions |= received.metadata.txnid_least_bits.is_some();
         self.is_plain = !self.has_transactions;
@@ -189,8 +191,9 @@ impl Partition {
         Ok(passed)
     }
 
-    /// Checks a partition that delivers nothing, and moves its cursor along with the broker's ledgers. With `notes_time`,
-    /// it also notes that nothing is unread now. Returns whether messages were skipped, and can still be read.
+    /// Checks a partition that delivers nothing, and moves its cursor along with the broker's ledgers. With
+    /// `notes_time`, it also notes that nothing is unread now. Returns whether messages were skipped, and can still be
+    /// read.
     pub(super) async fn check_idle(&mut self, cursor: &mut Cursor, notes_time: bool) -> Result<bool> {
         if cursor.compacted_to.is_some() || self.consumer.queued() > 0 {
             return Ok(false);

@@ -1,22 +1,23 @@
 //! A partition and the job's subscription to it, and the proof that nothing unread is gone.
 //!
-//! A position has the ledger, entry and batch index of each partition. The source is the Exclusive consumer of the job's
-//! subscription, and acknowledges each commit. A new copy of the job disconnects a frozen one by resetting the subscription
-//! to its own position.
+//! A position has the ledger, entry and batch index of each partition. The source is the Exclusive consumer of the
+//! job's subscription, and acknowledges each commit. A new copy of the job disconnects a frozen one by resetting the
+//! subscription to its own position.
 //!
-//! While the subscription is at the job's position, nothing is lost. If it is ahead, a reader starts **at** the last entry
-//! that the job has read. The reason is that a reader that requests a deleted entry silently starts at a later one. If that
-//! entry arrives, the source moves the subscription back. A running source makes the same check at each gap in the ids.
+//! While the subscription is at the job's position, nothing is lost. If it is ahead, a reader starts **at** the last
+//! entry that the job has read. The reason is that a reader that requests a deleted entry silently starts at a later
+//! one. If that entry arrives, the source moves the subscription back. A running source makes the same check at each
+//! gap in the ids.
 //!
-//! If the entry does not arrive, `Cursor::loss` decides. A broker moves an idle subscription to each new ledger, which looks
-//! the same as a backlog that was cleared and deleted. So every acknowledgement sets the subscription property `ratified`.
-//! The broker's own move keeps that property. Clearing, skipping, resetting and eviction erase it.
+//! If the entry does not arrive, `Cursor::loss` decides. A broker moves an idle subscription to each new ledger, which
+//! looks the same as a backlog that was cleared and deleted. So every acknowledgement sets the subscription property
+//! `ratified`. The broker's own move keeps that property. Clearing, skipping, resetting and eviction erase it.
 //!
-//! Expiry keeps the property, and its counters end when the topic is unloaded. A position that is younger than the TTL has
-//! lost nothing. For an older one, the source needs the version of the ledger list (`internal-info`), which it stores while
-//! a partition with a TTL is idle. Deleting a newer message takes two versions: one that starts a new ledger and one that
-//! removes the old. A difference of one, which a restart causes, therefore proves that nothing is gone. That list also has the
-//! subscription's position at the last unload, which shows an expiry until the next.
+//! Expiry keeps the property, and its counters end when the topic is unloaded. A position that is younger than the TTL
+//! has lost nothing. For an older one, the source needs the version of the ledger list (`internal-info`), which it
+//! stores while a partition with a TTL is idle. Deleting a newer message takes two versions: one that starts a new
+//! ledger and one that removes the old. A difference of one, which a restart causes, therefore proves that nothing is
+//! gone. That list also has the subscription's position at the last unload, which shows an expiry until the next.
 //!
 //! A rebuilt cluster hands out the same ids again. Its subscription lacks the property, and its messages are too new.
 
@@ -38,8 +39,8 @@ use crate::{
     wire::{Client, Consumer},
 };
 
-/// The property that every acknowledgement sets on the subscription. A broker keeps it when it moves the subscription past
-/// empty ledgers or expired messages, and erases it when the backlog is cleared, skipped, reset or evicted.
+/// The property that every acknowledgement sets on the subscription. A broker keeps it when it moves the subscription
+/// past empty ledgers or expired messages, and erases it when the backlog is cleared, skipped, reset or evicted.
 pub(super) const SEAL: &str = "ratified";
 /// Set beside the seal until a job has committed a position that relies on the subscription.
 pub(super) const UNCLAIMED: &str = "ratified-unclaimed";
@@ -124,8 +125,8 @@ impl Place {
         Consumer::reader(&self.client, &self.topic, &self.subscription, after).await
     }
 
-    /// Checks that the messages after a cursor still exist. `known` is the subscription's position, if its consumer has just
-    /// reported that. This changes nothing.
+    /// Checks that the messages after a cursor still exist. `known` is the subscription's position, if its consumer has
+    /// just reported that. This changes nothing.
     ///
     /// # Errors
     /// [`Error::Lost`] if some may be gone.
@@ -171,8 +172,8 @@ impl Place {
         cursor.loss(&evidence).map_or(Ok(standing), |why| Err(lost(why)))
     }
 
-    /// Whether the cursor's ledger still exists, and the first unread message. A reader that is asked for a deleted entry
-    /// silently starts at a later one, so this one starts at the cursor's own.
+    /// Whether the cursor's ledger still exists, and the first unread message. A reader that is asked for a deleted
+    /// entry silently starts at a later one, so this one starts at the cursor's own.
     async fn read_after(&self, cursor: Cursor) -> Result<(bool, Option<EntryId>)> {
         let after = if cursor.entry.is_entry() { cursor.entry.previous() } else { cursor.entry };
         let mut reader = self.reader(after).await?;

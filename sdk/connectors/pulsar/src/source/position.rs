@@ -107,8 +107,8 @@ impl Cursor {
             && (!last.is_entry() || self.entry >= last)
     }
 
-    /// Why unread messages may be gone. A broker also moves a subscription by itself, past transaction markers and to each
-    /// new ledger, so its position alone proves nothing.
+    /// Why unread messages may be gone. A broker also moves a subscription by itself, past transaction markers and to
+    /// each new ledger, so its position alone proves nothing.
     pub(super) fn loss(self, found: &Evidence) -> Option<&'static str> {
         let Some(acknowledged) = found.acknowledged.filter(|acknowledged| *acknowledged >= self.read_through()) else {
             return Some("the topic was recreated or restored, or the job's subscription was deleted");

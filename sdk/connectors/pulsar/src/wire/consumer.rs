@@ -61,8 +61,8 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    /// Reads the committed entries after `after`, without a durable subscription. Its name starts with `owner`, the name of
-    /// one that the role may use.
+    /// Reads the committed entries after `after`, without a durable subscription. Its name starts with `owner`, the
+    /// name of one that the role may use.
     pub(crate) async fn reader(client: &Client, topic: &Topic, owner: &str, after: EntryId) -> Result<Self> {
         Self::subscribe(client, topic, Self::reading(owner, after)).await
     }
@@ -94,8 +94,8 @@ impl Consumer {
         Self::subscribe(client, topic, subscribe).await
     }
 
-    /// Joins a durable subscription, which retains all that it has not acknowledged. A new one starts at the oldest entry.
-    /// Several processes may hold it, and none reads from it.
+    /// Joins a durable subscription, which retains all that it has not acknowledged. A new one starts at the oldest
+    /// entry. Several processes may hold it, and none reads from it.
     pub(crate) async fn holder(client: &Client, topic: &Topic, subscription: &str) -> Result<Self> {
         let subscribe = pb::CommandSubscribe {
             subscription: subscription.to_owned(),

@@ -1,11 +1,11 @@
 //! A small client for Pulsar's binary protocol.
 //!
-//! Nothing here reconnects or resends. After an error, the owner of a producer or consumer drops it and starts again from
-//! a known state, so no message is repeated behind its back.
+//! Nothing here reconnects or resends. After an error, the owner of a producer or consumer drops it and starts again
+//! from a known state, so no message is repeated behind its back.
 //!
-//! Only the message types come from `magnetar-proto`. This client sends each transaction command to the broker that hosts
-//! the transaction's coordinator, and keeps the broker's error codes. `magnetar-driver` 1.7.4 does neither, and the `pulsar`
-//! crate has no transactions.
+//! Only the message types come from `magnetar-proto`. This client sends each transaction command to the broker that
+//! hosts the transaction's coordinator, and keeps the broker's error codes. `magnetar-driver` 1.7.4 does neither, and
+//! the `pulsar` crate has no transactions.
 
 mod access;
 pub(crate) mod batch;

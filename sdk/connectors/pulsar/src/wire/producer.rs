@@ -14,8 +14,8 @@ use crate::{
     topic::Topic,
 };
 
-/// Its name is random and its sequence ids only grow. A broker with deduplication would confirm a reused id and drop the
-/// message, even if the first one was aborted.
+/// Its name is random and its sequence ids only grow. A broker with deduplication would confirm a reused id and drop
+/// the message, even if the first one was aborted.
 pub(crate) struct Producer {
     connection: Arc<Connection>,
     id: u64,

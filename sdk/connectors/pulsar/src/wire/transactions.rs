@@ -247,8 +247,8 @@ impl Coordinators {
 
     /// Aborts a [forgotten](Self::has_forgotten) transaction on a partition that has missed its end.
     ///
-    /// Only a superuser may send that abort. Any other role ends an empty transaction there. The partition then aborts the
-    /// forgotten one by itself, but only if the coordinator has no older transaction open.
+    /// Only a superuser may send that abort. Any other role ends an empty transaction there. The partition then aborts
+    /// the forgotten one by itself, but only if the coordinator has no older transaction open.
     pub(crate) async fn discard(&self, txn: TxnId, partition: &Topic) -> Result<()> {
         if self.may_end_on_partitions.load(Relaxed) {
             match self.abort_on(txn, partition).await {

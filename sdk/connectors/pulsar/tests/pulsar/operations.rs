@@ -1,5 +1,5 @@
-//! Seeded mixes of routine broker work and kills. The job stops if and only if unread input is gone, or a discarded backlog
-//! has left no proof that it is not.
+//! Seeded mixes of routine broker work and kills. The job stops if and only if unread input is gone, or a discarded
+//! backlog has left no proof that it is not.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -125,7 +125,8 @@ impl World<'_> {
         self.produce();
     }
 
-    /// Whether the backlog was discarded, and the ledger of the job's position is gone. Later ones may then be gone too.
+    /// Whether the backlog was discarded, and the ledger of the job's position is gone. Later ones may then be gone
+    /// too.
     fn lacks_proof(&self, error: &str) -> bool {
         let since_check = self.history.rsplit(|step| *step == "check").next().unwrap();
         let stats = self.broker.topic_admin("GET", &self.topic, "/internalStats", "");

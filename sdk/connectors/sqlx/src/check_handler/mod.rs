@@ -1,7 +1,8 @@
 //! Tests that a handler's result depends only on its records and their order.
 //!
 //! 1. The first run commits each record alone, and reads the database after each.
-//! 2. Each further run of the [plan](plan::runs) starts from a reset database, and groups or undoes records differently.
+//! 2. Each further run of the [plan](plan::runs) starts from a reset database, and groups or undoes records
+//!    differently.
 //! 3. After each of its transactions, the rows and dead letters must be those of the first run at that record.
 
 mod placeholder;
@@ -59,7 +60,8 @@ const CLOCK_TICK: Duration = Duration::from_secs(1);
 /// another [`timeout`](SqlSink::timeout) than the default.
 ///
 /// The records have no positions. So [`on_begin`](SqlSink::on_begin) gets `None` and its verdict is ignored, and
-/// `cursor_row` does not run. `after_commit` gets a placeholder, in which each number is 1 and each option `None`. The check creates the sink's control tables, and moves no job.
+/// `cursor_row` does not run. `after_commit` gets a placeholder, in which each number is 1 and each option `None`. The
+/// check creates the sink's control tables, and moves no job.
 pub fn check_handler<D, R, S>(records: impl IntoIterator<Item = R>, sink: S) -> HandlerCheck<R, S>
 where
     D: Driver,

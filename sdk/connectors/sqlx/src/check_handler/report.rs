@@ -68,7 +68,8 @@ impl Suspect {
             ],
             Self::Error => [
                 "this error would stop or block the job",
-                "follow its advice, or fix its cause. Only if the record is at fault, return Cause::invalid_record to make it a dead letter",
+                "follow its advice, or fix its cause. Only if the record is at fault, return Cause::invalid_record to \
+                 make it a dead letter",
             ],
             Self::OwnLock => [
                 "the handler waits for its own lock or connection, through the pool",
@@ -85,8 +86,8 @@ impl Suspect {
                  the sink, reset every table, await each write, and leave no setting on the connection",
             ],
             Self::Memory => [
-                "the handler keeps state in memory or in its session, which a restart loses, or it caches data of a rejected \
-                 record",
+                "the handler keeps state in memory or in its session, which a restart loses, or it caches data of a \
+                 rejected record",
                 "write every record before returning, and store that state through `db`. A cache must load missing \
                  entries through `db`, and be cleared in on_invalidate",
             ],

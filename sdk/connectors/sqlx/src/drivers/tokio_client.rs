@@ -38,11 +38,11 @@ const DEFAULT_POOL_SIZE: usize = 4;
 /// # Ok::<(), BoxError>(())
 /// ```
 ///
-/// A handler gets a `&Transaction`. For a function that takes a `&Client`, pass `db.client()`. For a nested transaction, run
-/// `SAVEPOINT` statements.
+/// A handler gets a `&Transaction`. For a function that takes a `&Client`, pass `db.client()`. For a nested
+/// transaction, run `SAVEPOINT` statements.
 ///
-/// Do not keep a prepared `Statement` between calls, because the next call may get another connection. `query_typed` saves the
-/// round trip that prepares one.
+/// Do not keep a prepared `Statement` between calls, because the next call may get another connection. `query_typed`
+/// saves the round trip that prepares one.
 #[derive(Clone)]
 pub struct TokioPostgres {
     address: String,
@@ -53,8 +53,8 @@ pub struct TokioPostgres {
 type Connect = dyn Fn() -> BoxFuture<'static, Result<(Client, JoinSet<()>), BoxError>> + Send + Sync;
 
 impl TokioPostgres {
-    /// Calls `connect` with a copy of `config` for each new connection. The function chooses the TLS backend, and may set a
-    /// fresh password. It returns both results of [`Config::connect`], and the driver spawns the second.
+    /// Calls `connect` with a copy of `config` for each new connection. The function chooses the TLS backend, and may
+    /// set a fresh password. It returns both results of [`Config::connect`], and the driver spawns the second.
     ///
     /// `config` must name the host and the database, which identify the destination.
     pub fn new<F, C, E>(config: Config, connect: impl Fn(Config) -> F + Send + Sync + 'static) -> Self
@@ -133,8 +133,9 @@ impl Pool {
 }
 
 self_cell!(
-    /// A `Transaction` only forwards statements to its client. One value therefore serves all transactions of a session, which the
-    /// sink begins and ends with its own statements. A new value for each would cost two round trips.
+    /// A `Transaction` only forwards statements to its client. One value therefore serves all transactions of a
+    /// session, which the sink begins and ends with its own statements. A new value for each would cost two round
+    /// trips.
     struct Handle {
         owner: MutBorrow<Client>,
         #[covariant, async_builder]

@@ -19,9 +19,9 @@ use crate::drivers::Pool;
 pub(crate) type Server = Arc<Mutex<SqlServer>>;
 pub(crate) type Sink<DB> = SqlSink<Pool<DB>, Payment>;
 
-const TABLES: &str = "CREATE TABLE balances (id int PRIMARY KEY, cents bigint); INSERT INTO balances VALUES (1, 0), (2, 0); \
-    CREATE TABLE ledger (seq serial, id bigint, cents int CHECK (cents > 0)); \
-    CREATE TABLE rejects (position text, content text, reason text)";
+const TABLES: &str = "CREATE TABLE balances (id int PRIMARY KEY, cents bigint); INSERT INTO balances VALUES (1, 0), \
+    (2, 0); CREATE TABLE ledger (seq serial, id bigint, cents int CHECK (cents > 0)); CREATE TABLE rejects (position \
+    text, content text, reason text)";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Payment {

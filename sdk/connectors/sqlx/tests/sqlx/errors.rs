@@ -1,4 +1,5 @@
-//! Rejections become dead letters, outages are retried, and a faulty handler never advances the position without its rows.
+//! Rejections become dead letters, outages are retried, and a faulty handler never advances the position without its
+//! rows.
 
 use std::{
     sync::{

@@ -116,14 +116,14 @@ async fn a_tenant_role_ends_with_the_handler<DB: Db>(bank: Bank<DB>) {
     bank.sql("CREATE ROLE service; CREATE ROLE tenant; GRANT INSERT ON ledger TO tenant");
     let url = if DB::IS_POSTGRES {
         bank.sql(&format!(
-            "CREATE ROLE login LOGIN NOINHERIT IN ROLE service, tenant; GRANT ALL ON SCHEMA {schema} TO service, tenant; \
-             GRANT ALL ON ledger_seq_seq TO tenant; GRANT ALL ON rejects TO service"
+            "CREATE ROLE login LOGIN NOINHERIT IN ROLE service, tenant; GRANT ALL ON SCHEMA {schema} TO service, \
+             tenant; GRANT ALL ON ledger_seq_seq TO tenant; GRANT ALL ON rejects TO service"
         ));
         bank.url().replace("tester", "login")
     } else {
         bank.sql(&format!(
-            "CREATE USER login@'127.0.0.1'; GRANT ALL ON {schema}.* TO service; GRANT SELECT ON ledger TO login@'127.0.0.1'; \
-             GRANT service TO login@'127.0.0.1'; GRANT tenant TO login@'127.0.0.1'"
+            "CREATE USER login@'127.0.0.1'; GRANT ALL ON {schema}.* TO service; GRANT SELECT ON ledger TO \
+             login@'127.0.0.1'; GRANT service TO login@'127.0.0.1'; GRANT tenant TO login@'127.0.0.1'"
         ));
         bank.url().replace("root@", "login@")
     };

@@ -1,4 +1,5 @@
-//! Hosted databases: a gateway's own errors, an address that leads to a standby, and servers that only speak the protocol.
+//! Hosted databases: a gateway's own errors, an address that leads to a standby, and servers that only speak the
+//! protocol.
 
 use ratified::{job::ChannelSender, prelude::*};
 use ratified_servers::{

@@ -1,4 +1,5 @@
-//! A job with a `KafkaSource` replaces a `KafkaGroup` whose offsets have expired. Only the database still knows that group.
+//! A job with a `KafkaSource` replaces a `KafkaGroup` whose offsets have expired. Only the database still knows that
+//! group.
 
 use std::ops::Range;
 

@@ -181,8 +181,8 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
     while from < bounds.next {
         if gaps.ranges().len() > MAX_GAPS {
             return Err(SinkError::rejected(format!(
-                "the topic has more than {MAX_GAPS} gaps before frame {from}; run `seek --to {from}` and then `accept`. \
-                 That also skips the intact messages before that frame"
+                "the topic has more than {MAX_GAPS} gaps before frame {from}; run `seek --to {from}` and then \
+                 `accept`. That also skips the intact messages before that frame"
             )));
         }
         // Read to the end of the log. A read fails at each purged range: add that range, and retry to pass it.

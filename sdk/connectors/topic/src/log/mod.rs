@@ -40,8 +40,8 @@ pub(super) fn placeholder_frame(at: Position) -> Result<ReadFrame, SinkError> {
 /// The error for frames that are missing inside a log, from `first` to `last` inclusive.
 #[derive(Debug, Error)]
 #[error(
-    "sequences {first} to {last} are missing from {place}. If a trim was interrupted, run it again. Otherwise they were \
-     purged or lost; a reader outside a job can skip them with accept_gap({first}..={last})"
+    "sequences {first} to {last} are missing from {place}. If a trim was interrupted, run it again. Otherwise they \
+     were purged or lost; a reader outside a job can skip them with accept_gap({first}..={last})"
 )]
 #[cfg_attr(not(feature = "nats"), allow(dead_code, reason = "only NATS can purge inside a log"))]
 pub(super) struct PurgedRange {
@@ -94,8 +94,8 @@ pub trait Log: Send + Sync + 'static {
         None
     }
 
-    /// Returns the storage for a client's [claims](ratified_runtime::SinkCommitter::claims): small records by which a job detects
-    /// a second copy of itself, or lost commits. The default is none.
+    /// Returns the storage for a client's [claims](ratified_runtime::SinkCommitter::claims): small records by which a
+    /// job detects a second copy of itself, or lost commits. The default is none.
     fn claims(&self, client: &ClientName) -> Option<Claims> {
         let _ = client;
         None

@@ -96,7 +96,8 @@ impl SinkCommitter for TopicCommitter {
             tracing::warn!(
                 topic = %log,
                 txn_id = %txn.txn_id,
-                "an aborted transaction was staged in another topic; if that still exists, call Topic::end_hanging there"
+                "an aborted transaction was staged in another topic; if that still exists, call Topic::end_hanging \
+                 there"
             );
             return Ok(());
         }

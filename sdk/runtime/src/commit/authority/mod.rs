@@ -144,7 +144,8 @@ pub(crate) trait Authority: Fencing {
     }
 }
 
-/// How the authority's epochs keep two copies of a job apart, together with the [claim](super::claims) in the destination.
+/// How the authority's epochs keep two copies of a job apart, together with the [claim](super::claims) in the
+/// destination.
 #[async_trait]
 pub(crate) trait Fencing: Debug + Send + Sync {
     /// Identifies the authority in claims and commit records.
@@ -159,7 +160,8 @@ pub(crate) trait Fencing: Debug + Send + Sync {
     /// The claim that belongs to an opened client's epoch.
     fn claim_of(&self, context: &OpenContext, owner: &Owner) -> Result<Arc<WriterClaim>, RuntimeError>;
 
-    /// Holds the claim, unless the destination has another writer's data, which it returns. `lists` is a recent listing.
+    /// Holds the claim, unless the destination has another writer's data, which it returns. `lists` is a recent
+    /// listing.
     async fn take_claim(
         &self,
         context: &OpenContext,

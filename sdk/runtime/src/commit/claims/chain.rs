@@ -273,7 +273,8 @@ impl<'a> Chain<'a> {
         let client = self.claim.client();
         let place = Escaped(&place);
         let fact = format!(
-            "commit {txn} of {client} is missing from {place}: {found}, so it was {happened}. Resuming would leave a gap"
+            "commit {txn} of {client} is missing from {place}: {found}, so it was {happened}. Resuming would leave a \
+             gap"
         );
         let summary = format!("the last commit of {client} is missing from {place}, so it was {happened}");
         loss.error(SinkError::Rejected(Cause::lost(fact).with_summary(summary)))
@@ -299,7 +300,8 @@ impl<'a> Chain<'a> {
 
 /// The predecessor of the commit with this payload, if the destination lacks it.
 ///
-/// A failover between a writer's check and its commit can leave that commit without its predecessor. Only `done` rules that out.
+/// A failover between a writer's check and its commit can leave that commit without its predecessor. Only `done` rules
+/// that out.
 pub(crate) fn lost_predecessor(payload: &Payload, lists: &[Records], visible: &[TxnId]) -> Option<Write> {
     let lineage = Lineage::of(&Envelope::from_payload(payload).ok()?).ok()?;
     let previous = lineage.previous?;

@@ -1,7 +1,7 @@
 //! The claim that makes this process the destination's only writer.
 //!
-//! A newcomer writes its claim, deletes all others, and then looks for their data. A writer checks its claim after its data
-//! is staged, and before the decision. So either the writer misses its claim, or the newcomer sees the data.
+//! A newcomer writes its claim, deletes all others, and then looks for their data. A writer checks its claim after its
+//! data is staged, and before the decision. So either the writer misses its claim, or the newcomer sees the data.
 
 use std::{
     sync::{

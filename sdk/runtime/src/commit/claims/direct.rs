@@ -3,14 +3,14 @@
 //! If the job's only claim store is in the deciding sink, the writer checks and replaces the records inside its own
 //! transaction ([`record_for`]).
 //!
-//! Otherwise the job uses separate calls ([`announce`]). Others cannot see an open transaction, so the record stands in for
-//! staged data: it is written before the decision, and removed if the transaction aborts. Such a record without `done` is
-//! not a decision:
+//! Otherwise the job uses separate calls ([`announce`]). Others cannot see an open transaction, so the record stands in
+//! for staged data: it is written before the decision, and removed if the transaction aborts. Such a record without
+//! `done` is not a decision:
 //!
 //! * `open` settles it if it was begun under the job's authority. Otherwise it belongs to another copy.
 //! * A running job ignores a late record of a replaced owner, but only while it keeps its claim.
-//! * `seek --to destination` adopts it only if its output is visible. It then settles the records of all writers, and fails if
-//!   one of them has committed since the preview.
+//! * `seek --to destination` adopts it only if its output is visible. It then settles the records of all writers, and
+//!   fails if one of them has committed since the preview.
 //!
 //! A backup holds the state of both the undecided transaction and its predecessor.
 

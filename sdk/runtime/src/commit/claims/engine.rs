@@ -3,15 +3,16 @@
 //! In exactly-once mode, each worker takes the claim of its own client. It confirms the claim before each prepare, and
 //! publishes with the same steps as a job. Its payloads name their predecessor, and have an empty position.
 //!
-//! A job finishes its own commits in order. After a rescale, an engine's workers finish each other's, in any order and without
-//! the claim. The direct predecessor may therefore still be unpublished. So a worker follows the chain of predecessors to the
-//! newest one that the coordinator has seen acknowledged, and checks that one.
+//! A job finishes its own commits in order. After a rescale, an engine's workers finish each other's, in any order and
+//! without the claim. The direct predecessor may therefore still be unpublished. So a worker follows the chain of
+//! predecessors to the newest one that the coordinator has seen acknowledged, and checks that one.
 //!
-//! A worker checks its own client's last commit before it takes the claim. Once it has finished its share of the recovery, it
-//! checks each client that it took over again. That includes the clients of removed workers.
+//! A worker checks its own client's last commit before it takes the claim. Once it has finished its share of the
+//! recovery, it checks each client that it took over again. That includes the clients of removed workers.
 //!
-//! A restored snapshot can list a commit whose files consumers have removed. The worker counts it as published if it has a
-//! `done` record. If the commit is already acknowledged, the client's owner decides from the records whether it is lost.
+//! A restored snapshot can list a commit whose files consumers have removed. The worker counts it as published if it
+//! has a `done` record. If the commit is already acknowledged, the client's owner decides from the records whether it
+//! is lost.
 //!
 //! | Setting | Effect |
 //! |---|---|

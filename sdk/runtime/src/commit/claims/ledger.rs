@@ -38,7 +38,8 @@ pub(crate) struct Ledger {
     pub(crate) committed_here: Option<TxnId>,
     /// An operator has accepted all transactions up to this one.
     pub(crate) accepted: Option<TxnId>,
-    /// The newest transaction that an engine's client had prepared or committed at `open`. Any worker may publish those.
+    /// The newest transaction that an engine's client had prepared or committed at `open`. Any worker may publish
+    /// those.
     pub(crate) inherited: Option<TxnId>,
     /// The predecessor of an engine's next commit, until it is known to be published.
     pub(crate) awaited: Option<Write>,

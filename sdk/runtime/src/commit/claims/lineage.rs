@@ -212,7 +212,8 @@ fn checksum(target: impl AsRef<[u8]>) -> u32 {
     crc32fast::hash(target.as_ref())
 }
 
-/// Release 0.2.0 stored a commit without output with a reference in place of the handle: `0x00  txnId (16 bytes)  handle`.
+/// Release 0.2.0 stored a commit without output with a reference in place of the handle:
+/// `0x00  txnId (16 bytes)  handle`.
 fn last_write(txn: TxnId, handle: &[u8]) -> Option<(TxnId, &[u8])> {
     let Some(reference) = handle.strip_prefix(&[0]) else { return Some((txn, handle)) };
     let (id, handle) = reference.split_first_chunk()?;

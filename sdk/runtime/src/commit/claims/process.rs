@@ -34,8 +34,8 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// `None` without Linux's `/proc`. A process id alone proves nothing, because other machines can have the same host name.
-    /// After a crash on such a system, a command needs `--force`, as it does after a crash on another host.
+    /// `None` without Linux's `/proc`. A process id alone proves nothing, because other machines can have the same host
+    /// name. After a crash on such a system, a command needs `--force`, as it does after a crash on another host.
     pub(crate) fn this() -> Option<Self> {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         let system = format!("{} {}", boot.trim(), fs::read_link("/proc/self/ns/pid").ok()?.display());

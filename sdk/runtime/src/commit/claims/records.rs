@@ -1,5 +1,5 @@
-//! The records that a job keeps in its destination, and the rules that read them. The keys alone decide; values name the
-//! writer and allow recovery, and may be cut short by a crash.
+//! The records that a job keeps in its destination, and the rules that read them. The keys alone decide; values name
+//! the writer and allow recovery, and may be cut short by a crash.
 
 use std::collections::BTreeSet;
 

@@ -59,8 +59,8 @@ pub(crate) async fn survey(
 
 /// Finds another writer's transactions without writing, and returns them with the last listing.
 ///
-/// A replaced owner may be withdrawing a record, so a finding counts only if a second listing is the same. The records of
-/// a busy writer keep changing, so the last attempt counts in any case.
+/// A replaced owner may be withdrawing a record, so a finding counts only if a second listing is the same. The records
+/// of a busy writer keep changing, so the last attempt counts in any case.
 pub(crate) async fn find_foreign(
     session: &Session,
     claim: &WriterClaim,

@@ -69,7 +69,8 @@ fn position_of(last: &LastCommitted) -> Result<Vec<u8>, RuntimeError> {
     let undecodable = || RuntimeError::Undecodable {
         what: "last commit",
         why: format!(
-            "{} carries no source position because an engine or another program committed it; use a different client name",
+            "{} carries no source position because an engine or another program committed it; use a different client \
+             name",
             last.txn_id
         ),
     };

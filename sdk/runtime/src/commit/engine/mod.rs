@@ -4,8 +4,8 @@
 //! 2. The engine completes the checkpoint. This is the decision.
 //! 3. The background task commits at the coordinator, and publishes.
 //!
-//! A worker that restores the snapshot repeats step 3. The coordinator has preserved the outcome, so it can tell a finished
-//! commit from a lost one.
+//! A worker that restores the snapshot repeats step 3. The coordinator has preserved the outcome, so it can tell a
+//! finished commit from a lost one.
 
 mod open;
 mod snapshot;

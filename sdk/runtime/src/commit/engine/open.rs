@@ -48,8 +48,8 @@ impl WorkerOpen<'_> {
         Err(RuntimeError::Contended { client })
     }
 
-    /// Rejects a rewind before any epoch is raised, so that a duplicate submission leaves the running job alone. The check
-    /// is repeated after fencing, when its result can no longer change.
+    /// Rejects a rewind before any epoch is raised, so that a duplicate submission leaves the running job alone. The
+    /// check is repeated after fencing, when its result can no longer change.
     async fn check_before_fencing(&self, client: &ClientName) -> Result<(), RuntimeError> {
         if let Some(store) = &self.recovery.context.pending.open(client).await?.contents().store {
             self.coordinator.expect_store(store)?;
@@ -69,8 +69,8 @@ impl WorkerOpen<'_> {
         check_history(&self.recovery.rules, self.name, &named, &findings)
     }
 
-    /// Opens the worker's own client first, if the worker has used a coordinator before. A store that was restored since
-    /// rejects all other requests, until the response to `open` has shown that an operator accepts it.
+    /// Opens the worker's own client first, if the worker has used a coordinator before. A store that was restored
+    /// since rejects all other requests, until the response to `open` has shown that an operator accepts it.
     async fn reopen_known_store(&self, client: &ClientName) -> Result<(), RuntimeError> {
         let is_noted = self.recovery.context.pending.open(client).await?.contents().store.is_some();
         if !is_noted && self.coordinator.known_store().is_none() {

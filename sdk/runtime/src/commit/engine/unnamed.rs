@@ -1,5 +1,5 @@
-//! Settles the prepared transactions of the restored checkpoint that no snapshot of this worker names. Another worker may
-//! have restored them. Once a checkpoint completes, every worker has opened, so those still prepared have no owner.
+//! Settles the prepared transactions of the restored checkpoint that no snapshot of this worker names. Another worker
+//! may have restored them. Once a checkpoint completes, every worker has opened, so those still prepared have no owner.
 
 use std::sync::Arc;
 

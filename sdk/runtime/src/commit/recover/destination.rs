@@ -20,8 +20,8 @@ use crate::{
     },
 };
 
-pub(crate) const LACKS_CLAIMS: &str = "a sink stores no claims, so guarantees 9 (one writer per destination) and 10 (no \
-    gap) do not hold: a second copy or a restored destination may go unnoticed. Implement SinkCommitter::claims";
+pub(crate) const LACKS_CLAIMS: &str = "a sink stores no claims, so guarantees 9 (one writer per destination) and 10 \
+    (no gap) do not hold: a second copy or a restored destination may go unnoticed. Implement SinkCommitter::claims";
 
 #[derive(Default)]
 pub(crate) struct DestinationCheck {
@@ -100,7 +100,8 @@ impl DestinationCheck {
         }
     }
 
-    /// The commits that `open` has finished may have lost their output too, such as a direct commit to a replaced table.
+    /// The commits that `open` has finished may have lost their output too, such as a direct commit to a replaced
+    /// table.
     pub(super) async fn check_finished_commits(&mut self, context: &OpenContext) -> Result<(), RuntimeError> {
         let session = &context.session;
         let Some(claim) = session.claim().filter(|_| session.accepted_losses.covers_any()) else { return Ok(()) };

@@ -24,8 +24,8 @@ pub(super) fn ledger(context: &OpenContext, rules: &RecoveryRules, opened: &Open
     }
 }
 
-/// Checks that the destination has a client's last commit, once this worker has carried out `commands`. For the worker's
-/// own client, that commit becomes the predecessor in `lineage`.
+/// Checks that the destination has a client's last commit, once this worker has carried out `commands`. For the
+/// worker's own client, that commit becomes the predecessor in `lineage`.
 pub(super) async fn check_client(
     context: &OpenContext,
     rules: &RecoveryRules,

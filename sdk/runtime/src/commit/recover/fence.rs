@@ -9,8 +9,8 @@ use crate::{
     error::SinkError,
 };
 
-/// The sink may reject the epoch because it has stored a higher one from another authority. That one is then replaced, if
-/// this process has the claim and `is_owner` confirms that it has no successor.
+/// The sink may reject the epoch because it has stored a higher one from another authority. That one is then replaced,
+/// if this process has the claim and `is_owner` confirms that it has no successor.
 pub(crate) async fn fence_sink(
     context: &OpenContext,
     client: &ClientName,

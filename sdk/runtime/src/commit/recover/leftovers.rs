@@ -56,7 +56,8 @@ impl Leftovers<'_> {
     async fn apply_outcome(&mut self, id: TxnId, handle: Option<Vec<u8>>) -> Result<(), RuntimeError> {
         let client = &self.opened.owner.client;
         let Some(txn) = self.look_up(id).await? else {
-            tracing::warn!(%client, txn_id = %id, "dropped a pending id that the coordinator does not know; this is normal after a crash just before a transaction began");
+            tracing::warn!(%client, txn_id = %id, "dropped a pending id that the coordinator does not know; this is \
+                normal after a crash just before a transaction began");
             metrics::dropped();
             self.report.dropped.push((client.clone(), id));
             return Ok(());
@@ -147,7 +148,8 @@ impl Leftovers<'_> {
         match self.context.session.remove_staged(self.context.limit, &owner.context(id), None).await {
             Ok(()) => self.report.aborted += 1,
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
-                tracing::warn!(client = %owner.client, txn_id = %id, why = %escaped(&why), "cannot remove data staged in at-least-once mode; it may be partly published, so check it before deleting it");
+                tracing::warn!(client = %owner.client, txn_id = %id, why = %escaped(&why), "cannot remove data staged \
+                    in at-least-once mode; it may be partly published, so check it before deleting it");
                 return Ok(false);
             }
             Err(error) => return Err(error),

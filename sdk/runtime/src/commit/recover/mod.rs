@@ -167,7 +167,8 @@ impl Recovery {
         Ok(OwnedClient { client: opened.owner.client.clone(), unfinished, newest, visible, staged })
     }
 
-    /// Fences earlier owners in the sink, and settles their direct commits. An engine's worker claims only its own client.
+    /// Fences earlier owners in the sink, and settles their direct commits. An engine's worker claims only its own
+    /// client.
     async fn fence(&mut self, opened: &mut Opened, is_claimed: bool) -> Result<Finished, RuntimeError> {
         let context = &self.context;
         if is_claimed {

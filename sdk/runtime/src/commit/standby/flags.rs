@@ -40,8 +40,8 @@ pub struct Interruption {
     pub owner: String,
     /// The error with its remedies, or the reason for the pause. It has at most 2,000 bytes, and may quote a record.
     ///
-    /// The logins and query values of URLs are masked, as are bearer tokens and fields such as `password` or `access_token`. Keep
-    /// secrets of any other form out of your errors.
+    /// The logins and query values of URLs are masked, as are bearer tokens and fields such as `password` or
+    /// `access_token`. Keep secrets of any other form out of your errors.
     pub cause: String,
 }
 
@@ -163,7 +163,8 @@ impl FlagStore {
         Ok(())
     }
 
-    /// A coordinator cannot read the destination, so its dashboard shows the owner of the client `NAME.standby` instead.
+    /// A coordinator cannot read the destination, so its dashboard shows the owner of the client `NAME.standby`
+    /// instead.
     async fn update_dashboard(&self) {
         let Some(coordinator) = &self.coordinator else { return };
         let Ok(flags) = self.read().await else { return };

@@ -6,9 +6,9 @@
 //!    candidates, at least one sees the other.
 //! 3. It beats from before its `open` until it gives the job up, also during outages, in which it has no claim.
 //!
-//! Heartbeats are the records `alive_<token>` in the claim store of the client `NAME.standby`. Under the job's own client,
-//! a write would conflict with the open transaction of a one-trait sink, and would hide the restore of a lake table. `flags.rs` has
-//! the other records of that client.
+//! Heartbeats are the records `alive_<token>` in the claim store of the client `NAME.standby`. Under the job's own
+//! client, a write would conflict with the open transaction of a one-trait sink, and would hide the restore of a lake
+//! table. `flags.rs` has the other records of that client.
 
 mod flags;
 mod heartbeat;
@@ -218,7 +218,8 @@ impl Replicas {
         Ok(heartbeat)
     }
 
-    /// Puts a heartbeat in `own` if this process is the only candidate for a free job. A cancelled call may leave one too.
+    /// Puts a heartbeat in `own` if this process is the only candidate for a free job. A cancelled call may leave one
+    /// too.
     pub(crate) async fn try_take(&mut self, own: &mut Option<Heartbeat>) -> Result<(), RuntimeError> {
         let read = self.become_candidate(own).await;
         if read.is_ok() && self.is_free() {

@@ -253,7 +253,8 @@ impl Transactions {
 
     async fn begin_in_sink(&mut self, txn: &mut TxnContext) -> Result<Handle, RuntimeError> {
         if self.writer.is_none() {
-            // A new writer may fence other writers of the client, so it is created only after the authority has accepted `begin`.
+            // A new writer may fence other writers of the client, so it is created only after the authority has
+            // accepted `begin`.
             let limit = self.settings.open_limit();
             let Writer { inner, decider } = Writer::create(&self.session, &*self.sink, &self.settings, limit).await?;
             self.writer = Some(inner);

@@ -1,8 +1,9 @@
 //! For authors of connectors: the sink traits, and building blocks for them.
 //!
-//! For a source, implement [`Source`](crate::job::Source). For a destination with atomic transactions, implement [`direct::DirectSink`].
-//! Otherwise implement [`TwoPhaseSink`], [`SinkWriter`] and [`SinkCommitter`]. Return [`Committed::Already`] only with evidence from
-//! the destination that the data was published. Missing staged data is not such evidence.
+//! For a source, implement [`Source`](crate::job::Source). For a destination with atomic transactions, implement
+//! [`direct::DirectSink`]. Otherwise implement [`TwoPhaseSink`], [`SinkWriter`] and [`SinkCommitter`]. Return
+//! [`Committed::Already`] only with evidence from the destination that the data was published. Missing staged data is
+//! not such evidence.
 //!
 //! * [`Version`] makes a handle reject formats that it does not know.
 //! * [`lost`] is the error of a commit that cannot find its data.

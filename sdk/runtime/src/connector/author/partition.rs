@@ -79,7 +79,8 @@ impl Partition {
         }
         if self.path.len() > MAX_SEGMENT_BYTES && !Self::is_path(&self.path) {
             return Err(SinkError::invalid_record(format!(
-                "partition {}... exceeds {MAX_SEGMENT_BYTES} bytes per level or {MAX_PATH_BYTES} in total; shorten the value",
+                "partition {}... exceeds {MAX_SEGMENT_BYTES} bytes per level or {MAX_PATH_BYTES} in total; shorten the \
+                 value",
                 beginning(&self.path, 80)
             )));
         }
@@ -99,7 +100,8 @@ impl Partition {
     fn push_key(&mut self, key: &str) -> usize {
         if !is_key(key) {
             self.error = Some(SinkError::unusable(format!(
-                "invalid partition key {key:?}; use up to {MAX_KEY_BYTES} letters, digits, _ and -, and start with a letter"
+                "invalid partition key {key:?}; use up to {MAX_KEY_BYTES} letters, digits, _ and -, and start with a \
+                 letter"
             )));
         }
         self.path.reserve(key.len() + 16);

@@ -34,8 +34,8 @@ impl<const NEWEST: u8> VersionUpTo<NEWEST> {
     /// The newest version.
     pub const LATEST: Self = Self(NEWEST);
 
-    /// The version nearest to this number. Write the oldest version that can hold the data, so that earlier releases can
-    /// read it.
+    /// The version nearest to this number. Write the oldest version that can hold the data, so that earlier releases
+    /// can read it.
     pub fn clamped(version: u8) -> Self {
         Self(version.min(NEWEST).max(1))
     }

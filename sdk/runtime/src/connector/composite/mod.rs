@@ -5,9 +5,10 @@
 //!
 //! * Members are published one after another, in the order they were added. After a crash, the retried commit completes
 //!   the rest.
-//! * In a job that commits directly, the first member that can decide does so, and is published first. The others stage.
-//! * Each member needs its own [location](crate::author::Capabilities::places), because all see the same client and transaction
-//!   id. This is checked at build and at open.
+//! * In a job that commits directly, the first member that can decide does so, and is published first. The others
+//!   stage.
+//! * Each member needs its own [location](crate::author::Capabilities::places), because all see the same client and
+//!   transaction id. This is checked at build and at open.
 //! * Transactions store member names. Finish pending transactions before removing or renaming a member. Adding one is
 //!   always safe.
 //! * A failing member does not delay the others. A permanent failure after the decision stops the job once the others

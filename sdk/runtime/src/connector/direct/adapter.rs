@@ -34,8 +34,8 @@ const MAX_KEPT: usize = 20_000;
 /// It keeps one marker per client. Every write replaces the marker by compare-and-set, with a new random revision. A
 /// transaction commits only against the revision that it began with. A job's checkpoint is one transaction.
 ///
-/// * If `commit` fails or the job is killed, and the revision is unchanged, `Direct` calls `evict` and replaces the marker. The
-///   marker then gives the final outcome.
+/// * If `commit` fails or the job is killed, and the revision is unchanged, `Direct` calls `evict` and replaces the
+///   marker. The marker then gives the final outcome.
 /// * If another process takes the claim, that changes the marker, so the old owner's commit conflicts.
 /// * A claim record that the job writes while its transaction is open commits with that transaction.
 /// * If `target_id` has changed since the last commit, the output is reported as `lost`.
@@ -47,8 +47,9 @@ const MAX_KEPT: usize = 20_000;
 ///
 /// # The list of commits
 ///
-/// Each commit rewrites the marker, so the list adds to the destination's log. It has 128 commits or more, unless the job keeps
-/// its state in the destination. The marker then holds the position too, and lists only the last two direct commits:
+/// Each commit rewrites the marker, so the list adds to the destination's log. It has 128 commits or more, unless the
+/// job keeps its state in the destination. The marker then holds the position too, and lists only the last two direct
+/// commits:
 ///
 /// | Who could ask about an older commit | Why it need not be listed |
 /// |---|---|
@@ -82,20 +83,22 @@ impl<S: DirectSink> Direct<S> {
     ///
     /// A job's first sink still commits directly.
     ///
-    /// A skipped field, such as `DeadLetter::line`, has its default when it reaches the sink, and `Some(None)` becomes `None`.
-    /// To keep such a field, copy it into a record of your own with `dead_letters_with`. A record that JSON cannot hold fails
-    /// before the decision.
+    /// A skipped field, such as `DeadLetter::line`, has its default when it reaches the sink, and `Some(None)` becomes
+    /// `None`. To keep such a field, copy it into a record of your own with `dead_letters_with`. A record that JSON
+    /// cannot hold fails before the decision.
     ///
-    /// The spool must survive a crash, and every process that may finish a commit must see it. For several hosts, use a shared
-    /// volume or `Spool::store(ObjectStateStore::new(store, "spool"))`. Give all sinks of one database the same spool. Without
-    /// a spool, `writer` fails.
+    /// The spool must survive a crash, and every process that may finish a commit must see it. For several hosts, use a
+    /// shared volume or `Spool::store(ObjectStateStore::new(store, "spool"))`. Give all sinks of one database the same
+    /// spool. Without a spool, `writer` fails.
     ///
-    /// * If two processes apply a commit at once, one replaces the marker. The other commits nothing and returns `Already`.
-    /// * If the spool is missing or corrupt, the result is `Already` if the marker lists the commit, and `lost` otherwise.
-    /// * A record that is rejected after the decision stops the job. The spool is kept, and the next start applies it again.
-    ///   [`trial`](Self::trial) makes that rare.
-    /// * If the sink now reaches another destination, the result is `lost`, and the spool is kept. A destination with the same
-    ///   marker counts as the same, so finish pending commits before you change the table.
+    /// * If two processes apply a commit at once, one replaces the marker. The other commits nothing and returns
+    ///   `Already`.
+    /// * If the spool is missing or corrupt, the result is `Already` if the marker lists the commit, and `lost`
+    ///   otherwise.
+    /// * A record that is rejected after the decision stops the job. The spool is kept, and the next start applies it
+    ///   again. [`trial`](Self::trial) makes that rare.
+    /// * If the sink now reaches another destination, the result is `lost`, and the spool is kept. A destination with
+    ///   the same marker counts as the same, so finish pending commits before you change the table.
     /// * Before a commit leaves the marker's list, its spool is removed, so it cannot be applied twice.
     #[must_use]
     pub fn write_ahead(mut self, spool: Spool) -> Self
@@ -106,9 +109,9 @@ impl<S: DirectSink> Direct<S> {
         self
     }
 
-    /// Declares that the spool is stored in the destination itself. A process that finds a commit in its spool has then reached
-    /// the right destination, whatever its address. Otherwise only a marker proves that, and a client has none before its first
-    /// commit. Default: `false`.
+    /// Declares that the spool is stored in the destination itself. A process that finds a commit in its spool has then
+    /// reached the right destination, whatever its address. Otherwise only a marker proves that, and a client has none
+    /// before its first commit. Default: `false`.
     #[must_use]
     pub const fn spool_in_destination(mut self, is_inside: bool) -> Self {
         self.is_spool_inside = is_inside;
@@ -120,8 +123,8 @@ impl<S: DirectSink> Direct<S> {
     ///
     /// A trial calls `write` and `flush`, so it finds nothing that only `commit` rejects.
     ///
-    /// It waits for any lock that the job's own transaction holds. Do not enable it for a second sink in the same SQLite file,
-    /// or for one whose `begin` takes the same named lock.
+    /// It waits for any lock that the job's own transaction holds. Do not enable it for a second sink in the same
+    /// SQLite file, or for one whose `begin` takes the same named lock.
     #[must_use]
     pub const fn trial(mut self, is_enabled: bool) -> Self {
         self.has_trial = is_enabled;
@@ -129,8 +132,8 @@ impl<S: DirectSink> Direct<S> {
     }
 
     /// The number of recent commits that a marker proves, from 64 to 20,000. An engine cannot restore a checkpoint that
-    /// is older. Default: 128, or [fewer](Self#the-list-of-commits) for a job that keeps its state in the destination. Half
-    /// messages keep at least 2,000.
+    /// is older. Default: 128, or [fewer](Self#the-list-of-commits) for a job that keeps its state in the destination.
+    /// Half messages keep at least 2,000.
     #[must_use]
     pub fn keep_commits(mut self, count: usize) -> Self {
         self.kept = Some(count.clamp(MIN_KEPT, MAX_KEPT));
@@ -154,7 +157,8 @@ impl<S: DirectSink> Direct<S> {
         self.write_ahead.as_ref().ok_or_else(|| {
             SinkError::unusable(format!(
                 "cannot stage records for {} without a spool; add .write_ahead(Spool::directory(path)) to the sink, or \
-                 Spool::store(store) if the job has no disk. Only a job's first sink commits directly, and a JobSinkBuilder needs direct_commit(true) for that",
+                 Spool::store(store) if the job has no disk. Only a job's first sink commits directly, and a \
+                 JobSinkBuilder needs direct_commit(true) for that",
                 self.sink().destination()
             ))
         })
@@ -240,7 +244,8 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
 
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
         if self.sink().capabilities().services.tracks_position {
-            let why = "a sink that stores the position must commit directly; make it the first sink of Job::named or JobSink::named";
+            let why = "a sink that stores the position must commit directly; make it the first sink of Job::named or \
+                JobSink::named";
             return Err(SinkError::unusable(why));
         }
         self.spool()?;

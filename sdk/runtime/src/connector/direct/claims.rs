@@ -36,8 +36,8 @@ impl<S: DirectSink> MarkerClaims<S> {
 
     /// Leaves a change to the commit of a transaction, if it belongs to one.
     ///
-    /// Other processes need not see such a change earlier: their own claim makes that commit fail. A spooled transaction
-    /// defers its record too, because the job's first sink may hold the database's only write lock.
+    /// Other processes need not see such a change earlier: their own claim makes that commit fail. A spooled
+    /// transaction defers its record too, because the job's first sink may hold the database's only write lock.
     fn defer(&self, key: &str, value: Option<&[u8]>) -> bool {
         self.markers.local(&self.client, |local| {
             let is_of_spooled = value.is_some() && local.spooled.is_some_and(|txn| key == format!("{COMMIT}{txn}"));

@@ -30,7 +30,8 @@ pub struct MarkerSummary {
     pub has_earlier_commits: bool,
     /// The [target id](super::DirectSink::target_id) at the last direct commit.
     pub target_id: Option<String>,
-    /// The [targets](crate::author::Capabilities::targets) of the last run. Empty unless the job keeps its state in the destination.
+    /// The [targets](crate::author::Capabilities::targets) of the last run. Empty unless the job keeps its state in the
+    /// destination.
     pub targets: Vec<String>,
 }
 

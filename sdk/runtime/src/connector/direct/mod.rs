@@ -10,17 +10,17 @@
 //!
 //! # Why a marker is enough
 //!
-//! A transaction can commit only while the marker is the one that it began with. After a crash or a lost response, the SDK
-//! changes the marker and then reads it. Either the old commit came first and is listed there, or it can never succeed. The
-//! same comparison stops a frozen process that wakes, and a second copy of the job.
+//! A transaction can commit only while the marker is the one that it began with. After a crash or a lost response, the
+//! SDK changes the marker and then reads it. Either the old commit came first and is listed there, or it can never
+//! succeed. The same comparison stops a frozen process that wakes, and a second copy of the job.
 //!
-//! Idempotency keys that expire are not a substitute. A job can be down for longer than any expiry, and would then write its
-//! last checkpoint twice. For the same reason, a marker must have no TTL and must never be evicted.
+//! Idempotency keys that expire are not a substitute. A job can be down for longer than any expiry, and would then
+//! write its last checkpoint twice. For the same reason, a marker must have no TTL and must never be evicted.
 //!
 //! # MariaDB and MySQL
 //!
-//! `SqlSink` does all of this for any async driver. In a sink of your own, use InnoDB for the output and the markers. Binary columns make the
-//! comparisons exact:
+//! `SqlSink` does all of this for any async driver. In a sink of your own, use InnoDB for the output and the markers.
+//! Binary columns make the comparisons exact:
 //!
 //! ```sql
 //! CREATE TABLE IF NOT EXISTS ratified_markers (name VARBINARY(200) PRIMARY KEY, value MEDIUMBLOB NOT NULL) ENGINE = InnoDB;
@@ -29,7 +29,8 @@
 //! * `begin`: `START TRANSACTION` on a new connection, which is the `Transaction`.
 //! * `write`: `INSERT`. Keep the default strict `sql_mode`, so that invalid values are rejected instead of changed.
 //! * `commit`: Without `previous`, `INSERT` the marker; error 1062 is a conflict. Otherwise run
-//!   `UPDATE ratified_markers SET value = ? WHERE name = ? AND value = ?`; zero affected rows are a conflict. Then `COMMIT`.
+//!   `UPDATE ratified_markers SET value = ? WHERE name = ? AND value = ?`; zero affected rows are a conflict. Then
+//!   `COMMIT`.
 //! * `marker`: A plain `SELECT` on another connection, in autocommit mode.
 //!
 //! | Error code | Return |
@@ -38,19 +39,19 @@
 //! | A lost connection, 1040, 1053, 1205, 1213, 1927 | `indeterminate` |
 //! | Any other | `unusable` |
 //!
-//! Keep `innodb_flush_log_at_trx_commit = 1`, or a crash of the server loses commits. `max_allowed_packet` must hold your
-//! largest `INSERT`, and an `UPDATE` with two marker values. Create tables when you open the sink, because DDL commits an open
-//! transaction.
+//! Keep `innodb_flush_log_at_trx_commit = 1`, or a crash of the server loses commits. `max_allowed_packet` must hold
+//! your largest `INSERT`, and an `UPDATE` with two marker values. Create tables when you open the sink, because DDL
+//! commits an open transaction.
 //!
-//! To end a frozen owner's session, take a named lock in `begin` with `GET_LOCK(MD5(CONCAT(DATABASE(), '/', ?)), 10)`, where
-//! the parameter is the key. In `evict`, `KILL` the connection that `IS_USED_LOCK` returns for that name.
+//! To end a frozen owner's session, take a named lock in `begin` with `GET_LOCK(MD5(CONCAT(DATABASE(), '/', ?)), 10)`,
+//! where the parameter is the key. In `evict`, `KILL` the connection that `IS_USED_LOCK` returns for that name.
 //!
 //! To detect a recreated table, keep a random token in the table's `COMMENT` and return it from `target_id`.
 //!
 //! # Redis
 //!
-//! Redis holds no lock before the commit, so the `Transaction` is a `Vec` of buffered records. `marker` is a `GET`. `commit`
-//! runs one script, which compares the marker before it writes:
+//! Redis holds no lock before the commit, so the `Transaction` is a `Vec` of buffered records. `marker` is a `GET`.
+//! `commit` runs one script, which compares the marker before it writes:
 //!
 //! ```lua
 //! -- KEYS: the marker, the output. ARGV: the previous value or '', the new value, the records.
@@ -62,12 +63,13 @@
 //! return 1
 //! ```
 //!
-//! `WATCH`, `GET`, `MULTI` and `EXEC` on a dedicated connection work too. Redis does not roll back after a failed command, so
-//! validate records in `write`, and check key types before the first write of a script. Set `appendonly yes`, `appendfsync
-//! always` and `maxmemory-policy noeviction`. In a cluster, the marker and the output need the same hash tag.
+//! `WATCH`, `GET`, `MULTI` and `EXEC` on a dedicated connection work too. Redis does not roll back after a failed
+//! command, so validate records in `write`, and check key types before the first write of a script. Set
+//! `appendonly yes`, `appendfsync always` and `maxmemory-policy noeviction`. In a cluster, the marker and the output
+//! need the same hash tag.
 //!
-//! Connection errors, `LOADING`, `BUSY`, `OOM` and `READONLY` are `indeterminate`. Other errors, such as `WRONGTYPE`, `NOAUTH`
-//! and `NOPERM`, are `unusable`.
+//! Connection errors, `LOADING`, `BUSY`, `OOM` and `READONLY` are `indeterminate`. Other errors, such as `WRONGTYPE`,
+//! `NOAUTH` and `NOPERM`, are `unusable`.
 
 mod adapter;
 mod claims;
@@ -132,8 +134,8 @@ impl<'a> Marker<'a> {
         SinkError::determinate(format!("another process changed the marker of {}", self.key))
     }
 
-    /// Describes the source position of the newest commit in a marker's value, for an error message. `None` if it has no
-    /// commit with a position.
+    /// Describes the source position of the newest commit in a marker's value, for an error message. `None` if it has
+    /// no commit with a position.
     pub fn position_in(value: &str) -> Option<String> {
         serde_json::from_str::<state::State>(value).ok()?.position()
     }
@@ -156,9 +158,9 @@ impl<'a> Marker<'a> {
 ///
 /// Never return a connection to a pool with its transaction open.
 ///
-/// Each key has one marker, so there is nothing to prune. All sinks and jobs of a database may share one marker table. The SDK
-/// also commits transactions without records, to update a marker. Once per process, it attempts two commits that must conflict,
-/// and stops if either succeeds.
+/// Each key has one marker, so there is nothing to prune. All sinks and jobs of a database may share one marker table.
+/// The SDK also commits transactions without records, to update a marker. Once per process, it attempts two commits
+/// that must conflict, and stops if either succeeds.
 ///
 /// A job never notices a truncated table. Its `reset` command makes it write everything again.
 #[async_trait]
@@ -191,19 +193,19 @@ pub trait DirectSink: Send + Sync + 'static {
     /// After any error, the SDK reads the marker to find the outcome. Do not retry the commit.
     async fn commit(&self, transaction: Self::Transaction, marker: Marker<'_>) -> Result<(), SinkError>;
 
-    /// Reads the last committed value of a marker, or `None` if it has none. This must not wait for an open transaction,
-    /// and must not use a cache, an old snapshot or a replica.
+    /// Reads the last committed value of a marker, or `None` if it has none. This must not wait for an open
+    /// transaction, and must not use a cache, an old snapshot or a replica.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried. Never return `None` for a failed read.
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError>;
 
-    /// Like [`write`](Self::write), inside a savepoint. A job calls this after a rejection, and then finds each rejected record
-    /// without repeating its transaction. The default calls `write`.
+    /// Like [`write`](Self::write), inside a savepoint. A job calls this after a rejection, and then finds each
+    /// rejected record without repeating its transaction. The default calls `write`.
     ///
     /// # Errors
-    /// The inner error rejects a record, after a rollback of the whole batch to the savepoint. The outer error drops the
-    /// transaction.
+    /// The inner error rejects a record, after a rollback of the whole batch to the savepoint. The outer error drops
+    /// the transaction.
     async fn try_write(
         &self,
         transaction: &mut Self::Transaction,
@@ -212,8 +214,8 @@ pub trait DirectSink: Send + Sync + 'static {
         self.write(transaction, records).await.map(Ok)
     }
 
-    /// Sends buffered records and runs deferred checks, before the commit. A record that is rejected here can still become
-    /// a dead letter; one that `commit` rejects stops the job. The default does nothing.
+    /// Sends buffered records and runs deferred checks, before the commit. A record that is rejected here can still
+    /// become a dead letter; one that `commit` rejects stops the job. The default does nothing.
     ///
     /// # Errors
     /// As for `write`.

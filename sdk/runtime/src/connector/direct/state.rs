@@ -141,8 +141,9 @@ impl State {
 
     /// Removes the commit from each superseded head. After a restart, it would otherwise double the size of the marker.
     ///
-    /// A reader lists the records, and then reads their values. So a head keeps its commit unless a commit record that is
-    /// as old is about to be replaced. A reader that sees the shorter head has then listed a missing record, and starts again.
+    /// A reader lists the records, and then reads their values. So a head keeps its commit unless a commit record that
+    /// is as old is about to be replaced. A reader that sees the shorter head has then listed a missing record, and
+    /// starts again.
     pub(super) fn shorten_heads(&mut self, is_superseded: impl Fn(Head) -> bool) {
         let keys: Vec<_> = self.claims.keys().filter_map(|key| Key::parse(key)).collect();
         let commits = keys.iter().filter_map(|key| if let Key::Commit(txn) = key { Some(*txn) } else { None });

@@ -122,7 +122,8 @@ impl<S: DirectSink> Direct<S> {
 
     async fn begin_spooling(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
         let marker = if txn.is_beside_decider {
-            // A read could wait for a connection that only the end of the deciding transaction frees. `open` has made one.
+            // A read could wait for a connection that only the end of the deciding transaction frees. `open` has made
+            // one.
             self.markers.local(&txn.client, |local| local.marker_id)
         } else {
             self.markers.read(&txn.client).await?.map(|stored| stored.state.id)

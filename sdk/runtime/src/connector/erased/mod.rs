@@ -6,8 +6,8 @@
 //! An `async fn` is compiled in every crate that awaits it. A function that a typed API calls therefore returns a
 //! `BoxFuture`, which keeps its code in this crate.
 //!
-//! `Job`, `JobBuilder`, `Runner`, `JobSink` and `EngineSink` are thin typed shells that convert their arguments. A `Composite`
-//! converts its members in the same way. Half messages and participants are still generic over their sink.
+//! `Job`, `JobBuilder`, `Runner`, `JobSink` and `EngineSink` are thin typed shells that convert their arguments. A
+//! `Composite` converts its members in the same way. Half messages and participants are still generic over their sink.
 //!
 //! | Typed | Erased |
 //! |---|---|
@@ -18,8 +18,10 @@
 //!
 //! Keep these rules when you change the driver:
 //!
-//! * Forward a new connector method here. The erased traits have no defaults, so the compiler names each other implementation.
-//! * Put a loop over a batch's records in typed code. Only the handling of rejected records makes a dynamic call per record.
+//! * Forward a new connector method here. The erased traits have no defaults, so the compiler names each other
+//!   implementation.
+//! * Put a loop over a batch's records in typed code. Only the handling of rejected records makes a dynamic call per
+//!   record.
 
 mod batch;
 mod handle;

@@ -30,19 +30,19 @@ pub trait CapabilitiesExt: Sized {
     where
         F: Future<Output = Result<(), SinkError>> + Send + 'static;
 
-    /// Adds a [start check](Capabilities::start_check) of the record type. It gets a few records that the new copy has made from
-    /// committed input, and must fail only if no record of their type fits.
+    /// Adds a [start check](Capabilities::start_check) of the record type. It gets a few records that the new copy has
+    /// made from committed input, and must fail only if no record of their type fits.
     #[must_use]
     fn record_check<R, F>(self, check: impl Fn(ClientName, Vec<R>) -> F + Send + Sync + 'static) -> Self
     where
         R: Send + 'static,
         F: Future<Output = Result<(), SinkError>> + Send + 'static;
 
-    /// Tells whether a job without a position must not start, wherever it keeps its state. A table's sink returns `true` if
-    /// the table has rows that a replay would change.
+    /// Tells whether a job without a position must not start, wherever it keeps its state. A table's sink returns
+    /// `true` if the table has rows that a replay would change.
     ///
-    /// Without this probe, a [`DirectSink`](crate::direct::DirectSink) uses [`has_output`](Capabilities::has_output). Without both, it
-    /// always needs a position.
+    /// Without this probe, a [`DirectSink`](crate::direct::DirectSink) uses [`has_output`](Capabilities::has_output).
+    /// Without both, it always needs a position.
     #[must_use]
     fn needs_position<F>(self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
@@ -54,8 +54,8 @@ pub trait CapabilitiesExt: Sized {
     where
         F: Future<Output = Result<bool, SinkError>> + Send + 'static;
 
-    /// Like [`has_output`](Capabilities::has_output), for the records of an [ordered](Capabilities::is_ordered) sink that a run from the
-    /// start would not duplicate. Without this probe, such a sink is assumed to have some.
+    /// Like [`has_output`](Capabilities::has_output), for the records of an [ordered](Capabilities::is_ordered) sink
+    /// that a run from the start would not duplicate. Without this probe, such a sink is assumed to have some.
     #[must_use]
     fn has_keyed_output<F>(self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
@@ -68,54 +68,58 @@ pub trait CapabilitiesExt: Sized {
     where
         F: Future<Output = Result<Option<String>, SinkError>> + Send + 'static;
 
-    /// Reports whether the sink writes a string in a `serde_json::Value` as the text of a document, as for Avro's `Json`.
+    /// Reports whether the sink writes a string in a `serde_json::Value` as the text of a document, as for Avro's
+    /// `Json`.
     #[must_use]
     fn takes_json_text<F>(self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<bool, SinkError>> + Send + 'static;
 
-    /// Lists the columns that store text. A CSV source of dynamic rows then keeps `1.10` in such a column from becoming 1.1.
+    /// Lists the columns that store text. A CSV source of dynamic rows then keeps `1.10` in such a column from becoming
+    /// 1.1.
     #[must_use]
     fn text_columns<F>(self, lookup: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Vec<String>, SinkError>> + Send + 'static;
 
-    /// Adds a read of a client's records that may take long, and that speeds up the committer's calls. It precedes `open` and
-    /// every command. It has no deadline, so it must log its progress, and fail once it makes none.
+    /// Adds a read of a client's records that may take long, and that speeds up the committer's calls. It precedes
+    /// `open` and every command. It has no deadline, so it must log its progress, and fail once it makes none.
     #[must_use]
     fn catch_up<F>(self, read: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<(), SinkError>> + Send + 'static;
 
-    /// Copies settings that the sink stores under a job's name. The command `accept` calls this with the old and the new name
-    /// of a renamed job, before it moves the position. It calls it again if it is repeated after a crash.
+    /// Copies settings that the sink stores under a job's name. The command `accept` calls this with the old and the
+    /// new name of a renamed job, before it moves the position. It calls it again if it is repeated after a crash.
     #[must_use]
     fn on_rename<F>(self, copy: impl Fn(ClientName, ClientName) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<(), SinkError>> + Send + 'static;
 
-    /// Reads the keys and values of the [claims](crate::author::ClaimStore) that another kind of sink keeps for a client in the same
-    /// database, in one snapshot. A job without a disk that last ran with that sink then stops, instead of starting over. It
-    /// continues with `accept` or a [`previous_sink`](crate::job::JobBuilder::previous_sink).
+    /// Reads the keys and values of the [claims](crate::author::ClaimStore) that another kind of sink keeps for a
+    /// client in the same database, in one snapshot. A job without a disk that last ran with that sink then stops,
+    /// instead of starting over. It continues with `accept` or a
+    /// [`previous_sink`](crate::job::JobBuilder::previous_sink).
     #[must_use]
     fn other_records<F>(self, read: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Vec<(String, Vec<u8>)>, SinkError>> + Send + 'static;
 
-    /// Passes the job to the sink before any I/O, also inside a wrapper or a `Composite`. `Job::named` and `JobSink::named` call
-    /// this once, for the output first and the dead-letter sink last. Other APIs do not call it.
+    /// Passes the job to the sink before any I/O, also inside a wrapper or a `Composite`. `Job::named` and
+    /// `JobSink::named` call this once, for the output first and the dead-letter sink last. Other APIs do not call it.
     #[must_use]
     fn on_job(self, join: impl Fn(&mut JobContext) + Send + Sync + 'static) -> Self;
 
-    /// Looks up the clients that made these commits, and omits the commits that the destination no longer lists. `redrive` then
-    /// holds back the dead letters that other jobs have written to a shared table.
+    /// Looks up the clients that made these commits, and omits the commits that the destination no longer lists.
+    /// `redrive` then holds back the dead letters that other jobs have written to a shared table.
     #[must_use]
     fn commit_owners<F>(self, lookup: impl Fn(Vec<TxnId>) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Vec<(TxnId, ClientName)>, SinkError>> + Send + 'static;
 
-    /// Gives a [`DirectSink`](crate::direct::DirectSink) the [positions](crate::direct::Marker::positions) of each commit. A
-    /// checkpoint without output then has a transaction too. The commands `seek`, `accept` and `reset` have none.
+    /// Gives a [`DirectSink`](crate::direct::DirectSink) the [positions](crate::direct::Marker::positions) of each
+    /// commit. A checkpoint without output then has a transaction too. The commands `seek`, `accept` and `reset` have
+    /// none.
     #[must_use]
     fn tracks_position(self, tracks: bool) -> Self;
 

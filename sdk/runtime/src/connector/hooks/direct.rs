@@ -10,8 +10,9 @@ use crate::{
 /// See [`DirectSink::hooks`].
 #[async_trait]
 pub trait DirectHooks: DirectSink {
-    /// Looks up facts that [`capabilities`](DirectSink::capabilities) reports from then on, such as the name under which a target was
-    /// recorded. It is called before a client is opened or inspected, and must write nothing. The default does nothing.
+    /// Looks up facts that [`capabilities`](DirectSink::capabilities) reports from then on, such as the name under
+    /// which a target was recorded. It is called before a client is opened or inspected, and must write nothing. The
+    /// default does nothing.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried.
@@ -19,8 +20,9 @@ pub trait DirectHooks: DirectSink {
         Ok(())
     }
 
-    /// Like [`begin`](DirectSink::begin), for the transaction whose commit decides a checkpoint. The sink may add the objects of
-    /// [`StateStore::put_for_commit`](crate::job::StateStore::put_for_commit) to it. The default calls `begin`.
+    /// Like [`begin`](DirectSink::begin), for the transaction whose commit decides a checkpoint. The sink may add the
+    /// objects of [`StateStore::put_for_commit`](crate::job::StateStore::put_for_commit) to it. The default calls
+    /// `begin`.
     ///
     /// # Errors
     /// As for `begin`.
@@ -28,10 +30,11 @@ pub trait DirectHooks: DirectSink {
         self.begin(key).await
     }
 
-    /// Like [`begin_deciding`](Self::begin_deciding), on condition that the marker still has this value and the target this
-    /// [id](DirectSink::target_id). A sink that checks both while it begins saves two reads per commit.
+    /// Like [`begin_deciding`](Self::begin_deciding), on condition that the marker still has this value and the target
+    /// this [id](DirectSink::target_id). A sink that checks both while it begins saves two reads per commit.
     ///
-    /// Return `None` if either differs, or after any error. The SDK then reads them, and calls `begin_deciding`. That is the default.
+    /// Return `None` if either differs, or after any error. The SDK then reads them, and calls `begin_deciding`. That
+    /// is the default.
     async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<Self::Transaction> {
         let _ = (key, marker, target_id);
         None
@@ -43,8 +46,8 @@ pub trait DirectHooks: DirectSink {
         let _ = (transaction, position);
     }
 
-    /// Like [`target_id`](DirectSink::target_id), for a sink that keeps that id with the marker of this key. It is called after
-    /// [`marker`](DirectSink::marker). The default calls `target_id`.
+    /// Like [`target_id`](DirectSink::target_id), for a sink that keeps that id with the marker of this key. It is
+    /// called after [`marker`](DirectSink::marker). The default calls `target_id`.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried.
@@ -53,8 +56,8 @@ pub trait DirectHooks: DirectSink {
         self.target_id().await
     }
 
-    /// Whether an earlier [`target_id`](DirectSink::target_id) is that of a table which the program no longer names. The job then
-    /// continues in the present table, instead of reporting it as recreated. Default: `false`.
+    /// Whether an earlier [`target_id`](DirectSink::target_id) is that of a table which the program no longer names.
+    /// The job then continues in the present table, instead of reporting it as recreated. Default: `false`.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried.

@@ -29,8 +29,8 @@ pub trait WriterHooks {
         WriterCapabilities::default()
     }
 
-    /// Whether the open transaction is close to a limit. A job then checkpoints after the current batch, which is cheaper
-    /// than recovering from [`SinkError::capacity`]. Default: `false`.
+    /// Whether the open transaction is close to a limit. A job then checkpoints after the current batch, which is
+    /// cheaper than recovering from [`SinkError::capacity`]. Default: `false`.
     fn is_full(&self) -> bool {
         false
     }
@@ -44,8 +44,9 @@ pub trait WriterHooks {
 /// See [`SinkWriter::record_hooks`].
 #[async_trait]
 pub trait WriterRecordHooks: SinkWriter {
-    /// Like [`write`](SinkWriter::write), but leaves `records` unchanged, also on failure. A job can then stage them again after
-    /// a rejection without running its transform twice. The reference is mutable only so that records need not be `Sync`.
+    /// Like [`write`](SinkWriter::write), but leaves `records` unchanged, also on failure. A job can then stage them
+    /// again after a rejection without running its transform twice. The reference is mutable only so that records need
+    /// not be `Sync`.
     ///
     /// The default takes the records and calls `write`.
     ///
@@ -60,8 +61,8 @@ pub trait WriterRecordHooks: SinkWriter {
         self.write(txn, handle, std::mem::take(records)).await
     }
 
-    /// Runs the checks of [`write`](SinkWriter::write) that need no I/O, and stages nothing. A job calls this only after a
-    /// rejection, to find all invalid records in one pass. The default accepts every record.
+    /// Runs the checks of [`write`](SinkWriter::write) that need no I/O, and stages nothing. A job calls this only
+    /// after a rejection, to find all invalid records in one pass. The default accepts every record.
     ///
     /// # Errors
     /// [`SinkError::invalid_record`] if `write` would reject this record in any transaction.
@@ -70,14 +71,14 @@ pub trait WriterRecordHooks: SinkWriter {
         Ok(())
     }
 
-    /// Whether all records pass `check_record`, for a sink that checks a batch faster than its records. The default, `false`,
-    /// makes a job check each.
+    /// Whether all records pass `check_record`, for a sink that checks a batch faster than its records. The default,
+    /// `false`, makes a job check each.
     fn accepts_all(&mut self, _records: &[Self::Record]) -> bool {
         false
     }
 
-    /// Like [`write_borrowed`](Self::write_borrowed), but validates the batch fully and stages all of it or none. After a
-    /// rejection, a job stages a whole transaction through this method. A batch never splits one input's outputs.
+    /// Like [`write_borrowed`](Self::write_borrowed), but validates the batch fully and stages all of it or none. After
+    /// a rejection, a job stages a whole transaction through this method. A batch never splits one input's outputs.
     ///
     /// The default calls `write_borrowed`, so that every error ends the transaction.
     ///
@@ -92,9 +93,9 @@ pub trait WriterRecordHooks: SinkWriter {
         self.write_borrowed(txn, handle, records).await.map(Ok)
     }
 
-    /// Like `try_write`, but may stage the batch without some records that the destination has rejected. It lists them in
-    /// `rejected` in ascending order, each with the error that `try_write` would give for it after the records before it.
-    /// After any error, `rejected` is empty.
+    /// Like `try_write`, but may stage the batch without some records that the destination has rejected. It lists them
+    /// in `rejected` in ascending order, each with the error that `try_write` would give for it after the records
+    /// before it. After any error, `rejected` is empty.
     async fn try_write_except(
         &mut self,
         txn: &TxnContext,

@@ -29,9 +29,9 @@ pub trait SourceHooks<P: Sync>: Send {
         None
     }
 
-    /// Whether the input after `from` and up to `to` can be read again; `None` is the beginning. A job chooses the remedy
-    /// in an error by this, and names the missing input in the preview of a backward move. It is called without a `seek`,
-    /// and must change nothing outside the process. Default: [`Replay::Unknown`].
+    /// Whether the input after `from` and up to `to` can be read again; `None` is the beginning. A job chooses the
+    /// remedy in an error by this, and names the missing input in the preview of a backward move. It is called without
+    /// a `seek`, and must change nothing outside the process. Default: [`Replay::Unknown`].
     ///
     /// # Errors
     /// An error counts as `Unknown`.
@@ -51,8 +51,8 @@ pub trait SourceHooks<P: Sync>: Send {
         Vec::new()
     }
 
-    /// Reports that a record has a dead letter, before its position is acknowledged. `index` counts from the last `seek`.
-    /// Only a channel gets this call.
+    /// Reports that a record has a dead letter, before its position is acknowledged. `index` counts from the last
+    /// `seek`. Only a channel gets this call.
     fn note_dead_letter(&mut self, _index: u64, _reason: String) {}
 
     /// The job stores this with each commit, and restores it before `seek`.
@@ -60,13 +60,14 @@ pub trait SourceHooks<P: Sync>: Send {
         None
     }
 
-    /// Gives up anything that only one reader can hold, such as a replication slot, because another copy of the job may need
-    /// it. A job calls this when it cannot write, and calls [`seek`](Source::seek) before it reads again. It must not wait
-    /// for the network. The default does nothing.
+    /// Gives up anything that only one reader can hold, such as a replication slot, because another copy of the job may
+    /// need it. A job calls this when it cannot write, and calls [`seek`](Source::seek) before it reads again. It must
+    /// not wait for the network. The default does nothing.
     fn disconnect(&mut self) {}
 
-    /// Drops the uncommitted records that the source keeps for a restart. A job calls this when it parks, pauses or loses
-    /// its turn, because the input may be corrected before it continues. A [`seek`](Source::seek) follows. The default does nothing.
+    /// Drops the uncommitted records that the source keeps for a restart. A job calls this when it parks, pauses or
+    /// loses its turn, because the input may be corrected before it continues. A [`seek`](Source::seek) follows. The
+    /// default does nothing.
     fn clear_cache(&mut self) {}
 }
 

@@ -13,7 +13,8 @@ const VERSION: u8 = 3;
 const VERSION_WITH_REJECTIONS: u8 = 4;
 const MAX_DESCRIPTION_BYTES: usize = 256;
 
-/// What the dead-letter budget remembers of earlier checkpoints. It is stored with the position, and empty in a healthy job.
+/// What the dead-letter budget remembers of earlier checkpoints. It is stored with the position, and empty in a healthy
+/// job.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct RecentRejections {
     /// The inputs since the share of rejections was last within the budget.

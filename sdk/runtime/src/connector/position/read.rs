@@ -47,7 +47,8 @@ impl<'de> Reader<'de> {
         Self { bytes, depth: 0, rejects_renames: false, is_compared: false }
     }
 
-    /// Takes the rest of a map if it is a number that was stored under `arbitrary_precision`, and serde_json cannot read that.
+    /// Takes the rest of a map if it is a number that was stored under `arbitrary_precision`, and serde_json cannot
+    /// read that.
     fn json_number(&mut self) -> Result<Option<JsonNumber>, CodecError> {
         let key = self.bytes.strip_prefix(&[tag::TEXT, NUMBER_TOKEN.len() as u8]);
         let value = key.and_then(|key| key.strip_prefix(NUMBER_TOKEN.as_bytes())?.strip_prefix(&[tag::TEXT]));

@@ -186,7 +186,8 @@ fn serialization_and_deserialization_errors_are_reported_before_the_position_is_
     assert!(message.len() < 1200);
     assert_eq!(
         encode_error(&Unwritable(Cell::new(1))),
-        "the position Unwritable(Cell { value: 1 }) cannot be stored: it is being read; fix its Serialize implementation"
+        "the position Unwritable(Cell { value: 1 }) cannot be stored: it is being read; fix its Serialize \
+         implementation"
     );
     let nested = |depth: u32| (0..depth).fold(Nested(None), |inner, _| Nested(Some(Box::new(inner))));
     assert!(encode_position(&nested(49)).is_ok());
@@ -242,7 +243,8 @@ fn an_unknown_version_or_invalid_encoding_is_rejected() {
         assert_eq!(
             message,
             format!(
-                "the stored position cannot be read by this version of the job: {why}; use the source and version that wrote it"
+                "the stored position cannot be read by this version of the job: {why}; use the source and version that \
+                 wrote it"
             )
         );
     }

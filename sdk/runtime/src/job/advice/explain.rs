@@ -19,12 +19,12 @@ use crate::{
 
 const BAD_RECORD: &str = "fix the record, or divert such records with .dead_letters(sink)";
 const ACCEPT_RESTORE: Line = Line::Shared(
-    "If the coordinator was restored, first run 'ratify accept CLIENT --reason TEXT' and restart the job. It then continues, \
-     unless it has written since the backup",
+    "If the coordinator was restored, first run 'ratify accept CLIENT --reason TEXT' and restart the job. It then \
+     continues, unless it has written since the backup",
 );
 const RESUME: Line = Line::Plain(
-    "Otherwise restart the job. It resumes from the last commit that remains, and writes the later input again if the source \
-     still has it",
+    "Otherwise restart the job. It resumes from the last commit that remains, and writes the later input again if the \
+     source still has it",
 );
 const NEW_TARGETS: Line =
     Line::Plain("If the program changes its tables on purpose, as with dated names, call .allow_new_targets(true)");
@@ -101,7 +101,8 @@ fn of_conflict(conflict: Conflict) -> Vec<Line> {
         }
         Conflict::CoordinatedWriter => vec![
             Line::Plain(
-                "To move its state there, keep its state_dir or coordinator call beside state_in_destination for one run",
+                "To move its state there, keep its state_dir or coordinator call beside state_in_destination for one \
+                 run",
             ),
             Line::command("If that state is lost", "seek --to destination"),
             OTHER_JOB,
@@ -122,17 +123,28 @@ fn of_conflict(conflict: Conflict) -> Vec<Line> {
         ],
         Conflict::NoPosition => vec![
             Line::Plain(
-                "If the job has run before, restore its name, its database address, or the tables or directory with its state",
+                "If the job has run before, restore its name, its database address, or the tables or directory with \
+                 its state",
             ),
-            Line::Commands("If the position is lost, or the job replaces another program, seek to the position of the first missing record".into()).moving(),
+            Line::Commands(
+                "If the position is lost, or the job replaces another program, seek to the position of the first \
+                 missing record"
+                    .into(),
+            )
+            .moving(),
             Line::command("Only if this is its first deploy, or it was reset", "seek --to initial"),
         ],
         Conflict::HasRows => vec![
             Line::Plain(
-                "If the job has run before, restore its name, its database address, or the tables or directory with its state. \
-                 A new start would apply all its earlier input a second time",
+                "If the job has run before, restore its name, its database address, or the tables or directory with \
+                 its state. A new start would apply all its earlier input a second time",
             ),
-            Line::Commands("If the position is lost, or the job replaces another program, seek to the position of the first missing record".into()).moving(),
+            Line::Commands(
+                "If the position is lost, or the job replaces another program, seek to the position of the first \
+                 missing record"
+                    .into(),
+            )
+            .moving(),
             Line::command("Only if this is its first deploy", "seek --to initial"),
             Line::WithoutCommands("If this is its first deploy, call .require_position(false) for one run"),
         ],

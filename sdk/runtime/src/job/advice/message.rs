@@ -6,7 +6,8 @@ use super::with_job_flag;
 use crate::job::definition::settings::Usage;
 
 const NEEDS_COMMANDS: &str = "Other remedies need the job's commands: call run_cli() instead of run()";
-const IMPLEMENT_RELOCATE: &str = "To continue from another position than the start, implement Source::relocate for this source, and run the job again";
+const IMPLEMENT_RELOCATE: &str = "To continue from another position than the start, implement Source::relocate for \
+    this source, and run the job again";
 const USAGE: &str = "Append the command to the job's command line";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,13 +61,16 @@ impl Line {
         match self {
             Self::DeleteAll => usage.state_dir.as_ref().filter(|_| !usage.has_commands).map(|dir| {
                 format!(
-                    "To start over without the earlier output, delete {}, and delete the output directory or recreate the table",
+                    "To start over without the earlier output, delete {}, and delete the output directory or recreate \
+                     the table",
                     dir.display()
                 )
             }),
             Self::WithoutCommands(_) if usage.has_commands => None,
             Self::Shared(_) if usage.state_dir.is_some() => None,
-            line => (usage.has_commands || !line.names_commands()).then(|| with_job_flag(&line.text(), usage.job.as_ref())),
+            line => {
+                (usage.has_commands || !line.names_commands()).then(|| with_job_flag(&line.text(), usage.job.as_ref()))
+            }
         }
     }
 }

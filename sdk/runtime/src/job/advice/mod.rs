@@ -1,7 +1,7 @@
 //! From an error to the command that resolves it.
 //!
-//! `diagnosis.rs` collects facts, `remedy.rs` chooses the remedies, `explain.rs` words them and `message.rs` lays them out.
-//! `addressing.rs` adds `--job` to their commands.
+//! `diagnosis.rs` collects facts, `remedy.rs` chooses the remedies, `explain.rs` words them and `message.rs` lays them
+//! out. `addressing.rs` adds `--job` to their commands.
 
 mod addressing;
 mod advisor;

@@ -192,7 +192,8 @@ fn changed_input(replacement: Replacement, facts: &Facts) -> Choice {
         Replacement::Shortened => (
             Some("the file ends before the records that were read, and has no new ones"),
             vec![(
-                "Run the job again once the file is complete or replaced. Only if those records were removed on purpose",
+                "Run the job again once the file is complete or replaced. Only if those records were removed on \
+                 purpose",
                 Remedy::Accept,
             )],
         ),

@@ -33,8 +33,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     ///
     /// Needs the feature `cli`.
     ///
-    /// For several jobs in one program, use [`Jobs::run_cli`]. This call does not know the others, so it cannot reject a
-    /// mistyped `--job`.
+    /// For several jobs in one program, use [`Jobs::run_cli`]. This call does not know the others, so it cannot reject
+    /// a mistyped `--job`.
     pub async fn run_cli(self) -> ExitCode {
         run_cli(self.with_commands().job).await
     }

@@ -18,7 +18,8 @@ use crate::{
 pub struct SinkContext {
     /// The job's name.
     pub job: ClientName,
-    /// Whether the sink receives dead letters. It then needs a [location](crate::author::Capabilities::places) apart from the output's.
+    /// Whether the sink receives dead letters. It then needs a [location](crate::author::Capabilities::places) apart
+    /// from the output's.
     pub is_dead_letters: bool,
     /// Whether records of many megabytes are ordinary input.
     pub has_large_records: bool,

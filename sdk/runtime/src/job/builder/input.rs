@@ -42,8 +42,8 @@ pub trait JobHooks: JobSource {
     /// The job failed.
     async fn run(self, job: Runner<Self::Source>) -> Result<(), JobError>;
 
-    /// Runs a [command](Runner::command) instead of the job. The default calls `run`, whose [`Runner::run`] then carries
-    /// out the command. A partitioned source passes all its partitions to [`Runner::operate`] instead.
+    /// Runs a [command](Runner::command) instead of the job. The default calls `run`, whose [`Runner::run`] then
+    /// carries out the command. A partitioned source passes all its partitions to [`Runner::operate`] instead.
     ///
     /// # Errors
     /// The command failed.

@@ -45,8 +45,8 @@ impl Jobs {
     /// Runs every job to its end, and returns their reports in the order of the list.
     ///
     /// # Errors
-    /// If a job is misconfigured or two have the same name, none runs. If a job fails, the others stop gracefully, and this
-    /// returns the first error. A job that [parks](JobBuilder::park_on_error) leaves the others running.
+    /// If a job is misconfigured or two have the same name, none runs. If a job fails, the others stop gracefully, and
+    /// this returns the first error. A job that [parks](JobBuilder::park_on_error) leaves the others running.
     pub async fn run(self) -> Result<Vec<Summary>, RunError> {
         run_together(self.named()?).await
     }

@@ -83,8 +83,8 @@ impl<S: TwoPhaseSink> NamedSink<S> {
     }
 
     /// Makes [`open`](Self::open) wait until the active copy has closed the sink, or has shown no sign of life for the
-    /// [timeout](Self::standby_timeout). After a fencing, [`JobSink::reopen`] waits again. The requirements are those of
-    /// [`JobBuilder::standby`](super::JobBuilder::standby). Default: `false`.
+    /// [timeout](Self::standby_timeout). After a fencing, [`JobSink::reopen`] waits again. The requirements are those
+    /// of [`JobBuilder::standby`](super::JobBuilder::standby). Default: `false`.
     pub fn standby(mut self, is_standby: bool) -> Self {
         self.is_standby = is_standby;
         self

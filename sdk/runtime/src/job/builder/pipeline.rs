@@ -58,7 +58,8 @@ fn value_of<J: JobSource>(record: RecordOf<J>) -> Item<J::Value> {
 /// A source and its transforms, which yield values of type `V`. `IS_SOURCE` holds until the first transform, and `E` is
 /// the [error type](Self::errors) of the next.
 ///
-/// A transform runs again for uncommitted inputs after an outage or a restart. The kind of its error decides what happens:
+/// A transform runs again for uncommitted inputs after an outage or a restart. The kind of its error decides what
+/// happens:
 ///
 /// | Error | The job |
 /// |---|---|
@@ -68,24 +69,25 @@ fn value_of<J: JobSource>(record: RecordOf<J>) -> Item<J::Value> {
 ///
 /// # Retries
 ///
-/// A failed call is retried after 10 ms to 1 s, and the other results of its batch are kept. If no retry succeeds for about
-/// five seconds, the job restarts from its last commit.
+/// A failed call is retried after 10 ms to 1 s, and the other results of its batch are kept. If no retry succeeds for
+/// about five seconds, the job restarts from its last commit.
 ///
-/// For a retry, the job reads the input again and passes it through the earlier steps. It also repeats the call for the input's
-/// other `flat_map` outputs. `parse` needs none of this, because it only borrows its input.
+/// For a retry, the job reads the input again and passes it through the earlier steps. It also repeats the call for the
+/// input's other `flat_map` outputs. `parse` needs none of this, because it only borrows its input.
 ///
 /// * After [`Cause::rate_limited`], the job starts no call until that time has passed.
-/// * If a second read ends elsewhere or has other [ids](crate::job::Source::record_id), the job restarts from its last commit.
+/// * If a second read ends elsewhere or has other [ids](crate::job::Source::record_id), the job restarts from its last
+///   commit.
 /// * A `channel` must [keep copies](crate::job::ChannelSource::keep_copies). Otherwise the job stops.
-/// * If a `stateful` step itself fails temporarily, the job restarts from its last commit. If that recurs, it starts with small
-///   checkpoints, so that it still makes progress.
-/// * If a `stateful` step precedes the failing one, the first failure restarts the job. From then on, the job copies the state
-///   before each batch and retries calls.
+/// * If a `stateful` step itself fails temporarily, the job restarts from its last commit. If that recurs, it starts
+///   with small checkpoints, so that it still makes progress.
+/// * If a `stateful` step precedes the failing one, the first failure restarts the job. From then on, the job copies
+///   the state before each batch and retries calls.
 ///
 /// # State outside `stateful`
 ///
-/// Variables that a closure captures, such as a `Mutex`, are not checkpointed. The job repeats uncommitted inputs in these
-/// cases:
+/// Variables that a closure captures, such as a `Mutex`, are not checkpointed. The job repeats uncommitted inputs in
+/// these cases:
 ///
 /// * It reopens after an outage.
 /// * It retries a later step.
@@ -93,8 +95,8 @@ fn value_of<J: JobSource>(record: RecordOf<J>) -> Item<J::Value> {
 /// * The sink rejects a record in a checkpoint larger than `replay_buffer_bytes`, and the job has no dead-letter sink.
 /// * The job splits a checkpoint, and also has a stateful transform.
 ///
-/// If a repeated input produces a different number of outputs, the job stops with `ReplayDiverged`. **The job does not detect
-/// changed values, such as a running total.**
+/// If a repeated input produces a different number of outputs, the job stops with `ReplayDiverged`. **The job does not
+/// detect changed values, such as a running total.**
 ///
 /// After an outage, the job cannot compare even the number of outputs:
 ///
@@ -109,8 +111,8 @@ fn value_of<J: JobSource>(record: RecordOf<J>) -> Item<J::Value> {
 /// On a multi-threaded runtime, reading, transforming and writing run on separate threads. If the chain has a stateful
 /// transform, it runs on the writer's thread.
 ///
-/// Each stage is at most three batches ahead of the next. The job sizes its reads so that a batch takes at most about 1 MiB of
-/// memory and one second of work. With `map_async`, a batch still has at least four inputs per concurrent call.
+/// Each stage is at most three batches ahead of the next. The job sizes its reads so that a batch takes at most about 1
+/// MiB of memory and one second of work. With `map_async`, a batch still has at least four inputs per concurrent call.
 #[must_use]
 pub struct Pipeline<J: JobSource, V, const IS_SOURCE: bool = false, E = BoxError> {
     name: String,
@@ -124,9 +126,9 @@ pub struct Pipeline<J: JobSource, V, const IS_SOURCE: bool = false, E = BoxError
 }
 
 impl<J: JobSource, E: Into<BoxError> + 'static> Pipeline<J, J::Value, true, E> {
-    /// Decodes or validates each input. It must be the first transform; later ones can return [`Cause::invalid_record`].
-    /// An error that is not [temporary](Cause::temporary) makes the input a dead letter, so the result must depend on the
-    /// input alone.
+    /// Decodes or validates each input. It must be the first transform; later ones can return
+    /// [`Cause::invalid_record`]. An error that is not [temporary](Cause::temporary) makes the input a dead letter, so
+    /// the result must depend on the input alone.
     pub fn parse<U: Send + 'static>(
         self,
         parse: impl Fn(&J::Value) -> Result<U, E> + Send + Sync + 'static,
@@ -165,13 +167,13 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     /// This speeds up a job from CSV or JSON Lines files to Parquet, if no transform follows. It has no effect after a
     /// transform that is asynchronous or has state.
     ///
-    /// In a rolling deploy, a job whose transforms are all pure also calls them for up to 64 committed inputs, to check its
-    /// record type before it takes over.
+    /// In a rolling deploy, a job whose transforms are all pure also calls them for up to 64 committed inputs, to check
+    /// its record type before it takes over.
     ///
     /// A counter or a clock in such a transform gives wrong values.
     ///
-    /// The job uses separate stages anyway for the input around a rejected record. It also does so if its sink chooses a
-    /// partition or a target for each record, or has its own `to_batch` function.
+    /// The job uses separate stages anyway for the input around a rejected record. It also does so if its sink chooses
+    /// a partition or a target for each record, or has its own `to_batch` function.
     pub fn pure(self) -> Self {
         if self.inline.is_none() {
             return self;
@@ -229,8 +231,8 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
         Pipeline { inline, ..self.then(move || Step::retried(step.clone())) }
     }
 
-    /// Replaces each value asynchronously, with up to `concurrency` calls in flight. The order is preserved. A call that
-    /// returns [`Cause::temporary`] is retried.
+    /// Replaces each value asynchronously, with up to `concurrency` calls in flight. The order is preserved. A call
+    /// that returns [`Cause::temporary`] is retried.
     pub fn map_async<U, F>(
         self,
         concurrency: usize,
@@ -253,9 +255,11 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     ///
     /// An output may stem from many inputs, so the job passes or rejects each output by itself:
     ///
-    /// * If the sink rejects one, its dead letter holds that output, [as the sink shows it](crate::author::Capabilities::record_content).
-    ///   A custom two-phase sink stops the job if the call had other outputs.
-    /// * If a later step rejects one, that step has consumed it. The letter holds the step's error and the input, if any.
+    /// * If the sink rejects one, its dead letter holds that output,
+    ///   [as the sink shows it](crate::author::Capabilities::record_content). A custom two-phase sink stops the job if
+    ///   the call had other outputs.
+    /// * If a later step rejects one, that step has consumed it. The letter holds the step's error and the input, if
+    ///   any.
     pub fn stateful<St, U>(
         self,
         state: State<St>,
@@ -270,9 +274,9 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
         self.then(move || Step::stateful(state.clone(), step.clone()).pass_errors())
     }
 
-    /// Like [`stateful`](Self::stateful), and calls `on_timer` once per `period` and at the end of the input, to emit or
-    /// expire entries. Its outputs and its changes to the state commit together, exactly once. A rejected output becomes a
-    /// dead letter. Pass [`Duration::MAX`] for the final call alone.
+    /// Like [`stateful`](Self::stateful), and calls `on_timer` once per `period` and at the end of the input, to emit
+    /// or expire entries. Its outputs and its changes to the state commit together, exactly once. A rejected output
+    /// becomes a dead letter. Pass [`Duration::MAX`] for the final call alone.
     ///
     /// The timer fires between inputs, in these cases:
     ///
@@ -280,8 +284,8 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     /// * The job restarts after it has missed one or more such times. The timer fires once.
     /// * The input ends. A later run repeats that final call only after new input.
     ///
-    /// Stopping the job does not fire the timer, and the state is kept for the next run. Each partition has its own timers,
-    /// which fire only while the job has that partition open.
+    /// Stopping the job does not fire the timer, and the state is kept for the next run. Each partition has its own
+    /// timers, which fire only while the job has that partition open.
     pub fn stateful_with_timer<St, U>(
         self,
         state: State<St>,

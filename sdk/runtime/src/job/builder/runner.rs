@@ -69,8 +69,8 @@ impl<Src> Runner<Src> {
         self.inner.is_embedded || !self.has_coordinator()
     }
 
-    /// Runs the sinks' [start checks](crate::author::Capabilities::start_check). A source that takes partitions from other
-    /// copies calls this first.
+    /// Runs the sinks' [start checks](crate::author::Capabilities::start_check). A source that takes partitions from
+    /// other copies calls this first.
     ///
     /// # Errors
     /// A sink cannot be written to.
@@ -87,8 +87,8 @@ impl<Src> Runner<Src> {
         self.inner.destination_id().await
     }
 
-    /// Like [`destination_id`](Self::destination_id), with an id for each [target](crate::author::Capabilities::targets). A sink that
-    /// gains a target keeps the ids that it had.
+    /// Like [`destination_id`](Self::destination_id), with an id for each
+    /// [target](crate::author::Capabilities::targets). A sink that gains a target keeps the ids that it had.
     ///
     /// # Errors
     /// The sink is unreachable.
@@ -153,20 +153,21 @@ impl<Src> Runner<Src> {
         SplitPositions(JobStore::new(self.inner.splits.clone(), owner))
     }
 
-    /// The delay before a source retries its own work after this error, given its earlier `failures` in a row. `None` if
-    /// the job must stop instead.
+    /// The delay before a source retries its own work after this error, given its earlier `failures` in a row. `None`
+    /// if the job must stop instead.
     pub fn retry_delay(&self, error: &JobError, failures: u32) -> Option<Duration> {
         let splits = &self.inner.splits;
         splits.job.settings.retry.delay(failures).filter(|_| error.is_temporary() && splits.has_opened.load(Relaxed))
     }
 
-    /// Reports the job as [ready](crate::job::Readiness) although it may run no split, as a spare member of a group does.
+    /// Reports the job as [ready](crate::job::Readiness) although it may run no split, as a spare member of a group
+    /// does.
     pub fn report_ready(&self) {
         self.inner.splits.readiness.set();
     }
 
-    /// Parks the job after an error of a source that runs its own splits. It returns once the source should start again, or the
-    /// job is [stopped](Self::stop_handle). [`run`](Self::run) parks by itself.
+    /// Parks the job after an error of a source that runs its own splits. It returns once the source should start
+    /// again, or the job is [stopped](Self::stop_handle). [`run`](Self::run) parks by itself.
     ///
     /// # Errors
     /// The same error, if the job does not [park](super::JobBuilder::park_on_error) or is already stopping.
@@ -174,8 +175,8 @@ impl<Src> Runner<Src> {
         self.inner.park(error).await
     }
 
-    /// Waits while the job is paused, as it is after the `reset` of a job that parks. It also returns at a stop request. A source
-    /// that runs its own splits calls this before it starts.
+    /// Waits while the job is paused, as it is after the `reset` of a job that parks. It also returns at a stop
+    /// request. A source that runs its own splits calls this before it starts.
     pub async fn wait_while_paused(&self) {
         self.inner.splits.wait_while_paused().await;
     }

@@ -1,4 +1,5 @@
-//! Tests a user's job in memory: with a crash at each step of each commit, it must write what an uninterrupted run writes.
+//! Tests a user's job in memory: with a crash at each step of each commit, it must write what an uninterrupted run
+//! writes.
 
 use std::{
     fmt::Debug,
@@ -149,8 +150,8 @@ impl<R: Clone + Send + 'static> Run<R> {
             }
         }
         Err(RunError::setup(format!(
-            "the job did not finish in {max_starts} starts with crashes at {:?}; check that its source ends, and that it \
-             resumes from its position",
+            "the job did not finish in {max_starts} starts with crashes at {:?}; check that its source ends, and that \
+             it resumes from its position",
             crash.point
         )))
     }
@@ -210,8 +211,9 @@ fn compare<T: PartialEq + Debug>(crash: Crash, noun: &str, expected: &[T], found
     }
     let shown = |records: &[&T]| format!("{} {:?}", records.len(), records.get(..MAX_SHOWN).unwrap_or(records));
     Err(RunError::setup(format!(
-        "after crashes at {:?}, the job's {noun} differ from those of an uninterrupted run. Missing: {}. Unexpected: {}. \
-         Keep counters, caches and other state in a `stateful` step, and keep clocks and random numbers out of the output",
+        "after crashes at {:?}, the job's {noun} differ from those of an uninterrupted run. Missing: {}. Unexpected: \
+         {}. Keep counters, caches and other state in a `stateful` step, and keep clocks and random numbers out of the \
+         output",
         crash.point,
         shown(&missing),
         shown(&extra)

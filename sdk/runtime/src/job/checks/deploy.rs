@@ -131,8 +131,8 @@ pub(in crate::job) async fn check_resume(
     Ok(position)
 }
 
-/// Only a value shows the fields of its type, so this transforms some committed input again and discards the output. Any
-/// step that is not declared pure may have side effects, so its job goes without that.
+/// Only a value shows the fields of its type, so this transforms some committed input again and discards the output.
+/// Any step that is not declared pure may have side effects, so its job goes without that.
 async fn check_record_type(job: &Definition, source: &mut dyn DynSource, committed: &Position) -> Result<(), JobError> {
     let mut step = job.transformation().step;
     let check = job.sinks.capabilities().services.record_check.filter(|_| step.properties.is_pure());

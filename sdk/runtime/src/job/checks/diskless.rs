@@ -30,8 +30,8 @@ pub(in crate::job) fn check_standby(
 ) -> Result<(), Cause> {
     if state_dir.is_some() {
         return Err(Cause::new(
-            "a standby cannot use a state_dir, which is private to one copy. Use .state_in_destination(), or .coordinator(url) \
-             without a directory",
+            "a standby cannot use a state_dir, which is private to one copy. Use .state_in_destination(), or \
+             .coordinator(url) without a directory",
         ));
     }
     check_shared("the job has a standby", sink, store, durable)
@@ -51,8 +51,8 @@ fn check_shared(
     // Declaring a URL as durable would not help.
     check_local(dir).map_err(|why| Cause::new(format!("the directory of {user} is invalid: {why}")))?;
     Err(Cause::new(format!(
-        "{reason}, but {user} needs the local directory {0} after a restart. Use \
-         PostgreSQL or a bucket instead. If every host that runs the job mounts that directory, call .durable_dir({0:?})",
+        "{reason}, but {user} needs the local directory {0} after a restart. Use PostgreSQL or a bucket instead. If \
+         every host that runs the job mounts that directory, call .durable_dir({0:?})",
         dir.display()
     )))
 }

@@ -1,7 +1,7 @@
 //! Notices that this job has run under another name. It would otherwise load its input again.
 //!
-//! A state directory is searched at every start. A shared coordinator and the destination's records are searched only for a job
-//! without a position. A table's sink needs neither search, because any rows stop such a job.
+//! A state directory is searched at every start. A shared coordinator and the destination's records are searched only
+//! for a job without a position. A table's sink needs neither search, because any rows stop such a job.
 
 use ratified_protocol::ClientName;
 

@@ -1,4 +1,5 @@
-//! The checks of [`require_position`](crate::job::JobBuilder::require_position), and of its default. They write nothing.
+//! The checks of [`require_position`](crate::job::JobBuilder::require_position), and of its default. They write
+//! nothing.
 
 use std::time::Duration;
 

@@ -21,7 +21,8 @@ pub enum JobCommand {
     /// Move the position, to replay or to skip input
     #[command(mut_arg("forward", |arg| arg.hide(false)))]
     Seek {
-        /// start, end, initial (where the program says), destination (its last commit), next (a new file), an RFC 3339 time, or a position such as a line number
+        /// start, end, initial (where the program says), destination (its last commit), next (a new file), an RFC 3339
+        /// time, or a position such as a line number
         #[arg(long, value_name = "TARGET", value_parser = parse_target)]
         to: SeekTarget,
         /// How the change is confirmed.

@@ -140,8 +140,8 @@ pub(super) fn changed(client: &ClientName) -> JobError {
 
 fn outdated_preview(plan: &CommandReport) -> JobError {
     JobError::Command(format!(
-        "the job has moved since the preview, so nothing was changed. The effect would now be: {}. If you want that, run \
-         the command again. To keep the job from moving meanwhile, `pause` it first",
+        "the job has moved since the preview, so nothing was changed. The effect would now be: {}. If you want that, \
+         run the command again. To keep the job from moving meanwhile, `pause` it first",
         plan.changes.join("; ")
     ))
 }

@@ -18,7 +18,8 @@ pub(super) enum Consent {
     Given(Vec<Effect>),
 }
 
-/// The kind of a planned change. It omits what a working owner changes all the time, such as the number of skipped records.
+/// The kind of a planned change. It omits what a working owner changes all the time, such as the number of skipped
+/// records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Effect {
     Move(ClientName, MoveKind),

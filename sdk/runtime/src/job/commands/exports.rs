@@ -69,8 +69,8 @@ pub(super) fn read_letters(path: &Path) -> io::Result<Vec<Exported>> {
             letters.push(Exported::parse(text).map_err(|error| {
                 let error = error.to_string().replace(" at line 1 column ", " at column ");
                 io::Error::other(format!(
-                    "{} line {number} is not a dead letter: {error}; each line must be a UTF-8 JSON object with the text \
-                     fields position, content and reason",
+                    "{} line {number} is not a dead letter: {error}; each line must be a UTF-8 JSON object with the \
+                     text fields position, content and reason",
                     file.display()
                 ))
             })?);

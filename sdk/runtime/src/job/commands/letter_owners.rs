@@ -1,7 +1,7 @@
 //! Separates a job's dead letters from those of other jobs in the same table. No I/O.
 //!
-//! A letter's field `job` decides. Without it, the client of the letter's commit does, as long as the destination lists that
-//! commit. Any other letter counts as the job's own.
+//! A letter's field `job` decides. Without it, the client of the letter's commit does, as long as the destination lists
+//! that commit. Any other letter counts as the job's own.
 
 use std::collections::BTreeMap;
 
@@ -55,14 +55,14 @@ impl Sorted {
         let total: usize = self.others.values().sum();
         let names: Vec<_> = self.others.keys().take(MAX_SHOWN).map(|name| format!("{name:.200}")).collect();
         let mut text = format!(
-            "the letters come from a shared table, and {total} of other jobs are held back ({}). To send one here, set its \
-             field \"job\" to \"{job}\"",
+            "the letters come from a shared table, and {total} of other jobs are held back ({}). To send one here, set \
+             its field \"job\" to \"{job}\"",
             names.join(", ")
         );
         if self.unknown > 0 {
             text += &format!(
-                ". {} letters name no job and count as this one's, so remove any of other jobs from the file. Give the table a \
-                 text column job for later letters",
+                ". {} letters name no job and count as this one's, so remove any of other jobs from the file. Give the \
+                 table a text column job for later letters",
                 self.unknown
             );
         }

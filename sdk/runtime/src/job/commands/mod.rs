@@ -39,8 +39,9 @@ pub use self::{
 /// A command for [`JobBuilder::execute`](super::JobBuilder::execute).
 ///
 /// Commands cover all partitions of a job, and can be repeated after a crash. They take the job from a copy that has a
-/// [standby](super::JobBuilder::standby) or [parks](super::JobBuilder::park_on_error), and a copy continues afterwards. Any other
-/// running job must be stopped first, as must one that reads a `channel` or a `KafkaGroup`. `Status` works beside any job.
+/// [standby](super::JobBuilder::standby) or [parks](super::JobBuilder::park_on_error), and a copy continues afterwards.
+/// Any other running job must be stopped first, as must one that reads a `channel` or a `KafkaGroup`. `Status` works
+/// beside any job.
 ///
 /// The copies keep running while a command waits for its [confirmation](CommandOptions::confirm).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,41 +64,43 @@ pub enum Command {
     ///
     /// Beside a working copy that has reported no failing input, the command does nothing.
     ///
-    /// To find the input, the preview runs the job in transactions that it aborts, also in a dry run. The transform's side
-    /// effects therefore happen, and decided commits are published. A `channel` delivers each input once, so its preview
-    /// cannot show the input.
+    /// To find the input, the preview runs the job in transactions that it aborts, also in a dry run. The transform's
+    /// side effects therefore happen, and decided commits are published. A `channel` delivers each input once, so its
+    /// preview cannot show the input.
     Skip,
     /// Sends the dead letters in a JSON Lines file, or a directory of them, through the transform to the sink. Each is
     /// written once, however often the command is repeated.
     ///
-    /// A letter holds all that is needed to parse it, such as its CSV header, so the original input may be gone. If a CSV
-    /// letter's `reason` lacks the header, as in release 0.3.0, the file's present header is used. The command asks you to add
-    /// the old header as the first line of `content` if the file's columns have changed, or if a directory's file no longer has
-    /// the record.
+    /// A letter holds all that is needed to parse it, such as its CSV header, so the original input may be gone. If a
+    /// CSV letter's `reason` lacks the header, as in release 0.3.0, the file's present header is used. The command asks
+    /// you to add the old header as the first line of `content` if the file's columns have changed, or if a directory's
+    /// file no longer has the record.
     ///
-    /// Letters of other jobs are held back, and do not count as undelivered. A line's field `job` names its job. Without that
-    /// field, the SQL sinks recognize the letters of recent commits, and any other letter counts as this job's.
+    /// Letters of other jobs are held back, and do not count as undelivered. A line's field `job` names its job.
+    /// Without that field, the SQL sinks recognize the letters of recent commits, and any other letter counts as this
+    /// job's.
     ///
     /// The command also holds back a letter that could overwrite newer input, duplicate a row or be incomplete. It then
     /// gives the reason and the remedy.
     ///
-    /// The command remembers the delivered letters. Beyond several hundred, that list is kept in the state directory or the
-    /// state store. If it is lost, every letter needs [`CommandOptions::again`].
+    /// The command remembers the delivered letters. Beyond several hundred, that list is kept in the state directory or
+    /// the state store. If it is lost, every letter needs [`CommandOptions::again`].
     ///
     /// The command commits as the client `NAME.redrive`, which a restricted token must cover.
     Redrive(PathBuf),
-    /// Continues despite the lost or edited input, the lost output, the new name or the new kind of sink that stopped the job. It
-    /// repeats no input.
+    /// Continues despite the lost or edited input, the lost output, the new name or the new kind of sink that stopped
+    /// the job. It repeats no input.
     ///
-    /// Remove a dead-letter directory only after a clean stop, because a commit stages its dead letters there. If it was
-    /// removed during a commit, `accept` continues without those letters.
+    /// Remove a dead-letter directory only after a clean stop, because a commit stages its dead letters there. If it
+    /// was removed during a commit, `accept` continues without those letters.
     Accept,
-    /// Finishes pending commits, and then removes the job's position, state, claims, markers and slots. The output stays.
+    /// Finishes pending commits, and then removes the job's position, state, claims, markers and slots. The output
+    /// stays.
     ///
     /// The job stays paused if it parks, or if the command has taken it from a running copy.
     Reset,
-    /// Stops all copies from committing, also after restarts and deploys. Their processes stay up. When it returns, the job has no
-    /// open transaction in its destination.
+    /// Stops all copies from committing, also after restarts and deploys. Their processes stay up. When it returns, the
+    /// job has no open transaction in its destination.
     Pause,
     /// Ends a pause, or makes a parked job try again now.
     Resume,
@@ -107,14 +110,17 @@ pub enum Command {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SeekTarget {
-    /// The oldest input that still exists, whatever the source's starting option says. A transform's state starts empty.
+    /// The oldest input that still exists, whatever the source's starting option says. A transform's state starts
+    /// empty.
     ///
     /// A job that has lost its stored position starts over by itself if its main destination is new, such as a deleted
-    /// directory or a recreated table. Old dead letters and markers do not prevent that. The job still stops in these cases:
+    /// directory or a recreated table. Old dead letters and markers do not prevent that. The job still stops in these
+    /// cases:
     ///
     /// - The destination was only emptied, so consumers may have taken the output.
     /// - The job's state survived, for example in the schema `ratified`.
-    /// - Markers remain, and the sink cannot tell whether it has rows. This applies to lake tables and most custom sinks.
+    /// - Markers remain, and the sink cannot tell whether it has rows. This applies to lake tables and most custom
+    ///   sinks.
     Start,
     /// Past all present input.
     End,
@@ -127,9 +133,10 @@ pub enum SeekTarget {
     ///
     /// It returns to the last commit that wrote output, so it undoes a seek that no output has followed.
     ///
-    /// If that commit is still staged, the command publishes it. If its data turns out to be lost and the sink lists none of
-    /// it as visible, the command shows a second preview, and returns to the commit before it. This repeats the lost
-    /// commit's dead letters, and any published part that the sink cannot list, such as files that consumers have removed.
+    /// If that commit is still staged, the command publishes it. If its data turns out to be lost and the sink lists
+    /// none of it as visible, the command shows a second preview, and returns to the commit before it. This repeats the
+    /// lost commit's dead letters, and any published part that the sink cannot list, such as files that consumers have
+    /// removed.
     ///
     /// After the loss of a state directory, the command cannot be exact in these cases, and reports them. Restore the
     /// directory if you can, or follow the command's error.
@@ -145,8 +152,8 @@ pub enum SeekTarget {
     /// scheduler can give it before each run.
     ///
     /// To recognize old rows, the job looks for ten sampled lines of the earlier file in the new one, and compares the
-    /// checksums of the last 31 files. It also recognizes the same rows in the same order with reformatted dates or numbers, or
-    /// with other columns. The sample can miss a few old rows among new ones.
+    /// checksums of the last 31 files. It also recognizes the same rows in the same order with reformatted dates or
+    /// numbers, or with other columns. The sample can miss a few old rows among new ones.
     ///
     /// | The file | Result |
     /// |---|---|
@@ -156,10 +163,11 @@ pub enum SeekTarget {
     /// | Is empty, or only the start of the earlier file | An error, until the file is complete or replaced |
     /// | Replaced a file that was not read to its end | An error. Restore that file, or give up its rest with `accept` |
     ///
-    /// For a file with sampled lines, `accept` skips every line that the job may already have loaded, and continues after them.
+    /// For a file with sampled lines, `accept` skips every line that the job may already have loaded, and continues
+    /// after them.
     Next,
-    /// Where the program starts a job that has no position: at the source's `start_at`, at the offsets of an adopted consumer
-    /// group, or else at the oldest input. Use it at the first deploy of a job with
+    /// Where the program starts a job that has no position: at the source's `start_at`, at the offsets of an adopted
+    /// consumer group, or else at the oldest input. Use it at the first deploy of a job with
     /// [`require_position`](super::JobBuilder::require_position). The next run chooses the position.
     ///
     /// It changes nothing if the job has a position, unless another kind of source has stored that.
@@ -213,7 +221,8 @@ impl CommandOptions {
         self
     }
 
-    /// Makes `redrive` also send letters whose rows a replay or an earlier `redrive` may have written. Each is sent once more.
+    /// Makes `redrive` also send letters whose rows a replay or an earlier `redrive` may have written. Each is sent
+    /// once more.
     #[must_use]
     pub fn again(mut self, sends_again: bool) -> Self {
         self.sends_again = sends_again;
@@ -227,11 +236,11 @@ impl CommandOptions {
         self
     }
 
-    /// Declares that the target of `seek` is after all committed input. It matters only if the source cannot tell, as for the
-    /// cursor of a paged API.
+    /// Declares that the target of `seek` is after all committed input. It matters only if the source cannot tell, as
+    /// for the cursor of a paged API.
     ///
-    /// Without it, such a move counts as a replay. A job with a stateful transform rejects it, and `redrive` sends earlier dead
-    /// letters only with [`again`](Self::again).
+    /// Without it, such a move counts as a replay. A job with a stateful transform rejects it, and `redrive` sends
+    /// earlier dead letters only with [`again`](Self::again).
     #[must_use]
     pub fn forward(mut self, is_forward: bool) -> Self {
         self.is_forward = is_forward;
@@ -247,9 +256,9 @@ impl CommandOptions {
 
     /// Shows the preview to `confirm`, which may block, and applies the command only if that returns `true`.
     ///
-    /// A job with a standby or parking keeps running meanwhile. The command then plans again, and fails without a change
-    /// if its effect is of another kind, as when a forward `seek` has become a replay. It also fails if a stopped job
-    /// that parks starts in its state directory meanwhile.
+    /// A job with a standby or parking keeps running meanwhile. The command then plans again, and fails without a
+    /// change if its effect is of another kind, as when a forward `seek` has become a replay. It also fails if a
+    /// stopped job that parks starts in its state directory meanwhile.
     #[must_use]
     pub fn confirm(mut self, confirm: impl Fn(&CommandReport) -> bool + Send + Sync + 'static) -> Self {
         self.confirm = Some(Arc::new(confirm));

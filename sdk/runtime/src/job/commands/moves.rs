@@ -393,8 +393,8 @@ impl Operator {
 fn would_count_twice(effect: &str, is_unordered: bool) -> JobError {
     let problem = if is_unordered {
         format!(
-            "{effect}. The transform's state would count repeated input twice. If the target is after all committed input, add \
-             --forward. Otherwise"
+            "{effect}. The transform's state would count repeated input twice. If the target is after all committed \
+             input, add --forward. Otherwise"
         )
     } else {
         format!("this {effect}, but the transform's state already includes that input;")
@@ -418,7 +418,8 @@ pub(super) async fn gone_before(part: &mut Part, from: Option<&Position>) -> Str
 
 async fn plan_reset(part: &mut Part) -> Move {
     let effect = format!(
-        "{RESET} removes the position, state, claims, markers and slots. The output stays, and the next run writes all input again"
+        "{RESET} removes the position, state, claims, markers and slots. The output stays, and the next run writes all \
+         input again"
     );
     let gone = gone_before(part, None).await;
     let planned = Move::new(Vec::new(), format!("{effect}{gone}"), repair(part, false, None));
@@ -433,7 +434,8 @@ fn unchanged(part: &Part) -> Vec<u8> {
 pub(super) fn resolving(part: &Part, planned: Option<Move>, starts_over: bool) -> Option<Move> {
     let Some(problem) = &part.found.problem else {
         if !part.found.has_other_store {
-            // A new start does not need unfinished commits. They may have lost their data, or would reach an emptied table.
+            // A new start does not need unfinished commits. They may have lost their data, or would reach an emptied
+            // table.
             let is_unfinished = part.found.pending > 0 || part.found.is_mid_commit;
             let repair = if starts_over && is_unfinished { repair(part, true, None) } else { None };
             return planned.map(|planned| Move { repair: planned.repair.or(repair), ..planned });

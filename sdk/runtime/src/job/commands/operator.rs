@@ -350,7 +350,8 @@ impl Operator {
         Err(self.advisor.examine(problem.into(), &part.client, source.map(|source| source as _)).await)
     }
 
-    /// Settles a direct commit that a crash left undecided, as the job's next start would. The preview needs its outcome.
+    /// Settles a direct commit that a crash left undecided, as the job's next start would. The preview needs its
+    /// outcome.
     async fn settle(&mut self, inspector: &Inspector, part: &mut Part) -> Result<(), JobError> {
         let Some(txn) = part.found.undecided else { return Ok(()) };
         if self.is_preview() {
@@ -359,7 +360,8 @@ impl Operator {
                 .push(format!("{txn} is undecided; the position moves if the destination has committed it"));
             return Ok(());
         }
-        // An `open` that records a commit fails, because the client has changed. The command meets any other error again.
+        // An `open` that records a commit fails, because the client has changed. The command meets any other error
+        // again.
         let failure = match self.conditional(part, "settle", None).await?.open(part.client.clone()).await {
             Ok(opened) => opened.close().await.err(),
             Err(error) => Some(error),

@@ -46,7 +46,8 @@ impl Operator {
         }
     }
 
-    /// Copies the position, with the state that is part of it. This sink can neither finish the other's commits nor read its store.
+    /// Copies the position, with the state that is part of it. This sink can neither finish the other's commits nor
+    /// read its store.
     pub(super) async fn plan_other_sink(&mut self, part: &mut Part, other: &Inspection) -> Result<Move, JobError> {
         if other.pending > 0 {
             let why = format!("the other sink's last commit is unfinished; {USE_PREVIOUS_SINK}");

@@ -15,16 +15,16 @@ use crate::{
     },
 };
 
-const PAUSE_EFFECT: &str = "pause: no copy commits or holds a lock until `resume`, also after restarts and deploys. Meanwhile a \
-    replication slot keeps growing, and other unread input can expire";
+const PAUSE_EFFECT: &str = "pause: no copy commits or holds a lock until `resume`, also after restarts and deploys. \
+    Meanwhile a replication slot keeps growing, and other unread input can expire";
 const NEVER_RAN: &str =
     "has never run here. To pause a job that is running, use its working directory and its configuration";
 const UNFINISHED: &str = "a command has not finished; if it has ended, run it again, and then `resume`";
 
 impl Operator {
     fn required_copies(&self) -> Result<&Copies, JobError> {
-        let why = "only a job with standby(true) or park_on_error(true), and a sink with claims, can pause and resume; stop or start \
-                   its process instead";
+        let why = "only a job with standby(true) or park_on_error(true), and a sink with claims, can pause and resume; \
+            stop or start its process instead";
         self.copies.as_ref().ok_or_else(|| JobError::Command(why.to_owned()))
     }
 
@@ -58,8 +58,8 @@ impl Operator {
             return Ok(());
         }
         let Err(error) = self.fence_owner().await else { return Ok(()) };
-        // The error that has stopped the job can fail this `open` too. A difference from the destination shows only after the
-        // owner has lost its epoch.
+        // The error that has stopped the job can fail this `open` too. A difference from the destination shows only
+        // after the owner has lost its epoch.
         let is_fenced = error.is_loss() || matches!(error, RuntimeError::SinkAhead { .. });
         if is_fenced || (!error.is_temporary() && matches!(owner, Owner::Absent | Owner::Released)) {
             if found.pending > 0 {
@@ -101,7 +101,8 @@ impl Operator {
         Ok(self.required_copies()?.replicas.flags().set_pause(&Pause::Resumed(None)).await?)
     }
 
-    /// Whether running copies would load the input again right after a `reset`. A job that was stopped for it needs no `resume`.
+    /// Whether running copies would load the input again right after a `reset`. A job that was stopped for it needs no
+    /// `resume`.
     pub(super) fn pauses_at_reset(&self) -> bool {
         let was_promised = matches!(&self.consent, Consent::Given(effects) if effects.contains(&Effect::Pause));
         was_promised

@@ -1,6 +1,7 @@
 //! `redrive`: sends dead letters through the transform to the sink.
 //!
-//! A letter is identified by its position and the id in its reason, so it can be edited and sent again until it is accepted.
+//! A letter is identified by its position and the id in its reason, so it can be edited and sent again until it is
+//! accepted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -60,8 +61,8 @@ impl Operator {
     ) -> Result<(), JobError> {
         let step = self.job.transformation().step;
         if step.properties.is_stateful {
-            let why = "a stateful transform would see the dead letters out of order; add them to the input instead. The \
-                state already has the input of a rejected output, so write such a row to the destination yourself";
+            let why = "a stateful transform would see the dead letters out of order; add them to the input instead. \
+                The state already has the input of a rejected output, so write such a row to the destination yourself";
             return Err(JobError::Command(why.to_owned()));
         }
         for part in &mut *parts {
@@ -194,7 +195,8 @@ impl Operator {
                     "it was shortened to fit the dead-letter sink; paste the whole record from the input"
                 }
                 Verdict::Doubtful if !self.request.options.sends_again => {
-                    "a replay or an earlier redrive may have written its row; if the destination lacks that, add --again"
+                    "a replay or an earlier redrive may have written its row; if the destination lacks that, add \
+                     --again"
                 }
                 Verdict::New | Verdict::Doubtful => {
                     selected.push(letter);

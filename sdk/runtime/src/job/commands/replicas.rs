@@ -136,8 +136,8 @@ impl Operator {
         }
         self.request_job().await?;
         let owner = self.wait_for_owner().await?;
-        // The other commands fence a silent owner when they open the job. Fencing it here would also publish its pending
-        // commits, which `seek --to start` must drop.
+        // The other commands fence a silent owner when they open the job. Fencing it here would also publish its
+        // pending commits, which `seek --to start` must drop.
         let needs_fence = owner == Owner::Running || (owner == Owner::Silent && matches!(command, Command::Redrive(_)));
         if needs_fence && let Err(error) = self.fence_owner().await {
             // The inspection explains a permanent error, and the command may resolve it.
@@ -217,7 +217,8 @@ impl Operator {
         }
     }
 
-    /// Opens and closes the job with all the checks of a start. That ends the owner's transaction, and finishes its commits.
+    /// Opens and closes the job with all the checks of a start. That ends the owner's transaction, and finishes its
+    /// commits.
     pub(super) fn fence_owner(&self) -> impl Future<Output = Result<(), RuntimeError>> + use<> {
         let mut builder = self.job.sink_builder(None);
         builder.settings.first_start = false;
@@ -241,7 +242,8 @@ impl Operator {
         boxed(async move { Inspector::new(&job.sink_builder(None)).await?.glance(&job.name).await })
     }
 
-    /// Ends the parking after the input that caused it is passed. A quiet source may never let a copy prove its progress.
+    /// Ends the parking after the input that caused it is passed. A quiet source may never let a copy prove its
+    /// progress.
     pub(super) async fn resolve_stop(&self) {
         let Some(store) = self.copies.as_ref().map(|copies| copies.replicas.flags()) else { return };
         let resolve = async {

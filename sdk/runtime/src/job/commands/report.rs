@@ -43,7 +43,8 @@ pub struct ClientStatus {
     pub owner: Option<(String, Epoch)>,
     /// The process that holds the claim on the destination, unless it is known to have ended.
     pub claimed_by: Option<String>,
-    /// For a job with a standby or parking: the owners whose last heartbeat is within the timeout, by this host's clock.
+    /// For a job with a standby or parking: the owners whose last heartbeat is within the timeout, by this host's
+    /// clock.
     pub active: Option<Vec<String>>,
     /// The owners and commands that have a heartbeat, with its age. An old stored heartbeat may have none.
     pub heartbeats: Vec<(String, Option<Duration>)>,

@@ -11,10 +11,10 @@ use crate::{
     job::{JobError, Relocate, Relocation},
 };
 
-const MAY_HAVE_PASSED: &str = "the job was running, so it may have passed this cursor since you chose it. Run `pause`, compare the cursor \
-    with `status`, and repeat the command with --forward";
-const OVERLAP: &str = "the file is not new: it has records that were already written. To continue after those, use `accept`. Only if it is a new \
-     delivery, to write all its records, use `seek --to start`";
+const MAY_HAVE_PASSED: &str = "the job was running, so it may have passed this cursor since you chose it. Run `pause`, \
+    compare the cursor with `status`, and repeat the command with --forward";
+const OVERLAP: &str = "the file is not new: it has records that were already written. To continue after those, use \
+    `accept`. Only if it is a new delivery, to write all its records, use `seek --to start`";
 
 impl Operator {
     /// `seek --to initial`. `has_started` says whether any part of the job has a position of its source.

@@ -102,7 +102,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Reuses the preview's result if the part has not moved since, because a rehearsal repeats the transform's side effects.
+    /// Reuses the preview's result if the part has not moved since, because a rehearsal repeats the transform's side
+    /// effects.
     async fn plan_once(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Skip>, JobError> {
         let checkpoint = part.encoded().map(<[u8]>::to_vec);
         let is_current = |earlier: &Rehearsed| earlier.client == part.client && earlier.checkpoint == checkpoint;
@@ -162,8 +163,8 @@ impl Operator {
                 }
                 Err(JobError::TooManyRejected { rejected, records, cause, position }) => {
                     let effect = format!(
-                        "skip: makes {rejected} of {records} inputs dead letters, up to {position}, and those that follow \
-                         until the job is within its budget again. Most common cause: {cause}"
+                        "skip: makes {rejected} of {records} inputs dead letters, up to {position}, and those that \
+                         follow until the job is within its budget again. Most common cause: {cause}"
                     );
                     return Ok(Some(Skip::Inputs(Permissions { exceeds_budget: true, ..permissions }, effect)));
                 }

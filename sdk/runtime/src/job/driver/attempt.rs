@@ -169,7 +169,8 @@ impl Attempt<'_> {
             self.commit(Totals::default(), self.rejects.status().recent, None).await?;
             self.rejects.restart(self.mark.position.clone(), 0).await?;
         }
-        // The job fires an overdue timer while it waits for its first batch. `skip` does not wait, but must see the same call.
+        // The job fires an overdue timer while it waits for its first batch. `skip` does not wait, but must see the
+        // same call.
         if self.plan.config.allowance.is_some() {
             boxed(self.tick(None)).await?;
         }
@@ -277,7 +278,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Returns to the last commit, to read a rejected checkpoint whose outputs were not kept or to change the size of records.
+    /// Returns to the last commit, to read a rejected checkpoint whose outputs were not kept or to change the size of
+    /// records.
     async fn rewind(&mut self) -> Result<(), JobError> {
         self.close_feed().await;
         self.plan.read_size.reset();

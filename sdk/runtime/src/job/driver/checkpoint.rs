@@ -1,4 +1,5 @@
-//! Ends a checkpoint: checks the budget, flushes the sink, and commits either all outputs or those that a search lets pass.
+//! Ends a checkpoint: checks the budget, flushes the sink, and commits either all outputs or those that a search lets
+//! pass.
 
 use tokio::time::Instant;
 

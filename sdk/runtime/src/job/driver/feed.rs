@@ -147,8 +147,8 @@ impl Feed {
         Ok(Self { transformer, workers: [transforming, reading], gate, pace })
     }
 
-    /// Waits for the transform's current batch, and holds back the next. A search needs this, because it locks the source
-    /// before the transform, and a retry locks them in the other order.
+    /// Waits for the transform's current batch, and holds back the next. A search needs this, because it locks the
+    /// source before the transform, and a retry locks them in the other order.
     pub(super) fn pause(&self) -> impl Future<Output = OwnedMutexGuard<()>> + use<> {
         self.gate.clone().lock_owned()
     }

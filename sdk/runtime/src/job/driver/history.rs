@@ -16,7 +16,8 @@ pub(super) struct History {
     transformed: usize,
     /// The number and the inputs of a commit whose outcome is not known yet.
     committing: Option<(u64, usize)>,
-    /// The end of the last skipped batch, until a later input is committed. The next attempt may have other inputs up to there.
+    /// The end of the last skipped batch, until a later input is committed. The next attempt may have other inputs up
+    /// to there.
     skipped_until: Option<usize>,
 }
 
@@ -45,7 +46,8 @@ impl History {
         self.skipped_until = self.skipped_until.and_then(|end| end.checked_sub(inputs));
     }
 
-    /// Passes a batch that the source may have returned differently before, or may do so later. That also shifts later inputs.
+    /// Passes a batch that the source may have returned differently before, or may do so later. That also shifts later
+    /// inputs.
     pub(super) fn skip(&mut self, inputs: usize) {
         self.counts.truncate(self.transformed);
         self.transformed += inputs;

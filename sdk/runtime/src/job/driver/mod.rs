@@ -6,14 +6,15 @@
 //!
 //! 1. Open the client. This fences older owners, settles a direct commit and publishes every decided commit.
 //! 2. Restore the position, the state and the budget's counts from the last commit (`resume.rs`).
-//! 3. Read, transform and write batches. Each batch carries the position after it, so a checkpoint can follow any batch.
+//! 3. Read, transform and write batches. Each batch carries the position after it, so a checkpoint can follow any
+//!    batch.
 //! 4. At a checkpoint, check the budget, flush the sink, and commit its output with the position and the state. See
 //!    `commit/mod.rs` for the protocol.
 //! 5. Acknowledge a position to the source once its output is visible.
 //!
-//! An error ends the attempt and aborts the open transaction. After a temporary error of the source, the attempt first commits
-//! what it has read. The supervisor starts another attempt if the error is temporary. It reopens only while it still holds the
-//! client's epoch, so a fenced job never takes the client back.
+//! An error ends the attempt and aborts the open transaction. After a temporary error of the source, the attempt first
+//! commits what it has read. The supervisor starts another attempt if the error is temporary. It reopens only while it
+//! still holds the client's epoch, so a fenced job never takes the client back.
 
 mod attempt;
 mod blocks;

@@ -1,8 +1,8 @@
 //! Waits out an outage of the sink without ending the attempt.
 //!
-//! A supervisor starts again from the last commit, but a channel cannot repeat its input. Its job therefore keeps the open
-//! checkpoint's outputs and the transform's state, reopens the sink, and stages those outputs again. It reads nothing
-//! meanwhile, so the channel fills and its senders wait.
+//! A supervisor starts again from the last commit, but a channel cannot repeat its input. Its job therefore keeps the
+//! open checkpoint's outputs and the transform's state, reopens the sink, and stages those outputs again. It reads
+//! nothing meanwhile, so the channel fills and its senders wait.
 
 use ratified_protocol::ClientName;
 use tokio::time::sleep;

@@ -8,9 +8,9 @@
 //! If the sink rejects an output, a job restores the state and repeats the call in a search, which treats it as a
 //! checkpoint of one input.
 //!
-//! Each commit stores a clock before the state. It holds the time of the last call, and whether the final call was made. A
-//! timer is due once the wall clock passes the next multiple of its period after that time. A restart therefore fires a missed
-//! timer once. New input clears the mark of the final call.
+//! Each commit stores a clock before the state. It holds the time of the last call, and whether the final call was
+//! made. A timer is due once the wall clock passes the next multiple of its period after that time. A restart therefore
+//! fires a missed timer once. New input clears the mark of the final call.
 //!
 //! An idle job reads the wall clock at least once a second, because the clock may be set while it waits.
 

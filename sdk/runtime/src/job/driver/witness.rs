@@ -92,7 +92,8 @@ impl Witness {
             tracing::warn!(
                 dir = %escaped(self.dir.display()), error = %escaped(&error),
                 "cannot note commits beside the input, so a restore of the destination goes unnoticed while the job is \
-                 stopped; make that directory writable, or give a DirectorySource an index_dir that every host of the job has"
+                 stopped; make that directory writable, or give a DirectorySource an index_dir that every host of the \
+                 job has"
             );
         }
     }

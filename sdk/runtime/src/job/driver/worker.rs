@@ -85,8 +85,8 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Uses a thread unless the runtime has only one. As tasks, busy stages would delay the sink's connections, and Tokio
-    /// would keep stages that wake each other on one core.
+    /// Uses a thread unless the runtime has only one. As tasks, busy stages would delay the sink's connections, and
+    /// Tokio would keep stages that wake each other on one core.
     fn spawn(name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<Self, JobError> {
         let (cancel, cancelled) = oneshot::channel();
         let (running, ended) = oneshot::channel();

@@ -67,8 +67,8 @@ impl Attempt<'_> {
         let is_page = self.plan.config.is_per_input && inputs > 1 && !self.plan.source.has_boundaries;
         if is_page && self.checkpoints.sink().sink().capabilities().checkpoint_hint.splits_pages {
             return Err(JobError::Source(Cause::new(format!(
-                "the sink needs a transaction per input, but the source has returned {inputs} records for a request of one. \
-                 Make the source honor max_records, or call transaction_per_page(true) on the sink instead"
+                "the sink needs a transaction per input, but the source has returned {inputs} records for a request of \
+                 one. Make the source honor max_records, or call transaction_per_page(true) on the sink instead"
             ))));
         }
         Ok(())

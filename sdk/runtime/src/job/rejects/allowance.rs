@@ -14,14 +14,15 @@ use crate::job::{
     rejection::{Blamed, TIMER},
 };
 
-/// How long a source must be idle to count as caught up: without lag, with an unknown or small lag, and with a large one.
+/// How long a source must be idle to count as caught up: without lag, with an unknown or small lag, and with a large
+/// one.
 const IDLE_TIMES: [Duration; 3] = [Duration::from_millis(100), Duration::from_secs(3), Duration::from_secs(10)];
 const LARGE_LAG_BYTES: u64 = 1 << 20;
 /// A job stops within one checkpoint of its last commit, which may have been several times as large as a first one.
 const REHEARSED_CHECKPOINTS: u64 = 6;
 const MIN_REHEARSED_INPUTS: u64 = 10_000;
-/// An input that has stopped the job is already there. A rehearsal that has waited this long for a trickle of input has passed
-/// it, if it has also taken as many checkpoints as the job could have needed.
+/// An input that has stopped the job is already there. A rehearsal that has waited this long for a trickle of input has
+/// passed it, if it has also taken as many checkpoints as the job could have needed.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const CHECKPOINTS_OF_TRICKLE: u64 = 2;
 /// After the passed inputs, this many are read singly, because a larger read can include the source's next

@@ -1,7 +1,7 @@
 //! The rules that stop a job which rejects too much. They span checkpoints, so a slow stream stops as a fast one does.
 //!
-//! A pure function maps a checkpoint's counts to commit, postpone or stop. While rejections exceed the allowed share, their
-//! counts are stored with the position, so a restart does not reset them.
+//! A pure function maps a checkpoint's counts to commit, postpone or stop. While rejections exceed the allowed share,
+//! their counts are stored with the position, so a restart does not reset them.
 
 use crate::connector::position::RecentRejections;
 
@@ -12,9 +12,9 @@ const MIN_UNEXPLAINED: u64 = 10;
 /// How much longer rejections may last if they are confined to one partition of a consumer group.
 const BURST_FACTOR: u64 = 100;
 
-/// How many inputs may become dead letters. Beyond that, the cause is usually a wrong file, a changed format or a broken
-/// table. The job then stops with [`TooManyRejected`](crate::job::JobError::TooManyRejected), without committing the open
-/// checkpoint. By default, it stops if:
+/// How many inputs may become dead letters. Beyond that, the cause is usually a wrong file, a changed format or a
+/// broken table. The job then stops with [`TooManyRejected`](crate::job::JobError::TooManyRejected), without committing
+/// the open checkpoint. By default, it stops if:
 ///
 /// * over 90% of at least 100 inputs are rejected. Smaller checkpoints add up, also across restarts;
 /// * the sink rejects 100 inputs in a row, or 10 with errors of [unknown scope](crate::ErrorScope::Unknown), in
@@ -26,11 +26,12 @@ const BURST_FACTOR: u64 = 100;
 ///
 /// A restart resets the counts per topic.
 ///
-/// A first load commits nothing until it accepts an input, so a corrected file still loads from its start. A stream, such as a
-/// followed file, commits its dead letters once it has nothing more to read. A slow stream with only bad inputs therefore stops
-/// after about 100 dead letters.
+/// A first load commits nothing until it accepts an input, so a corrected file still loads from its start. A stream,
+/// such as a followed file, commits its dead letters once it has nothing more to read. A slow stream with only bad
+/// inputs therefore stops after about 100 dead letters.
 ///
-/// After such a stop, fix the cause and run the job again. Alternatively, the `skip` command makes those inputs dead letters.
+/// After such a stop, fix the cause and run the job again. Alternatively, the `skip` command makes those inputs dead
+/// letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeadLetterBudget {
     max_percent: u8,

@@ -1,7 +1,7 @@
 //! Keeps a checkpoint's outputs in case the sink rejects one, unless reading the checkpoint again is cheaper.
 //!
-//! If the transform is repeatable and the source can rewind, the job keeps no outputs. It reads the checkpoint again after a
-//! rejection, and buffers only until the input is clean again.
+//! If the transform is repeatable and the source can rewind, the job keeps no outputs. It reads the checkpoint again
+//! after a rejection, and buffers only until the input is clean again.
 
 use std::{collections::VecDeque, mem};
 

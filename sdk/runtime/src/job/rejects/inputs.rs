@@ -1,8 +1,9 @@
 //! The inputs of a checkpoint or a batch, numbered from 0. The transform consumes them, so they are obtained again from
 //! copies or by seeking back.
 //!
-//! A dead letter, a retry and an error message each need an input a second time. After seeking back, the job checks that the
-//! batch has the same length, end and record ids. A source that can neither seek nor copy gets its letters prepared in advance.
+//! A dead letter, a retry and an error message each need an input a second time. After seeking back, the job checks
+//! that the batch has the same length, end and record ids. A source that can neither seek nor copy gets its letters
+//! prepared in advance.
 
 use std::{any::Any, ops::Range, sync::Arc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Everything that happens to rejected inputs: the replay buffer, the search, the budget and the dead-letter sink.
 //!
-//! An unreadable input, or one that a step rejects, is replaced before it reaches the sink. A rejection by the sink ends
-//! the transaction. The rest of the checkpoint is then only collected, and a [`Search`] stages it again.
+//! An unreadable input, or one that a step rejects, is replaced before it reaches the sink. A rejection by the sink
+//! ends the transaction. The rest of the checkpoint is then only collected, and a [`Search`] stages it again.
 
 mod allowance;
 mod budget;
@@ -110,8 +110,8 @@ pub(super) struct Rejects {
     splitting: Splitting,
     /// A step has rejected a record that holds several rows.
     is_batch_diverted: bool,
-    /// While set, outputs are only collected, and a search stages them at the checkpoint. It stays set after a checkpoint
-    /// with dead letters, because the next one is likely to have some too.
+    /// While set, outputs are only collected, and a search stages them at the checkpoint. It stays set after a
+    /// checkpoint with dead letters, because the next one is likely to have some too.
     error: Option<RuntimeError>,
     /// `error` stops the job, so a search only names its input.
     is_fatal: bool,
@@ -130,7 +130,8 @@ pub(super) struct Rejects {
     first_load: Option<u64>,
     log: DeadLetterLog,
     has_replayed: bool,
-    /// A plain retry has not helped, so a search names the input of a [blocked record](crate::SinkError::blocked_record).
+    /// A plain retry has not helped, so a search names the input of a
+    /// [blocked record](crate::SinkError::blocked_record).
     pub(super) locates_blockage: bool,
 }
 
@@ -324,8 +325,8 @@ impl Rejects {
 
     async fn note(&mut self, sink: &mut DynJobSink, staged: Result<(), RuntimeError>) -> Result<(), JobError> {
         let Err(error) = staged else { return Ok(()) };
-        // Even an error of the sink gets one more attempt if that is safe for the transform: a new writer sees a changed
-        // schema, and `try_write` can distinguish a broken trigger from one that validates rows.
+        // Even an error of the sink gets one more attempt if that is safe for the transform: a new writer sees a
+        // changed schema, and `try_write` can distinguish a broken trigger from one that validates rows.
         let can_repeat = self.buffer.outputs.is_complete()
             || (self.buffer.retention == Retention::Rewind
                 && (self.traits.step.is_repeatable || self.config.allowance.is_some()));
@@ -436,8 +437,8 @@ impl Rejects {
         self.inputs.restart(position, inputs).await.map_err(JobError::Source)
     }
 
-    /// Returns the source to the last commit. Outputs are kept from now on, unless they are batches. The reader must have
-    /// ended.
+    /// Returns the source to the last commit. Outputs are kept from now on, unless they are batches. The reader must
+    /// have ended.
     pub(super) async fn rewind(&mut self, open: Totals) -> Result<(), JobError> {
         if let Some(error) = self.error.clone() {
             self.warn_of_replay(&error);

@@ -1,4 +1,5 @@
-//! One copy's view of whether its job is paused or parked. It keeps the stored flags, the health handle and the gauges in step.
+//! One copy's view of whether its job is paused or parked. It keeps the stored flags, the health handle and the gauges
+//! in step.
 
 use std::{
     convert::Infallible,
@@ -151,7 +152,8 @@ impl Control {
         Ok(self.flags())
     }
 
-    /// Changes the view at once, and the record at the next `sync`. Returns the number of earlier stops without progress.
+    /// Changes the view at once, and the record at the next `sync`. Returns the number of earlier stops without
+    /// progress.
     pub(super) fn note_stop(&self, stop: LastStop) -> u32 {
         self.resolve_stop();
         self.activity.interrupted();

@@ -1,7 +1,7 @@
 //! The file locks by which processes that share a state directory notice each other.
 //!
-//! The process that runs the embedded coordinator locks the file `lock`. A process that waits for that lock holds a shared
-//! lock on the file `url`.
+//! The process that runs the embedded coordinator locks the file `lock`. A process that waits for that lock holds a
+//! shared lock on the file `url`.
 
 use std::{
     fs::{File, TryLockError},

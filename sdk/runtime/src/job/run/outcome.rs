@@ -105,7 +105,8 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Why [`JobBuilder::run`](crate::job::JobBuilder::run) failed. `Debug` prints the message too, so `main` can return it.
+/// Why [`JobBuilder::run`](crate::job::JobBuilder::run) failed. `Debug` prints the message too, so `main` can return
+/// it.
 #[derive(Clone)]
 pub struct RunError {
     message: String,

@@ -65,7 +65,8 @@ impl Splits {
             if self.job.settings.can_wait() && self.control.sync().await.is_ok_and(|flags| flags.paused().is_some()) {
                 break;
             }
-            // The copy is not ready, because its name or its database may be wrong while the job works under the right ones.
+            // The copy is not ready, because its name or its database may be wrong while the job works under the right
+            // ones.
             self.wait_parked(error.into()).await?;
             if self.stop.is_stopped() {
                 // The caller handles the stop request.

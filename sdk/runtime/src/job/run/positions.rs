@@ -52,8 +52,8 @@ pub struct PublishedPosition<P> {
 
 /// Reads and replaces the positions of a job's splits. It connects to the sink when needed, until it is dropped.
 ///
-/// A change is conditional on the [`StoredPosition`] that it is given. If the client has been opened since, it fails with
-/// [`RuntimeError::Fenced`] or [`RuntimeError::Contended`].
+/// A change is conditional on the [`StoredPosition`] that it is given. If the client has been opened since, it fails
+/// with [`RuntimeError::Fenced`] or [`RuntimeError::Contended`].
 pub struct SplitPositions(pub(in crate::job) JobStore);
 
 impl std::fmt::Debug for SplitPositions {
@@ -94,7 +94,8 @@ impl SplitPositions {
         Ok(PublishedPosition { position, claimed_by, problem })
     }
 
-    /// Whether the job's state has any commit of this client, even that of a `reset`. It also works without a coordinator.
+    /// Whether the job's state has any commit of this client, even that of a `reset`. It also works without a
+    /// coordinator.
     ///
     /// # Errors
     /// The coordinator or the sink failed.
@@ -102,7 +103,8 @@ impl SplitPositions {
         self.0.has_committed(client).await
     }
 
-    /// Fences the client's owner in the coordinator and the sink, and finishes its transactions. Returns the final position.
+    /// Fences the client's owner in the coordinator and the sink, and finishes its transactions. Returns the final
+    /// position.
     ///
     /// # Errors
     /// The client has changed, or a job could not open it.

@@ -11,8 +11,9 @@ pub struct Readiness(Arc<AtomicBool>);
 
 impl Readiness {
     /// `true` from the moment the job has opened its sinks and its source, until it ends or is fenced. An outage does
-    /// not change it, because a new process would wait too. A [standby](crate::job::JobBuilder::standby) is also ready while
-    /// it waits. A job that [parks](crate::job::JobBuilder::park_on_error) is ready before it opens its source, and while parked.
+    /// not change it, because a new process would wait too. A [standby](crate::job::JobBuilder::standby) is also ready
+    /// while it waits. A job that [parks](crate::job::JobBuilder::park_on_error) is ready before it opens its source,
+    /// and while parked.
     pub fn is_ready(&self) -> bool {
         self.0.load(Relaxed)
     }

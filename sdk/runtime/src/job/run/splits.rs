@@ -80,7 +80,8 @@ impl Splits {
                 biased;
                 checked = boxed(self.start()) => checked?,
                 () = self.stop.stopped() => {
-                    // The source has not said whether it is bounded, and a script must not take this for a finished load.
+                    // The source has not said whether it is bounded, and a script must not take this for a finished
+                    // load.
                     self.update(|summary| summary.has_unread_input = true);
                     return Ok(());
                 }

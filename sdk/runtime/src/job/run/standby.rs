@@ -133,7 +133,8 @@ impl Standby<'_> {
             }
             Notice::Reset => tracing::warn!(
                 %job,
-                "the job was reset, so this standby does not take over; use {resume} or restart it to load the input again"
+                "the job was reset, so this standby does not take over; use {resume} or restart it to load the input \
+                 again"
             ),
             Notice::TakesOver => tracing::warn!(%job, "this copy takes the job over"),
             Notice::GivesWay => tracing::warn!(%job, "this copy gives the job to a command"),

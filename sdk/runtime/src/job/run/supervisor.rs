@@ -158,7 +158,8 @@ impl Supervisor {
         }
     }
 
-    /// Follows [`SinkError::shared_transaction`](crate::SinkError::shared_transaction). Returns whether the job can try again.
+    /// Follows [`SinkError::shared_transaction`](crate::SinkError::shared_transaction). Returns whether the job can try
+    /// again.
     async fn separate_inputs(&mut self, error: &JobError) -> bool {
         if !error.is_shared_transaction() || self.driver.config.is_per_input {
             return false;
@@ -167,7 +168,8 @@ impl Supervisor {
         if !Repeatability::of(source).after_restart() {
             return false;
         }
-        tracing::warn!(client = %self.driver.client, "the records of a transaction may affect each other, so the job commits each input alone from now on, which is slower");
+        tracing::warn!(client = %self.driver.client, "the records of a transaction may affect each other, so the job \
+            commits each input alone from now on, which is slower");
         self.driver.config.commit_each_input();
         true
     }
@@ -194,8 +196,8 @@ impl Supervisor {
 
     /// The error that ends the job.
     async fn final_error(&mut self, error: JobError) -> JobError {
-        // A successor can cause other errors, for example by deleting state. As fencing, they keep a process manager from
-        // restarting this process.
+        // A successor can cause other errors, for example by deleting state. As fencing, they keep a process manager
+        // from restarting this process.
         let may_hide_fencing = self.is_continuing
             || matches!(error, JobError::Source(_) | JobError::State(_) | JobError::Runtime(RuntimeError::Sink { .. }));
         let sink = &self.driver.sink;

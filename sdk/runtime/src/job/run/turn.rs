@@ -22,7 +22,8 @@ pub(super) struct Permit {
 }
 
 impl Permit {
-    /// A command writes its flags before it fences. A copy that checks them after its `open` therefore sees them, or is fenced.
+    /// A command writes its flags before it fences. A copy that checks them after its `open` therefore sees them, or is
+    /// fenced.
     pub(super) async fn is_valid(&self) -> Result<bool, JobError> {
         let flags = self.store.read().await?;
         Ok(flags.command == self.command && flags.paused().is_none())

@@ -26,8 +26,8 @@ const READ_WAIT: Duration = Duration::from_millis(20);
 /// that has become a dead letter is durable too; [`send_tracked`](ChannelSender::send_tracked) tells the two apart.
 ///
 /// During an outage of the sink, a job keeps its open checkpoint in memory, up to
-/// [`replay_buffer_bytes`](crate::job::JobBuilder::replay_buffer_bytes). It reads no more, so `send` waits. That needs a built-in
-/// sink or a `DirectSink`. With any other, the job ends.
+/// [`replay_buffer_bytes`](crate::job::JobBuilder::replay_buffer_bytes). It reads no more, so `send` waits. That needs
+/// a built-in sink or a `DirectSink`. With any other, the job ends.
 ///
 /// If the job ends, run it again with a new channel.
 ///
@@ -213,8 +213,8 @@ impl<R, P: Ord + Clone> ChannelSource<R, P> {
         let has_copies = self.copy.is_some() && *self.acknowledged.borrow() <= to && to <= self.position;
         if to != self.position && !has_copies {
             return Err(Cause::new(
-                "a channel source cannot rewind; restart the job and resend the records after resume_after(). To retry a \
-                 step that fails temporarily, call keep_copies() on the source",
+                "a channel source cannot rewind; restart the job and resend the records after resume_after(). To retry \
+                 a step that fails temporarily, call keep_copies() on the source",
             ));
         }
         // The attempt that knew the dead letters of the committed records has ended, so their receipts are dropped.

@@ -1,11 +1,11 @@
 //! The state of the last commit, and the order of writes that keeps it readable: store, commit, clean up.
 //!
-//! A snapshot is encoded into one buffer, which moves to the state store. The job keeps a copy only up to 4 MiB, and reads a
-//! larger one from the store when it returns to its last commit.
+//! A snapshot is encoded into one buffer, which moves to the state store. The job keeps a copy only up to 4 MiB, and
+//! reads a larger one from the store when it returns to its last commit.
 //!
-//! Every snapshot is deserialized before it commits. Above 4 MiB, `connector/position/pieces.rs` does that in pieces, each with a
-//! part of one large collection, to save the memory of a second state. If a piece fails, the whole snapshot is deserialized
-//! instead.
+//! Every snapshot is deserialized before it commits. Above 4 MiB, `connector/position/pieces.rs` does that in pieces,
+//! each with a part of one large collection, to save the memory of a second state. If a piece fails, the whole snapshot
+//! is deserialized instead.
 
 use std::{
     collections::{BTreeSet, VecDeque},

@@ -40,16 +40,17 @@ type Migration<St> = Arc<dyn Fn(&[u8]) -> Result<St, String> + Send + Sync>;
 /// The version and size limit of a [stateful transform](super::Pipeline::stateful)'s state.
 ///
 /// Up to 16 KiB travel in every commit. A larger state needs a [`StateStore`], which receives all of it whenever it has
-/// changed. Unless the program sets an interval, the job then waits up to 1.5 s between commits. Above 768 KiB, it waits a
-/// second for each 512 KiB, up to 10 s.
+/// changed. Unless the program sets an interval, the job then waits up to 1.5 s between commits. Above 768 KiB, it
+/// waits a second for each 512 KiB, up to 10 s.
 ///
-/// The job holds one encoded copy in memory until it is stored. `ratified_sdk_state_bytes` reports that size. The job warns
-/// when it reaches 50%, 75% and 90% of the limit.
+/// The job holds one encoded copy in memory until it is stored. `ratified_sdk_state_bytes` reports that size. The job
+/// warns when it reaches 50%, 75% and 90% of the limit.
 ///
-/// A job does not start if its type would drop or change stored data, as after a rename or a change from `f64` to `f32`.
+/// A job does not start if its type would drop or change stored data, as after a rename or a change from `f64` to
+/// `f32`.
 ///
-/// To add or remove a timer, switch between `stateful` and `stateful_with_timer`. The state is kept. To retire a stateful step,
-/// keep the step, and migrate its state to `()`.
+/// To add or remove a timer, switch between `stateful` and `stateful_with_timer`. The state is kept. To retire a
+/// stateful step, keep the step, and migrate its state to `()`.
 pub struct State<St> {
     version: u32,
     max_bytes: usize,
@@ -190,8 +191,8 @@ fn decode_whole<St: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<St, St
 
 #[async_trait]
 impl<St: Serialize + DeserializeOwned + Default + Send + 'static> Checkpointed for StateCell<St> {
-    /// Encodes on the blocking pool, because a large state would delay the keep-alives of the open transaction. If this is
-    /// cancelled, the value is lost until the next `restore`.
+    /// Encodes on the blocking pool, because a large state would delay the keep-alives of the open transaction. If this
+    /// is cancelled, the value is lost until the next `restore`.
     async fn save(&mut self, mut snapshot: Vec<u8>) -> Result<Vec<u8>, String> {
         let value = std::mem::take(&mut self.value);
         let State { version, max_bytes, .. } = self.options;

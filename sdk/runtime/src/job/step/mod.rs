@@ -57,8 +57,8 @@ trait Apply<I, O>: Send {
         Vec::new()
     }
 
-    /// Fires the timers that have become due since `last`, and returns their outputs. Adds to `rejected` why later steps
-    /// have rejected any.
+    /// Fires the timers that have become due since `last`, and returns their outputs. Adds to `rejected` why later
+    /// steps have rejected any.
     async fn tick(&mut self, _last: SystemTime, _tick: Tick, _rejected: &mut Vec<Cause>) -> Result<Vec<O>, Cause> {
         Ok(Vec::new())
     }

@@ -1,10 +1,10 @@
 //! Retries the calls of a batch that failed temporarily.
 //!
-//! A step consumes its inputs, and they need not be `Clone`. A retry therefore fetches the source record again, and passes
-//! it through the earlier steps.
+//! A step consumes its inputs, and they need not be `Clone`. A retry therefore fetches the source record again, and
+//! passes it through the earlier steps.
 //!
-//! If an earlier step is stateful, the whole batch is repeated from a snapshot of the state. The result counts only if it leads
-//! to the same state. Snapshots start after the first such retry, which costs one restart.
+//! If an earlier step is stateful, the whole batch is repeated from a snapshot of the state. The result counts only if
+//! it leads to the same state. Snapshots start after the first such retry, which costs one restart.
 
 use std::{cmp::Reverse, time::Duration};
 

@@ -111,8 +111,8 @@ pub trait MemoryHooks<R>: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Runs when the call has taken effect, or has failed with `error`. It may delay the response. It does not run after
-    /// an error of [`before`](Self::before) or of [`fail_next`](super::MemorySink::fail_next).
+    /// Runs when the call has taken effect, or has failed with `error`. It may delay the response. It does not run
+    /// after an error of [`before`](Self::before) or of [`fail_next`](super::MemorySink::fail_next).
     ///
     /// # Errors
     /// The call returns the error but keeps its effect, as when a response is lost.

@@ -8,9 +8,9 @@ use ratified_servers::Postgres;
 use super::inputs::{Input, Shape};
 use crate::{Sample, measure};
 
-const UPSERT: &str = "INSERT INTO loaded SELECT * FROM incoming ON CONFLICT (id) DO UPDATE SET placed_at = excluded.placed_at, \
-     basket = excluded.basket, customer = excluded.customer, address = excluded.address, note = excluded.note, \
-     amount = excluded.amount, quantity = excluded.quantity, is_paid = excluded.is_paid";
+const UPSERT: &str = "INSERT INTO loaded SELECT * FROM incoming ON CONFLICT (id) DO UPDATE SET placed_at = \
+    excluded.placed_at, basket = excluded.basket, customer = excluded.customer, address = excluded.address, note = \
+    excluded.note, amount = excluded.amount, quantity = excluded.quantity, is_paid = excluded.is_paid";
 
 /// Loads into a new table.
 #[derive(Debug)]

@@ -31,7 +31,8 @@ pub(crate) async fn measure(round_time: Duration, rounds: u64) -> Vec<Figure> {
     let postgres_mb = peak_mb_after_fixed_work(&on_postgres).await;
     let etcd_mb = peak_mb_after_fixed_work(&on_etcd).await;
     println!(
-        "  peak memory after {MEMORY_TRANSACTIONS} decisions: {postgres_mb:.0} MB on PostgreSQL, {etcd_mb:.0} MB on etcd"
+        "  peak memory after {MEMORY_TRANSACTIONS} decisions: {postgres_mb:.0} MB on PostgreSQL, {etcd_mb:.0} MB on \
+         etcd"
     );
     let mut ratios = Vec::new();
     for number in 1..=rounds.max(1) {

@@ -1,4 +1,5 @@
-//! A job with `SqlSink` adds payments to balances, on PostgreSQL and MariaDB. `--only` selects drivers, handlers and parts.
+//! A job with `SqlSink` adds payments to balances, on PostgreSQL and MariaDB. `--only` selects drivers, handlers and
+//! parts.
 
 mod backlog;
 mod database;

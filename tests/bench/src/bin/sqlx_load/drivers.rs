@@ -65,8 +65,8 @@ sqlx_postgres!(sqlx08);
 
 impl Statements for sqlx::MySqlPool {
     fn add<'a>(db: Self::Db<'a>, payments: &'a [Payment]) -> HandlerFuture<'a> {
-        const ADD_BATCH: &str = "UPDATE JSON_TABLE(?, '$[*]' COLUMNS (payee BIGINT PATH '$[0]', amount BIGINT PATH '$[1]')) \
-            AS totals JOIN balances ON account = payee SET cents = cents + amount";
+        const ADD_BATCH: &str = "UPDATE JSON_TABLE(?, '$[*]' COLUMNS (payee BIGINT PATH '$[0]', amount BIGINT PATH \
+            '$[1]')) AS totals JOIN balances ON account = payee SET cents = cents + amount";
         Box::pin(async move {
             let query = match payments {
                 [payment] => sqlx::query("UPDATE balances SET cents = cents + ? WHERE account = ?")

@@ -1,4 +1,5 @@
-//! Kills the process at the step that `KILL_AT` names. With `FREEZE`, it stops there once instead, and may be continued.
+//! Kills the process at the step that `KILL_AT` names. With `FREEZE`, it stops there once instead, and may be
+//! continued.
 
 use std::{
     env,

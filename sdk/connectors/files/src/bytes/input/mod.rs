@@ -74,7 +74,8 @@ pub(crate) struct Input {
     ends: LineEnds,
     /// The length of the byte order mark, if there is one.
     text_start: u64,
-    /// Offsets where a record ended at the end of the file, before its line end was complete. A replay must end it there too.
+    /// Offsets where a record ended at the end of the file, before its line end was complete. A replay must end it
+    /// there too.
     early_ends: BTreeSet<u64>,
     pub(crate) early_frames: EarlyFrames,
     /// The offset of the last JSON object's end that stands for a line end.
@@ -122,8 +123,8 @@ impl Input {
         Ok(input)
     }
 
-    /// Moves to a position and verifies its checksum, in time proportional to the distance. A job that has begun to read an
-    /// array as lines continues that way.
+    /// Moves to a position and verifies its checksum, in time proportional to the distance. A job that has begun to
+    /// read an array as lines continues that way.
     pub(crate) fn seek(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
         match self.seek_in_text(to) {
             Err(changed @ FileSourceError::Changed { .. }) if self.file.is_array() => {
@@ -259,8 +260,8 @@ impl Input {
         };
         let why = match (census, self.tail.encoding) {
             (Some(census), None) if census.is_legacy() => {
-                "this is not UTF-8 text, but another encoding such as Windows-1252; set encoding, or convert the file with \
-                 iconv. If only some lines are damaged, set encoding to UTF-8"
+                "this is not UTF-8 text, but another encoding such as Windows-1252; set encoding, or convert the file \
+                 with iconv. If only some lines are damaged, set encoding to UTF-8"
             }
             (Some(census), Some(_)) if census.is_utf8() => {
                 "this is UTF-8 text, but the source declares another encoding; remove that setting, or give the file a \
@@ -329,8 +330,8 @@ impl Input {
         self.early_frames = EarlyFrames::default();
     }
 
-    /// Buffers this many bytes if the file has them. A decoded file is not read ahead, because its damage must be reported
-    /// only after the records before it.
+    /// Buffers this many bytes if the file has them. A decoded file is not read ahead, because its damage must be
+    /// reported only after the records before it.
     pub(crate) fn prefetch(&mut self, bytes: usize) -> Result<(), FileSourceError> {
         self.start_line()?;
         while matches!(self.file, Content::Plain(_)) && self.ahead().len() < bytes && self.more()? {}

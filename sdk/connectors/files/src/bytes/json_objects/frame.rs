@@ -70,8 +70,8 @@ fn try_frame(text: Text<'_>) -> Result<Frame, Incomplete> {
     Ok(if length == first_end { Frame::Line } else { Frame::Broken(length) })
 }
 
-/// Frames an incomplete text that has reached the size limit. `None` if its first value is too long, rather than the text
-/// that was examined after it.
+/// Frames an incomplete text that has reached the size limit. `None` if its first value is too long, rather than the
+/// text that was examined after it.
 pub(super) fn frame_at_limit(bytes: &[u8]) -> Option<Frame> {
     if After::of(bytes) == After::Object && (Text { bytes, is_whole: false }).value_end(0).is_err() {
         return None;
@@ -86,7 +86,8 @@ pub(super) fn frame_at_limit(bytes: &[u8]) -> Option<Frame> {
     }
 }
 
-/// Whether to wait for more of the first value in the rest of a growing file. A torn line never holds up a later record.
+/// Whether to wait for more of the first value in the rest of a growing file. A torn line never holds up a later
+/// record.
 pub(super) fn may_continue(bytes: &[u8]) -> bool {
     let Ok(extent) = broken::extent(Text { bytes, is_whole: true }) else { return true };
     let rest = bytes.split_at(extent.length).1;

@@ -1,6 +1,7 @@
 //! Selects the text whose checksum identifies a JSON file. No I/O.
 //!
-//! Positions store that checksum, so these rules are a stored format. They must not follow changes to the framing of records.
+//! Positions store that checksum, so these rules are a stored format. They must not follow changes to the framing of
+//! records.
 
 use memchr::memchr_iter;
 use serde::de::IgnoredAny;
@@ -50,8 +51,8 @@ fn valid_object(text: &[u8]) -> Option<Frame> {
     }
 }
 
-/// Ends invalid text at the first `}` that a valid object with a member follows. JSON cannot nest one there, and a string would
-/// escape its quotes.
+/// Ends invalid text at the first `}` that a valid object with a member follows. JSON cannot nest one there, and a
+/// string would escape its quotes.
 fn next_valid_object(text: &[u8], first_line: &[u8]) -> Option<Frame> {
     memchr_iter(b'}', first_line).find_map(|at| {
         let rest = Some(text.split_at(at + 1).1).filter(|rest| After::of(rest) == After::Object)?;

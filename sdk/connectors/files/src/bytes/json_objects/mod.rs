@@ -22,7 +22,8 @@ use crate::error::{FileSourceError, failed};
 
 const MAX_EARLY_FRAMES: usize = 16 * 1024;
 
-/// Broken values that were framed without the text that arrived later, by their offsets. A replay must frame them alike.
+/// Broken values that were framed without the text that arrived later, by their offsets. A replay must frame them
+/// alike.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyFrames(BTreeMap<u64, Frame>);
 
@@ -88,7 +89,8 @@ pub(crate) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Optio
 fn check_preamble(input: &Input) -> Result<(), FileSourceError> {
     let start = input.ahead().get(..CHUNK_BYTES).unwrap_or(input.ahead());
     if preamble::precedes_array(start) && input.tail.arrays.wants_elements() {
-        let why = "a comment or other text precedes the JSON array; remove the text around the array, so that the file starts with `[`";
+        let why = "a comment or other text precedes the JSON array; remove the text around the array, so that the file \
+            starts with `[`";
         return Err(failed(input.path())(io::Error::new(io::ErrorKind::InvalidData, why)));
     }
     Ok(())

@@ -3,8 +3,8 @@
 //! A type names a required field when it is missing. Any other field is found by offering its name twice: the type then
 //! reports an error that it does not report for an unknown name.
 //!
-//! A type reaches its flattened fields only after its own, and a variant's fields only after the tag. The search therefore
-//! starts with an empty row, and repeats each time it has added the cells that the type requires.
+//! A type reaches its flattened fields only after its own, and a variant's fields only after the tag. The search
+//! therefore starts with an empty row, and repeats each time it has added the cells that the type requires.
 
 use std::{borrow::Cow, collections::BTreeSet};
 

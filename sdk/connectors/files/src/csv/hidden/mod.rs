@@ -67,7 +67,8 @@ impl HiddenFields {
         let mut binding = discovery::bind(self.probe, header, cells, settings.decimal_comma);
         if self.is_padded && binding.columns.iter().zip(header).skip(1).any(|(bound, given)| bound.field != given.field)
         {
-            let why = "a space follows each delimiter; set trim(true) to remove it from the values, or trim(false) to keep it";
+            let why = "a space follows each delimiter; set trim(true) to remove it from the values, or trim(false) to \
+                keep it";
             return Err(RowError::Header(Mismatch::Ambiguous(why.to_owned())));
         }
         // An invalid row can end the discovery early, so its result is not kept.

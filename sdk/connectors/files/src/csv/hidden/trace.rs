@@ -1,4 +1,5 @@
-//! Records the errors that a row type creates. An untagged enum discards those of its variants, so its result lacks them.
+//! Records the errors that a row type creates. An untagged enum discards those of its variants, so its result lacks
+//! them.
 
 use std::cell::RefCell;
 

@@ -179,8 +179,8 @@ async fn list(
     Ok(Listing { objects, expires: Instant::now() + pause })
 }
 
-/// The client lists the key `/a` as `a`, before the real `a`. A copy counts once. Otherwise the first gets its slash back,
-/// because one name with two versions would look changed in every listing.
+/// The client lists the key `/a` as `a`, before the real `a`. A copy counts once. Otherwise the first gets its slash
+/// back, because one name with two versions would look changed in every listing.
 fn separate_twins(objects: &mut Vec<Found>) {
     objects.sort_by(|one, other| one.name.cmp(&other.name));
     objects.dedup_by(|one, other| one.name == other.name && one.stamp == other.stamp);

@@ -1,7 +1,8 @@
 //! A bucket as the backend of a directory source.
 //!
-//! An object is complete when it is listed, and is never renamed or appended to. So its whole key identifies it, under any
-//! glob, and its ETag shows a change. Each is downloaded to a temporary file, which the decoders read like any other.
+//! An object is complete when it is listed, and is never renamed or appended to. So its whole key identifies it, under
+//! any glob, and its ETag shows a change. Each is downloaded to a temporary file, which the decoders read like any
+//! other.
 
 pub(crate) mod client;
 mod downloads;
@@ -21,8 +22,8 @@ pub const MAX_BUCKET_OBJECTS: usize = 1_000_000;
 /// The requests of a directory source to a bucket. Mark an outage or throttling with [`Cause::temporary`].
 #[async_trait]
 pub trait Bucket: Send + Sync + 'static {
-    /// Visits the objects at any depth below a folder, until `visit` returns `false`. Returns the keys that the client lists
-    /// without their metadata, such as `a//b`.
+    /// Visits the objects at any depth below a folder, until `visit` returns `false`. Returns the keys that the client
+    /// lists without their metadata, such as `a//b`.
     async fn list(
         &self,
         folder: &str,
@@ -34,8 +35,8 @@ pub trait Bucket: Send + Sync + 'static {
 
     /// Writes an object to an empty file. `None` if it is gone, has another ETag, or cannot be requested.
     ///
-    /// Mark an object that only its own state makes unreadable, such as an archived one, with [`Cause::invalid_record`]. Report a
-    /// denial as an `io::Error` of the kind `PermissionDenied`.
+    /// Mark an object that only its own state makes unreadable, such as an archived one, with
+    /// [`Cause::invalid_record`]. Report a denial as an `io::Error` of the kind `PermissionDenied`.
     async fn download(&self, key: &str, etag: Option<&str>, file: &File) -> Result<Option<BucketObject>, Cause>;
 
     /// Whether the client has the permissions to download this object.

@@ -33,8 +33,8 @@ use crate::{
     records::decode::Decoder,
 };
 
-const UNAVAILABLE: &str = "the store lists this object, but it cannot be downloaded. Its key may start or end with a slash, or \
-    have a control character or a `.` segment; move the object to a plain key with another file name";
+const UNAVAILABLE: &str = "the store lists this object, but it cannot be downloaded. Its key may start or end with a \
+    slash, or have a control character or a `.` segment; move the object to a plain key with another file name";
 
 /// After a denial, this many other objects are tried before all count as denied.
 const MAX_PROBES: usize = 64;
@@ -159,8 +159,8 @@ impl Objects {
         self.downloads().clear();
     }
 
-    /// Starts to read a listed object. `None` if it was removed since. If it was replaced, the next listing shows a change,
-    /// which the checksums then explain.
+    /// Starts to read a listed object. `None` if it was removed since. If it was replaced, the next listing shows a
+    /// change, which the checksums then explain.
     pub(in super::super) fn begin<T: Send + 'static>(
         &self,
         files: &Files<T>,

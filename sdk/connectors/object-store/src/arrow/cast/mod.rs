@@ -39,12 +39,12 @@ pub(crate) fn cast_to_file(batch: &RecordBatch, schema: &SchemaRef) -> Result<Re
     Cast { unknown_fields: None, allows_missing: true }.batch(batch, schema)
 }
 
-/// Gives a batch this schema. Columns and nested fields match by name, and values are converted if their column can hold
-/// them, such as `LargeUtf8` to `Utf8` or `Int32` to `Int64`.
+/// Gives a batch this schema. Columns and nested fields match by name, and values are converted if their column can
+/// hold them, such as `LargeUtf8` to `Utf8` or `Int32` to `Int64`.
 ///
 /// # Errors
-/// A missing or extra column, or a type that does not convert, is an error of the sink. A value that its column cannot hold,
-/// such as a null in a required column, is an error of the record.
+/// A missing or extra column, or a type that does not convert, is an error of the sink. A value that its column cannot
+/// hold, such as a null in a required column, is an error of the record.
 pub fn conform(batch: RecordBatch, schema: &Schema) -> Result<RecordBatch, Cause> {
     if batch.schema_ref().fields() == schema.fields() {
         return Ok(batch);

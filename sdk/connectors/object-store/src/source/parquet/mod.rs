@@ -47,11 +47,13 @@ use crate::{InBucket, arrow::row::json_rows};
 /// # Files
 ///
 /// - Every name that starts with `.` or `_` is skipped.
-/// - A file without a footer counts as an upload, and waits for `settle_time`. If the source names only that file, it is an
-///   error at once.
-/// - A wrong page checksum or row count stops the job. Restore the file that the error names, and the job continues in it.
+/// - A file without a footer counts as an upload, and waits for `settle_time`. If the source names only that file, it
+///   is an error at once.
+/// - A wrong page checksum or row count stops the job. Restore the file that the error names, and the job continues in
+///   it.
 /// - A Parquet file cannot grow. A replacement with another first row is a new delivery, and is read in full.
-/// - A replacement with the same first row stops the job, even if it only adds columns, unless `on_rewrite` is `ReadAgain`.
+/// - A replacement with the same first row stops the job, even if it only adds columns, unless `on_rewrite` is
+///   `ReadAgain`.
 ///
 /// # Batches
 ///
@@ -71,13 +73,13 @@ use crate::{InBucket, arrow::row::json_rows};
 ///
 /// If the source's own path spells out a partition directory, a sink without that column leaves it out.
 ///
-/// A dead letter holds its row as a JSON object, and the schema, so `redrive` does not need the file. A schema of more than
-/// about 500 columns is left out, and `redrive` then reads it from the file.
+/// A dead letter holds its row as a JSON object, and the schema, so `redrive` does not need the file. A schema of more
+/// than about 500 columns is left out, and `redrive` then reads it from the file.
 ///
 /// # Schemas
 ///
-/// `schema()` returns the first file's schema. If files are removed from the directory, give the sink a fixed schema, so
-/// that it does not depend on which file is first.
+/// `schema()` returns the first file's schema. If files are removed from the directory, give the sink a fixed schema,
+/// so that it does not depend on which file is first.
 pub struct ParquetSource {
     path: PathBuf,
     files: DirectorySource<RecordBatch>,
@@ -196,8 +198,8 @@ impl ParquetSource {
         Self { files: self.files.index_dir(dir), ..self }
     }
 
-    /// The schema of the first readable file's batches. A column that has no type there, because it has only nulls, takes
-    /// its type from a later file. This blocks.
+    /// The schema of the first readable file's batches. A column that has no type there, because it has only nulls,
+    /// takes its type from a later file. This blocks.
     ///
     /// # Errors
     /// There is no readable file.

@@ -7,7 +7,8 @@ use ratified_files::spi::{FolderColumn, folder_columns};
 
 use crate::arrow::Origin;
 
-/// The `name=value` directories of a path, as text columns with their values. `given` is the path or glob of the source.
+/// The `name=value` directories of a path, as text columns with their values. `given` is the path or glob of the
+/// source.
 pub(super) fn columns(path: &Path, given: &Path) -> Vec<(Field, Option<String>)> {
     let column = |FolderColumn { dir, name, value }| {
         let origin = if given.starts_with(dir) { Origin::ParentDirectory } else { Origin::Partition };

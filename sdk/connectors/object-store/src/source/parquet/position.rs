@@ -54,9 +54,9 @@ impl ParquetPosition {
 
     pub(super) fn cannot_migrate(&self, path: &Path) -> Cause {
         Cause::new(format!(
-            "the position is from release 0.3.0, and the {} files of {} that it covers are not all there unchanged. Restore \
-             them for one run. Otherwise use `seek --to TIME` with a time between the modification of the last loaded file \
-             and that of the first new one",
+            "the position is from release 0.3.0, and the {} files of {} that it covers are not all there unchanged. \
+             Restore them for one run. Otherwise use `seek --to TIME` with a time between the modification of the last \
+             loaded file and that of the first new one",
             self.files,
             path.display()
         ))

@@ -1,8 +1,8 @@
 //! A TCP stream that batches its reads.
 //!
-//! The server sends one packet per row. Each packet for a registered socket wakes the runtime's I/O thread, even if no task
-//! is reading, and that costs both sides more than decoding does. This stream pauses briefly once it has drained the
-//! socket, and registers it only if it is still empty then.
+//! The server sends one packet per row. Each packet for a registered socket wakes the runtime's I/O thread, even if no
+//! task is reading, and that costs both sides more than decoding does. This stream pauses briefly once it has drained
+//! the socket, and registers it only if it is still empty then.
 
 use std::{
     io::{self, Read as _, Write as _},

@@ -98,7 +98,8 @@ impl Fields {
             _ => Problem::Mismatch,
         };
         Err(problem(format!(
-            "the table has no column for field {name:?}, only {}; use #[serde(rename)] or #[serde(skip_serializing)], {}",
+            "the table has no column for field {name:?}, only {}; use #[serde(rename)] or #[serde(skip_serializing)], \
+             {}",
             list(self.columns.iter().map(Column::quoted)),
             UnknownFields::REMEDY
         )))

@@ -1,4 +1,5 @@
-//! Debezium sends a placeholder for a large value that an update has not changed. An upsert leaves such a column as it is.
+//! Debezium sends a placeholder for a large value that an update has not changed. An upsert leaves such a column as it
+//! is.
 
 use ratified_runtime::spi::document::{PLACEHOLDER, QUOTED_PLACEHOLDER};
 
@@ -29,8 +30,8 @@ fn is_placeholder(cell: &[u8]) -> bool {
     cell.len() >= PLACEHOLDER.len() && FORMS.iter().any(|form| form.as_bytes() == cell)
 }
 
-/// Returns the target for a row of `target`. If that is an upsert with placeholders, they become NULL, and the row gets a
-/// target that keeps those columns. A new one is added to `tables`.
+/// Returns the target for a row of `target`. If that is an upsert with placeholders, they become NULL, and the row gets
+/// a target that keeps those columns. A new one is added to `tables`.
 #[inline]
 pub(super) fn keep_unchanged(row: &mut Vec<u8>, target: usize, tables: &mut Vec<Table>) -> usize {
     let Some(table) = tables.get(target).filter(|table| table.mode == Mode::Upsert) else { return target };

@@ -110,7 +110,8 @@ impl<'a> Cell<'a> {
             return Ok(());
         };
         Err(Problem::Invalid(format!(
-            "the column cannot hold {text:.100}, and would {change}; change the value or the column, or set coerce_values(true)"
+            "the column cannot hold {text:.100}, and would {change}; change the value or the column, or set \
+             coerce_values(true)"
         )))
     }
 

@@ -3,8 +3,8 @@
 //! Each table with versions has a control table with its key and version columns. Before a statement changes
 //! rows, another one locks their keys there. So two writers of a key see each other even if it has no row.
 //!
-//! A writer without deletes skips those locks until an empty view announces a writer with deletes. That writer creates the
-//! view before its first transaction, once all transactions that have skipped locks have ended.
+//! A writer without deletes skips those locks until an empty view announces a writer with deletes. That writer creates
+//! the view before its first transaction, once all transactions that have skipped locks have ended.
 
 use std::time::Duration;
 
@@ -42,11 +42,11 @@ fn follow(name: &str, columns: &[&Column]) -> String {
         .zip(columns)
         .map(|(number, column)| format!("({number}, {}, {})", literal(&column.name), literal(&column.base_type)));
     format!(
-        "DECLARE c record; BEGIN FOR c IN SELECT attname, atttypid, name, type FROM pg_attribute \
-         JOIN (VALUES {}) w (number, name, type) ON attnum = number WHERE attrelid = {1}::regclass LOOP \
-         IF c.attname <> c.name THEN EXECUTE format('ALTER TABLE %s RENAME %I TO %I', {1}, c.attname, c.name); END IF; \
-         IF c.atttypid <> c.type::regtype THEN \
-         EXECUTE format('ALTER TABLE %s ALTER %I TYPE %s USING %2$I::%3$s', {1}, c.name, c.type); END IF; END LOOP; END",
+        "DECLARE c record; BEGIN FOR c IN SELECT attname, atttypid, name, type FROM pg_attribute JOIN (VALUES {}) w \
+         (number, name, type) ON attnum = number WHERE attrelid = {1}::regclass LOOP IF c.attname <> c.name THEN \
+         EXECUTE format('ALTER TABLE %s RENAME %I TO %I', {1}, c.attname, c.name); END IF; IF c.atttypid <> \
+         c.type::regtype THEN EXECUTE format('ALTER TABLE %s ALTER %I TYPE %s USING %2$I::%3$s', {1}, c.name, c.type); \
+         END IF; END LOOP; END",
         list(wanted),
         literal(name)
     )
@@ -103,10 +103,11 @@ async fn any_exists(session: &Session, settings: &Settings, names: &[&str]) -> R
 }
 
 impl<'a> Deleted<'a> {
-    /// Finds or creates the control table of `target`, and follows changes of its columns. A recreated target gets a new one.
+    /// Finds or creates the control table of `target`, and follows changes of its columns. A recreated target gets a
+    /// new one.
     ///
-    /// A sink without deletes needs the table only for those of other writers. If its role may not create the table, the
-    /// inner error is the bare name to watch for.
+    /// A sink without deletes needs the table only for those of other writers. If its role may not create the table,
+    /// the inner error is the bare name to watch for.
     pub(super) async fn ensure(
         session: &Session,
         settings: &Settings,
@@ -129,11 +130,10 @@ impl<'a> Deleted<'a> {
         // An error would end the transaction in which a target is added.
         let ignored = if has_deletes { "duplicate_table" } else { "duplicate_table OR insufficient_privilege" };
         let create = format!(
-            "BEGIN IF to_regclass({0}) IS NULL THEN PERFORM pg_advisory_xact_lock({DDL_LOCK}); \
-             CREATE TABLE {name} AS SELECT {typed}, now() AS {EXPIRY} FROM {target} WITH NO DATA; \
-             PERFORM pg_advisory_xact_lock(hashtext({0}), 0); \
-             ALTER TABLE {name} ADD PRIMARY KEY ({1}); CREATE INDEX ON {name} ({EXPIRY}); COMMENT ON TABLE {name} IS {2}; \
-             {3}; END IF; EXCEPTION WHEN {ignored} THEN NULL; END",
+            "BEGIN IF to_regclass({0}) IS NULL THEN PERFORM pg_advisory_xact_lock({DDL_LOCK}); CREATE TABLE {name} AS \
+             SELECT {typed}, now() AS {EXPIRY} FROM {target} WITH NO DATA; PERFORM \
+             pg_advisory_xact_lock(hashtext({0}), 0); ALTER TABLE {name} ADD PRIMARY KEY ({1}); CREATE INDEX ON {name} \
+             ({EXPIRY}); COMMENT ON TABLE {name} IS {2}; {3}; END IF; EXCEPTION WHEN {ignored} THEN NULL; END",
             literal(&name),
             list(key.iter().map(|column| column.quoted())),
             literal(&lookup.comment()),
@@ -168,12 +168,12 @@ impl<'a> Deleted<'a> {
             None => ("NULL".to_owned(), LOCK_ROW_SECONDS, String::new(), "false".to_owned()),
         };
         format!(
-            "WITH expired AS (DELETE FROM {name} WHERE ctid = ANY (ARRAY(SELECT ctid FROM {name} WHERE {EXPIRY} < now() \
-             ORDER BY {EXPIRY} LIMIT 2 * (SELECT count(*) FROM {rows}) FOR UPDATE SKIP LOCKED))) \
-             INSERT INTO {name} AS d ({key}, {version}, {EXPIRY}) \
-             SELECT DISTINCT ON ({sent}) {sent}, {value}::{}, now() + {seconds} * interval '1 second' \
-             FROM {rows} WHERE ({sent}) IS NOT NULL AND {needs_locks} ORDER BY {sent}{order} \
-             ON CONFLICT ({key}) DO UPDATE SET {version} = excluded.{version}, {EXPIRY} = excluded.{EXPIRY} WHERE {condition}",
+            "WITH expired AS (DELETE FROM {name} WHERE ctid = ANY (ARRAY(SELECT ctid FROM {name} WHERE {EXPIRY} < \
+             now() ORDER BY {EXPIRY} LIMIT 2 * (SELECT count(*) FROM {rows}) FOR UPDATE SKIP LOCKED))) INSERT INTO \
+             {name} AS d ({key}, {version}, {EXPIRY}) SELECT DISTINCT ON ({sent}) {sent}, {value}::{}, now() + \
+             {seconds} * interval '1 second' FROM {rows} WHERE ({sent}) IS NOT NULL AND {needs_locks} ORDER BY \
+             {sent}{order} ON CONFLICT ({key}) DO UPDATE SET {version} = excluded.{version}, {EXPIRY} = \
+             excluded.{EXPIRY} WHERE {condition}",
             self.version.base_type
         )
     }
@@ -184,7 +184,8 @@ impl<'a> Deleted<'a> {
         format!("SELECT FROM (SELECT {} FROM {rows}) u WHERE {} AND {is_deleted}", key_first(table), self.needs_locks)
     }
 
-    /// Whether a newer delete supersedes the row `u`, which has the key and then the version. `same_key` compares it with `t`.
+    /// Whether a newer delete supersedes the row `u`, which has the key and then the version. `same_key` compares it
+    /// with `t`.
     pub(super) fn supersedes(&self, same_key: &str) -> String {
         let Self { name, key, version, .. } = self;
         format!("EXISTS (SELECT FROM {name} t WHERE {same_key} AND t.{} > u.c{})", version.quoted(), key.len())

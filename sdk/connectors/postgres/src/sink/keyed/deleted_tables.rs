@@ -174,7 +174,8 @@ impl Lookup {
         let earlier = self.candidates.iter().filter(|one| one.is_linked(|linked| linked.has_names_of(&self.target)));
         let replaced: Vec<_> = earlier.map(|one| one.name.as_str()).chain([name.as_str()]).collect();
         let link = format!(
-            "(SELECT jsonb_build_object('target', {}::jsonb, 'origin', {ORIGIN})::text FROM pg_class c WHERE c.oid = {}::regclass)",
+            "(SELECT jsonb_build_object('target', {}::jsonb, 'origin', {ORIGIN})::text FROM pg_class c WHERE c.oid = \
+             {}::regclass)",
             literal(&serde_json::json!(self.target).to_string()),
             literal(&settings.own(&name))
         );

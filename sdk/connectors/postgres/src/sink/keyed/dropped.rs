@@ -34,8 +34,8 @@ impl Dropped {
             tracing::warn!(
                 table,
                 total = total.count,
-                "dropped upserts whose keys were deleted with a higher version; if a key's versions start again after a \
-                 delete, set remember_deletes(false)"
+                "dropped upserts whose keys were deleted with a higher version; if a key's versions start again after \
+                 a delete, set remember_deletes(false)"
             );
         }
     }

@@ -29,7 +29,8 @@ pub(in crate::sink) async fn name_blockers(settings: &Settings, table: &str, fai
     let row = session.query_one("list locks", WRITERS, &[&table]).await.ok()?;
     let holders: String = row.try_get(0).ok()?;
     Some(SinkError::indeterminate(format!(
-        "{failure}; locks in table {table} are held by {holders}. End that transaction, and write each key from one job only"
+        "{failure}; locks in table {table} are held by {holders}. End that transaction, and write each key from one \
+         job only"
     )))
 }
 

@@ -81,8 +81,8 @@ fn insert_values(table: &Table, name: &str, values: &str, rows: &str) -> String 
     )
 }
 
-/// The row that an upsert proposes. The server checks its constraints before it looks for the key, so a kept column needs
-/// its stored value.
+/// The row that an upsert proposes. The server checks its constraints before it looks for the key, so a kept column
+/// needs its stored value.
 fn proposed(table: &Table, name: &str, filled: &[&Column], same_key: &str) -> String {
     list(filled.iter().enumerate().map(|(at, column)| {
         if !table.kept.contains(&column.name) {
@@ -97,7 +97,8 @@ fn proposed(table: &Table, name: &str, filled: &[&Column], same_key: &str) -> St
 fn unmatched(table: &Table, parts: &audit::Parts<'_>) -> String {
     let audit::Parts { name, rows, same_key, is_deleted, .. } = parts;
     format!(
-        "SELECT FROM (SELECT {} FROM {rows}) u WHERE NOT EXISTS (SELECT FROM {name} t WHERE {same_key}) AND NOT {is_deleted}",
+        "SELECT FROM (SELECT {} FROM {rows}) u WHERE NOT EXISTS (SELECT FROM {name} t WHERE {same_key}) AND NOT \
+         {is_deleted}",
         key_first(table)
     )
 }

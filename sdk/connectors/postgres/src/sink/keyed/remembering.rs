@@ -35,9 +35,9 @@ pub(in crate::sink) async fn choose(
         && let Some(table) = needs_choice(session, settings, job).await.map_err(Failure::into_determinate)?
     {
         return Err(SinkError::unusable(format!(
-            "table {} has deletes and an integer version, so an upsert after a delete is ambiguous. If a key's versions start \
-             again after a delete, as a row counter does, call remember_deletes(false). If they only grow, as a time or a log \
-             offset does, call remember_deletes(true)",
+            "table {} has deletes and an integer version, so an upsert after a delete is ambiguous. If a key's \
+             versions start again after a delete, as a row counter does, call remember_deletes(false). If they only \
+             grow, as a time or a log offset does, call remember_deletes(true)",
             table.quoted()
         )));
     }

@@ -1,7 +1,8 @@
 //! Keeps writers that change the same rows from deadlocking repeatedly.
 //!
-//! Each transaction holds a shared advisory lock on its keyed tables. After a deadlock, a sink takes that lock exclusively
-//! for a while, and so writes only when no other transaction holds row locks. Writers of distinct keys never wait.
+//! Each transaction holds a shared advisory lock on its keyed tables. After a deadlock, a sink takes that lock
+//! exclusively for a while, and so writes only when no other transaction holds row locks. Writers of distinct keys
+//! never wait.
 
 use std::{
     sync::{Mutex, PoisonError},

@@ -1,4 +1,5 @@
-//! Copies the control tables of the jobs that write to a mirror's source, so that those jobs can continue in the target.
+//! Copies the control tables of the jobs that write to a mirror's source, so that those jobs can continue in the
+//! target.
 
 use std::collections::BTreeMap;
 
@@ -217,7 +218,8 @@ impl Schema<'_> {
     /// Adds the rows whose keys the target lacks.
     async fn copy(&self, table: &str, condition: &str, rows_at_once: usize) -> Result<(), Failure> {
         let insert = format!(
-            "INSERT INTO {table} SELECT * FROM json_populate_recordset(NULL::{table}, $1::text::json) ON CONFLICT DO NOTHING"
+            "INSERT INTO {table} SELECT * FROM json_populate_recordset(NULL::{table}, $1::text::json) ON CONFLICT DO \
+             NOTHING"
         );
         self.read(&format!("DECLARE carried CURSOR FOR SELECT to_json(t)::text FROM {table} t WHERE {condition}"))
             .await?;

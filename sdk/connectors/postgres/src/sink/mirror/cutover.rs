@@ -16,22 +16,22 @@ const SCHEMAS: &str = "SELECT nspname::text FROM pg_namespace AS s WHERE nspname
      AND (SELECT bool_or(oid::regclass IN (SELECT to_regclass(name) FROM unnest($1::text[]) AS name)) FROM pg_class \
           WHERE relnamespace = s.oid AND relkind IN ('r', 'p')) IS NOT FALSE";
 /// The tables other than those with the OIDs `$1`.
-const OTHER_TABLES: &str = "SELECT oid::regclass::text FROM pg_class WHERE relkind IN ('r', 'p') AND relpersistence <> 't' \
-     AND oid >= 16384 AND NOT relispartition AND oid <> ALL ($1::oid[]) \
-     AND oid NOT IN (SELECT objid FROM pg_depend WHERE deptype = 'e') ORDER BY 1";
+const OTHER_TABLES: &str = "SELECT oid::regclass::text FROM pg_class WHERE relkind IN ('r', 'p') AND relpersistence <> \
+    't' AND oid >= 16384 AND NOT relispartition AND oid <> ALL ($1::oid[]) AND oid NOT IN (SELECT objid FROM pg_depend \
+    WHERE deptype = 'e') ORDER BY 1";
 /// The name, owning table and column, and direction of each sequence that no table outside `$1` owns.
 const SEQUENCES: &str = "SELECT seqrelid::regclass::text, refobjid::regclass::text, attname::text, seqincrement > 0 \
-     FROM pg_sequence JOIN pg_class AS c ON c.oid = seqrelid AND relpersistence <> 't' AND relname <> 'staged_id' \
-     LEFT JOIN pg_depend ON classid = 'pg_class'::regclass AND objid = seqrelid AND refclassid = classid AND deptype IN ('a', 'i') \
-     LEFT JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid \
-     WHERE refobjid IS NULL OR refobjid = ANY ($1::oid[]) ORDER BY 1";
+    FROM pg_sequence JOIN pg_class AS c ON c.oid = seqrelid AND relpersistence <> 't' AND relname <> 'staged_id' LEFT \
+    JOIN pg_depend ON classid = 'pg_class'::regclass AND objid = seqrelid AND refclassid = classid AND deptype IN \
+    ('a', 'i') LEFT JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid WHERE refobjid IS NULL OR \
+    refobjid = ANY ($1::oid[]) ORDER BY 1";
 /// Whether the target has sequence `$1` or table `$2`. The role need not have access to other sequences.
 const IS_MIRRORED: &str = "SELECT WHERE coalesce(to_regclass($1), to_regclass($2)) IS NOT NULL";
 /// The sequence named `$1` and those that column `$3` of table `$2` owns, if they can have the value `$4`.
 const COUNTERPARTS: &str = "SELECT seqrelid::regclass::text FROM pg_sequence WHERE $4::int8 BETWEEN seqmin AND seqmax \
-     AND (seqrelid = to_regclass($1) OR seqrelid IN ( \
-       SELECT objid FROM pg_depend JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid) \
-       WHERE classid = 'pg_class'::regclass AND refclassid = classid AND attrelid = to_regclass($2) AND attname = $3::name))";
+    AND (seqrelid = to_regclass($1) OR seqrelid IN ( SELECT objid FROM pg_depend JOIN pg_attribute ON (attrelid, \
+    attnum) = (refobjid, refobjsubid) WHERE classid = 'pg_class'::regclass AND refclassid = classid AND attrelid = \
+    to_regclass($2) AND attname = $3::name))";
 
 /// The result of [`MirrorSink::cutover`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +41,8 @@ pub struct Cutover {
     pub verification: Verification,
     /// The target's sequences that now continue after the source's.
     pub sequences: Vec<String>,
-    /// What the target must lose first: it affects writes and the source does not have it, or the source has redefined it.
+    /// What the target must lose first: it affects writes and the source does not have it, or the source has redefined
+    /// it.
     pub outdated: Vec<Definition>,
     /// What the source has and the target lacks, in the order in which it can be created.
     pub missing: Vec<Definition>,
@@ -71,21 +72,21 @@ impl Cutover {
 }
 
 impl MirrorSink {
-    /// Prepares the target for the application, once writes to the source have stopped: waits for a running job to catch
-    /// up, [verifies](Self::verify), advances the target's sequences to the source's, and compares the definitions. It can be
-    /// repeated.
+    /// Prepares the target for the application, once writes to the source have stopped: waits for a running job to
+    /// catch up, [verifies](Self::verify), advances the target's sequences to the source's, and compares the
+    /// definitions. It can be repeated.
     ///
-    /// It also copies the [control tables](crate::control_tables) of the jobs that write to the source. Stop those jobs first.
-    /// They then continue exactly with the target's URL.
+    /// It also copies the [control tables](crate::control_tables) of the jobs that write to the source. Stop those jobs
+    /// first. They then continue exactly with the target's URL.
     ///
     /// The report names any job that cannot continue, because it writes to an unpublished table.
     ///
     /// The role needs `SELECT` on the source's sequences and control tables, and `SELECT` and `UPDATE` on the target's
     /// sequences. A sequence is never moved back.
     ///
-    /// The result has the statements for the extensions, sequences, defaults, identity columns, constraints, indexes and
-    /// triggers that the target lacks, and for filling empty materialized views. Functions, views and policies are compared by
-    /// name only. Owners and privileges are not compared.
+    /// The result has the statements for the extensions, sequences, defaults, identity columns, constraints, indexes
+    /// and triggers that the target lacks, and for filling empty materialized views. Functions, views and policies are
+    /// compared by name only. Owners and privileges are not compared.
     ///
     /// # Errors
     /// The source is still being written, a role may not use a sequence, or the verification fails.

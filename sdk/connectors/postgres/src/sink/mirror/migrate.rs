@@ -93,7 +93,8 @@ impl Migrator {
         Ok(changes)
     }
 
-    /// Checks before the first snapshot that the target has the tables, or may get them. Returns whether it is complete.
+    /// Checks before the first snapshot that the target has the tables, or may get them. Returns whether it is
+    /// complete.
     pub(super) async fn check_start(&self, session: &Session, current: Arc<Catalog>) -> Result<bool, SinkError> {
         let replaced = current.published().map(|table| (table.oid, Scope::Whole)).collect();
         let migration = Migration { current, is_first: true, replaced, ..Migration::default() };
@@ -121,7 +122,9 @@ impl Migrator {
         }
         options.extend(has(|need| need == Need::FollowDrops).then_some("follow_drops(true) (--follow-drops)"));
         let mut remedy = if !blocked.is_empty() {
-            "Views, triggers or policies of the target are in the way; the statements drop them, so recreate them afterwards. ".to_owned()
+            "Views, triggers or policies of the target are in the way; the statements drop them, so recreate them \
+             afterwards. "
+                .to_owned()
         } else if has(|need| need == Need::Operator) {
             String::new()
         } else {

@@ -43,14 +43,14 @@ use crate::{
 };
 
 /// The source's text formats, and plans that look up a batch by index unless it covers much of the table.
-const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = UTC; \
-     SET LOCAL extra_float_digits = 3; SET LOCAL lc_monetary = 'C'; SET LOCAL xmloption = content; SET LOCAL bytea_output = hex; \
-     SET LOCAL array_nulls = on; SET LOCAL search_path = pg_catalog; SET LOCAL plan_cache_mode = force_custom_plan; \
-     SET LOCAL random_page_cost = 0.1; SET LOCAL work_mem = '32MB'; SET LOCAL statement_timeout = 0";
+const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = UTC; SET \
+    LOCAL extra_float_digits = 3; SET LOCAL lc_monetary = 'C'; SET LOCAL xmloption = content; SET LOCAL bytea_output = \
+    hex; SET LOCAL array_nulls = on; SET LOCAL search_path = pg_catalog; SET LOCAL plan_cache_mode = \
+    force_custom_plan; SET LOCAL random_page_cost = 0.1; SET LOCAL work_mem = '32MB'; SET LOCAL statement_timeout = 0";
 
-/// Keeps tables of a target database equal to those of a publication. They must be empty at the first start. A table whose
-/// rows may have changed without row events is copied again. As with a subscription, the target's triggers and foreign
-/// keys do not fire.
+/// Keeps tables of a target database equal to those of a publication. They must be empty at the first start. A table
+/// whose rows may have changed without row events is copied again. As with a subscription, the target's triggers and
+/// foreign keys do not fire.
 ///
 /// Needs the feature `cdc`.
 ///
@@ -72,8 +72,8 @@ const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = pos
 /// | Domains and enums | Are matched by name and base type. An enum can keep values that the source has removed |
 /// | Row security; views; foreign or unlogged tables | Rejected |
 ///
-/// The sink commits directly. It buffers about 8 MiB of changes, and writes only each row's net change. It applies an update
-/// as a delete and an insert in these cases:
+/// The sink commits directly. It buffers about 8 MiB of changes, and writes only each row's net change. It applies an
+/// update as a delete and an insert in these cases:
 ///
 /// * The key changes.
 /// * The table has no key.
@@ -99,11 +99,11 @@ const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = pos
 /// | The publication is altered with `SET` or `OWNER TO`, or is recreated | All tables |
 ///
 /// A range can be copied if the table is partitioned on one column, by list or by a range of something other than text.
-/// Otherwise the whole table is copied. Several changes to one table while the job is behind can make its backlog ambiguous,
-/// which also causes a copy.
+/// Otherwise the whole table is copied. Several changes to one table while the job is behind can make its backlog
+/// ambiguous, which also causes a copy.
 ///
-/// A copy needs a free replication slot, and first waits for the source's open transactions. It starts again after a failure,
-/// or after it has released its locks for another session.
+/// A copy needs a free replication slot, and first waits for the source's open transactions. It starts again after a
+/// failure, or after it has released its locks for another session.
 ///
 /// # Removed tables and partitions
 /// | Event | Default | `follow_schema` | Also `follow_drops` |
@@ -114,22 +114,22 @@ const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = pos
 /// | A partition is dropped | Stop | Detached | Dropped |
 ///
 /// A kept table is no longer mirrored. If the target has no matching partition to detach, deleting the rows needs
-/// `follow_drops`. Detaching makes the foreign keys to the partitioned table `NOT VALID`, and drops those that come from
-/// another partitioned table.
+/// `follow_drops`. Detaching makes the foreign keys to the partitioned table `NOT VALID`, and drops those that come
+/// from another partitioned table.
 ///
-/// To use the target as an archive, set `allow_removed_tables(true)` on the source. Removed partitions then stay attached.
-/// `verify` reports their table as different, and copying that table again needs `follow_drops`.
+/// To use the target as an archive, set `allow_removed_tables(true)` on the source. Removed partitions then stay
+/// attached. `verify` reports their table as different, and copying that table again needs `follow_drops`.
 ///
 /// # Limits
 /// * `ALTER TABLE` blocks the readers of a target table until the job commits. That includes any copy and backlog.
-/// * After a change of a column's type, PostgreSQL shows the table as empty to an older `REPEATABLE READ` transaction, unless
-///   that transaction had already read or locked it.
-/// * A filter between the source and the mirror must pass `Operation::Truncate`. `verify` still compares with all published
-///   rows.
-/// * A filter need not pass `Operation::Alter`. If no record of a migration arrives, the job applies the migration right after
-///   that commit.
-/// * A table or partition may join the publication and leave it again between two readings of the catalog, as when the job is
-///   stopped. The commits for that period can then lack its rows.
+/// * After a change of a column's type, PostgreSQL shows the table as empty to an older `REPEATABLE READ` transaction,
+///   unless that transaction had already read or locked it.
+/// * A filter between the source and the mirror must pass `Operation::Truncate`. `verify` still compares with all
+///   published rows.
+/// * A filter need not pass `Operation::Alter`. If no record of a migration arrives, the job applies the migration
+///   right after that commit.
+/// * A table or partition may join the publication and leave it again between two readings of the catalog, as when the
+///   job is stopped. The commits for that period can then lack its rows.
 #[derive(Debug, Clone)]
 pub struct MirrorSink {
     target: Database,
@@ -178,22 +178,22 @@ impl MirrorSink {
     /// * drop the table constraints that the source has dropped;
     /// * drop the foreign keys, indexes and defaults that do not suit a new type.
     ///
-    /// The job never creates a function. If a generated column or a partition key needs one, the job stops, and its error has
-    /// the definition.
+    /// The job never creates a function. If a generated column or a partition key needs one, the job stops, and its
+    /// error has the definition.
     ///
-    /// The job never drops a view, trigger or policy. If one blocks a change, the job stops, and the statements in its error
-    /// drop it.
+    /// The job never drops a view, trigger or policy. If one blocks a change, the job stops, and the statements in its
+    /// error drop it.
     ///
-    /// A missing partition or enum value, or a constraint that only the target has, stops the job only when a row needs the
-    /// change.
+    /// A missing partition or enum value, or a constraint that only the target has, stops the job only when a row needs
+    /// the change.
     #[must_use]
     pub fn follow_schema(mut self, follows: bool) -> Self {
         self.mirrored.policy.follows_schema = follows;
         self.linked()
     }
 
-    /// Drops the columns, tables and partitions that the source has dropped, and replaces the rows of a target table whose
-    /// name a newly published table has. Default: `false`.
+    /// Drops the columns, tables and partitions that the source has dropped, and replaces the rows of a target table
+    /// whose name a newly published table has. Default: `false`.
     #[must_use]
     pub fn follow_drops(mut self, follows: bool) -> Self {
         self.mirrored.policy.follows_drops = follows;

@@ -114,7 +114,8 @@ impl Notes {
 
     async fn insert(&self, session: &Session, kind: &str, id: Uuid, content: &str) -> Result<(), Failure> {
         let sql = format!(
-            "INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) VALUES ($1, $2, $3, $4, {NOT_STAGED}) ON CONFLICT DO NOTHING",
+            "INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) VALUES ($1, $2, $3, $4, {NOT_STAGED}) ON \
+             CONFLICT DO NOTHING",
             self.table()
         );
         session.execute(DOING, &sql, &[&self.key, &kind, &id, &content]).await.map(drop)
@@ -174,8 +175,8 @@ impl Notes {
         session.execute(DOING, &sql, &[&self.key, &id]).await.map(drop)
     }
 
-    /// Records a migration at once if it leaves the target as it is, and returns whether it does. The history may then be
-    /// ahead of the last commit.
+    /// Records a migration at once if it leaves the target as it is, and returns whether it does. The history may then
+    /// be ahead of the last commit.
     pub(crate) async fn pass_quietly(&self, migration: &Migration) -> Result<bool, Cause> {
         let mirrored = self.settings.mirrored.as_ref().filter(|mirrored| !mirrored.policy.follows_schema);
         let Some(mirrored) = mirrored.filter(|_| migration.is_quiet()) else { return Ok(false) };

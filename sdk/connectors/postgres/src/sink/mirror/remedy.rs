@@ -20,20 +20,24 @@ use crate::{
 };
 
 const COPY_COMMAND: &str = "use pg-mirror's copy command or MirrorSink::copy_again";
-/// The statement that removes constraint or unique index `$2` of table `$1`, or the one of a parent from which it comes.
-const DROP_RULE: &str = "WITH index AS (SELECT coalesce(pg_partition_root(indexrelid)::oid, indexrelid) AS oid FROM pg_index \
-       JOIN pg_class ON oid = indexrelid WHERE indrelid = to_regclass($1) AND relname = $2) \
-     SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname) FROM pg_constraint \
-     WHERE contype <> 'f' AND conindid IN (TABLE index) \
-       OR contype = 'c' AND conname = $2 AND coninhcount = 0 AND conrelid IN (SELECT pg_partition_ancestors(to_regclass($1))) \
-     UNION ALL SELECT format('DROP INDEX %s', oid::regclass) FROM index LIMIT 1";
-/// The statement that drops the primary key of table `$1`, or the one of a parent from which it comes, if that has column `$2`.
-const DROP_KEY: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I; ', conrelid::regclass, conname) FROM pg_constraint \
-     JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey) WHERE contype = 'p' AND conparentid = 0 AND attname = $2 \
-       AND conrelid IN (SELECT to_regclass($1) UNION SELECT pg_partition_ancestors(to_regclass($1)))";
+/// The statement that removes constraint or unique index `$2` of table `$1`, or the one of a parent from which it
+/// comes.
+const DROP_RULE: &str = "WITH index AS (SELECT coalesce(pg_partition_root(indexrelid)::oid, indexrelid) AS oid FROM \
+    pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = to_regclass($1) AND relname = $2) SELECT format('ALTER \
+    TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname) FROM pg_constraint WHERE contype <> 'f' AND conindid IN \
+    (TABLE index) OR contype = 'c' AND conname = $2 AND coninhcount = 0 AND conrelid IN (SELECT \
+    pg_partition_ancestors(to_regclass($1))) UNION ALL SELECT format('DROP INDEX %s', oid::regclass) FROM index LIMIT \
+    1";
+/// The statement that drops the primary key of table `$1`, or the one of a parent from which it comes, if that has
+/// column `$2`.
+const DROP_KEY: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I; ', conrelid::regclass, conname) FROM \
+    pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey) WHERE contype = 'p' AND \
+    conparentid = 0 AND attname = $2 AND conrelid IN (SELECT to_regclass($1) UNION SELECT \
+    pg_partition_ancestors(to_regclass($1)))";
 /// The highest table above partition `$1` in which column `$2` is NOT NULL. Only that table can drop the constraint.
-const NOT_NULL_PARENT: &str = "SELECT relid::text FROM pg_partition_ancestors(to_regclass($1)) WITH ORDINALITY AS above (relid, height) \
-     JOIN pg_attribute ON attrelid = relid WHERE height > 1 AND attname = $2 AND attnotnull ORDER BY height DESC LIMIT 1";
+const NOT_NULL_PARENT: &str = "SELECT relid::text FROM pg_partition_ancestors(to_regclass($1)) WITH ORDINALITY AS \
+    above (relid, height) JOIN pg_attribute ON attrelid = relid WHERE height > 1 AND attname = $2 AND attnotnull ORDER \
+    BY height DESC LIMIT 1";
 
 fn is_copied(version: &TableSchema) -> bool {
     version.migration.as_ref().is_some_and(|migration| migration.replaced.get(&version.oid) == Some(&Scope::Whole))
@@ -107,14 +111,15 @@ impl Migrator {
         explained.await.unwrap_or_else(|error| error)
     }
 
-    /// Whether a type has changed since the snapshot. A value prints with the present definition of its type, even in a snapshot.
+    /// Whether a type has changed since the snapshot. A value prints with the present definition of its type, even in a
+    /// snapshot.
     async fn has_newer_types(&self, version: &TableSchema) -> Result<bool, SinkError> {
         let Some(migration) = &version.migration else { return Ok(false) };
         Ok(self.mirrored.publication.catalog().await.map_err(source_error)?.types != migration.current.types)
     }
 
-    /// Stops for the statements that the job has left out, such as a missing partition. Otherwise returns the tables that
-    /// must be copied.
+    /// Stops for the statements that the job has left out, such as a missing partition. Otherwise returns the tables
+    /// that must be copied.
     async fn require_optional_steps(
         &self,
         version: &TableSchema,
@@ -172,8 +177,8 @@ impl Migrator {
             return self.copy_and_retry(&BTreeMap::from([(version.oid, reason)])).await;
         }
         SinkError::unusable(format!(
-            "{reason}, so it was changed outside this job. To copy the table again, {COPY_COMMAND}, and restart the job. Then \
-             verify the other tables"
+            "{reason}, so it was changed outside this job. To copy the table again, {COPY_COMMAND}, and restart the \
+             job. Then verify the other tables"
         ))
     }
 }

@@ -85,8 +85,8 @@ impl Layout<'_> {
         }
     }
 
-    /// Deletes one stored row per row of the batch, in a single scan. Rows are compared as text, because some types have
-    /// no equality operator and others treat different values as equal.
+    /// Deletes one stored row per row of the batch, in a single scan. Rows are compared as text, because some types
+    /// have no equality operator and others treat different values as equal.
     pub(super) fn by_whole_row(&self) -> Statements {
         let Self { own_rows, filled, .. } = self;
         let rows = batch(filled.iter().map(|column| column.type_name.as_str()));

@@ -72,14 +72,16 @@ impl Verification {
 }
 
 impl MirrorSink {
-    /// Compares every published table with the target as of one source commit, by row count and checksum. Writes and the
-    /// job may continue. `progress` gets each result and the number of tables that are left.
+    /// Compares every published table with the target as of one source commit, by row count and checksum. Writes and
+    /// the job may continue. `progress` gets each result and the number of tables that are left.
     ///
-    /// A running job commits at a snapshot of the source, and pauses for about a second while this call imports that snapshot.
-    /// The snapshot first waits for the open transactions of the source's cluster, and the mirror continues meanwhile.
+    /// A running job commits at a snapshot of the source, and pauses for about a second while this call imports that
+    /// snapshot. The snapshot first waits for the open transactions of the source's cluster, and the mirror continues
+    /// meanwhile.
     ///
-    /// Both databases keep a snapshot until the comparison ends. Each table is locked against DDL while it is read. Only
-    /// published columns are compared. A table that is truncated or altered before its turn does not count as equal.
+    /// Both databases keep a snapshot until the comparison ends. Each table is locked against DDL while it is read.
+    /// Only published columns are compared. A table that is truncated or altered before its turn does not count as
+    /// equal.
     ///
     /// To repair a table, call [`copy_again`](Self::copy_again).
     ///
@@ -114,8 +116,8 @@ impl MirrorSink {
         Ok(Verification { tables })
     }
 
-    /// Asks the job to copy these tables again, named as `schema.name` or by a name that only one of them has. A running
-    /// job starts within seconds, and a stopped one at its next start. Returns whether the job is running.
+    /// Asks the job to copy these tables again, named as `schema.name` or by a name that only one of them has. A
+    /// running job starts within seconds, and a stopped one at its next start. Returns whether the job is running.
     ///
     /// # Errors
     /// A table is not published, the job has never run, or a database is unreachable.
@@ -131,7 +133,8 @@ impl MirrorSink {
             let [table] = found.as_slice() else {
                 let publication = self.mirrored.publication.name();
                 return Err(Cause::new(format!(
-                    "publication {publication} has {} tables named {name:?}; give schema.name as in pg_publication_tables",
+                    "publication {publication} has {} tables named {name:?}; give schema.name as in \
+                     pg_publication_tables",
                     found.len()
                 )));
             };
@@ -236,9 +239,9 @@ async fn checksum(session: &Session, table: &Table, filter: Option<&String>) -> 
     let only =
         "SELECT CASE (SELECT relkind FROM pg_class WHERE oid = to_regclass($1)) WHEN 'p' THEN '' ELSE 'ONLY' END";
     // Unlike a query of pg_class, these functions see the present. After a rewrite, the snapshot would see no rows.
-    let is_current = "SELECT FROM pg_partition_tree(to_regclass($1)) AS tree RIGHT JOIN (SELECT to_regclass($1)) AS own (id) ON true \
-         LEFT JOIN pg_class ON oid = coalesce(relid, id) WHERE oid IS NULL OR relfilenode <> coalesce(pg_relation_filenode(oid), 0) \
-           OR (oid = id AND relname <> $2) LIMIT 1";
+    let is_current = "SELECT FROM pg_partition_tree(to_regclass($1)) AS tree RIGHT JOIN (SELECT to_regclass($1)) AS \
+        own (id) ON true LEFT JOIN pg_class ON oid = coalesce(relid, id) WHERE oid IS NULL OR relfilenode <> \
+        coalesce(pg_relation_filenode(oid), 0) OR (oid = id AND relname <> $2) LIMIT 1";
     // Rolling back releases the table's lock.
     session.run(&doing, "SAVEPOINT compared").await?;
     let read = async {
@@ -248,8 +251,8 @@ async fn checksum(session: &Session, table: &Table, filter: Option<&String>) -> 
             .try_get(0)
             .map_err(|error| Failure::new(&doing, error))?;
         let sql = format!(
-            "SELECT count(*), coalesce(sum(('x' || left(md5(convert_to(ROW({columns})::text, 'UTF8')), 16))::bit(64)::int8), 0)::text \
-             FROM {only} {} WHERE {}",
+            "SELECT count(*), coalesce(sum(('x' || left(md5(convert_to(ROW({columns})::text, 'UTF8')), \
+             16))::bit(64)::int8), 0)::text FROM {only} {} WHERE {}",
             table.quoted(),
             filter.map_or("true", String::as_str)
         );

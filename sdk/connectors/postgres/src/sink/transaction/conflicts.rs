@@ -1,8 +1,8 @@
 //! Stages a batch with duplicate keys in one pass, instead of failing and repeating a COPY for each of them.
 //!
 //! One query for each piece of the batch finds the keys that exist. The other rows are copied while the next piece is
-//! encoded. Each suspect is then inserted alone, and counts as rejected only if the server reports that key as violated.
-//! After any other outcome the batch is rolled back, and takes the ordinary [trial](super::trial).
+//! encoded. Each suspect is then inserted alone, and counts as rejected only if the server reports that key as
+//! violated. After any other outcome the batch is rolled back, and takes the ordinary [trial](super::trial).
 
 use std::{
     collections::HashSet,
@@ -164,7 +164,8 @@ impl Transaction {
         }
     }
 
-    /// The target of these records and its unique index that was violated last, if the order of rows has no other effect.
+    /// The target of these records and its unique index that was violated last, if the order of rows has no other
+    /// effect.
     fn violated_key<R: 'static>(&self, encoder: &mut Encoder<R>, records: &mut [R]) -> Option<(usize, String)> {
         if records.len() < MIN_BINARY_ROWS || self.stage_id.is_some() || matches!(self.sifting, Sifting::Off) {
             return None;

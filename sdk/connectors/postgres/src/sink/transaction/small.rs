@@ -1,4 +1,5 @@
-//! A small checkpoint in one round trip: `BEGIN`, the check of the commit record, the rows and the marker are pipelined.
+//! A small checkpoint in one round trip: `BEGIN`, the check of the commit record, the rows and the marker are
+//! pipelined.
 //!
 //! COPY waits for the server before it sends rows, so the rows are parameters here. Whatever is unusual, such as a
 //! rejected row or an altered table, rolls the attempt back. The ordinary path then repeats it, and reports any error.
@@ -123,7 +124,8 @@ impl Transaction {
             );
             let rows =
                 pipeline(statements.list.iter().map(|(sql, rows)| line.execute_unnamed(sql, rows)).collect::<Vec<_>>());
-            // The rows lock their tables, so the definitions that are read after them are those that they were written to.
+            // The rows lock their tables, so the definitions that are read after them are those that they were written
+            // to.
             let definitions = Fingerprint::read(line.session(), settings);
             let ((begun, announced, turn), counts, fingerprint, marked) =
                 join4(start, rows, definitions, self.mark(txn, checks_tables)).await;

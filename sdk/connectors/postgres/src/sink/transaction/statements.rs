@@ -92,8 +92,8 @@ impl<'a> Statements<'a> {
             self.unmatched.iter().find(|index| count(**index) > 0).and_then(|index| self.target(*index))
         {
             let why = format!(
-                "Debezium's placeholder stands for a value of a row that table {} does not have; a snapshot of the source \
-                 table restores that row",
+                "Debezium's placeholder stands for a value of a row that table {} does not have; a snapshot of the \
+                 source table restores that row",
                 target.table
             );
             return Err(SinkError::invalid_record(why).into());

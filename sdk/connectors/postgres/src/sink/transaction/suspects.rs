@@ -107,10 +107,10 @@ async fn was_proven_earlier(
     let Some(row) = row else { return Ok(false) };
     let may_read: bool = row.try_get(0).map_err(|error| Failure::new(&doing, error))?;
     let query = format!(
-        "SELECT FROM pg_stats WHERE attname = $2 AND null_frac < 1 AND (schemaname, tablename) = \
-         (SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)) \
-         UNION ALL SELECT FROM (SELECT {} AS value FROM {table} LIMIT {MAX_SCANNED_ROWS}) sample \
-         WHERE value IS DISTINCT FROM NULL LIMIT 1",
+        "SELECT FROM pg_stats WHERE attname = $2 AND null_frac < 1 AND (schemaname, tablename) = (SELECT nspname, \
+         relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)) UNION ALL \
+         SELECT FROM (SELECT {} AS value FROM {table} LIMIT {MAX_SCANNED_ROWS}) sample WHERE value IS DISTINCT FROM \
+         NULL LIMIT 1",
         identifier(column)
     );
     Ok(!may_read || session.query_opt(&doing, &query, &[&table, &column]).await?.is_some())

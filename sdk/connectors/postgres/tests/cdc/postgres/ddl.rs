@@ -57,7 +57,10 @@ async fn a_running_job_stops_for_ddl_on_a_quiet_table() {
 async fn rows_before_a_schema_change_commit_and_each_row_has_the_columns_of_its_time() {
     let server = server(TABLE);
     let mut reader = Reader::after_snapshot(&server).await;
-    server.sql("INSERT INTO t VALUES (1); BEGIN; INSERT INTO t VALUES (2); ALTER TABLE t DROP v; INSERT INTO t VALUES (3); COMMIT");
+    server.sql(
+        "INSERT INTO t VALUES (1); BEGIN; INSERT INTO t VALUES (2); ALTER TABLE t DROP v; INSERT INTO t VALUES (3); \
+         COMMIT",
+    );
     reader.fails(source(&server), "column \"v\"").await;
     assert_eq!(reader.ids(), [1]);
     reader.run(source(&server).allow_schema_changes(true)).await.unwrap();
@@ -128,7 +131,8 @@ async fn routine_maintenance_does_not_stop_the_job() {
         "CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2); INSERT INTO t VALUES (2)",
         "CREATE TABLE t3 (LIKE t); ALTER TABLE t ATTACH PARTITION t3 DEFAULT",
         "TRUNCATE t, u; INSERT INTO u VALUES (3); CLUSTER u USING u_pkey",
-        "CREATE INDEX ON t (v); ALTER TABLE u REPLICA IDENTITY FULL, ALTER id SET DEFAULT 4; INSERT INTO u DEFAULT VALUES",
+        "CREATE INDEX ON t (v); ALTER TABLE u REPLICA IDENTITY FULL, ALTER id SET DEFAULT 4; INSERT INTO u DEFAULT \
+         VALUES",
     ] {
         server.sql(sql);
         reader.run(source(&server)).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
@@ -139,10 +143,12 @@ async fn routine_maintenance_does_not_stop_the_job() {
 #[tokio::test]
 async fn a_joining_schema_a_partition_tree_and_a_renamed_enum_value_stop_the_job() {
     let server = server(&format!(
-        "{PARTITIONS}; CREATE TYPE mood AS ENUM ('calm'); ALTER TABLE t ADD m mood; CREATE SCHEMA s; CREATE TABLE s.u AS SELECT 2 AS id"
+        "{PARTITIONS}; CREATE TYPE mood AS ENUM ('calm'); ALTER TABLE t ADD m mood; CREATE SCHEMA s; CREATE TABLE s.u \
+         AS SELECT 2 AS id"
     ));
     let mut reader = Reader::after_snapshot(&server).await;
-    let tree = "CREATE TABLE t2 (LIKE t) PARTITION BY HASH (id); CREATE TABLE t20 PARTITION OF t2 FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+    let tree = "CREATE TABLE t2 (LIKE t) PARTITION BY HASH (id); CREATE TABLE t20 PARTITION OF t2 FOR VALUES WITH \
+        (MODULUS 1, REMAINDER 0);
         INSERT INTO t2 VALUES (3); ALTER TABLE t ATTACH PARTITION t2 DEFAULT";
     let cases = [
         ("ALTER PUBLICATION p ADD TABLES IN SCHEMA s", "s.u joined"),

@@ -57,11 +57,13 @@ async fn a_migration_that_fails_after_its_position_is_committed_is_made_up_for()
 async fn a_copy_that_replaces_uncommitted_changes_is_not_blamed_on_the_filter() {
     let mirror = Mirror { follows: (true, true), ..Mirror::new("").await };
     mirror.server.sql(
-        "CREATE TABLE t (id int PRIMARY KEY, tenant text) PARTITION BY RANGE (id); CREATE TABLE t0 PARTITION OF t FOR VALUES FROM (0) TO (30000);
+        "CREATE TABLE t (id int PRIMARY KEY, tenant text) PARTITION BY RANGE (id); CREATE TABLE t0 PARTITION OF t FOR \
+         VALUES FROM (0) TO (30000);
         INSERT INTO t VALUES (0, 'a'); CREATE PUBLICATION p FOR TABLE t WITH (publish_via_partition_root)",
     );
     run_filtered(&mirror).await.unwrap();
-    // The source meets the unknown partition after it has returned rows. It then returns a copy instead, which begins with another row.
+    // The source meets the unknown partition after it has returned rows. It then returns a copy instead, which begins
+    // with another row.
     mirror.server.sql(
         "BEGIN; INSERT INTO t SELECT id, CASE id % 5 WHEN 0 THEN 'a' END FROM generate_series(1, 20000) AS id;
         CREATE TABLE t1 PARTITION OF t DEFAULT; INSERT INTO t VALUES (30000, 'a'); DROP TABLE t1; COMMIT",

@@ -8,7 +8,8 @@ use ratified_postgres::control_tables;
 use super::{mirror::Mirror, reader::*};
 
 const PARTITIONS: &str = "CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
-    CREATE TABLE t0 PARTITION OF t FOR VALUES FROM (0) TO (10); CREATE TABLE t1 PARTITION OF t FOR VALUES FROM (10) TO (20);
+    CREATE TABLE t0 PARTITION OF t FOR VALUES FROM (0) TO (10); CREATE TABLE t1 PARTITION OF t FOR VALUES FROM (10) TO \
+      (20);
     INSERT INTO t SELECT generate_series(1, 15)";
 const BY_ROOT: &str = "CREATE PUBLICATION p FOR TABLE t WITH (publish_via_partition_root)";
 /// Changes when the row is copied again.
@@ -41,8 +42,8 @@ async fn an_empty_target_gets_the_tables_with_their_keys_and_types() {
         include_str!("types.sql")
     ))
     .await;
-    let keys = "SELECT conrelid::regclass, pg_get_constraintdef(oid) FROM pg_constraint \
-         WHERE contype = 'p' AND connamespace::regnamespace::text !~ 'pg_catalog|ratified' ORDER BY conrelid::regclass::text";
+    let keys = "SELECT conrelid::regclass, pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'p' AND \
+        connamespace::regnamespace::text !~ 'pg_catalog|ratified' ORDER BY conrelid::regclass::text";
     assert_eq!(mirror.target(keys), mirror.server.sql(keys));
     assert_eq!(mirror.target("SELECT count(*) FROM t"), "15");
 }
@@ -76,18 +77,23 @@ async fn changes_that_keep_the_values_copy_nothing() {
 #[tokio::test]
 async fn changes_without_row_events_are_copied() {
     let mirror = Mirror::following(
-        "CREATE TYPE mood AS ENUM ('calm', 'glad'); CREATE TABLE t (id int PRIMARY KEY, m mood); INSERT INTO t VALUES (1, 'calm');
+        "CREATE TYPE mood AS ENUM ('calm', 'glad'); CREATE TABLE t (id int PRIMARY KEY, m mood); INSERT INTO t VALUES \
+         (1, 'calm');
         CREATE PUBLICATION p FOR TABLES IN SCHEMA public",
     )
     .await;
     for sql in [
-        "CREATE SCHEMA billing; CREATE TABLE billing.invoices AS SELECT 1 AS id; ALTER PUBLICATION p ADD TABLES IN SCHEMA billing;
+        "CREATE SCHEMA billing; CREATE TABLE billing.invoices AS SELECT 1 AS id; ALTER PUBLICATION p ADD TABLES IN \
+         SCHEMA billing;
          INSERT INTO billing.invoices VALUES (2)",
         "ALTER TABLE t ADD u uuid DEFAULT gen_random_uuid(); INSERT INTO t VALUES (2, 'glad')",
-        "ALTER TYPE mood RENAME VALUE 'calm' TO 'x'; ALTER TYPE mood RENAME VALUE 'glad' TO 'calm'; ALTER TYPE mood RENAME VALUE 'x' TO 'glad'",
-        "ALTER TYPE mood ADD VALUE 'a'; UPDATE t SET m = 'a'; ALTER TYPE mood RENAME VALUE 'a' TO 'b'; ALTER TYPE mood ADD VALUE 'a'",
+        "ALTER TYPE mood RENAME VALUE 'calm' TO 'x'; ALTER TYPE mood RENAME VALUE 'glad' TO 'calm'; ALTER TYPE mood \
+         RENAME VALUE 'x' TO 'glad'",
+        "ALTER TYPE mood ADD VALUE 'a'; UPDATE t SET m = 'a'; ALTER TYPE mood RENAME VALUE 'a' TO 'b'; ALTER TYPE mood \
+         ADD VALUE 'a'",
         "BEGIN; UPDATE t SET id = id + 5; ALTER TABLE t ALTER id TYPE text USING 'x' || id; COMMIT; VACUUM FULL t",
-        "DROP PUBLICATION p; DELETE FROM t WHERE id = 'x6'; CREATE PUBLICATION p FOR ALL TABLES; INSERT INTO t VALUES ('y')",
+        "DROP PUBLICATION p; DELETE FROM t WHERE id = 'x6'; CREATE PUBLICATION p FOR ALL TABLES; INSERT INTO t VALUES \
+         ('y')",
     ] {
         mirror.assert_equal_after(sql).await;
     }
@@ -100,13 +106,16 @@ async fn partition_maintenance_copies_only_its_partitions() {
     let rows = "TABLE t ORDER BY id";
     for sql in [
         "CREATE TABLE t2 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21)",
-        "CREATE TABLE t3 (LIKE t); INSERT INTO t3 VALUES (31), (32); ALTER TABLE t ATTACH PARTITION t3 FOR VALUES FROM (30) TO (40);
+        "CREATE TABLE t3 (LIKE t); INSERT INTO t3 VALUES (31), (32); ALTER TABLE t ATTACH PARTITION t3 FOR VALUES FROM \
+         (30) TO (40);
          UPDATE t SET v = 'a' WHERE id IN (31, 21); DELETE FROM t WHERE id = 32",
         "INSERT INTO t VALUES (16); TRUNCATE t1; INSERT INTO t VALUES (11, 'again')",
         "INSERT INTO t VALUES (22); ALTER TABLE t DETACH PARTITION t2 CONCURRENTLY; DROP TABLE t2",
         "CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES (45), (55)",
-        "BEGIN; CREATE TABLE t4 (LIKE t) PARTITION BY HASH (id); CREATE TABLE t40 PARTITION OF t4 FOR VALUES WITH (MODULUS 1, REMAINDER 0);
-         INSERT INTO t4 VALUES (45), (46); DELETE FROM t WHERE id = 45; ALTER TABLE t ATTACH PARTITION t4 FOR VALUES FROM (40) TO (50); COMMIT",
+        "BEGIN; CREATE TABLE t4 (LIKE t) PARTITION BY HASH (id); CREATE TABLE t40 PARTITION OF t4 FOR VALUES WITH \
+         (MODULUS 1, REMAINDER 0);
+         INSERT INTO t4 VALUES (45), (46); DELETE FROM t WHERE id = 45; ALTER TABLE t ATTACH PARTITION t4 FOR VALUES \
+           FROM (40) TO (50); COMMIT",
     ] {
         mirror.assert_equal_after(sql).await;
         assert_eq!((mirror.target(rows), mirror.target(FIRST_ROW)), (mirror.server.sql(rows), first.clone()), "{sql}");
@@ -164,9 +173,14 @@ async fn the_statements_of_an_error_work_even_if_the_source_reverts_its_change()
 async fn a_large_publication_keeps_its_history_and_a_lost_history_costs_a_copy() {
     let columns: String = (0..18).map(|n| format!(", attribute_{n:02} text")).collect();
     let tables: String = (0..100).map(|n| format!("CREATE TABLE model_{n} (id int PRIMARY KEY{columns});")).collect();
-    let mirror = Mirror::following(&format!("{tables} INSERT INTO model_1 VALUES (1); ALTER TABLE model_0 RENAME TO t; INSERT INTO t VALUES (1, 'a'); CREATE PUBLICATION p FOR ALL TABLES")).await;
+    let mirror = Mirror::following(&format!(
+        "{tables} INSERT INTO model_1 VALUES (1); ALTER TABLE model_0 RENAME TO t; INSERT INTO t VALUES (1, 'a'); \
+         CREATE PUBLICATION p FOR ALL TABLES"
+    ))
+    .await;
     let first = mirror.target(FIRST_ROW);
-    let swap = "ALTER TABLE model_1 RENAME TO spare; ALTER TABLE model_2 RENAME TO model_1; ALTER TABLE spare RENAME TO model_2";
+    let swap = "ALTER TABLE model_1 RENAME TO spare; ALTER TABLE model_2 RENAME TO model_1; ALTER TABLE spare RENAME \
+        TO model_2";
     mirror
         .assert_equal_after(&format!(
             "ALTER TABLE t ADD at timestamptz DEFAULT now(); ALTER TABLE t RENAME attribute_00 TO x; {swap}"
@@ -190,14 +204,16 @@ async fn a_target_with_rows_is_rejected_even_if_the_source_is_empty() {
 async fn a_type_is_followed_when_it_is_renamed_and_when_another_takes_its_name() {
     let mirror = Mirror::following(
         "CREATE DOMAIN m AS numeric(8,2); CREATE DOMAIN ms AS m[]; CREATE TYPE st AS ENUM ('a', 'b');
-        CREATE TABLE t (id int PRIMARY KEY, v m, s st, w ms); INSERT INTO t VALUES (1, 1.25, 'a'); CREATE PUBLICATION p FOR ALL TABLES",
+        CREATE TABLE t (id int PRIMARY KEY, v m, s st, w ms); INSERT INTO t VALUES (1, 1.25, 'a'); CREATE PUBLICATION \
+          p FOR ALL TABLES",
     )
     .await;
     let first = mirror.target(FIRST_ROW);
     mirror.assert_equal_after("CREATE SCHEMA s; ALTER TYPE st RENAME TO status; ALTER TYPE status SET SCHEMA s; ALTER DOMAIN m RENAME TO n").await;
     assert_eq!(mirror.target(FIRST_ROW), first);
     for sql in [
-        "CREATE DOMAIN n2 AS numeric(12,4); ALTER TABLE t ALTER v TYPE n2, DROP w; DROP DOMAIN ms, n; ALTER DOMAIN n2 RENAME TO n;
+        "CREATE DOMAIN n2 AS numeric(12,4); ALTER TABLE t ALTER v TYPE n2, DROP w; DROP DOMAIN ms, n; ALTER DOMAIN n2 \
+         RENAME TO n;
          CREATE DOMAIN ms AS n[]; ALTER TABLE t ADD w ms; INSERT INTO t VALUES (2, 1.2345, 'b', '{1.2345}')",
         "ALTER TYPE s.status RENAME TO old; CREATE TYPE s.status AS ENUM ('c', 'b', 'a');
          ALTER TABLE t ALTER s TYPE s.status USING s::text::s.status; DROP TYPE s.old",
@@ -224,7 +240,10 @@ async fn a_table_that_returns_loses_the_partitions_that_were_dropped_meanwhile()
     let mirror =
         Mirror::following(&format!("{PARTITIONS}; CREATE TABLE u (id int); CREATE PUBLICATION p FOR TABLE t, u")).await;
     mirror.assert_equal_after("ALTER PUBLICATION p DROP TABLE t").await;
-    mirror.server.sql("DROP TABLE t0; CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES (1); ALTER PUBLICATION p ADD TABLE t");
+    mirror.server.sql(
+        "DROP TABLE t0; CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES (1); ALTER PUBLICATION p ADD \
+         TABLE t",
+    );
     mirror.run().await.unwrap();
     assert_eq!(mirror.target("TABLE t ORDER BY id"), mirror.server.sql("TABLE t ORDER BY id"));
 }
@@ -236,7 +255,8 @@ async fn a_table_that_returns_without_any_of_its_old_partitions_is_followed() {
         let mirror = Mirror::following(&tables).await;
         mirror.assert_equal_after("ALTER PUBLICATION p DROP TABLE t").await;
         mirror.server.sql(&format!(
-            "DROP TABLE t0, t1; CREATE TABLE rest PARTITION OF t {new}; INSERT INTO t VALUES (1); ALTER PUBLICATION p ADD TABLE t"
+            "DROP TABLE t0, t1; CREATE TABLE rest PARTITION OF t {new}; INSERT INTO t VALUES (1); ALTER PUBLICATION p \
+             ADD TABLE t"
         ));
         mirror.run().await.unwrap();
         assert_eq!(mirror.target("SELECT id FROM t"), "1", "{new}");
@@ -263,7 +283,8 @@ async fn a_plain_column_takes_the_name_of_a_generated_one_above_two_levels_of_pa
 #[tokio::test]
 async fn a_table_that_leaves_and_returns_behind_a_filter_is_no_loss() {
     let mirror = Mirror::following(
-        "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1);
+        "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY); INSERT INTO t VALUES (1); INSERT \
+         INTO u VALUES (1);
         CREATE PUBLICATION p FOR TABLE t, u",
     )
     .await;
@@ -307,8 +328,10 @@ async fn a_type_that_gains_a_field_during_a_copy_is_followed() {
     let mirror = Arc::new(Mirror { follows: (true, true), ..Mirror::new("").await });
     // The source cannot read all of `first` ahead, so it reads `second` after the change.
     mirror.server.sql(
-        "CREATE TABLE first AS SELECT id, repeat('x', 10000) AS v FROM generate_series(1, 4000) AS id; ALTER TABLE first ADD PRIMARY KEY (id);
-        CREATE TYPE pair AS (f int); CREATE TABLE second (id int PRIMARY KEY, v pair); INSERT INTO second VALUES (1, ROW(3));
+        "CREATE TABLE first AS SELECT id, repeat('x', 10000) AS v FROM generate_series(1, 4000) AS id; ALTER TABLE \
+         first ADD PRIMARY KEY (id);
+        CREATE TYPE pair AS (f int); CREATE TABLE second (id int PRIMARY KEY, v pair); INSERT INTO second VALUES (1, \
+          ROW(3));
         CREATE PUBLICATION p FOR TABLE first, second",
     );
     let shared = mirror.clone();
@@ -334,11 +357,13 @@ async fn parents_show_the_same_rows_as_in_the_source() {
     for sql in [
         "",
         "ALTER TABLE t RENAME TO t0; CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id);
-         ALTER TABLE t ATTACH PARTITION t0 FOR VALUES FROM (0) TO (10); CREATE TABLE t1 PARTITION OF t DEFAULT; INSERT INTO t VALUES (11)",
+         ALTER TABLE t ATTACH PARTITION t0 FOR VALUES FROM (0) TO (10); CREATE TABLE t1 PARTITION OF t DEFAULT; INSERT \
+           INTO t VALUES (11)",
         "ALTER TABLE c NO INHERIT u; CREATE TABLE c2 (PRIMARY KEY (id)) INHERITS (u); INSERT INTO c2 VALUES (3)",
         "ALTER TABLE t DETACH PARTITION t0; ALTER TABLE t0 ADD more int; ALTER TABLE c INHERIT u",
         "ALTER TABLE u DROP v; ALTER TABLE c DROP v",
-        "DROP TABLE t; CREATE TABLE t (id text PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE t2 PARTITION OF t DEFAULT; INSERT INTO t VALUES ('a')",
+        "DROP TABLE t; CREATE TABLE t (id text PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE t2 PARTITION OF t \
+         DEFAULT; INSERT INTO t VALUES ('a')",
     ] {
         mirror.assert_equal_after(sql).await;
         assert_eq!(mirror.target(parents), mirror.server.sql(parents), "{sql}");
@@ -348,7 +373,8 @@ async fn parents_show_the_same_rows_as_in_the_source() {
 #[tokio::test]
 async fn objects_of_the_target_do_not_block_a_migration_for_good() {
     let schema = format!(
-        "{PARTITIONS}; CREATE TABLE r (id int PRIMARY KEY, t int REFERENCES t, code varchar(9)); INSERT INTO r VALUES (1, 11, '5');
+        "{PARTITIONS}; CREATE TABLE r (id int PRIMARY KEY, t int REFERENCES t, code varchar(9)); INSERT INTO r VALUES \
+         (1, 11, '5');
         CREATE INDEX pattern ON r (code varchar_pattern_ops); CREATE VIEW ids AS SELECT id FROM r"
     );
     let mirror = Mirror { follows: (true, true), ..Mirror::new(&schema).await };
@@ -383,7 +409,9 @@ async fn a_migration_is_followed_before_a_row_needs_it() {
 
 #[tokio::test]
 async fn a_new_type_keeps_the_defaults_indexes_and_checks_of_the_target() {
-    let schema = "CREATE TABLE t (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, email varchar(9), gone timestamp DEFAULT now(),
+    let schema =
+        "CREATE TABLE t (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, email varchar(9), gone timestamp \
+        DEFAULT now(),
           cents int CHECK (cents > 0), n int CONSTRAINT small CHECK (n < 5));
         CREATE UNIQUE INDEX one_email ON t (lower(email)) WHERE gone IS NULL; INSERT INTO t (email) VALUES ('a')";
     let mirror = Mirror { follows: (true, false), ..Mirror::new(schema).await };
@@ -401,9 +429,11 @@ async fn a_new_type_keeps_the_defaults_indexes_and_checks_of_the_target() {
 #[tokio::test]
 async fn collations_and_extensions_are_created_and_a_function_is_left_to_the_operator() {
     let mirror = Mirror::following(
-        "CREATE SCHEMA s; CREATE COLLATION s.any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+        "CREATE SCHEMA s; CREATE COLLATION s.any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = \
+         false);
         CREATE EXTENSION pgcrypto; CREATE TABLE t (id int PRIMARY KEY, v text COLLATE s.any_case,
-          hash bytea GENERATED ALWAYS AS (digest(v, 'sha1')) STORED); INSERT INTO t VALUES (1, 'a'); CREATE PUBLICATION p FOR ALL TABLES",
+          hash bytea GENERATED ALWAYS AS (digest(v, 'sha1')) STORED); INSERT INTO t VALUES (1, 'a'); CREATE \
+            PUBLICATION p FOR ALL TABLES",
     )
     .await;
     let function = r"CREATE FUNCTION s.mark(text) RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT -- it's marked

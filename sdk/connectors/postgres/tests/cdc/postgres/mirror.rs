@@ -13,9 +13,9 @@ use super::reader::*;
 const ALL: &str = "CREATE PUBLICATION p FOR ALL TABLES";
 const IN_TARGET: &str = "\\connect target\n";
 /// Prints every row with the name of the table that stores it.
-const ROWS: &str = "SELECT format('SELECT %L, left(r::text, 900), md5(r::text) FROM ONLY %s AS r ORDER BY 2, 3', relname, oid::regclass) \
-     FROM pg_class WHERE relkind = 'r' AND relnamespace::regnamespace::text !~ '^(pg_|information_schema|ratified)' \
-     ORDER BY relname \\gexec";
+const ROWS: &str = "SELECT format('SELECT %L, left(r::text, 900), md5(r::text) FROM ONLY %s AS r ORDER BY 2, 3', \
+    relname, oid::regclass) FROM pg_class WHERE relkind = 'r' AND relnamespace::regnamespace::text !~ \
+    '^(pg_|information_schema|ratified)' ORDER BY relname \\gexec";
 
 /// Source and target are databases of one cluster.
 pub(super) struct Mirror {
@@ -122,8 +122,10 @@ async fn an_ordinary_role_mirrors_through_a_transaction_pooler_and_a_job_can_als
 #[tokio::test]
 async fn built_in_and_user_defined_types() {
     let changes = [
-        "UPDATE types SET id = id + 10; INSERT INTO types SELECT DISTINCT ON (id) * FROM keyless; UPDATE types SET int2 = 1",
-        "UPDATE keyless SET id = id + 5 WHERE ctid IN ('(0,1)', '(0,2)'); DELETE FROM keyless WHERE id < 5; UPDATE types SET int8 = 1",
+        "UPDATE types SET id = id + 10; INSERT INTO types SELECT DISTINCT ON (id) * FROM keyless; UPDATE types SET \
+         int2 = 1",
+        "UPDATE keyless SET id = id + 5 WHERE ctid IN ('(0,1)', '(0,2)'); DELETE FROM keyless WHERE id < 5; UPDATE \
+         types SET int8 = 1",
     ];
     let publication = format!("{ALL}; ALTER DATABASE target SET quote_all_identifiers = on");
     assert_mirrors(include_str!("types.sql"), &publication, &changes).await;
@@ -132,15 +134,18 @@ async fn built_in_and_user_defined_types() {
 #[tokio::test]
 async fn large_values_and_key_changes() {
     let schema = format!(
-        "CREATE TABLE t (id int PRIMARY KEY, n int, v text NOT NULL); CREATE TABLE f (LIKE t); ALTER TABLE f REPLICA IDENTITY FULL;
+        "CREATE TABLE t (id int PRIMARY KEY, n int, v text NOT NULL); CREATE TABLE f (LIKE t); ALTER TABLE f REPLICA \
+         IDENTITY FULL;
         INSERT INTO t VALUES (1, 0, {LARGE}), (2, 0, repeat({LARGE}, 600)); INSERT INTO f VALUES (1, 0, {LARGE});
         CREATE TABLE k (id text PRIMARY KEY, n int); INSERT INTO k VALUES (left({LARGE}, 2400), 0);
         CREATE TABLE d (id numeric PRIMARY KEY, n int); INSERT INTO d VALUES (1.0, 0)"
     );
     let changes = [
         "UPDATE t SET n = 1; UPDATE f SET n = 1; UPDATE k SET n = 1; UPDATE d SET id = 1.00; UPDATE d SET n = 1",
-        "BEGIN; UPDATE t SET id = -id; UPDATE t SET id = 3 + id; INSERT INTO t SELECT id + 2, n, v FROM t; UPDATE t SET n = 2; COMMIT",
-        "DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 3, ''); DELETE FROM k; DELETE FROM d; INSERT INTO d VALUES (1, 2)",
+        "BEGIN; UPDATE t SET id = -id; UPDATE t SET id = 3 + id; INSERT INTO t SELECT id + 2, n, v FROM t; UPDATE t \
+         SET n = 2; COMMIT",
+        "DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 3, ''); DELETE FROM k; DELETE FROM d; INSERT INTO d \
+         VALUES (1, 2)",
     ];
     assert_mirrors(&schema, ALL, &changes).await;
 }
@@ -179,11 +184,14 @@ async fn constraints_and_triggers() {
           'BEGIN INSERT INTO public.audit VALUES (NEW.id); RETURN NEW; END';
         CREATE TRIGGER note BEFORE INSERT OR UPDATE ON owner FOR EACH ROW EXECUTE FUNCTION note();
         CREATE TABLE seat (id int PRIMARY KEY, place int UNIQUE DEFERRABLE); INSERT INTO seat VALUES (1, 1), (2, 2);
-        CREATE TABLE late (id int PRIMARY KEY DEFERRABLE, n int); ALTER TABLE late REPLICA IDENTITY FULL; INSERT INTO late TABLE seat;
+        CREATE TABLE late (id int PRIMARY KEY DEFERRABLE, n int); ALTER TABLE late REPLICA IDENTITY FULL; INSERT INTO \
+          late TABLE seat;
         INSERT INTO owner VALUES (1, 'a', '[1,2)'), (2, 'b', '[2,3)'); INSERT INTO item VALUES (1, 1, 2), (2, 2, 1)";
     let changes = [
-        "UPDATE owner SET name = 'c', span = NULL WHERE id = 2; UPDATE owner SET name = 'b', span = '[2,3)' WHERE id = 1;
-         UPDATE owner SET name = 'a', span = '[1,2)' WHERE id = 2; UPDATE seat SET place = 3 - place; UPDATE late SET id = 3 - id",
+        "UPDATE owner SET name = 'c', span = NULL WHERE id = 2; UPDATE owner SET name = 'b', span = '[2,3)' WHERE id = \
+         1;
+         UPDATE owner SET name = 'a', span = '[1,2)' WHERE id = 2; UPDATE seat SET place = 3 - place; UPDATE late SET \
+           id = 3 - id",
         "UPDATE owner SET id = id + 10; DELETE FROM owner WHERE id = 11",
         "TRUNCATE owner CASCADE; INSERT INTO owner VALUES (1) ON CONFLICT DO NOTHING",
     ];
@@ -211,7 +219,8 @@ async fn column_lists_and_row_filters() {
     let mirror = Mirror::new("CREATE TABLE t (id int PRIMARY KEY, secret text, v text)").await;
     mirror.target("ALTER TABLE t DROP secret");
     for sql in [
-        "INSERT INTO t SELECT n, n, n FROM generate_series(1, 6) AS n; CREATE PUBLICATION p FOR TABLE t (v, id) WHERE (id % 2 = 0)",
+        "INSERT INTO t SELECT n, n, n FROM generate_series(1, 6) AS n; CREATE PUBLICATION p FOR TABLE t (v, id) WHERE \
+         (id % 2 = 0)",
         "UPDATE t SET id = id + 11 WHERE id < 4; ALTER TABLE t ADD unlisted int; UPDATE t SET v = v || 'x'",
     ] {
         mirror.server.sql(sql);

@@ -13,7 +13,10 @@ async fn the_slot_follows_a_promoted_standby_on_postgres18() {
     let mut primary = Postgres::start_18(&SETTINGS);
     let standby = primary.standby();
     primary.sql(&format!("{TABLE} INSERT INTO t VALUES (1); SELECT pg_create_physical_replication_slot('standby')"));
-    standby.sql("ALTER SYSTEM SET primary_slot_name = 'standby'; ALTER SYSTEM SET sync_replication_slots = on; SELECT pg_reload_conf()");
+    standby.sql(
+        "ALTER SYSTEM SET primary_slot_name = 'standby'; ALTER SYSTEM SET sync_replication_slots = on; SELECT \
+         pg_reload_conf()",
+    );
     primary.sql("ALTER SYSTEM SET synchronized_standby_slots = 'standby'; SELECT pg_reload_conf()");
     let url = primary.url_with(&standby);
     let mut reader = Reader::default();
@@ -63,7 +66,8 @@ async fn the_job_is_never_a_synchronous_standby_and_still_releases_wal() {
     let mut running = source(&server);
     reader.resume(&mut running).await.unwrap();
     let end = server.sql("INSERT INTO t VALUES (1); SELECT pg_current_wal_lsn()");
-    let reported = "SELECT concat(write_lsn >= pg_current_wal_flush_lsn(), flush_lsn, sync_state) FROM pg_stat_replication WHERE application_name = 'ratified-cdc'";
+    let reported = "SELECT concat(write_lsn >= pg_current_wal_flush_lsn(), flush_lsn, sync_state) FROM \
+        pg_stat_replication WHERE application_name = 'ratified-cdc'";
     until(async || {
         !reader.step(&mut running).await.unwrap() && reader.ids() == [1] && server.sql(reported) == "tasync"
     })

@@ -51,8 +51,8 @@ async fn every_url_form_and_authentication_method_of_the_sink_works() {
     {
         server.set(key, value);
     }
-    let rules = "local all all trust\nhost all tester all trust\nhostssl all cert all cert\nhost all scram all scram-sha-256\n\
-                 hostssl all plain all password\nhost all hashed all md5\n";
+    let rules = "local all all trust\nhost all tester all trust\nhostssl all cert all cert\nhost all scram all \
+        scram-sha-256\nhostssl all plain all password\nhost all hashed all md5\n";
     std::fs::write(dir.join("data/pg_hba.conf"), rules).unwrap();
     std::fs::write(dir.join("passwords"), "localhost:*:postgres:scram:p@ss").unwrap();
     server.crash();

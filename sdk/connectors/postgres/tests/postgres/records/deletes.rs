@@ -67,8 +67,8 @@ async fn a_job_of_0_3_needs_no_new_table_and_ignores_that_of_a_new_job() {
     let mut old = Input::default();
     old.remembers(&shop, sink(&shop).remember_deletes(false)).await;
     shop.server.sql(&format!(
-        "{REMOVE_NOTES}; CREATE ROLE job LOGIN; GRANT USAGE ON SCHEMA public, ratified TO job; \
-         GRANT ALL ON ALL TABLES IN SCHEMA public, ratified TO job; GRANT ALL ON ALL SEQUENCES IN SCHEMA ratified TO job"
+        "{REMOVE_NOTES}; CREATE ROLE job LOGIN; GRANT USAGE ON SCHEMA public, ratified TO job; GRANT ALL ON ALL TABLES \
+         IN SCHEMA public, ratified TO job; GRANT ALL ON ALL SEQUENCES IN SCHEMA ratified TO job"
     ));
     assert!(status(&shop).await.contains("remember_deletes(false)"));
 

@@ -45,8 +45,9 @@ async fn an_ordinary_role_appends_upserts_and_deletes_on_a_default_server_with_a
     let pooler = shop.server.pooler("pool_mode = transaction");
     for url in [shop.server.url().replace("tester@", &format!("{JOB_ROLE}@")), pooler.url_as(JOB_ROLE)] {
         shop.create(&format!(
-            "{TABLE}; ALTER TABLE t ADD UNIQUE (amount) INITIALLY DEFERRED; GRANT USAGE ON SCHEMA public TO {JOB_ROLE}; \
-             GRANT SELECT, INSERT, UPDATE, DELETE ON t, letters TO {JOB_ROLE}; GRANT USAGE ON letters_n_seq TO {JOB_ROLE}"
+            "{TABLE}; ALTER TABLE t ADD UNIQUE (amount) INITIALLY DEFERRED; GRANT USAGE ON SCHEMA public TO \
+             {JOB_ROLE}; GRANT SELECT, INSERT, UPDATE, DELETE ON t, letters TO {JOB_ROLE}; GRANT USAGE ON \
+             letters_n_seq TO {JOB_ROLE}"
         ));
         let database = Database::new(&url).unwrap();
         let load = async |name: &str, sink, sales: &[(i32, i32)]| {

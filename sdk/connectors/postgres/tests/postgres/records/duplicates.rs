@@ -46,8 +46,8 @@ async fn a_probe_for_duplicates_gives_the_rows_and_dead_letters_of_the_plain_pat
         let mut results = Vec::new();
         for is_plain in [true, false] {
             shop.create(&format!(
-                "CREATE TABLE t (n serial, id int, code text, v int, {constraints}); \
-                 INSERT INTO t (id, v) SELECT generate_series(0, {RECORDS}, 400), 0; SELECT stats.pg_stat_statements_reset()"
+                "CREATE TABLE t (n serial, id int, code text, v int, {constraints}); INSERT INTO t (id, v) SELECT \
+                 generate_series(0, {RECORDS}, 400), 0; SELECT stats.pg_stat_statements_reset()"
             ));
             let sink = shop.table::<Value>().build().unwrap();
             let letters = match is_plain {

@@ -367,7 +367,10 @@ async fn related_tables_change_in_order_under_slow_commits_in_a_composite() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_need_each_others_rows_are_rejected() {
     let mut shop = Shop::start().await;
-    shop.create("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE free (id int PRIMARY KEY); CREATE TABLE child (id int PRIMARY KEY REFERENCES t)");
+    shop.create(
+        "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE free (id int PRIMARY KEY); CREATE TABLE child (id int \
+         PRIMARY KEY REFERENCES t)",
+    );
     for (n, (tables, is_valid)) in
         (1..).zip([(["t", "child"], false), (["child", "t"], false), (["free", "free"], false), (["t", "free"], true)])
     {
@@ -428,7 +431,10 @@ async fn unsafe_tables_are_rejected_at_open_by_name() {
 async fn a_lock_timeout_names_the_blocking_transaction() {
     let mut shop = Shop::start().await;
     let impatient = trigger("t", "SET LOCAL lock_timeout = 10");
-    shop.create(&format!("CREATE TABLE t (id int PRIMARY KEY); {impatient}; BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'forgotten'"));
+    shop.create(&format!(
+        "CREATE TABLE t (id int PRIMARY KEY); {impatient}; BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION \
+         'forgotten'"
+    ));
     let mut writer = upserts(&shop).build().unwrap().writer().await.unwrap();
     let mut handle = writer.begin(&txn(1)).await.unwrap();
     assert_fails(writer.write(&txn(1), &mut handle, vec![json!({"id": 1})]).await, "prepared transaction 'forgotten'");

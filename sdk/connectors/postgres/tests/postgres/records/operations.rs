@@ -98,9 +98,11 @@ async fn the_marker_of_a_half_message_outlives_a_thousand_later_commits_at_any_s
     // All of these have greater ids.
     let commit_others = |count: u32| {
         place.server.sql(&format!(
-            "INSERT INTO own.marker (sink, client, txn_id, seen_at) SELECT '{}', '{}', \
-             ('f' || substr(md5(random()::text), 2))::uuid, now() - n * interval '1 microsecond' FROM generate_series(1, {count}) n",
-            place.name, half(1).client
+            "INSERT INTO own.marker (sink, client, txn_id, seen_at) SELECT '{}', '{}', ('f' || \
+             substr(md5(random()::text), 2))::uuid, now() - n * interval '1 microsecond' FROM generate_series(1, \
+             {count}) n",
+            place.name,
+            half(1).client
         ))
     };
     let mut handles = Vec::new();

@@ -64,10 +64,10 @@ async fn an_upsert_starts_again_once_its_hypertable_has_a_chunk() {
 async fn a_duplicate_in_a_new_chunk_is_a_dead_letter() {
     let mut shop = Shop::start().await;
     shop.create(
-        "CREATE FUNCTION in_chunk(id int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN \
-           IF id = 2 THEN INSERT INTO _timescaledb_internal._hyper_1_1_chunk VALUES (0), (0); END IF; RETURN true; END $$; \
-         CREATE TABLE t (id int PRIMARY KEY CHECK (in_chunk(id))); CREATE SCHEMA _timescaledb_internal; \
-         CREATE TABLE _timescaledb_internal._hyper_1_1_chunk (id int CONSTRAINT \"1_1_t_pkey\" PRIMARY KEY)",
+        "CREATE FUNCTION in_chunk(id int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN IF id = 2 THEN INSERT INTO \
+         _timescaledb_internal._hyper_1_1_chunk VALUES (0), (0); END IF; RETURN true; END $$; CREATE TABLE t (id int \
+         PRIMARY KEY CHECK (in_chunk(id))); CREATE SCHEMA _timescaledb_internal; CREATE TABLE \
+         _timescaledb_internal._hyper_1_1_chunk (id int CONSTRAINT \"1_1_t_pkey\" PRIMARY KEY)",
     );
     let records = [1, 2, 3].map(|id| json!({"id": id}));
     assert_eq!(shop.load(shop.table(), &records, 1).await, Ok(1));

@@ -208,10 +208,9 @@ async fn a_small_checkpoint_stores_and_rejects_the_same_rows_as_copy() {
         // No checkpoint is small for a buffer of one byte.
         for buffer_bytes in [1 << 16, 1] {
             shop.create(&format!(
-                "CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN positive AS int NOT NULL CHECK (VALUE > 0); \
-                 CREATE TABLE t (n serial, given int GENERATED ALWAYS AS IDENTITY, {columns} \
-                     fixed text DEFAULT 'x', twice int GENERATED ALWAYS AS (given * 2) STORED, earlier int, verb text); \
-                 {}; {change}",
+                "CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN positive AS int NOT NULL CHECK (VALUE > 0); CREATE \
+                 TABLE t (n serial, given int GENERATED ALWAYS AS IDENTITY, {columns} fixed text DEFAULT 'x', twice \
+                 int GENERATED ALWAYS AS (given * 2) STORED, earlier int, verb text); {}; {change}",
                 trigger("t", "NEW.earlier := (SELECT count(*) FROM t); NEW.verb := left(current_query(), 4)")
             ));
             let sink = PostgresSink::builder(shop.database(), [Table::new("t", &names).unwrap()]);

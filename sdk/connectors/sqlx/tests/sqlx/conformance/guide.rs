@@ -63,7 +63,10 @@ pub(super) async fn a_stateful_step_and_a_timer_lose_only_the_rejected_output<T:
 
 /// Only `PostgresSink` retries it at the end of the checkpoint. The others keep the order of the input.
 pub(super) async fn a_child_before_its_parent<T: Target>(site: Site<T>) {
-    site.sql("DROP TABLE ledger; CREATE TABLE ledger (id bigint PRIMARY KEY, cents bigint, FOREIGN KEY (cents) REFERENCES ledger (id))");
+    site.sql(
+        "DROP TABLE ledger; CREATE TABLE ledger (id bigint PRIMARY KEY, cents bigint, FOREIGN KEY (cents) REFERENCES \
+         ledger (id))",
+    );
     site.append(1..3, 2);
     site.append(3..4, 9);
     site.job().checkpoint_interval(Duration::from_secs(3600)).run().await.unwrap();
@@ -84,7 +87,10 @@ pub(super) async fn a_broken_trigger_stops_the_job<T: Target>(site: Site<T>) {
     let trigger = "CREATE TRIGGER note AFTER INSERT ON ledger FOR EACH ROW";
     let insert = "INSERT INTO audit VALUES (1)";
     site.sql(&site.pick(
-        format!("CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN {insert}; RETURN NEW; END'; {trigger} EXECUTE FUNCTION note()"),
+        format!(
+            "CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN {insert}; RETURN NEW; END'; {trigger} \
+             EXECUTE FUNCTION note()"
+        ),
         format!("{trigger} {insert}"),
         format!("{trigger} BEGIN {insert}; END"),
     ));

@@ -1,7 +1,7 @@
 //! One table of cases for `PostgresSink`, `SqlSink` and the guide's SQLite sink, each with and without a disk.
 //!
-//! `guide.rs` follows `docs/guides/jobs.md`, and `runbook.rs` the runbook. Stops that concern only a source or a coordinator
-//! are tested with those. A case names each difference between the sinks that their pages state.
+//! `guide.rs` follows `docs/guides/jobs.md`, and `runbook.rs` the runbook. Stops that concern only a source or a
+//! coordinator are tested with those. A case names each difference between the sinks that their pages state.
 
 mod guide;
 mod runbook;

@@ -156,7 +156,10 @@ pub(super) async fn a_recreated_table<T: Target>(site: Site<T>) {
     }
     execute(site.job(), TO_START).await;
     site.load(2..3).await;
-    site.sql(&format!("CREATE TABLE saved AS SELECT * FROM ledger; DROP TABLE ledger; {LEDGER}; INSERT INTO ledger SELECT * FROM saved"));
+    site.sql(&format!(
+        "CREATE TABLE saved AS SELECT * FROM ledger; DROP TABLE ledger; {LEDGER}; INSERT INTO ledger SELECT * FROM \
+         saved"
+    ));
     if T::KIND != Kind::MySqlHandler {
         assert_stops(site.job(), &["lost output", "`accept`"]).await;
         execute(site.job(), Command::Accept).await;

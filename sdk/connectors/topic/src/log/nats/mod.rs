@@ -72,8 +72,8 @@ pub enum Durability {
 /// An unknown [`Durability`] name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "NATS does not report whether acknowledged writes are durable: specify `sync-always` (its servers are configured with \
-     `jetstream {{ sync_interval: always }}`) or `replicated` (three replicas that never lose power together)"
+    "NATS does not report whether acknowledged writes are durable: specify `sync-always` (its servers are configured \
+     with `jetstream {{ sync_interval: always }}`) or `replicated` (three replicas that never lose power together)"
 )]
 pub struct DurabilityError;
 
@@ -93,8 +93,8 @@ impl FromStr for Durability {
 /// A log in NATS JetStream 2.11 or newer, shared by processes on any machines. Only this SDK can read it: ordinary
 /// subscribers see binary frames, including uncommitted data.
 ///
-/// While a stream is full, the SDK stores state in JetStream consumers named `ratified-*`. Allow one for each client and named
-/// reader, and do not delete them.
+/// While a stream is full, the SDK stores state in JetStream consumers named `ratified-*`. Allow one for each client
+/// and named reader, and do not delete them.
 ///
 /// Messages from other publishers are skipped with a warning. Do not purge them, because that leaves a gap.
 #[derive(Clone)]

@@ -255,8 +255,8 @@ async fn passwords_and_client_certificates_work_and_denials_are_permanent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_keeps_claims_without_access_to_consumers() {
     // Claims are a job's key-value records in the stream. They must work for a user who is denied the consumer API.
-    let settings = "authorization { users: [{user: a, password: b, permissions: {publish: {deny: \"$JS.API.CONSUMER.>\"}}}] }\n\
-                    no_auth_user: a";
+    let settings = "authorization { users: [{user: a, password: b, permissions: {publish: {deny: \
+        \"$JS.API.CONSUMER.>\"}}}] }\nno_auth_user: a";
     let nats = Nats::start_with(1, settings);
     let topic = connect(&nats).await;
     assert_keeps_claims(&topic, &connect(&nats).await).await;

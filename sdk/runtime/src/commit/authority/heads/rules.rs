@@ -1,20 +1,20 @@
 //! The rules of a job that keeps its state in the destination. Head records stand in for its coordinator.
 //!
-//! A process writes a record and then lists all, so of two processes at least one sees the other. An epoch is won, and a
-//! commit is decided, if that listing has no competitor. The tests check every interleaving of three copies.
+//! A process writes a record and then lists all, so of two processes at least one sees the other. An epoch is won, and
+//! a commit is decided, if that listing has no competitor. The tests check every interleaving of three copies.
 //!
 //! # Head records
 //!
 //! * `head_<epoch>_0_<token>` is empty. With it, a process requests this epoch.
-//! * `head_<epoch>_<number>_<token>` has the last commit's id and payload, the owner and the sink's targets. `number` is that
-//!   of the next checkpoint.
+//! * `head_<epoch>_<number>_<token>` has the last commit's id and payload, the owner and the sink's targets. `number`
+//!   is that of the next checkpoint.
 //!
 //! The token identifies the process. A claim store has no compare-and-set.
 //!
 //! # Takeover
 //!
-//! 1. The process requests the epoch after the highest one. It wins if the listing has no other record of that epoch or a later
-//!    one. Otherwise it tries again.
+//! 1. The process requests the epoch after the highest one. It wins if the listing has no other record of that epoch or
+//!    a later one. Otherwise it tries again.
 //! 2. It takes the claim, and fences the sink.
 //! 3. It lists the staged transactions.
 //! 4. It reads the newest head, and settles any direct commit after it. The result is the job's last commit.
@@ -29,17 +29,18 @@
 //!
 //! # Commits
 //!
-//! A staged commit, or a commit without output, is decided by a head whose listing shows its writer's previous record and no
-//! later epoch. Earlier heads are then deleted. A direct commit writes no head.
-//! Its commit record has the epoch and the number, so it needs no further request.
+//! A staged commit, or a commit without output, is decided by a head whose listing shows its writer's previous record
+//! and no later epoch. Earlier heads are then deleted. A direct commit writes no head. Its commit record has the epoch
+//! and the number, so it needs no further request.
 //!
 //! Three rules keep a replaced copy harmless:
 //!
-//! * **It deletes only what precedes its own head.** Staged data comes from the listing in step 3 of its takeover. Snapshots
-//!   are named by epoch and number.
-//! * **A commit is decided only after its predecessor is published in all sinks.** A successor finishes only the last commit.
-//! * **A copy that has tried to write a head aborts nothing.** Its successor may adopt that head, even if the copy saw the
-//!   later epoch.
+//! * **It deletes only what precedes its own head.** Staged data comes from the listing in step 3 of its takeover.
+//!   Snapshots are named by epoch and number.
+//! * **A commit is decided only after its predecessor is published in all sinks.** A successor finishes only the last
+//!   commit.
+//! * **A copy that has tried to write a head aborts nothing.** Its successor may adopt that head, even if the copy saw
+//!   the later epoch.
 
 use ratified_protocol::{CheckpointId, EndReason, Epoch, LastCommitted, Payload, TxnId, WallTime};
 use serde::{Deserialize, Serialize};

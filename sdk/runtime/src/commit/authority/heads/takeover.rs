@@ -135,7 +135,8 @@ impl<'a> Takeover<'a> {
         Ok(())
     }
 
-    /// Fails, before anything is written, if the records are not this job's to adopt. A command has checked that itself.
+    /// Fails, before anything is written, if the records are not this job's to adopt. A command has checked that
+    /// itself.
     async fn check_origin(&self, reader: &WriterClaim, other: &OtherSink) -> Result<(), RuntimeError> {
         if self.settings.action.is_some() || self.settings.repair.is_some() || self.settings.accept_unknown_data {
             return Ok(());

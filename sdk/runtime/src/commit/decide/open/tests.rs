@@ -137,7 +137,8 @@ fn restore_error(
 #[test]
 fn a_checkpoint_older_than_any_clients_last_commit_is_rejected() {
     assert_eq!(restore_error(&engine([]), &[(0, Some(2)), (1, None)], &[]), None);
-    let expected = "restoring checkpoint 2 would duplicate the output that job.1 has committed with checkpoint 3; restore a newer checkpoint or set accept_rewind_to(2)";
+    let expected = "restoring checkpoint 2 would duplicate the output that job.1 has committed with checkpoint 3; \
+        restore a newer checkpoint or set accept_rewind_to(2)";
     assert_eq!(restore_error(&engine([]), &[(0, Some(2)), (1, Some(3))], &[]).as_deref(), Some(expected));
     let mut accepting = engine([]);
     if let RecoveryRules::Engine { accept_rewind, .. } = &mut accepting {
@@ -148,7 +149,8 @@ fn a_checkpoint_older_than_any_clients_last_commit_is_rejected() {
 
 #[test]
 fn a_start_without_a_checkpoint_accepts_only_prepared_transactions_of_its_own_run() {
-    let foreign = "restoring no checkpoint would duplicate the output that job.1 has prepared or committed; restore a newer checkpoint or set accept_rewind for one run";
+    let foreign = "restoring no checkpoint would duplicate the output that job.1 has prepared or committed; restore a \
+        newer checkpoint or set accept_rewind for one run";
     let own = engine_without_checkpoint(Some("run 7"));
     assert_eq!(restore_error(&own, &[(0, None)], &[(0, Some("run 7")), (1, Some("run 7"))]), None);
     for other in [Some("run 6"), None] {
@@ -159,7 +161,8 @@ fn a_start_without_a_checkpoint_accepts_only_prepared_transactions_of_its_own_ru
         Some(foreign),
         "without a run"
     );
-    let committed = "restoring no checkpoint would duplicate the output that job.0 has committed with checkpoint 1; restore a newer checkpoint or set accept_rewind for one run";
+    let committed = "restoring no checkpoint would duplicate the output that job.0 has committed with checkpoint 1; \
+        restore a newer checkpoint or set accept_rewind for one run";
     assert_eq!(restore_error(&own, &[(0, Some(1))], &[]).as_deref(), Some(committed), "a checkpoint was completed");
 }
 

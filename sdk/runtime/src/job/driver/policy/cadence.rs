@@ -1,25 +1,25 @@
 //! The times at which a checkpoint is due, and at which its records go to a sink that holds a transaction.
 //!
-//! * When the source has caught up, a job with a prompt sink and no configured interval commits 100 ms after the previous
-//!   commit ended. Any other job waits for the interval.
-//! * Under a backlog, the job commits by size or at the interval. A backlog means full reads, a reported lag, or more than
-//!   about 5 MiB a second.
-//! * If commits are slow, the job works twice as long as a commit takes, up to 10 s. This applies between prompt commits and
-//!   under a backlog.
-//! * Without a configured interval, the job also waits a second for each 64 KiB of state that its last commit wrote, up to
-//!   1.5 s. Above 768 KiB, it waits a second for each 512 KiB, up to 10 s.
-//! * If the sink holds a transaction, the job collects the output first. It begins the transaction at 256 KiB under a backlog,
-//!   and at 8 MiB in any case. It then commits as soon as the source has caught up.
-//! * If a direct commit is due within 3 ms, the job begins it at the coordinator and keeps collecting. The commit takes every
-//!   batch that has been read by then.
-//! * If dead letters go to files, checkpoints with letters follow that sink's interval after a burst of 30. This limits the
-//!   number of files.
+//! * When the source has caught up, a job with a prompt sink and no configured interval commits 100 ms after the
+//!   previous commit ended. Any other job waits for the interval.
+//! * Under a backlog, the job commits by size or at the interval. A backlog means full reads, a reported lag, or more
+//!   than about 5 MiB a second.
+//! * If commits are slow, the job works twice as long as a commit takes, up to 10 s. This applies between prompt
+//!   commits and under a backlog.
+//! * Without a configured interval, the job also waits a second for each 64 KiB of state that its last commit wrote, up
+//!   to 1.5 s. Above 768 KiB, it waits a second for each 512 KiB, up to 10 s.
+//! * If the sink holds a transaction, the job collects the output first. It begins the transaction at 256 KiB under a
+//!   backlog, and at 8 MiB in any case. It then commits as soon as the source has caught up.
+//! * If a direct commit is due within 3 ms, the job begins it at the coordinator and keeps collecting. The commit takes
+//!   every batch that has been read by then.
+//! * If dead letters go to files, checkpoints with letters follow that sink's interval after a burst of 30. This limits
+//!   the number of files.
 //! * While the source is idle, the job pauses between reads for a tenth of the idle time, up to 50 ms.
 //!
-//! A job waits for input with an open transaction only inside a source transaction, or at the end of a backlog. After 200 ms
-//! of such waits in all, it commits, and collects whole checkpoints until the source keeps up again. If the program sets the
-//! size of checkpoints, the first slow one still reaches that size, unless a single wait takes 200 ms, or a second for a
-//! bounded source. A sink with a `write_time` always gets whole checkpoints.
+//! A job waits for input with an open transaction only inside a source transaction, or at the end of a backlog. After
+//! 200 ms of such waits in all, it commits, and collects whole checkpoints until the source keeps up again. If the
+//! program sets the size of checkpoints, the first slow one still reaches that size, unless a single wait takes 200 ms,
+//! or a second for a bounded source. A sink with a `write_time` always gets whole checkpoints.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ const PROMPT_GAP: Duration = Duration::from_millis(100);
 /// A job works this many times as long as a commit takes before it commits again, up to `MAX_COST_GAP`.
 const COST_FACTOR: u32 = 2;
 const MAX_COST_GAP: Duration = Duration::from_secs(10);
-/// The bytes of state that a job writes per second, as long as that delays its output by no more than `SMALL_STATE_GAP`.
+/// The bytes of state that a job writes per second, as long as that delays its output by no more than
+/// `SMALL_STATE_GAP`.
 const SMALL_STATE_RATE: f64 = (64 << 10) as f64;
 const SMALL_STATE_GAP: Duration = Duration::from_millis(1500);
 /// The same for larger states.

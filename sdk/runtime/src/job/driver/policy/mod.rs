@@ -1,7 +1,7 @@
 //! Decides when a checkpoint is due, from counts and times. It does no I/O, and reads no clock.
 //!
-//! [`CheckpointPolicy::due`] lists the rules. `cadence.rs` computes the times, and `write_limit.rs` the size that a sink's
-//! write time allows.
+//! [`CheckpointPolicy::due`] lists the rules. `cadence.rs` computes the times, and `write_limit.rs` the size that a
+//! sink's write time allows.
 
 mod cadence;
 #[cfg(test)]

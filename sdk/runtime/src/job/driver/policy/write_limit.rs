@@ -7,7 +7,8 @@ const MIN_RECORDS: u64 = 16;
 const MAX_GROWTH: u64 = 16;
 /// A checkpoint ends after a whole read, so it exceeds its limit by at most this part.
 const READS_PER_CHECKPOINT: u64 = 4;
-/// Writing takes at least this many times as long as the rest of a commit, or a distant server would get ever smaller ones.
+/// Writing takes at least this many times as long as the rest of a commit, or a distant server would get ever smaller
+/// ones.
 const COST_FACTOR: u32 = 2;
 /// Checkpoints get shorter than the write time only while writing takes this many times as long as the rest.
 const NEGLIGIBLE_COST_FACTOR: u32 = 25;

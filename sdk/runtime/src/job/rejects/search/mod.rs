@@ -2,8 +2,8 @@
 //!
 //! A pass stages a range of inputs in a new transaction, and replaces the inputs that the sink can reject without
 //! losing the transaction. For the built-in sinks one pass is usually enough. An error that does end the transaction is
-//! located here, by passes over shorter ranges that are then aborted. Each of those stages all uncommitted inputs before
-//! it, so the search commits them when that becomes costly. Its work is therefore proportional to the input.
+//! located here, by passes over shorter ranges that are then aborted. Each of those stages all uncommitted inputs
+//! before it, so the search commits them when that becomes costly. Its work is therefore proportional to the input.
 //!
 //! Those passes omit the inputs that the sink has already declined, because each rejection costs several calls. The
 //! pass that is committed sends them again.
@@ -11,8 +11,8 @@
 //! Either way, an input is rejected only if all inputs before it were staged and it then failed. Indexes from the sink
 //! only choose what to try next.
 //!
-//! One pass suffices if the sink implements `try_write` or `check_record`. Otherwise the search bisects, and commits the inputs
-//! that are known to pass once they were sent eight times on average.
+//! One pass suffices if the sink implements `try_write` or `check_record`. Otherwise the search bisects, and commits
+//! the inputs that are known to pass once they were sent eight times on average.
 //!
 //! The outputs of a stateful transform are rejected one by one instead; see `outputs.rs`.
 

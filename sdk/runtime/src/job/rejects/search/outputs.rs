@@ -1,8 +1,8 @@
 //! Rejects single outputs of a stateful transform.
 //!
-//! One input may close a window and emit the totals of many others, so only the rejected total may become a dead letter.
-//! Once the search has found the input, it finds the outputs, and puts their letters in their places. A second call may
-//! emit them in another order, as from a `HashMap`, so they are found again whenever the transform runs again.
+//! One input may close a window and emit the totals of many others, so only the rejected total may become a dead
+//! letter. Once the search has found the input, it finds the outputs, and puts their letters in their places. A second
+//! call may emit them in another order, as from a `HashMap`, so they are found again whenever the transform runs again.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
@@ -18,10 +18,10 @@ use crate::{
     },
 };
 
-const CONSUMED: &str = "only that output may become a dead letter, but the sink consumes its records, so the job cannot find \
-    it. Implement write_borrowed for the sink, or filter such outputs in the transform";
-const NOT_SHOWN: &str = "the sink cannot show that output, so its dead letter would be empty. Call \
-    record_content on a SqlSink, declare Capabilities::record_content for your own sink, or filter such outputs in the timer";
+const CONSUMED: &str = "only that output may become a dead letter, but the sink consumes its records, so the job \
+    cannot find it. Implement write_borrowed for the sink, or filter such outputs in the transform";
+const NOT_SHOWN: &str = "the sink cannot show that output, so its dead letter would be empty. Call record_content on a \
+    SqlSink, declare Capabilities::record_content for your own sink, or filter such outputs in the timer";
 
 impl<C: Checkpoints> Search<'_, C> {
     pub(super) fn ordinal(&self, input: usize) -> u64 {

@@ -125,7 +125,8 @@ impl<C: Checkpoints> Search<'_, C> {
         Ok(postponed)
     }
 
-    /// Shortens the piece if the sink's verdict may be due to an old snapshot, so that this input begins the next transaction.
+    /// Shortens the piece if the sink's verdict may be due to an old snapshot, so that this input begins the next
+    /// transaction.
     async fn check_freshness(&mut self, input: usize, error: &RuntimeError) -> Result<(), Interrupt> {
         if !error.is_marked::<MayBeStale>() || self.piece.stop.is_some() || !self.can_shorten() {
             return Ok(());
@@ -135,7 +136,8 @@ impl<C: Checkpoints> Search<'_, C> {
         Err(Interrupt::Failed(Failure { error, end: self.reached, suspect: Some(end) }))
     }
 
-    /// Rejections slow a checkpoint that was sized without them. It is then shortened once, so that it releases its locks.
+    /// Rejections slow a checkpoint that was sized without them. It is then shortened once, so that it releases its
+    /// locks.
     fn check_duration(&self, began: Instant, next: usize) -> Result<(), Interrupt> {
         let is_overdue = self.rejects.config.write_time.is_some_and(|time| began.elapsed() > time * OVERDUE_FACTOR);
         if !is_overdue || self.piece.sent.is_some() || self.piece.stop.is_some() || !self.can_shorten() {

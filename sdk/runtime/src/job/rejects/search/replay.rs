@@ -133,8 +133,8 @@ impl<C: Checkpoints> Search<'_, C> {
             return JobError::Source(why.clone());
         };
         let text = format!(
-            "{cause}; the job cannot recover because the source cannot repeat the checkpoint's records ({why}). Fix the \
-             cause, or filter such records in the transform, and restart the job"
+            "{cause}; the job cannot recover because the source cannot repeat the checkpoint's records ({why}). Fix \
+             the cause, or filter such records in the transform, and restart the job"
         );
         let reworded = SinkError::rejected(text).with_scope(error.scope());
         let error = match error.attached::<WriterCall>() {

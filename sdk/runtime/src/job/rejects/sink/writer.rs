@@ -44,8 +44,8 @@ fn of_letters(error: SinkError) -> SinkError {
     if error.scope() == ErrorScope::Capacity { error } else { error.with_scope(ErrorScope::Sink) }
 }
 
-/// The runtime would repeat `pre_commit` after a determinate error, but a failed write cannot be repeated. An index would
-/// be one among the letters.
+/// The runtime would repeat `pre_commit` after a determinate error, but a failed write cannot be repeated. An index
+/// would be one among the letters.
 fn ends_transaction(error: SinkError) -> SinkError {
     match error {
         SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },
@@ -88,8 +88,8 @@ pub(super) struct Writer {
     job: Option<ClientName>,
     items: ItemType,
     batch: Parts,
-    /// Beside a direct commit, letters wait here for `pre_commit`. Their sink may have to wait for a connection to the same
-    /// database, and only a flushed transaction gives way to that.
+    /// Beside a direct commit, letters wait here for `pre_commit`. Their sink may have to wait for a connection to the
+    /// same database, and only a flushed transaction gives way to that.
     held: Option<Held>,
     has_letters: bool,
     is_output_flushed: bool,

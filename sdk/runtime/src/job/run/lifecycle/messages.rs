@@ -11,7 +11,8 @@ use crate::{
     job::{JobError, JobReport},
 };
 
-/// The copy's next action. Each names its observation, but any can also end in `Failed`, or in `Finished` at a stop request.
+/// The copy's next action. Each names its observation, but any can also end in `Failed`, or in `Finished` at a stop
+/// request.
 pub(in crate::job) enum Action {
     /// Gives `Holder`.
     ReadHolder,

@@ -10,8 +10,8 @@
 //! An error or a stall:      Active -> Parking -> Parked -> Waiting
 //! ```
 //!
-//! Any step before `Active` can return to `Waiting`. A single copy that parks follows the same steps. It takes its first
-//! turn from any other copy, and fencing ends it.
+//! Any step before `Active` can return to `Waiting`. A single copy that parks follows the same steps. It takes its
+//! first turn from any other copy, and fencing ends it.
 
 mod messages;
 mod retry;

@@ -43,7 +43,8 @@ pub(super) fn json(cursor: &impl Serialize) -> String {
     serde_json::to_string(cursor).unwrap_or_default()
 }
 
-/// A cursor without credentials, and short. If that changes it, a hash keeps the names of two pages and their letters distinct.
+/// A cursor without credentials, and short. If that changes it, a hash keeps the names of two pages and their letters
+/// distinct.
 pub(super) fn shown(cursor: &str) -> String {
     let mut text = masked_cursor(cursor);
     if text.len() > MAX_SHOWN_BYTES {

@@ -27,8 +27,8 @@ pub(super) fn digest<R>(records: &[R], identify: Identify<'_, R>) -> u64 {
     if records.is_empty() { 0 } else { hasher.finish() }
 }
 
-/// The digest is stored, so it must not depend on the order of a map. Null fields are left out, so that a record type can
-/// gain an optional field.
+/// The digest is stored, so it must not depend on the order of a map. Null fields are left out, so that a record type
+/// can gain an optional field.
 fn hash(value: &Value, hasher: &mut SipHasher13) {
     match value {
         Value::Array(items) => items.iter().for_each(|item| hash(item, hasher)),

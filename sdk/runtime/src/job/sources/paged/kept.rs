@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use super::PagedRecord;
 
-/// More than a checkpoint with dead letters has by default. After a restart within a larger one, its pages are fetched again.
+/// More than a checkpoint with dead letters has by default. After a restart within a larger one, its pages are fetched
+/// again.
 const MAX_BYTES: usize = 32 << 20;
 
 /// The new records of a page, or of several pages of a stream.

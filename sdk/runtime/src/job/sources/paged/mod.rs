@@ -53,8 +53,8 @@ type Fetched<R, C> = kept::Fetched<R, PagedPosition<C>>;
 type Id<R> = Box<dyn Fn(&R) -> Value + Send + Sync>;
 type Fetch<R, C> = Box<dyn Fn(Option<C>) -> BoxFuture<'static, Result<Page<R, C>, Cause>> + Send + Sync>;
 
-/// Reads a paged API through one async function, which maps a cursor to a [`Page`]. `None` is the first page. A cursor is a
-/// `String` or any other serde type.
+/// Reads a paged API through one async function, which maps a cursor to a [`Page`]. `None` is the first page. A cursor
+/// is a `String` or any other serde type.
 ///
 /// ```
 /// use ratified::{Cause, job::{Page, PagedSource}};
@@ -67,8 +67,9 @@ type Fetch<R, C> = Box<dyn Fn(Option<C>) -> BoxFuture<'static, Result<Page<R, C>
 /// });
 /// ```
 ///
-/// A cursor must lead to exactly the records after the page that returned it, also after a restart. A page is fetched once,
-/// and kept until it is committed. Checkpoints end only between pages, unless the sink needs a transaction per input. Dead letters hold their record as JSON.
+/// A cursor must lead to exactly the records after the page that returned it, also after a restart. A page is fetched
+/// once, and kept until it is committed. Checkpoints end only between pages, unless the sink needs a transaction per
+/// input. Dead letters hold their record as JSON.
 ///
 /// | The function returns | The job |
 /// |---|---|
@@ -77,11 +78,12 @@ type Fetch<R, C> = Box<dyn Fn(Option<C>) -> BoxFuture<'static, Result<Page<R, C>
 /// | [`Cause::lost`], for an expired cursor | Stops. `seek --to cursor:VALUE` sets another |
 /// | Any other error | Stops |
 ///
-/// The source keeps up to 32 MiB of uncommitted pages. If a job restarts within a larger checkpoint, it fetches them again.
+/// The source keeps up to 32 MiB of uncommitted pages. If a job restarts within a larger checkpoint, it fetches them
+/// again.
 ///
-/// Keep a cursor below 16 KiB. Each commit stores it, and a commit above 64 KiB stops the job. `status` shows the whole cursor,
-/// and logs and dead letters at most 120 bytes. All mask the query values of a URL and fields such as `access_token`. To hide an opaque
-/// cursor, wrap it in a struct with a field `token`.
+/// Keep a cursor below 16 KiB. Each commit stores it, and a commit above 64 KiB stops the job. `status` shows the whole
+/// cursor, and logs and dead letters at most 120 bytes. All mask the query values of a URL and fields such as
+/// `access_token`. To hide an opaque cursor, wrap it in a struct with a field `token`.
 ///
 #[doc = include_str!("recipes.md")]
 pub struct PagedSource<R, C = String> {
@@ -139,8 +141,8 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
         }
     }
 
-    /// Starts after this cursor if the job has no position. The job commits it before the first request, so it can be the present time.
-    /// `seek --to initial` keeps it, and `seek --to start` ignores it.
+    /// Starts after this cursor if the job has no position. The job commits it before the first request, so it can be
+    /// the present time. `seek --to initial` keeps it, and `seek --to start` ignores it.
     #[must_use]
     pub fn start_at(mut self, cursor: C) -> Self {
         self.start = Some(cursor);
@@ -175,11 +177,11 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
         self
     }
 
-    /// Identifies the records of a last page that has no next cursor. By default, the source compares whole records when it
-    /// fetches that page again, so an edited record stops the job. The records may gain a few fields.
+    /// Identifies the records of a last page that has no next cursor. By default, the source compares whole records
+    /// when it fetches that page again, so an edited record stops the job. The records may gain a few fields.
     ///
-    /// It also shows that equal records are the same one. If a page has the last record of the page before it again, the source
-    /// drops that record and those before it. Without this call, the job stops there.
+    /// It also shows that equal records are the same one. If a page has the last record of the page before it again,
+    /// the source drops that record and those before it. Without this call, the job stops there.
     #[must_use]
     pub fn id<I: Serialize>(mut self, id: impl Fn(&R) -> I + Send + Sync + 'static) -> Self {
         self.identify = Box::new(move |record| serde_json::to_value(id(record)).unwrap_or_default());
@@ -195,17 +197,19 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
         self
     }
 
-    /// Skips each record whose id was already read. Use it if pages overlap, as at an inclusive timestamp, or if the last page
-    /// changes or has a new token each time. To get each edit of a record, include its version: `|issue| (issue.id, issue.updated_at)`.
+    /// Skips each record whose id was already read. Use it if pages overlap, as at an inclusive timestamp, or if the
+    /// last page changes or has a new token each time. To get each edit of a record, include its version:
+    /// `|issue| (issue.id, issue.updated_at)`.
     ///
-    /// Each commit stores hashes of the last 2,000 ids, in up to 24 KB. A page with more records, or a null id, stops the job.
-    /// `seek --to cursor:VALUE` keeps the ids only with `--forward`. A change of `id`'s result forgets them.
+    /// Each commit stores hashes of the last 2,000 ids, in up to 24 KB. A page with more records, or a null id, stops
+    /// the job. `seek --to cursor:VALUE` keeps the ids only with `--forward`. A change of `id`'s result forgets them.
     ///
-    /// **A record that returns after 2,000 others can be duplicated.** The source also keeps one older id for each of 200 pages, and
-    /// stops if one returns. That detects a cursor that goes back too far with pages of the same size, but not a single old record.
+    /// **A record that returns after 2,000 others can be duplicated.** The source also keeps one older id for each of
+    /// 200 pages, and stops if one returns. That detects a cursor that goes back too far with pages of the same size,
+    /// but not a single old record.
     ///
-    /// With a timestamp as the cursor, set [`Page::has_more`]. The job then stops if one timestamp fills a page, instead of taking
-    /// that page as the last.
+    /// With a timestamp as the cursor, set [`Page::has_more`]. The job then stops if one timestamp fills a page,
+    /// instead of taking that page as the last.
     #[must_use]
     pub fn skip_seen<I: Serialize>(mut self, id: impl Fn(&R) -> I + Send + Sync + 'static) -> Self {
         self.seen_id = Some(Box::new(move |record| serde_json::to_value(id(record)).unwrap_or_default()));

@@ -27,19 +27,20 @@ pub struct Page<R, C = String> {
 impl<R, C> Page<R, C> {
     /// `next` is the cursor after these records.
     ///
-    /// For a last page without one, pass `None`. An empty string and the page's own cursor mean the same. The source later
-    /// fetches that page again, checks that it starts with the same records, and reads those that were added.
+    /// For a last page without one, pass `None`. An empty string and the page's own cursor mean the same. The source
+    /// later fetches that page again, checks that it starts with the same records, and reads those that were added.
     ///
     /// In a stream, a page without a cursor commits together with the next page that has one.
     pub fn new(records: Vec<R>, next: impl Into<Option<C>>) -> Self {
         Self { records, next: next.into(), has_more: None }
     }
 
-    /// Says whether the API has further records now. By default, it has if the page has a new cursor, except that an empty page
-    /// makes a following source wait.
+    /// Says whether the API has further records now. By default, it has if the page has a new cursor, except that an
+    /// empty page makes a following source wait.
     ///
-    /// `false` saves the request for an empty last page. It is required if the API returns a new cursor with every empty page.
-    /// In a stream with [`until_end`](super::StreamSource::until_end), `false` marks the last page. Other streams ignore this.
+    /// `false` saves the request for an empty last page. It is required if the API returns a new cursor with every
+    /// empty page. In a stream with [`until_end`](super::StreamSource::until_end), `false` marks the last page. Other
+    /// streams ignore this.
     #[must_use]
     pub const fn has_more(mut self, has_more: bool) -> Self {
         self.has_more = Some(has_more);
@@ -151,15 +152,15 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         let is_caught_up = repeats == Repeats::AreDropped && overlap == 1;
         if page.next.is_some() && page.next == self.cursor && has_same_end && !is_caught_up {
             return Err(Cause::new(format!(
-                "{} ends with the same record and cursor as the page before it; check that the request passes the cursor. \
-                 If pages overlap, set PagedSource::skip_seen",
+                "{} ends with the same record and cursor as the page before it; check that the request passes the \
+                 cursor. If pages overlap, set PagedSource::skip_seen",
                 self.page()
             )));
         }
         if overlap > 0 && repeats == Repeats::Stop {
             return Err(Cause::new(format!(
-                "{} has the last record of the page before it again. If pages overlap, set PagedSource::skip_seen. If equal \
-                 records are separate events, set PagedSource::allow_repeats(true)",
+                "{} has the last record of the page before it again. If pages overlap, set PagedSource::skip_seen. If \
+                 equal records are separate events, set PagedSource::allow_repeats(true)",
                 self.page()
             )));
         }
@@ -216,8 +217,8 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
 
     fn overlaps_too_far(&self) -> Cause {
         Cause::new(format!(
-            "{} has a record that was read before the {MAX_IDS} ids that skip_seen remembers, so others could be duplicated. Make \
-             your function drop such old records, or overlap less",
+            "{} has a record that was read before the {MAX_IDS} ids that skip_seen remembers, so others could be \
+             duplicated. Make your function drop such old records, or overlap less",
             self.page()
         ))
     }
@@ -239,12 +240,13 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         if self.read > 0 && !page.records.get(..self.read).is_some_and(is_unchanged) {
             let why = format!(
                 "{} no longer starts with the {} records that were read. Return a cursor after the last record, or set \
-                 PagedSource::id if records can be edited, or PagedSource::skip_seen if they can move. That prevents the next stop",
+                 PagedSource::id if records can be edited, or PagedSource::skip_seen if they can move. That prevents \
+                 the next stop",
                 self.page(),
                 self.read
             );
-            let remedy = "If records were only edited, or their type or id function has changed, use `accept` to continue after \
-                          that many. If one was removed or inserted, use `seek --to cursor:VALUE`";
+            let remedy = "If records were only edited, or their type or id function has changed, use `accept` to \
+                continue after that many. If one was removed or inserted, use `seek --to cursor:VALUE`";
             return Err(Cause::new(why).with_remedy(remedy));
         }
         Ok(())
@@ -260,8 +262,8 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
                 Ok(Outcome { end, has_more, is_new, is_repeated: false })
             }
             (None, Some(true)) => Err(Cause::new(format!(
-                "{} has has_more(true), but no new cursor; return the cursor after it. If all its records have one timestamp, \
-                 request larger pages",
+                "{} has has_more(true), but no new cursor; return the cursor after it. If all its records have one \
+                 timestamp, request larger pages",
                 self.page()
             ))),
             (None, _) => {

@@ -1,7 +1,7 @@
 //! Hands out a page one record at a time, for a sink that needs a transaction per input. No I/O.
 //!
-//! No cursor leads into a page. A position inside one therefore has the cursor before it, and counts the records that were read.
-//! After a restart, the source gets that page again and drops as many.
+//! No cursor leads into a page. A position inside one therefore has the cursor before it, and counts the records that
+//! were read. After a restart, the source gets that page again and drops as many.
 
 use std::{collections::VecDeque, slice};
 
@@ -13,8 +13,8 @@ use super::{
 };
 use crate::error::{Cause, CauseExt as _};
 
-const CHANGED: &str = "If its records were only edited, use `accept` to continue after that many. If one was removed or \
-    inserted, use `seek --to cursor:VALUE`";
+const CHANGED: &str = "If its records were only edited, use `accept` to continue after that many. If one was removed \
+    or inserted, use `seek --to cursor:VALUE`";
 
 /// The first records of the page after a position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

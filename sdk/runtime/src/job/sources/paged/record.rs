@@ -8,7 +8,8 @@ use serde_json::Value;
 use super::cursor::PageName;
 use crate::{error::Cause, job::DeadLetter, value::from_json};
 
-/// A record of a [`PagedSource`](super::PagedSource) or a [`StreamSource`](super::StreamSource). Its clones share the value.
+/// A record of a [`PagedSource`](super::PagedSource) or a [`StreamSource`](super::StreamSource). Its clones share the
+/// value.
 pub struct PagedRecord<R> {
     pub(in crate::job) value: Arc<R>,
     pub(super) page: PageName,

@@ -10,8 +10,8 @@ const MAX_SAMPLES: usize = 200;
 
 /// Hashes of ids. The one that a page has listed most recently is last.
 ///
-/// Those before the last [`MAX_IDS`] are samples of forgotten ids: the newest that each page has displaced. Samples are at most a
-/// page apart, so an equally large page that goes back among the forgotten records lists one.
+/// Those before the last [`MAX_IDS`] are samples of forgotten ids: the newest that each page has displaced. Samples are
+/// at most a page apart, so an equally large page that goes back among the forgotten records lists one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Seen(Vec<u64>);
@@ -25,7 +25,8 @@ impl Seen {
         self.0.is_empty()
     }
 
-    /// The ids to remember after a page, and whether each of its records is new. `None` if the page reaches forgotten ids.
+    /// The ids to remember after a page, and whether each of its records is new. `None` if the page reaches forgotten
+    /// ids.
     pub(super) fn after(&self, page: &[u64]) -> Option<(Self, Vec<bool>)> {
         let (samples, remembered) = self.0.split_at(self.0.len().saturating_sub(MAX_IDS));
         let mut known: HashSet<u64> = remembered.iter().copied().collect();

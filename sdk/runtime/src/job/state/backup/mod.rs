@@ -37,8 +37,8 @@ const INDEX: &str = "files";
 
 /// Backs up a coordinator and the state of its running jobs.
 ///
-/// The coordinator goes to `FILE`. The snapshot of each job's last commit goes to `FILE.state/state`, so the backup stays
-/// complete however long the jobs keep running.
+/// The coordinator goes to `FILE`. The snapshot of each job's last commit goes to `FILE.state/state`, so the backup
+/// stays complete however long the jobs keep running.
 ///
 /// To back up state in an object store from a shell, write a *hold* yourself. A hold is an empty object named
 /// `<expiry in Unix seconds>.hold`, and jobs delete no snapshots until it expires.

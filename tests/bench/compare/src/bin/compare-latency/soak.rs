@@ -1,5 +1,5 @@
-//! Long streams, whose costs must level off. Each has six periods, with a restart after each. The end is compared with the
-//! second period.
+//! Long streams, whose costs must level off. Each has six periods, with a restart after each. The end is compared with
+//! the second period.
 
 use std::{
     path::Path,

@@ -100,8 +100,8 @@ impl<'a> Stream<'a> {
         let written = self.follower.written;
         ensure!(count == written.to_string(), "the table has {count} rows after {written} lines");
         let percentiles = self.server.sql(&format!(
-            "SELECT unnest(percentile_cont(ARRAY[0.5, 0.99]) WITHIN GROUP (ORDER BY \
-             extract(epoch FROM pg_xact_commit_timestamp(xmin)) * 1000 - written_us / 1000.0)) FROM events WHERE id >= {first}"
+            "SELECT unnest(percentile_cont(ARRAY[0.5, 0.99]) WITHIN GROUP (ORDER BY extract(epoch FROM \
+             pg_xact_commit_timestamp(xmin)) * 1000 - written_us / 1000.0)) FROM events WHERE id >= {first}"
         ));
         let (p50, p99) = percentiles.split_once('\n').context("no percentiles")?;
         Ok(Latency { p50: p50.parse()?, p99: p99.parse()? })

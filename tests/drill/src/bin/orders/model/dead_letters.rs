@@ -50,7 +50,7 @@ pub(crate) fn to_row(letter: &DeadLetter) -> TableRow {
 /// the constraint first, so that a restart does not need the table lock of `ALTER TABLE`.
 pub(crate) fn week_constraint_sql(schema: &SchemaName) -> String {
     format!(
-        "DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = '{schema}.basket'::regclass AND conname = 'week') \
-         THEN ALTER TABLE {schema}.basket ADD CONSTRAINT week CHECK (week <= 53); END IF; END $$"
+        "DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = '{schema}.basket'::regclass AND conname \
+         = 'week') THEN ALTER TABLE {schema}.basket ADD CONSTRAINT week CHECK (week <= 53); END IF; END $$"
     )
 }

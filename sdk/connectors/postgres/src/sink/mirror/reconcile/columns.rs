@@ -136,7 +136,8 @@ impl Reconciler<'_> {
         statements.extend(stored.default.as_ref().filter(|_| column.has_default).map(set));
         for sql in statements {
             let block = format!(
-                "BEGIN EXECUTE {}; EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception THEN NULL; END",
+                "BEGIN EXECUTE {}; EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception THEN NULL; \
+                 END",
                 literal(&sql)
             );
             self.push(Need::FollowSchema, format!("DO {}", literal(&block)), reason.clone());

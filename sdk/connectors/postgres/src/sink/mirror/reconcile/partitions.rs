@@ -10,14 +10,15 @@ use crate::{
     sink::mirror::model::{DependentKind, Stored},
 };
 
-/// Runs a statement while the foreign keys to a table are dropped. The backlog may still hold the deletes that satisfy them.
+/// Runs a statement while the foreign keys to a table are dropped. The backlog may still hold the deletes that satisfy
+/// them.
 fn without_references(table: &str, sql: &str) -> String {
     let block = format!(
         "DECLARE k record; again text := ''; BEGIN FOR k IN SELECT conrelid::regclass AS t, conname, relkind, \
-         replace(pg_get_constraintdef(c.oid), ' NOT VALID', '') AS d FROM pg_constraint AS c JOIN pg_class AS r ON r.oid = conrelid \
-         WHERE confrelid = {}::regclass AND conparentid = 0 LOOP EXECUTE format('ALTER TABLE %s DROP CONSTRAINT %I', k.t, k.conname); \
-         IF k.relkind = 'r' THEN again := again || format('ALTER TABLE %s ADD CONSTRAINT %I %s NOT VALID;', k.t, k.conname, k.d); END IF; \
-         END LOOP; {sql}; EXECUTE again; END",
+         replace(pg_get_constraintdef(c.oid), ' NOT VALID', '') AS d FROM pg_constraint AS c JOIN pg_class AS r ON \
+         r.oid = conrelid WHERE confrelid = {}::regclass AND conparentid = 0 LOOP EXECUTE format('ALTER TABLE %s DROP \
+         CONSTRAINT %I', k.t, k.conname); IF k.relkind = 'r' THEN again := again || format('ALTER TABLE %s ADD \
+         CONSTRAINT %I %s NOT VALID;', k.t, k.conname, k.d); END IF; END LOOP; {sql}; EXECUTE again; END",
         literal(table)
     );
     format!("DO {}", literal(&block))
@@ -85,7 +86,8 @@ impl Reconciler<'_> {
         }
     }
 
-    /// Detaches partitions that the history does not explain: the table was not published when the source detached them.
+    /// Detaches partitions that the history does not explain: the table was not published when the source detached
+    /// them.
     pub(super) fn detach_strays(&mut self) {
         let current = self.current;
         for table in current.tables.iter().filter(|table| self.previous.table(table.oid).is_none()) {

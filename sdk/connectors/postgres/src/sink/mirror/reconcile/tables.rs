@@ -201,7 +201,8 @@ impl Reconciler<'_> {
         Some(id)
     }
 
-    /// A target may store partitions as separate tables. It gets a parent only together with all rows of its partitions.
+    /// A target may store partitions as separate tables. It gets a parent only together with all rows of its
+    /// partitions.
     fn needs_container(&self, table: &Table) -> bool {
         let parts: Vec<_> = self.current.storage_of(table.oid).collect();
         let is_wanted = if self.migration.is_first {

@@ -23,10 +23,10 @@ use crate::{
 const MAX_CURSOR_BYTES: usize = 16 << 10;
 const UNIQUE_CURSORS: &str = "a reconnect between them would lose or repeat records. If cursors only grow, call \
     StreamSource::increasing. Otherwise give that cursor only to the page after which the feed resumes";
-const CHECK_ORDER: &str = "StreamSource::increasing declares that cursors only grow. Check its key, and parse a number that \
-    is given as text. If the feed is not in order, remove that call";
-const SAME_ORDER: &str = " in another order, so one of them may not be committed. Add a sequence number to the cursor, or \
-    make the feed keep its order";
+const CHECK_ORDER: &str = "StreamSource::increasing declares that cursors only grow. Check its key, and parse a number \
+    that is given as text. If the feed is not in order, remove that call";
+const SAME_ORDER: &str = " in another order, so one of them may not be committed. Add a sequence number to the cursor, \
+    or make the feed keep its order";
 pub(super) const NEEDS_CURSOR: &str = "a job can commit only at a cursor, so pass one to Page::new";
 
 pub(super) type Batch<R, C> = Fetched<R, StreamPosition<C>>;
@@ -128,7 +128,8 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
     fn hold(&mut self, records: Vec<R>, after: &dyn fmt::Display) -> Result<(), Cause> {
         let Some(bytes) = json_bytes(&records, self.max_bytes - self.pending_bytes)? else {
             return Err(Cause::new(format!(
-                "the stream has more than {} bytes of records between {after} and the next cursor; {NEEDS_CURSOR}, or raise max_page_bytes",
+                "the stream has more than {} bytes of records between {after} and the next cursor; {NEEDS_CURSOR}, or \
+                 raise max_page_bytes",
                 self.max_bytes
             )));
         };
@@ -222,8 +223,8 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
         } else if self.is_first && self.needs_cursor() {
             at.has_other_records = at.digest.is_some();
             let why = format!(
-                "the stream starts with a page that has {at} again, but other records. If they are new, give that page another \
-                 cursor or none, or call StreamSource::increasing"
+                "the stream starts with a page that has {at} again, but other records. If they are new, give that page \
+                 another cursor or none, or call StreamSource::increasing"
             );
             let remedy = "If it is the last page again, and only the record type has changed, use `accept`";
             Err(Cause::new(why).with_remedy(remedy).after_commit())

@@ -18,8 +18,8 @@ const OUTAGE_FAILURES: u32 = 5;
 /// A connection that lasts this long has worked, also without a page.
 const STABLE: Duration = Duration::from_secs(10);
 const SUSPICIOUS_ATTEMPTS: u32 = 16;
-const ENDS_AT_ONCE: &str = "the feed accepts each connection, and ends it without any page. Check the credentials and the \
-    request. If the server gives a reason, as in a close frame, return it as an error";
+const ENDS_AT_ONCE: &str = "the feed accepts each connection, and ends it without any page. Check the credentials and \
+    the request. If the server gives a reason, as in a close frame, return it as an error";
 
 pub(super) type Pages<R, C> = BoxStream<'static, Result<Page<R, C>, Cause>>;
 type Opening<R, C> = BoxFuture<'static, Result<Pages<R, C>, Cause>>;
@@ -128,7 +128,8 @@ impl<R, C> Connection<R, C> {
 
     /// The reason why the feed counts as down, although no call has failed.
     ///
-    /// This is only reported. As an error of `read`, it could stop a program whose stream ends whenever it has caught up.
+    /// This is only reported. As an error of `read`, it could stop a program whose stream ends whenever it has caught
+    /// up.
     pub(super) fn outage(&mut self) -> Option<Cause> {
         if self.has_page || self.is_stable() {
             if self.empty_ends >= OUTAGE_FAILURES {

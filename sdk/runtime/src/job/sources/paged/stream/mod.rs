@@ -44,12 +44,12 @@ const MAX_READ_PAGES: usize = 4096;
 const MAX_READ_BYTES: usize = 1 << 20;
 /// Records wait for a cursor for at most this many timeouts.
 const CURSOR_TIMEOUTS: u32 = 10;
-const STAYS_BEHIND: &str = "its cursors may have started again, or the job's may be in the future. If the feed only repeats \
-    that much, raise timeout";
+const STAYS_BEHIND: &str = "its cursors may have started again, or the job's may be in the future. If the feed only \
+    repeats that much, raise timeout";
 const SEEK_TO_CURSOR: &str = "To continue from another cursor, use `seek --to cursor:VALUE`";
 
-/// Follows a live feed, such as a WebSocket, a gRPC stream or server-sent events. One async function maps a cursor to the stream of
-/// [`Page`]s after it. It gets `None` if the job has neither a position nor [`start_at`](Self::start_at).
+/// Follows a live feed, such as a WebSocket, a gRPC stream or server-sent events. One async function maps a cursor to
+/// the stream of [`Page`]s after it. It gets `None` if the job has neither a position nor [`start_at`](Self::start_at).
 ///
 /// ```
 /// use futures_util::TryStreamExt as _;
@@ -66,18 +66,21 @@ const SEEK_TO_CURSOR: &str = "To continue from another cursor, use `seek --to cu
 /// # Pages
 ///
 /// * Records and cursors implement `Clone`, `Serialize` and `Deserialize`.
-/// * A page commits whole, unless the sink needs a transaction per input. A rejected record is one dead letter. An empty page moves the cursor.
+/// * A page commits whole, unless the sink needs a transaction per input. A rejected record is one dead letter. An
+///   empty page moves the cursor.
 /// * A page without a cursor commits together with the next page that has one.
 /// * A cursor may return to an earlier value, as when a chain undoes a block.
-/// * If cursors are numbers or times, call [`increasing`](Self::increasing). The feed may then resume any distance before its cursor,
-///   and pages may share a cursor. The next three rules apply without that call.
-/// * Some feeds start at their cursor instead of after it. The source skips a connection's first page if it repeats the last page, or
-///   has the cursor of `start_at` or `seek`. The records may have gained a few fields since the
-///   last page was read. After another change of their type, the job stops until `accept`.
-/// * Some start earlier. The source reads up to a second ahead on each connection. If the last page comes again in that time, it
-///   drops all pages up to it. If that page comes later, the job stops and names the repeats.
-/// * Any other page with records and an unchanged cursor stops the job. Give no cursor to a server-sent event that has no id of its own.
-/// * A cursor above 16 KiB as JSON stops the job. Cursors are shown like those of a [`PagedSource`](super::PagedSource).
+/// * If cursors are numbers or times, call [`increasing`](Self::increasing). The feed may then resume any distance
+///   before its cursor, and pages may share a cursor. The next three rules apply without that call.
+/// * Some feeds start at their cursor instead of after it. The source skips a connection's first page if it repeats the
+///   last page, or has the cursor of `start_at` or `seek`. The records may have gained a few fields since the last page
+///   was read. After another change of their type, the job stops until `accept`.
+/// * Some start earlier. The source reads up to a second ahead on each connection. If the last page comes again in that
+///   time, it drops all pages up to it. If that page comes later, the job stops and names the repeats.
+/// * Any other page with records and an unchanged cursor stops the job. Give no cursor to a server-sent event that has
+///   no id of its own.
+/// * A cursor above 16 KiB as JSON stops the job. Cursors are shown like those of a
+///   [`PagedSource`](super::PagedSource).
 ///
 /// The source polls the stream only while the job has capacity, and keeps up to 32 MiB of uncommitted pages for a
 /// restart.
@@ -93,14 +96,14 @@ const SEEK_TO_CURSOR: &str = "To continue from another cursor, use `seek --to cu
 /// | Returns [`Cause::lost`], for an expired cursor | Stops. `seek --to cursor:VALUE` sets another |
 /// | Returns any other `Cause` | Stops |
 ///
-/// Return the reason of an abnormal close as an error, so that the log shows it. If your stream ends whenever it has caught up, end it
-/// with an empty page.
+/// Return the reason of an abnormal close as an error, so that the log shows it. If your stream ends whenever it has
+/// caught up, end it with an empty page.
 ///
-/// A reconnect meets a malformed message again. To make it a dead letter instead, return its text as the record, and decode that in the
-/// job's `parse` step.
+/// A reconnect meets a malformed message again. To make it a dead letter instead, return its text as the record, and
+/// decode that in the job's `parse` step.
 ///
-/// The lag metric is the time since the job last had to wait for a page. It grows behind a slow sink and during an outage, and is 0
-/// if the feed itself is slow or silent. `status` shows no lag.
+/// The lag metric is the time since the job last had to wait for a page. It grows behind a slow sink and during an
+/// outage, and is 0 if the feed itself is slow or silent. `status` shows no lag.
 pub struct StreamSource<R, C = String> {
     connection: Connection<R, C>,
     assembler: Assembler<R, C>,
@@ -154,16 +157,17 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
         }
     }
 
-    /// Starts after this cursor if the job has no position. The job commits it before it connects, so it can be the present time.
-    /// **Set it if the feed takes no cursor to mean "now".** `seek --to initial` keeps it, and `seek --to start` ignores it.
+    /// Starts after this cursor if the job has no position. The job commits it before it connects, so it can be the
+    /// present time. **Set it if the feed takes no cursor to mean "now".** `seek --to initial` keeps it, and
+    /// `seek --to start` ignores it.
     #[must_use]
     pub fn start_at(mut self, cursor: C) -> Self {
         self.start = Some(cursor);
         self
     }
 
-    /// Declares that cursors only grow, as numbers and times do. `key` maps a cursor to a value that can be compared, such as
-    /// `|id| *id`. Parse a number that is given as text, because "100" sorts before "99".
+    /// Declares that cursors only grow, as numbers and times do. `key` maps a cursor to a value that can be compared,
+    /// such as `|id| *id`. Parse a number that is given as text, because "100" sorts before "99".
     ///
     /// ```
     /// # use ratified::{Cause, job::{Page, StreamSource}};
@@ -173,24 +177,26 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
     /// ```
     ///
     /// * The feed may resume at or before its cursor. The source drops what it has already read.
-    /// * Several events may share a cursor. To get all of them, the source reconnects at the **previous** cursor, and drops as many
-    ///   records as it has read since. Another order stops the job. Call [`start_at`](Self::start_at) too, because
-    ///   the first cursor has no previous one.
+    /// * Several events may share a cursor. To get all of them, the source reconnects at the **previous** cursor, and
+    ///   drops as many records as it has read since. Another order stops the job. Call [`start_at`](Self::start_at)
+    ///   too, because the first cursor has no previous one.
     /// * In both cases, return one page for each event, and end the stream instead of reconnecting inside it.
-    /// * `seek` knows whether it skips or repeats records, and needs no `--forward`. Like `start_at`, it starts after all events
-    ///   that have its cursor.
-    /// * A new event with an earlier cursor stops the job. At the start of a connection, it looks like a repeat and is dropped. If
-    ///   the feed stays behind the job for the [`timeout`](Self::timeout), as after a reset of its ids, the job stops too.
+    /// * `seek` knows whether it skips or repeats records, and needs no `--forward`. Like `start_at`, it starts after
+    ///   all events that have its cursor.
+    /// * A new event with an earlier cursor stops the job. At the start of a connection, it looks like a repeat and is
+    ///   dropped. If the feed stays behind the job for the [`timeout`](Self::timeout), as after a reset of its ids, the
+    ///   job stops too.
     ///
-    /// If the previous cursor has expired, the source reconnects at the last one. You can add this call to a running job.
+    /// If the previous cursor has expired, the source reconnects at the last one. You can add this call to a running
+    /// job.
     #[must_use]
     pub fn increasing<K: Ord>(mut self, key: impl Fn(&C) -> K + Send + Sync + 'static) -> Self {
         self.assembler.order = Some(Order::new(Box::new(move |one, other| key(one).cmp(&key(other)))));
         self
     }
 
-    /// Ends the job after a page with [`has_more(false)`](Page::has_more), for a backfill. A stream that ends without such a page
-    /// may have been cut, so the source reconnects.
+    /// Ends the job after a page with [`has_more(false)`](Page::has_more), for a backfill. A stream that ends without
+    /// such a page may have been cut, so the source reconnects.
     ///
     /// ```
     /// # use futures_util::TryStreamExt as _;
@@ -213,9 +219,9 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
         self
     }
 
-    /// Sets the time without a page after which the source reconnects. Return an empty page for each heartbeat of the feed, but not
-    /// for a ping of the transport, which a proxy may answer alone. Records that get no cursor for ten times as long stop the job.
-    /// Default: 60 seconds.
+    /// Sets the time without a page after which the source reconnects. Return an empty page for each heartbeat of the
+    /// feed, but not for a ping of the transport, which a proxy may answer alone. Records that get no cursor for ten
+    /// times as long stop the job. Default: 60 seconds.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.connection.timeout = timeout;
@@ -229,8 +235,8 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
         self
     }
 
-    /// Marks the records that may never become dead letters, such as a chain's undo. If a step or the sink rejects one, the job stops
-    /// before its page, and `skip` does not pass it.
+    /// Marks the records that may never become dead letters, such as a chain's undo. If a step or the sink rejects one,
+    /// the job stops before its page, and `skip` does not pass it.
     #[must_use]
     pub fn never_reject(mut self, is_required: impl Fn(&R) -> bool + Send + Sync + 'static) -> Self {
         self.assembler.is_required = Box::new(is_required);

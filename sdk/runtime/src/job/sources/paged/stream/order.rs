@@ -1,7 +1,7 @@
 //! Finds the new records of a stream whose cursors only grow. No I/O.
 //!
-//! A connection can end between two events that share a cursor, and a feed that resumes after that cursor would omit the
-//! second. Therefore:
+//! A connection can end between two events that share a cursor, and a feed that resumes after that cursor would omit
+//! the second. Therefore:
 //!
 //! 1. The position has the previous cursor, and counts the records after it.
 //! 2. Each connection starts at that previous cursor.
@@ -33,7 +33,8 @@ pub(super) enum Admission {
     Extend { skipped: usize },
     /// The same for a later cursor.
     Advance { skipped: usize },
-    /// The feed has not repeated the counted records. The next connection has a lower count, or starts at the position's cursor.
+    /// The feed has not repeated the counted records. The next connection has a lower count, or starts at the
+    /// position's cursor.
     Reconnect,
     /// It is new, but has an earlier cursor.
     OutOfOrder,
@@ -187,7 +188,8 @@ impl<C> Order<C> {
             return Admission::Reordered;
         }
         self.replay = None;
-        // A record may differ in each connection, as with a time of receipt. The count therefore holds until it is disproved.
+        // A record may differ in each connection, as with a time of receipt. The count therefore holds until it is
+        // disproved.
         self.unseen_last = (replay.last_found.is_none() && missing > 0).then_some(group.last);
         match records.get(missing..) {
             Some([]) | None => Admission::Drop,

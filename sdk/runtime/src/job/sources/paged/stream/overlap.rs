@@ -1,6 +1,7 @@
 //! Handles a feed that resumes before its cursor, although its cursors have no known order.
 //!
-//! Only one page is recognizable: the last one that the job has read. Everything that a connection sends before it is a repeat.
+//! Only one page is recognizable: the last one that the job has read. Everything that a connection sends before it is a
+//! repeat.
 //!
 //! 1. The first pages of a connection are held back until the feed pauses, for a limited time and size.
 //! 2. If the last page is among them, those before it are dropped. The assembler drops that page itself.
@@ -69,9 +70,9 @@ impl<R: Record, C: Cursor> Search<R, C> {
 
     fn repeats(&self) -> Cause {
         let why = format!(
-            "it has resumed before cursor {}, and has sent that page again only now. The {} records that it sent before that \
-             page may be written twice, so remove their second copies. If cursors only grow, call StreamSource::increasing. \
-             Otherwise make your function drop the pages up to its cursor. {REMEDY}",
+            "it has resumed before cursor {}, and has sent that page again only now. The {} records that it sent \
+             before that page may be written twice, so remove their second copies. If cursors only grow, call \
+             StreamSource::increasing. Otherwise make your function drop the pages up to its cursor. {REMEDY}",
             shown(&json(&self.cursor)),
             self.passed
         );

@@ -21,7 +21,8 @@ pub struct StreamPosition<C = String> {
     pub(super) pages: u64,
     /// Identifies the last page. It is unknown after `start_at` and `seek`.
     pub(super) digest: Option<u64>,
-    /// Unread records have this cursor too, or an earlier one. It is stored, because a restart would otherwise skip them.
+    /// Unread records have this cursor too, or an earlier one. It is stored, because a restart would otherwise skip
+    /// them.
     pub(super) is_shared: bool,
     /// The feed has repeated this cursor with other records. It only shows `accept` what has stopped the job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
