@@ -93,10 +93,10 @@ async fn an_interrupted_load_is_an_error_and_exits_during_a_long_read() {
     assert_eq!(error.interrupted().map(|summary| summary.records_in), Some(0), "{error}");
 }
 
-async fn run_a_job() {
+async fn run_a_job(stops_on_signals: bool) {
     let world = World::start().await;
     let job = Job::named("load").source(MemorySource::new(["a".to_owned()])).sink(world.sink.clone());
-    job.coordinator_api(world.api()).run().await.unwrap();
+    job.coordinator_api(world.api()).stop_on_signals(stops_on_signals).run().await.unwrap();
 }
 
 /// Handles the signal as a service would, and then gives the job's listener time to exit.
@@ -107,22 +107,19 @@ async fn drain(mut signals: tokio::signal::unix::Signal) {
 }
 
 #[tokio::test]
-async fn an_ended_job_leaves_the_signal_to_an_earlier_handler() {
-    if is_child("an_ended_job_leaves_the_signal_to_an_earlier_handler") {
+async fn a_job_that_ignores_signals_leaves_them_to_the_program() {
+    if is_child("a_job_that_ignores_signals_leaves_them_to_the_program") {
         let signals = signal(SignalKind::terminate()).unwrap();
-        run_a_job().await;
+        run_a_job(false).await;
         drain(signals).await;
     }
 }
 
 #[tokio::test]
-async fn a_later_handler_shares_the_signal_with_a_running_job_and_then_has_it_alone() {
-    if !is_child("a_later_handler_shares_the_signal_with_a_running_job_and_then_has_it_alone") {
+async fn the_handler_of_the_program_shares_the_signal_with_a_running_job() {
+    if !is_child("the_handler_of_the_program_shares_the_signal_with_a_running_job") {
         return;
     }
-    run_a_job().await;
-    drain(signal(SignalKind::terminate()).unwrap()).await;
-
     let world = World::start().await;
     let (mut sender, source) = channel::<String, u64>(1);
     let running =
@@ -133,12 +130,13 @@ async fn a_later_handler_shares_the_signal_with_a_running_job_and_then_has_it_al
 }
 
 #[tokio::test]
-async fn the_signal_still_ends_a_program_without_a_handler() {
-    if let Some(ended) = start_child("signals::the_signal_still_ends_a_program_without_a_handler") {
+async fn after_the_last_job_a_signal_exits_and_names_the_option() {
+    if let Some(ended) = start_child("signals::after_the_last_job_a_signal_exits_and_names_the_option") {
         assert_eq!(ended.status.code(), Some(143), "{ended:?}");
+        assert!(String::from_utf8_lossy(&ended.stderr).contains("call .stop_on_signals(false)"), "{ended:?}");
         return;
     }
-    run_a_job().await;
+    run_a_job(true).await;
     terminate();
     tokio::time::sleep(Duration::from_secs(60)).await;
 }

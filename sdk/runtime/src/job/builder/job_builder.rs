@@ -336,8 +336,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// `close_deadline` (30 s), and the next run finishes the work. A second signal exits the process at once, if it
     /// arrives at least a second after the first.
     ///
-    /// The program's own handlers receive the signal too. After the last job has ended, a signal exits only a program
-    /// that has no handler for it.
+    /// After the last job has ended, a signal exits the process. A program that handles signals itself must therefore
+    /// pass `false`, and stop the job with its [`stop_handle`](Self::stop_handle).
     pub fn stop_on_signals(mut self, is_enabled: bool) -> Self {
         self.job.process.ignores_signals = !is_enabled;
         self

@@ -1,13 +1,10 @@
 //! Stops jobs on SIGTERM and SIGINT.
 //!
-//! One thread listens for the rest of the process. When no job is running, it leaves a signal to the program's own
-//! handler, or exits in place of the default action if there is none.
-
-mod handler;
+//! One thread listens for the rest of the process, because a handler cannot be removed again. When no job is running, it
+//! exits in place of the signal's default action.
 
 use std::{
-    io::{self, Read},
-    os::unix::net::UnixStream,
+    io::{self, Write as _},
     sync::{
         Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -15,10 +12,18 @@ use std::{
     time::{Duration, Instant},
 };
 
+use signal_hook::{
+    consts::{SIGINT, SIGTERM},
+    iterator::Signals,
+};
+
 use crate::job::StopHandle;
 
 /// Wrappers such as `timeout` deliver one signal twice: to the process and to its group.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
+
+const NO_JOB: &str = "exiting on a signal, because no job is running. If the program handles signals itself, call \
+    .stop_on_signals(false) on each job";
 
 /// `None` until the listener runs.
 static JOBS: Mutex<Option<Vec<Weak<Registration>>>> = Mutex::new(None);
@@ -48,25 +53,27 @@ pub(super) fn register(stop: StopHandle) -> io::Result<Arc<Registration>> {
 }
 
 fn start_listener() -> io::Result<()> {
-    let (sender, receiver) = UnixStream::pair()?;
-    std::thread::Builder::new().name("ratified-signals".to_owned()).spawn(move || listen(receiver))?;
-    handler::install(sender)
+    let signals = Signals::new([SIGTERM, SIGINT])?;
+    std::thread::Builder::new().name("ratified-signals".to_owned()).spawn(move || listen(signals))?;
+    Ok(())
 }
 
-fn listen(mut signals: UnixStream) {
+fn listen(mut signals: Signals) {
     let mut handled_at: Option<Instant> = None;
-    let mut number = [0];
-    while signals.read_exact(&mut number).is_ok() {
-        let signal = i32::from(u8::from_ne_bytes(number));
+    for signal in &mut signals {
         let jobs = JOBS.lock().unwrap_or_else(PoisonError::into_inner);
         let running: Vec<_> = jobs.iter().flatten().filter_map(Weak::upgrade).collect();
         for job in running.iter().filter(|job| !job.was_signalled.swap(true, SeqCst)) {
             job.stop.stop();
             handled_at = Some(Instant::now());
         }
-        let is_for_the_program = running.is_empty() && handler::is_shared(signal);
-        if !is_for_the_program && handled_at.is_none_or(|at| at.elapsed() >= DUPLICATE_WINDOW) {
-            std::process::exit(128 + signal);
+        if handled_at.is_some_and(|at| at.elapsed() < DUPLICATE_WINDOW) {
+            continue;
         }
+        if running.is_empty() {
+            // Not a log event, because the program's subscriber may not write it before the exit.
+            let _ = writeln!(io::stderr(), "{NO_JOB}");
+        }
+        std::process::exit(128 + signal);
     }
 }
