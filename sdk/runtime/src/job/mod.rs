@@ -14,7 +14,7 @@
 // After a failure before step 6, `run/supervisor.rs` starts a new attempt, which reads the record again. `repeat.rs`
 // says which sources allow that. Start reading at `Attempt::write_all`, the loop around these steps.
 //
-// A folder imports only from the rows below its own, which `tests/tests/module_order.rs` checks.
+// A folder imports only from the rows below its own, which `tests/tests/module_order` checks.
 //
 //   builder/      What users type. It produces a definition
 //   commands/     What operators type

@@ -243,7 +243,11 @@ impl Reporter {
             JobError::Runtime(error @ RuntimeError::Sink { .. }) => outage(&self.destination, &error.to_string()),
             other => other.to_string(),
         };
-        tracing::warn!(%client, cause = %escaped(&cause), "temporary failure; resuming from the last commit in {delay:.1?}");
+        tracing::warn!(
+            %client,
+            cause = %escaped(&cause),
+            "temporary failure; resuming from the last commit in {delay:.1?}"
+        );
         restarts_counter(client).increment(1);
         self.restarts += 1;
         self.activity.interrupted();

@@ -34,8 +34,9 @@ impl Advisor {
         client: &ClientName,
         mut source: Option<&mut dyn DynSource>,
     ) -> JobError {
-        let mut facts =
-            boxed(diagnose(&self.job, &error, client, source.as_deref_mut().map(|source| source as _))).await;
+        let lent = source.as_deref_mut().map(|source| source as &mut dyn DynSource);
+        let mut facts = boxed(diagnose(&self.job, &error, client, lent)).await;
+        // Only asked if a remedy depends on it, because the source may have to connect.
         if let Some(source) = source
             && explain(&error, &facts).needs_relocate()
         {

@@ -1,17 +1,17 @@
 //! From an error to the command that resolves it.
 //!
-//! `diagnosis.rs` collects facts, `remedy.rs` chooses the remedies, `explain.rs` words them and `message.rs` lays them
-//! out. `addressing.rs` adds `--job` to their commands.
+//! `diagnosis.rs` collects facts, `remedy.rs` chooses the remedies, `explain.rs` and `conflicts.rs` word them, and
+//! `message.rs` lays them out.
 
-mod addressing;
 mod advisor;
+mod conflicts;
 pub(super) mod diagnosis;
 mod explain;
 pub(super) mod message;
 pub(super) mod remedy;
 
 pub(super) use self::{
-    addressing::with_job_flag,
     advisor::Advisor,
-    explain::{explain, fact, other_targets},
+    conflicts::other_targets,
+    explain::{explain, fact},
 };

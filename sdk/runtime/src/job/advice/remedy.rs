@@ -3,8 +3,6 @@
 //! The first remedy gives exact output, or the advice says that none does. Output is deleted only if it can be loaded
 //! again. If no remedy is exact, the first is the one that deletes and repeats nothing.
 
-use std::fmt;
-
 use super::message::Line;
 use crate::connector::{Replacement, Replay, Rows};
 
@@ -60,12 +58,17 @@ pub(in crate::job) struct Facts {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remedy {
+    /// Continues after the destination's last commit.
     Return,
+    /// Reads the input from its start, and keeps the output.
     Restart,
-    /// Empties the destination first.
+    /// Like `Restart`, but empties the destination first.
     Reload,
+    /// Reads the file that has replaced the earlier one.
     Next,
+    /// Skips all present input.
     End,
+    /// Continues from the job's position despite the difference.
     Accept,
 }
 
@@ -87,6 +90,7 @@ const RELOAD: (&str, Remedy) = ("The source still has all input. If this job wro
 const RESTART: (&str, Remedy) = ("To load all input again", Remedy::Restart);
 const REFILL: (&str, Remedy) = ("If you emptied the destination to load the input again", Remedy::Restart);
 
+/// The caveat and the remedies of an [`Advice`].
 type Choice = (Option<String>, Vec<(&'static str, Remedy)>);
 
 pub(in crate::job) fn choose(stop: Stop, facts: &Facts) -> Advice {
@@ -124,10 +128,16 @@ fn doubt(replay: &Replay) -> Option<String> {
     }
 }
 
+/// The destination was restored to an earlier commit.
 fn earlier_commit(facts: &Facts) -> Choice {
+    // Such a source cannot return to that commit, so only a reload of everything is exact.
+    if facts.needs_reset {
+        return match facts.since_start {
+            Replay::Complete => (None, vec![RELOAD, WITHOUT_OUTPUT]),
+            _ => (doubt(&facts.since_start), vec![WITHOUT_OUTPUT]),
+        };
+    }
     let first = match facts.since_commit {
-        _ if facts.needs_reset && facts.since_start == Replay::Complete => return (None, vec![RELOAD, WITHOUT_OUTPUT]),
-        _ if facts.needs_reset => return (doubt(&facts.since_start), vec![WITHOUT_OUTPUT]),
         Replay::Complete => "To write the missing output again",
         _ => "Put that input back if you can. To write the missing output again from the input that remains",
     };
@@ -151,6 +161,7 @@ fn unknown_loss(facts: &Facts) -> Choice {
     (doubt(&facts.since_start), remedies)
 }
 
+/// The destination has output, but no record of the position at which it ends.
 fn unknown_end(facts: &Facts) -> Choice {
     let caveat = "the job cannot tell where the destination's output ends, or lacks its state there";
     let end = (
@@ -221,41 +232,44 @@ fn changed_input(replacement: Replacement, facts: &Facts) -> Choice {
 }
 
 impl Advice {
-    pub(super) fn lines(&self) -> Vec<Line> {
-        let caveat =
-            self.caveat.iter().map(|why| Line::Commands(format!("No command is sure to give exact output: {why}")));
-        let remedies = self.remedies.iter().map(|(purpose, remedy)| {
-            let command = match remedy {
-                Remedy::Return => "seek --to destination",
-                Remedy::Restart | Remedy::Reload if self.needs_reset => "reset",
-                Remedy::Restart | Remedy::Reload => "seek --to start",
-                Remedy::Next => "seek --to next",
-                Remedy::End => "seek --to end",
-                Remedy::Accept => "accept",
-            };
-            let first = if *remedy == Remedy::Reload { " empty the destination and" } else { "" };
-            if self.has_stated_start && matches!(remedy, Remedy::Restart | Remedy::Reload) {
-                return Line::Commands(format!(
-                    "{purpose},{first} give the seek command the position or time at which the job first started"
-                ))
-                .moving();
-            }
-            let line = Line::Command(format!("{purpose},{first}"), command);
-            if matches!(remedy, Remedy::Next | Remedy::End) { line.moving() } else { line }
-        });
-        caveat.chain(remedies).collect()
+    pub(in crate::job) fn lines(&self) -> Vec<Line> {
+        let mut lines = Vec::new();
+        if let Some(why) = &self.caveat {
+            lines.push(Line::AboutCommands(format!("No command is sure to give exact output: {why}")));
+        }
+        lines.extend(self.remedies.iter().map(|(purpose, remedy)| self.line(purpose, *remedy)));
+        lines
     }
-}
 
-impl fmt::Display for Advice {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&Vec::from_iter(self.lines().iter().map(|line| line.text())).join(". "))
+    fn line(&self, purpose: &str, remedy: Remedy) -> Line {
+        match remedy {
+            Remedy::Return => Line::command(purpose, "seek --to destination"),
+            Remedy::Restart => self.start_over(format!("{purpose},")),
+            Remedy::Reload => self.start_over(format!("{purpose}, empty the destination and")),
+            Remedy::Next => Line::command(purpose, "seek --to next").needing_relocate(),
+            Remedy::End => Line::command(purpose, "seek --to end").needing_relocate(),
+            Remedy::Accept => Line::command(purpose, "accept"),
+        }
+    }
+
+    fn start_over(&self, purpose: String) -> Line {
+        // The oldest input may precede the start that the program states.
+        if self.has_stated_start {
+            let text = format!("{purpose} give the seek command the position or time at which the job first started");
+            return Line::AboutCommands(text).needing_relocate();
+        }
+        Line::Command { purpose, command: if self.needs_reset { "reset" } else { "seek --to start" } }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::job::advice::message::Message;
+
+    fn text_of(advice: &Advice) -> String {
+        Message::new("", advice.lines()).on_one_line(None).split_off(2)
+    }
 
     fn all_cases() -> Vec<(Stop, Facts)> {
         use {LastCommit::*, Replacement::*};
@@ -300,14 +314,14 @@ mod tests {
                 Remedy::Accept | Remedy::End => advice.caveat.is_some(),
             };
             let deletes_for_good = remedies.contains(&Remedy::Reload) && matches!(facts.since_start, Replay::Gone(_));
-            assert!(is_right && !deletes_for_good, "{stop:?} {facts:?}: {advice}");
+            assert!(is_right && !deletes_for_good, "{stop:?} {facts:?}: {advice:?}");
         }
     }
 
     #[test]
     fn a_job_that_states_its_start_is_never_sent_to_the_oldest_input() {
         for (stop, facts) in all_cases() {
-            let advice = choose(stop, &Facts { has_stated_start: true, ..facts }).to_string();
+            let advice = text_of(&choose(stop, &Facts { has_stated_start: true, ..facts }));
             assert!(!advice.contains("--to start"), "{advice}");
         }
     }
@@ -315,7 +329,7 @@ mod tests {
     #[test]
     fn the_advice_names_the_input_that_is_gone() {
         let facts = Facts { since_start: Replay::Gone("3 files".to_owned()), ..Facts::default() };
-        let text = choose(Stop::LostOutput, &facts).to_string();
+        let text = text_of(&choose(Stop::LostOutput, &facts));
         assert!(
             text.starts_with("No command is sure to give exact output: the source no longer has 3 files. "),
             "{text}"

@@ -13,8 +13,7 @@ use super::{jobs::run_together, named::DynJob};
 use crate::{
     connector::TwoPhaseSink,
     job::{
-        JobBuilder, JobSource, Jobs, RunError,
-        advice::with_job_flag,
+        ClientStatus, JobBuilder, JobSource, Jobs, RunError,
         commands::{
             Command, CommandOptions, CommandReport,
             cli::{ChangeFlags, CommandLine, JobCommand},
@@ -188,14 +187,23 @@ async fn execute(mut job: DynJob, command: Option<JobCommand>) -> Result<(), Run
     }
 }
 
-/// Prints reports, whose commands name the job if the program has several.
+/// Prints reports. If the program has several jobs, a report that calls for a command says how to select this one.
 fn report_printer(job: &DynJob) -> impl Fn(&CommandReport) + Clone + use<> {
     let name = job.name();
     let is_listed = job.settings.usage.job.is_some();
     move |report| {
+        print(&report.to_string());
         // Another job's `run_cli` may have started since this one.
-        let name = name.as_ref().filter(|_| is_listed || IN_PROCESS.are_several());
-        print(&with_job_flag(&report.to_string(), name));
+        if let Some(name) = &name
+            && (is_listed || IN_PROCESS.are_several())
+            && report.clients.iter().any(ClientStatus::needs_operator)
+        {
+            print(&format!(
+                "  {:<12} add --job {name}
+",
+                "commands"
+            ));
+        }
     }
 }
 

@@ -253,7 +253,10 @@ impl Operator {
             }
         };
         if let Err(error) = resolve.await {
-            tracing::debug!(error = %escaped(&error), "cannot mark the last stop as resolved; the next copy that makes progress does");
+            tracing::debug!(
+                error = %escaped(&error),
+                "cannot mark the last stop as resolved; the next copy that makes progress does"
+            );
         }
     }
 

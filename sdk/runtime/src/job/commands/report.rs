@@ -99,6 +99,11 @@ impl fmt::Display for CommandReport {
 }
 
 impl ClientStatus {
+    #[cfg(feature = "cli")]
+    pub(in crate::job) fn needs_operator(&self) -> bool {
+        self.problem.is_some() || self.pause.is_some() || self.held_by.is_some()
+    }
+
     fn state(&self) -> String {
         if let Some(Interruption { time, owner, cause }) = &self.pause {
             return format!("paused since {time} by {owner}: {cause}");

@@ -17,6 +17,7 @@ use crate::{
         JobError,
         advice::{
             diagnosis::{Check, check_resumable, diagnose, published},
+            message::Message,
             remedy::{Facts, LastCommit, Stop, choose},
         },
     },
@@ -133,15 +134,17 @@ impl Operator {
     pub(super) async fn cannot_return(&mut self, part: &mut Part, why: &str) -> JobError {
         let stop = if part.is_behind() { Stop::UnknownOutput } else { Stop::LostOutput };
         let source = part.source.as_deref_mut().filter(|_| part.client == self.job.name);
-        let facts = match part.found.problem.clone() {
+        let mut facts = match part.found.problem.clone() {
             Some(problem) => {
                 boxed(diagnose(&self.job, &problem.into(), &part.client, source.map(|source| source as _))).await
             }
             None => Facts::default(),
         };
-        let last_commit = Some(facts.last_commit).filter(|last| *last == LastCommit::Unverified);
-        let facts = Facts { last_commit: last_commit.unwrap_or(LastCommit::Unrecorded), ..facts };
-        JobError::Command(format!("{why}. {}", choose(stop, &facts)))
+        if facts.last_commit != LastCommit::Unverified {
+            facts.last_commit = LastCommit::Unrecorded;
+        }
+        let message = Message::new(why, choose(stop, &facts).lines());
+        JobError::Command(message.on_one_line(self.job.settings.usage.job.as_ref()))
     }
 }
 

@@ -128,13 +128,14 @@ impl Operator {
         let Some(problem) = problem else {
             let input = found.lineage.notes.failing_input.as_ref()?;
             let first = if self.job.settings.can_wait() { "" } else { "stop the job and " };
-            return Some(format!("{input}. If only this input is at fault, {first}use `skip`"));
+            let skip = self.job.settings.usage.quote("skip");
+            return Some(format!("{input}. If only this input is at fault, {first}use {skip}"));
         };
         let has_ids = matches!(problem, RuntimeError::SinkAhead { .. }) || problem.is_loss();
         let details = if has_ids { format!(". Details: {}", advice::fact(&problem)) } else { String::new() };
         let problem = JobError::from(problem);
         let facts = boxed(diagnose(&self.job, &problem, client, source.map(|source| source as _))).await;
-        Some(advice::explain(&problem, &facts).on_one_line() + &details)
+        Some(advice::explain(&problem, &facts).on_one_line(self.job.settings.usage.job.as_ref()) + &details)
     }
 
     async fn status_of(&mut self, inspector: Option<&Inspector>, mut part: Part) -> ClientStatus {

@@ -48,3 +48,13 @@ pub(in crate::job) struct Usage {
     /// The directory that holds all the job's state, if there is one.
     pub(in crate::job) state_dir: Option<PathBuf>,
 }
+
+impl Usage {
+    /// A command as a message shows it: in backticks, and with `--job` if it needs that.
+    pub(in crate::job) fn quote(&self, command: &str) -> String {
+        match &self.job {
+            Some(job) => format!("`{command} --job {job}`"),
+            None => format!("`{command}`"),
+        }
+    }
+}

@@ -108,7 +108,11 @@ impl Reader {
         self.rate_limits += 1;
         metrics::counter!("ratified_sdk_retries_total", "call" => "source").increment(1);
         if self.rate_limits.is_power_of_two() {
-            tracing::warn!(client = %self.config.client, times = self.rate_limits, "the source is rate limited; waiting {wait:.1?}");
+            tracing::warn!(
+                client = %self.config.client,
+                times = self.rate_limits,
+                "the source is rate limited; waiting {wait:.1?}"
+            );
         }
         Idle { since: now, next_read: now + wait }
     }

@@ -103,7 +103,10 @@ impl Witness {
         let reached = self.seen().reached.clone();
         let Some((store, reached)) = self.store.as_ref().zip(reached) else { return };
         if let Err(error) = store.put(&self.name_in_store(), reached.encode()).await {
-            tracing::error!(error = %escaped(&error), "cannot record the restore; restore any removed input files before the next start");
+            tracing::error!(
+                error = %escaped(&error),
+                "cannot record the restore; restore any removed input files before the next start"
+            );
         }
     }
 

@@ -286,7 +286,10 @@ impl RefetchBatch for Refetcher<'_> {
         match self.inputs.fetch(self.first + inputs.start..self.first + inputs.end).await {
             Ok((records, _)) => Some(records),
             Err(why) => {
-                tracing::warn!(why = %escaped(&why), "cannot retry a failed call by itself, because the source cannot repeat its input");
+                tracing::warn!(
+                    why = %escaped(&why),
+                    "cannot retry a failed call by itself, because the source cannot repeat its input"
+                );
                 None
             }
         }

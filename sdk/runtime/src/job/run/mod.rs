@@ -12,6 +12,7 @@ pub(crate) mod launch;
 mod lifecycle;
 pub(super) mod outcome;
 mod parking;
+mod permit;
 pub(crate) mod positions;
 mod prepare;
 mod progress_line;

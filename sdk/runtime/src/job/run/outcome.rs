@@ -8,7 +8,7 @@ use crate::{
     commit::{EarlierDestination, RuntimeError},
     job::{
         Ended, JobError, JobReport,
-        advice::{diagnosis::evident, explain, message::Message, remedy::Facts, with_job_flag},
+        advice::{diagnosis::evident, explain, message::Message, remedy::Facts},
         definition::settings::Usage,
     },
     plural::plural,
@@ -146,8 +146,7 @@ impl RunError {
 
     /// The cause and its remedies, for `status`.
     pub(super) fn on_one_line(&self) -> String {
-        let line = self.parts.as_ref().map_or_else(|| self.message.clone(), |parts| parts.on_one_line());
-        with_job_flag(&line, self.job.as_ref())
+        self.parts.as_ref().map_or_else(|| self.message.clone(), |parts| parts.on_one_line(self.job.as_ref()))
     }
 
     /// The cause without its remedies.

@@ -1,7 +1,7 @@
 //! Stops jobs on SIGTERM and SIGINT.
 //!
-//! One thread listens for the rest of the process, because a handler cannot be removed again. When no job is running, it
-//! exits in place of the signal's default action.
+//! One thread listens for the rest of the process, because a handler cannot be removed again. When no job is running,
+//! it exits in place of the signal's default action.
 
 use std::{
     io::{self, Write as _},

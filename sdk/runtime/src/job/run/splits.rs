@@ -145,7 +145,9 @@ impl Splits {
             let prepared = tokio::select! {
                 biased;
                 () = stop.stopped() => Ok(()),
-                prepared = boxed(prepare(&self.job, &mut *source, &client, self.job.sink_builder(split.as_ref()))) => prepared,
+                prepared = boxed(prepare(&self.job, &mut *source, &client, self.job.sink_builder(split.as_ref()))) => {
+                    prepared
+                }
             };
             if let Err(error) = prepared {
                 let is_alone = client == self.job.name;
@@ -223,7 +225,7 @@ impl Splits {
         }
         let command = if can_repeat.in_parts() { "seek --to start" } else { "reset" };
         let remedies = [Line::command("To load the input again", command), Line::DeleteAll];
-        let remedy = remedies.iter().find_map(|line| line.shown(&self.job.settings.usage));
+        let remedy = remedies.iter().find_map(|line| line.text(&self.job.settings.usage));
         let remedy = remedy.unwrap_or_else(|| "Loading the input again needs the commands of run_cli()".to_owned());
         Some(format!("the destination is empty. {remedy}"))
     }

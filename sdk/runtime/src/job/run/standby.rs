@@ -8,11 +8,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     lifecycle::{Action, Facts, Lifecycle, Notice, Observation, ParkingCause, Peers, Rules, Scan},
     parking::StopCause,
+    permit::Permit,
     prepare::prepare,
     splits::Splits,
     stopped_lag,
     supervisor::Supervisor,
-    turn::{Permit, run_turn},
+    turn::run_turn,
 };
 use crate::{
     backoff::jittered,
@@ -21,7 +22,6 @@ use crate::{
     connector::erased::{DynSink as _, Position},
     job::{
         JobError, JobReport,
-        advice::with_job_flag,
         checks::{
             deploy::check_beside_owner,
             required_position::{check_required_position, is_reset},
@@ -118,7 +118,7 @@ impl Standby<'_> {
 
     fn log(&self, notice: &Notice) {
         let job = &self.splits.job.name;
-        let resume = with_job_flag("`resume`", self.splits.job.settings.usage.job.as_ref());
+        let resume = self.splits.job.settings.usage.quote("resume");
         match notice {
             Notice::Waiting(owners) => {
                 let active = if owners.is_empty() { "another copy".to_owned() } else { owners.join(", ") };
@@ -126,7 +126,12 @@ impl Standby<'_> {
             }
             Notice::Unreachable(error) => {
                 let destination = self.splits.job.sinks.capabilities().described().join(", ");
-                tracing::warn!(%job, ?destination, error = %escaped(error), "this standby cannot check the job; retrying");
+                tracing::warn!(
+                    %job,
+                    ?destination,
+                    error = %escaped(error),
+                    "this standby cannot check the job; retrying"
+                );
             }
             Notice::Paused(reason) => {
                 tracing::warn!(%job, reason = %Escaped(reason), "the job is paused until {resume}")

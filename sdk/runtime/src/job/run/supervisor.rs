@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::Epoch;
 use tokio::time::{Instant, timeout};
 
-use super::turn::Permit;
+use super::permit::Permit;
 use crate::{
     boxed::boxed,
     commit::{EarlierDestination, Ownership, RuntimeError},

@@ -1,77 +1,67 @@
-//! One turn of a copy at its job, from its `open` until the job ends or the copy must give it up.
+//! Runs one *turn*: the time in which this process, one of the job's copies, is the one that runs the job.
+//!
+//! A turn starts with the job's `open`. It ends in one of three ways:
+//!
+//! 1. The job ends or fails by itself.
+//! 2. The program stops it, such as on a signal.
+//! 3. It is interrupted, because a command needs the job, or because the copy has stalled and a standby should try.
+//!
+//! In the last two cases the job is stopped gracefully. `lifecycle/` decides what the copy does next.
 
 use std::{future::pending, panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep};
 
-use super::{lifecycle::Observation, splits::Splits, supervisor::Supervisor};
+use super::{lifecycle::Observation, permit::Permit, splits::Splits, supervisor::Supervisor};
 use crate::{
     boxed::boxed,
-    commit::{FlagStore, Nonce},
     connector::erased::Position,
     error::Cause,
     job::{Ended, JobError, JobReport, StopHandle},
 };
 
-/// A turn lasts until the next command.
-#[derive(Clone)]
-pub(super) struct Permit {
-    pub(super) store: FlagStore,
-    pub(super) command: Nonce,
-}
-
-impl Permit {
-    /// A command writes its flags before it fences. A copy that checks them after its `open` therefore sees them, or is
-    /// fenced.
-    pub(super) async fn is_valid(&self) -> Result<bool, JobError> {
-        let flags = self.store.read().await?;
-        Ok(flags.command == self.command && flags.paused().is_none())
-    }
-
-    async fn revoked(&self, poll: Duration) {
-        loop {
-            sleep(poll).await;
-            if self.store.command().await.is_ok_and(|command| command != self.command) {
-                return;
-            }
-        }
-    }
-}
-
-/// Without a permit, only a stop request interrupts the turn.
+/// Without a permit, nothing interrupts the turn.
 pub(super) async fn run_turn(splits: &Splits, supervisor: &mut Supervisor, permit: Option<Permit>) -> Observation {
+    // The job's own stop handle cannot be reset, so each turn gets a new one.
     let end_turn = StopHandle::new();
     let interruption = StopHandle::new();
     supervisor.driver.stop = end_turn.clone();
     supervisor.driver.reporter.interruption = interruption.clone();
     supervisor.permit.clone_from(&permit);
-    let interrupted = boxed(interrupted(splits, permit, supervisor.driver.reporter.poll_interval));
+
+    let interrupted = boxed(wait_for_interruption(splits, permit, supervisor.driver.reporter.poll_interval));
     let mut run = boxed(run_supervisor(supervisor, splits.job.settings.parks));
     let reason = tokio::select! {
         biased;
-        () = splits.stop.stopped() => None,
-        result = &mut run => return result.map_or_else(Observation::Failed, Observation::Finished),
-        reason = interrupted => {
-            interruption.stop();
-            Some(reason)
+        () = splits.stop.stopped() => {
+            end_turn.stop();
+            return observation_of(run.await);
         }
+        result = &mut run => return observation_of(result),
+        reason = interrupted => reason,
     };
+
     // A graceful stop commits what was read, so that no side effect of a step is repeated.
+    interruption.stop();
     end_turn.stop();
-    match (run.await, reason) {
-        (result, None) => result.map_or_else(Observation::Failed, Observation::Finished),
-        (Ok(Some(report)), _) if report.ended == Ended::EndOfInput => Observation::Finished(Some(report)),
-        (Ok(_), Some(reason)) => reason,
-        // The next turn meets a lasting error again.
-        (Err(error), Some(reason)) => {
+    match run.await {
+        // The job has finished meanwhile, so there is nothing to hand over.
+        Ok(Some(report)) if report.ended == Ended::EndOfInput => Observation::Finished(Some(report)),
+        Ok(_) => reason,
+        // The next turn meets a lasting error again. Only a restore must be noted now.
+        Err(error) => {
             splits.note_restore(&error).await;
             reason
         }
     }
 }
 
-/// A panic must not end a copy that parks.
+fn observation_of(result: Result<Option<JobReport<Position>>, JobError>) -> Observation {
+    result.map_or_else(Observation::Failed, Observation::Finished)
+}
+
+/// Runs the job. A job that `parks` waits for an operator after an error, so a panic becomes an error for it.
 pub(super) async fn run_supervisor(
     supervisor: &mut Supervisor,
     parks: bool,
@@ -86,18 +76,24 @@ pub(super) async fn run_supervisor(
     })
 }
 
-async fn interrupted(splits: &Splits, permit: Option<Permit>, poll_interval: Duration) -> Observation {
+async fn wait_for_interruption(splits: &Splits, permit: Option<Permit>, poll_interval: Duration) -> Observation {
     let Some(permit) = permit else { return pending().await };
     tokio::select! {
         biased;
         () = permit.revoked(splits.job.settings.standby_timing.command_poll()) => Observation::Revoked,
-        limit = stalled(splits, poll_interval) => Observation::Stalled(limit),
+        limit = wait_for_stall(splits, poll_interval) => Observation::Stalled(limit),
     }
 }
 
-async fn stalled(splits: &Splits, poll_interval: Duration) -> Duration {
+/// Returns `hand_over_after`, once the job has shown no activity for that long. An idle source is only read every
+/// `poll_interval`, which therefore does not count.
+async fn wait_for_stall(splits: &Splits, poll_interval: Duration) -> Duration {
     let settings = &splits.job.settings;
-    let (Some(limit), true) = (settings.hand_over_after, settings.is_standby) else { return pending().await };
+    let limit = match settings.hand_over_after {
+        Some(limit) if settings.is_standby => limit,
+        // No other copy would take the job.
+        _ => return pending().await,
+    };
     let started = Instant::now();
     loop {
         sleep(settings.standby_timing.command_poll()).await;

@@ -255,7 +255,10 @@ impl CommittedState {
             Ok::<_, Cause>(())
         };
         if let Err(error) = removal.await {
-            tracing::warn!(error = %escaped(&error), "cannot remove old state snapshots; retrying after the next snapshot");
+            tracing::warn!(
+                error = %escaped(&error),
+                "cannot remove old state snapshots; retrying after the next snapshot"
+            );
         }
     }
 

@@ -83,7 +83,11 @@ impl Backoff {
         self.total += 1;
         metrics::counter!("ratified_sdk_retries_total", "call" => "transform").increment(1);
         if self.total.is_power_of_two() {
-            tracing::warn!(retries = self.total, cause = %failure.cause, "a transform failed temporarily; retrying the failed calls");
+            tracing::warn!(
+                retries = self.total,
+                cause = %failure.cause,
+                "a transform failed temporarily; retrying the failed calls"
+            );
         }
         tokio::time::sleep(DELAYS.delay_after(retries).max(rate_limit)).await;
         Ok(())

@@ -56,7 +56,8 @@ const SEEK_TO_CURSOR: &str = "To continue from another cursor, use `seek --to cu
 /// use ratified::{Cause, job::{Page, StreamSource}};
 ///
 /// # struct Event { id: u64, records: Vec<String> }
-/// # async fn connect(_: Option<u64>) -> std::io::Result<futures_util::stream::Empty<std::io::Result<Event>>> { Ok(futures_util::stream::empty()) }
+/// # use futures_util::stream::{Empty, empty};
+/// # async fn connect(_: Option<u64>) -> std::io::Result<Empty<std::io::Result<Event>>> { Ok(empty()) }
 /// let source = StreamSource::new(|cursor: Option<u64>| async move {
 ///     let events = connect(cursor).await.map_err(Cause::temporary)?;
 ///     Ok(events.map_ok(|event| Page::new(event.records, event.id)))
@@ -171,7 +172,8 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
     ///
     /// ```
     /// # use ratified::{Cause, job::{Page, StreamSource}};
-    /// # async fn events_since(_: Option<u64>) -> Result<futures_util::stream::Empty<Result<Page<u8, u64>, Cause>>, Cause> { Ok(futures_util::stream::empty()) }
+    /// # use futures_util::stream::{Empty, empty};
+    /// # async fn events_since(_: Option<u64>) -> Result<Empty<Result<Page<u8, u64>, Cause>>, Cause> { Ok(empty()) }
     /// # let now_in_ms = 0;
     /// let source = StreamSource::new(events_since).increasing(|time| *time).start_at(now_in_ms);
     /// ```
@@ -202,7 +204,8 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
     /// # use futures_util::TryStreamExt as _;
     /// # use ratified::{Cause, job::{Page, StreamSource}};
     /// # struct Event { id: u64, text: String }
-    /// # async fn connect(_: Option<u64>) -> Result<futures_util::stream::Empty<Result<Event, Cause>>, Cause> { Ok(futures_util::stream::empty()) }
+    /// # use futures_util::stream::{Empty, empty};
+    /// # async fn connect(_: Option<u64>) -> Result<Empty<Result<Event, Cause>>, Cause> { Ok(empty()) }
     /// let backfill = StreamSource::new(|cursor: Option<u64>| async move {
     ///     Ok(connect(cursor).await?.map_ok(|event| match event.id {
     ///         ..=5000 => Page::new(vec![event.text], event.id),
