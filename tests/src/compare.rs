@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn normalize_replaces_only_timestamps_and_remaining_durations() {
-        let value = json!({"endTime": "2026-01-02T03:04:05.678Z", "deadlineInMs": 5, "items": [{"keptForMs": 7, "n": 7}],
+        let value = json!({"endTime": "2026-01-02T03:04:05.678Z", "deadlineInMs": 5,
+            "items": [{"keptForMs": 7, "n": 7}],
             "beginTime": null});
         let expected = json!({"endTime": "T", "deadlineInMs": "MS", "items": [{"keptForMs": "MS", "n": 7}],
             "beginTime": null});

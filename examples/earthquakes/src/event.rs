@@ -89,7 +89,8 @@ fn number(column: &'static str, text: &str, range: RangeInclusive<f64>) -> Resul
 mod tests {
     use super::*;
 
-    const GOOD: &str = r#"1517363399650,uw61345682,0.31,ml,-122.197,46.2035,3.28,"37km NNE of Amboy, Washington",reviewed,uw,1517942380200"#;
+    const GOOD: &str = "1517363399650,uw61345682,0.31,ml,-122.197,46.2035,3.28,\"37km NNE of Amboy, \
+        Washington\",reviewed,uw,1517942380200";
 
     #[test]
     fn each_column_is_parsed_into_its_field() {

@@ -6,7 +6,8 @@ use ratified::job::{Read, Source};
 
 use super::{MAX_BASKET_ROWS, OrderPosition, OrderSource, Unit};
 
-const HEADER: &str = "household_id,store_id,basket_id,product_id,quantity,sales_value,retail_disc,coupon_disc,coupon_match_disc,week,transaction_timestamp\n";
+const HEADER: &str = "household_id,store_id,basket_id,product_id,quantity,sales_value,retail_disc,\
+    coupon_disc,coupon_match_disc,week,transaction_timestamp\n";
 
 fn row(basket: u32, product: u32, sales: &str) -> String {
     format!("1,2,{basket},{product},1,{sales},0.10,0.00,0.00,1,2017-01-01T11:53:26\n")

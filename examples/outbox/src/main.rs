@@ -43,7 +43,12 @@ struct Cli {
     #[arg(long, value_name = "NAME", default_value = "outbox")]
     schema: String,
     /// Total number of orders.
-    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(i64).range(1..=10_000_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1000,
+        value_parser = clap::value_parser!(i64).range(1..=10_000_000)
+    )]
     orders: i64,
     /// Directory for the topic and the embedded coordinator.
     #[arg(long, value_name = "DIR", default_value = "target/outbox")]

@@ -19,7 +19,7 @@
 // After a crash, the next process looks up each unfinished id, and publishes or discards the staged output.
 // Start with `client/mod.rs`, the shortest form of these steps. `commit/mod.rs` has the form for jobs and engines.
 //
-// A module imports only from the rows below its own. `tests/tests/module_order.rs` has the exact order, and checks it.
+// A module imports only from the rows below its own. `tests/tests/module_order` has the exact order, and checks it.
 //
 //   spi.rs                      What our own connectors need besides the public API
 //   job/                        Jobs that take their own checkpoints

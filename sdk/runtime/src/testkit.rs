@@ -223,7 +223,8 @@ pub trait KillHarness: SinkHarness {
 /// A failure names the check, the interruption and the result:
 ///
 /// ```text
-/// failed killed_commit_publishes_once: the first commit was killed before its write 3 (openat that creates or truncates);
+/// failed killed_commit_publishes_once: the first commit was killed before its write 3 (openat that creates or
+/// truncates);
 /// after recovery, [3, 4, 10001, 10002, 3, 4, 10001, 10002] are visible, expected [3, 4, 10001, 10002]
 /// ```
 ///

@@ -11,7 +11,8 @@ pub(crate) fn schema(version: u32) -> Value {
         _ => json!({"name": "text", "type": "string", "default": "", "aliases": ["line"]}),
     };
     let document = json!(["null", {"type": "string", "connect.name": "io.debezium.data.Json"}]);
-    json!({"type": "record", "name": "Quake", "fields": [line, {"name": "document", "type": document, "default": null}]})
+    json!({"type": "record", "name": "Quake", "fields": [line,
+        {"name": "document", "type": document, "default": null}]})
 }
 
 /// Starts a Schema Registry that has the versions up to `latest`. The id of each is its version.

@@ -16,14 +16,16 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_drill-cluster");
 /// - `answers-lost`: etcd's responses to a coordinator are lost.
 /// - `unheard-by-others`: a coordinator's responses to its peers are delayed.
 /// - `deaf-to-others`: its peers' requests to it are delayed.
-const SHORT_FAULTS: &str = "node-killed,node-ended,leader-killed,leader-stopped,lease-revoked,clock-jumped,answers-lost,unheard-by-others,deaf-to-others,cut-off-from-others";
+const SHORT_FAULTS: &str = "node-killed,node-ended,leader-killed,leader-stopped,lease-revoked,\
+    clock-jumped,answers-lost,unheard-by-others,deaf-to-others,cut-off-from-others";
 /// The faults that take longer.
 ///
 /// - `disk-lost`: an etcd member loses its disk, and joins as a new member.
 /// - `deaf-to-etcd`: etcd's responses to a coordinator are delayed.
 /// - `unheard-by-etcd`: a coordinator's requests to etcd are delayed.
 /// - `token-expired`, `token-revoked`: the authentication tokens for etcd become invalid.
-const LONG_FAULTS: &str = "node-stopped,all-restarted,disk-lost,etcd-full,etcd-compacted,deaf-to-etcd,unheard-by-etcd,cut-off-from-etcd,token-expired,token-revoked";
+const LONG_FAULTS: &str = "node-stopped,all-restarted,disk-lost,etcd-full,etcd-compacted,\
+    deaf-to-etcd,unheard-by-etcd,cut-off-from-etcd,token-expired,token-revoked";
 /// The number of clusters that run in parallel, since most of a fault's time is spent waiting.
 const CLUSTERS: u64 = 5;
 const FAULTS_PER_CLUSTER: u64 = 40;

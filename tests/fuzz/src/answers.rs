@@ -103,12 +103,16 @@ async fn check_get(status: u16, has_store_headers: bool, body: &[u8]) {
 pub fn answer_seeds() -> Vec<Vec<u8>> {
     let txn = |state: &str, reason: &str| {
         format!(
-            r#"{{"clientName":"{CLIENT}","txnId":"{ID}","state":"{state}","replayed":false,"preserved":true,"epoch":7,"checkpointId":42,"endReason":"{reason}","participants":[{{"name":"job.0","acked":true}}],"labels":{{"job":"orders"}},"payload":"aGk=","later":1}}"#
+            "{{\"clientName\":\"{CLIENT}\",\"txnId\":\"{ID}\",\"state\":\"{state}\",\"replayed\":false,\
+             \"preserved\":true,\"epoch\":7,\"checkpointId\":42,\"endReason\":\"{reason}\",\
+             \"participants\":[{{\"name\":\"job.0\",\"acked\":true}}],\"labels\":{{\"job\":\"orders\"}},\
+             \"payload\":\"aGk=\",\"later\":1}}"
         )
     };
     let problem = |status: u16, code: &str| {
         format!(
-            r#"{{"type":"about:blank","title":"t","status":{status},"detail":"d","code":"{code}","retryable":false,"final":true,"currentEpoch":8,"owner":"host:1","txn":{}}}"#,
+            "{{\"type\":\"about:blank\",\"title\":\"t\",\"status\":{status},\"detail\":\"d\",\"code\":\"{code}\",\
+             \"retryable\":false,\"final\":true,\"currentEpoch\":8,\"owner\":\"host:1\",\"txn\":{}}}",
             txn("ABORTED", "FENCED")
         )
     };
@@ -126,7 +130,9 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
         with_options(
             0,
             format!(
-                r#"{{"epoch":8,"previousEpoch":7,"previousOwner":"o","unfinished":[{}],"lastCommitted":null,"newestTxnId":"{ID}","evictedThrough":null,"acceptedFrom":["09090909-0909-0909-0909-090909090909.3"]}}"#,
+                "{{\"epoch\":8,\"previousEpoch\":7,\"previousOwner\":\"o\",\"unfinished\":[{}],\
+                 \"lastCommitted\":null,\"newestTxnId\":\"{ID}\",\"evictedThrough\":null,\
+                 \"acceptedFrom\":[\"09090909-0909-0909-0909-090909090909.3\"]}}",
                 txn("PREPARED", "CLIENT")
             ),
         ),
@@ -141,7 +147,8 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
         with_options(
             0,
             format!(
-                r#"{{"decisions":[{{"clientName":"{CLIENT}","txnId":"{ID}","outcome":"POSTPONED","payload":"aGk="}}],"cursor":"1"}}"#
+                "{{\"decisions\":[{{\"clientName\":\"{CLIENT}\",\"txnId\":\"{ID}\",\"outcome\":\"POSTPONED\",\
+                 \"payload\":\"aGk=\"}}],\"cursor\":\"1\"}}"
             ),
         ),
     ]

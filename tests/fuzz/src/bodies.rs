@@ -88,10 +88,14 @@ pub fn body_seeds() -> Vec<Vec<u8>> {
         "{}".to_owned(),
         String::new(),
         format!(
-            r#"{{"operations":[{{"op":"begin","txnId":"{id}","epoch":1,"participants":["p"]}},{{"op":"prepare","txnId":"{id}","epoch":1,"payload":"aGk="}},{{"op":"ack","txnId":"{id}","participant":"p","outcome":"COMMITTED"}},{{"op":"get","txnId":"{id}"}}],"ordered":false}}"#
+            "{{\"operations\":[{{\"op\":\"begin\",\"txnId\":\"{id}\",\"epoch\":1,\"participants\":[\"p\"]}},\
+             {{\"op\":\"prepare\",\"txnId\":\"{id}\",\"epoch\":1,\"payload\":\"aGk=\"}},{{\"op\":\"ack\",\
+             \"txnId\":\"{id}\",\"participant\":\"p\",\"outcome\":\"COMMITTED\"}},{{\"op\":\"get\",\
+             \"txnId\":\"{id}\"}}],\"ordered\":false}}"
         ),
         format!(
-            r#"{{"operations":[{{"op":"commit","txnId":"{id}","checkpointId":7}},{{"op":"abort","txnId":"{id}","epoch":2}}]}}"#
+            "{{\"operations\":[{{\"op\":\"commit\",\"txnId\":\"{id}\",\"checkpointId\":7}},{{\"op\":\"abort\",\
+             \"txnId\":\"{id}\",\"epoch\":2}}]}}"
         ),
     ];
     let with_client_names = texts.clone().map(|text| text.replace(r#"{"op""#, r#"{"clientName":"a.0","op""#));

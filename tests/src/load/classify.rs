@@ -19,7 +19,8 @@ pub fn payload_of(txn: u64) -> String {
 /// Returns the body of `begin`. Every third transaction has a participant, and every fourth requires `prepare`.
 pub fn begin_body(client: &str, txn: u64, epoch: u64) -> Value {
     let participants = if txn.is_multiple_of(3) { vec![client] } else { vec![] };
-    json!({"epoch": epoch, "timeoutMs": 3_600_000, "requirePrepare": txn.is_multiple_of(4), "participants": participants,
+    json!({"epoch": epoch, "timeoutMs": 3_600_000, "requirePrepare": txn.is_multiple_of(4),
+        "participants": participants,
         "labels": {"txn": txn.to_string()}})
 }
 

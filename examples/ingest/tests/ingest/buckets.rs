@@ -30,7 +30,8 @@ impl Site {
         let server = SeaweedFs::with_identities(
             r#"{"identities": [
                 {"name": "anonymous", "actions": ["Admin"]},
-                {"name": "job", "credentials": [{"accessKey": "job", "secretKey": "secret"}], "actions": ["Read", "List", "Write"]},
+                {"name": "job", "credentials": [{"accessKey": "job", "secretKey": "secret"}],
+                 "actions": ["Read", "List", "Write"]},
                 {"name": "blind", "credentials": [{"accessKey": "blind", "secretKey": "secret"}], "actions": ["Read"]}
             ]}"#,
         );

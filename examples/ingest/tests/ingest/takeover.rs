@@ -27,7 +27,9 @@ macro_rules! sources {
             let healthy = Job::named("orders").source($source(CsvSource::<Order>::new(&path).follow(true)));
             let healthy = healthy.sink(FileSink::json(&out)).state_in_destination().durable_dir(&out);
             let (sender, mut rows) = tokio::sync::watch::channel(0);
-            let healthy = healthy.checkpoint_records(1).on_progress(move |progress| sender.send_modify(|rows| *rows = progress.commits));
+            let healthy = healthy
+                .checkpoint_records(1)
+                .on_progress(move |progress| sender.send_modify(|rows| *rows = progress.commits));
             let stop = healthy.stop_handle();
             let running = tokio::spawn(healthy.run());
             rows.wait_for(|rows| *rows == 1).await.unwrap();

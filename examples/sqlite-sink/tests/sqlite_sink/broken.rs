@@ -123,9 +123,11 @@ macro_rules! broken_sinks {
 }
 
 broken_sinks! {
-    late_marker_is_frozen: Commits(Fault::MarkerAfterRows), frozen_owner_cannot_commit_after_an_abort, "[1, 2] are visible";
+    late_marker_is_frozen: Commits(Fault::MarkerAfterRows), frozen_owner_cannot_commit_after_an_abort,
+        "[1, 2] are visible";
     late_marker_is_killed: Commits(Fault::MarkerAfterRows), killed_direct_commit_is_settled, "Aborted, [1, 2, 3, 4";
-    early_marker_is_cancelled: Commits(Fault::MarkerBeforeRows), cancelled_direct_commit_is_settled, "Committed, [1, 2] are";
+    early_marker_is_cancelled: Commits(Fault::MarkerBeforeRows), cancelled_direct_commit_is_settled,
+        "Committed, [1, 2] are";
     no_comparison: Commits(Fault::IgnoresPrevious), decide_publishes_once, "differs from Marker::previous";
     marker_outlives_table: Commits(Fault::NoTargetId), decide_publishes_once, "DirectSink::target_id";
     no_unique_key: NoUniqueKey, decide_publishes_once, "under a unique key";

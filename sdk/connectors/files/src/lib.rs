@@ -8,7 +8,7 @@
 //! began.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// A folder imports only from the rows below its own, which `tests/tests/module_order.rs` checks.
+// A folder imports only from the rows below its own, which `tests/tests/module_order` checks.
 //
 //   sink/        `FileSink`. It shares no code with the sources
 //   batches/     CSV and JSON as batches of many rows

@@ -320,9 +320,8 @@ async fn rolled_back_store_fails_all_later_calls() {
     let api = server.api();
     assert!(commit(&api).await.is_ok());
     assert_eq!(api.known_store().map(|s| loads(&s)), Some(7));
-    assert!(
-        matches!(commit(&api).await, Err(ApiError::StoreChanged { known, met }) if loads(&known) == 7 && loads(&met) == 6)
-    );
+    assert!(matches!(commit(&api).await, Err(ApiError::StoreChanged { known, met })
+            if loads(&known) == 7 && loads(&met) == 6));
     assert!(matches!(commit(&api.clone()).await, Err(ApiError::StoreChanged { .. })));
     assert_eq!(server.requests().len(), 2);
 }
@@ -340,7 +339,8 @@ async fn open_response_for_another_client_is_retried() {
     let open_response = |client: &str| {
         let unfinished = txn("PREPARED").replace("job.0", client);
         let body = format!(
-            r#"{{"epoch":2,"previousEpoch":1,"previousOwner":null,"unfinished":[{unfinished}],"lastCommitted":null,"newestTxnId":null,"evictedThrough":null}}"#
+            "{{\"epoch\":2,\"previousEpoch\":1,\"previousOwner\":null,\"unfinished\":[{unfinished}],\
+             \"lastCommitted\":null,\"newestTxnId\":null,\"evictedThrough\":null}}"
         );
         coordinator_response(200, 1, &body)
     };
@@ -349,7 +349,8 @@ async fn open_response_for_another_client_is_retried() {
     let request = OpenRequest { incarnation, owner: None, create: false, generation: None, if_epoch: None };
     let (name, _) = client_and_id();
     assert_eq!(server.api().open(&name, &request).await.unwrap().epoch, Epoch::new(2));
-    let line = r#"POST /below/v1/clients/job.0/open HTTP/1.1 {"incarnation":"00000000-0000-0000-0000-000000000005","create":false}"#;
+    let line = "POST /below/v1/clients/job.0/open HTTP/1.1 {\"incarnation\":\"00000000-0000-0000-0000-000000000005\",\
+         \"create\":false}";
     assert_eq!(server.requests(), [line, line]);
 }
 

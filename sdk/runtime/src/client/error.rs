@@ -38,7 +38,10 @@ pub enum TxnError {
         cause: ApiError,
     },
     /// The transaction will never commit.
-    #[error("transaction {id} was aborted{}; call recover to discard it, and repeat its work in a new one", format_reason(*.reason))]
+    #[error(
+        "transaction {id} was aborted{}; call recover to discard it, and repeat its work in a new one",
+        format_reason(*.reason)
+    )]
     #[non_exhaustive]
     Aborted {
         /// The transaction.

@@ -43,7 +43,11 @@ async fn resolve_all(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> {
         match resolve(lease).await {
             // Only a finished transaction expires, so another copy has published or discarded its work.
             Err(TxnError::OutcomeLost { id }) if !client.pending_file.predates_restore(id) => {
-                tracing::info!(client = %client.name, txn_id = %id, "dropping a pending id that another copy has finished");
+                tracing::info!(
+                    client = %client.name,
+                    txn_id = %id,
+                    "dropping a pending id that another copy has finished"
+                );
                 // The error has dropped the lease, so it must be taken again.
                 if let Ok(lease) = client.lease_dropped(id) {
                     remove(lease).await?;

@@ -147,7 +147,11 @@ pub(super) async fn send_heartbeats(client: Weak<Shared>, api: CoordinatorApi, t
             Ok(_) => has_failed = false,
             Err(Some(TxnError::Coordinator(error))) => {
                 if !has_failed {
-                    tracing::warn!(client = %name, %error, "cannot write the client's heartbeat; a standby may take over");
+                    tracing::warn!(
+                        client = %name,
+                        %error,
+                        "cannot write the client's heartbeat; a standby may take over"
+                    );
                 }
                 has_failed = true;
                 continue;

@@ -188,7 +188,8 @@ impl CommitRecord {
     }
 
     pub(crate) fn is_not_begun(error: &SinkError) -> bool {
-        matches!(error, SinkError::Retry { certainty: Certainty::Determinate, cause, .. } if cause.as_error().is::<NotBegun>())
+        matches!(error, SinkError::Retry { certainty: Certainty::Determinate, cause, .. }
+            if cause.as_error().is::<NotBegun>())
     }
 }
 

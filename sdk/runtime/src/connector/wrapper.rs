@@ -24,7 +24,12 @@ use crate::{
 ///
 /// #[async_trait]
 /// impl<S: TwoPhaseSink> Wrapper<S> for Logged {
-///     async fn commit(&self, inner: &S::Committer, txn: &TxnContext, handle: &S::Handle) -> Result<Committed, SinkError> {
+///     async fn commit(
+///         &self,
+///         inner: &S::Committer,
+///         txn: &TxnContext,
+///         handle: &S::Handle,
+///     ) -> Result<Committed, SinkError> {
 ///         let committed = inner.commit(txn, handle).await?;
 ///         println!("{}: {committed:?}", txn.txn_id);
 ///         Ok(committed)

@@ -100,11 +100,18 @@ impl<S: TwoPhaseSink> Instance<S> {
             HalfError::Discarded { end_reason, .. } if local_outcome == Verdict::Commit => {
                 metrics::contradicted();
                 let end_reason = end_reason.map(|reason| reason.to_string());
-                tracing::error!(%id, end_reason, "the local transaction committed, but its message was discarded; send it again");
+                tracing::error!(
+                    %id,
+                    end_reason,
+                    "the local transaction committed, but its message was discarded; send it again"
+                );
             }
             HalfError::Committed { .. } if local_outcome == Verdict::Abort => {
                 metrics::contradicted();
-                tracing::error!(%id, "the local transaction rolled back, but its message was committed; compensate for it");
+                tracing::error!(
+                    %id,
+                    "the local transaction rolled back, but its message was committed; compensate for it"
+                );
             }
             // Either the message was decided in the meantime, or the coordinator will check it again.
             error => tracing::debug!(%id, %error, "the coordinator did not accept the result of a check"),

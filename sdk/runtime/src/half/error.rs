@@ -43,7 +43,10 @@ pub enum HalfError {
         problem: Box<Problem>,
     },
     /// The message was already discarded. If the local transaction committed, send it again or compensate.
-    #[error("the message {id} was discarded{}; if its local transaction committed, send it again", reason_suffix(end_reason.as_ref()))]
+    #[error(
+        "the message {id} was discarded{}; if its local transaction committed, send it again",
+        reason_suffix(end_reason.as_ref())
+    )]
     Discarded {
         /// The message.
         id: HalfId,

@@ -241,7 +241,11 @@ impl<S: TwoPhaseSink> Instance<S> {
         self.failure.send_modify(|failure| {
             if failure.is_none() {
                 metrics::failed();
-                tracing::error!(client = %self.client, %error, "this half-message instance has stopped; fix the cause and reopen it");
+                tracing::error!(
+                    client = %self.client,
+                    %error,
+                    "this half-message instance has stopped; fix the cause and reopen it"
+                );
                 *failure = Some(error);
             }
         });

@@ -23,7 +23,8 @@
 //!   participant again to resume.
 //!
 //! ```no_run
-//! # use ratified::{ClientName, CoordinatorApi, Epoch, TxnId, engine::participant::Participant, pending::FileStore, sinks::file::FileSink};
+//! # use ratified::{ClientName, CoordinatorApi, Epoch, TxnId};
+//! # use ratified::{engine::participant::Participant, pending::FileStore, sinks::file::FileSink};
 //! # async fn notify_owner() {}
 //! # async fn take_part(client: ClientName, txn_id: TxnId, epoch: Epoch) -> Result<(), Box<dyn std::error::Error>> {
 //! let sink = FileSink::json_lines("out", "rows".parse()?).build()?;

@@ -86,7 +86,11 @@ impl Drop for FileLog {
         if let Some(file) = self.lock_file.take()
             && let Err(error) = file.unlock()
         {
-            tracing::warn!(path = %self.path.display(), %error, "cannot unlock the pending file; the lock is held until the process exits");
+            tracing::warn!(
+                path = %self.path.display(),
+                %error,
+                "cannot unlock the pending file; the lock is held until the process exits"
+            );
         }
         open_logs.remove(&self.path);
         LOG_CLOSED.notify_all();

@@ -121,7 +121,10 @@ pub enum PendingError {
         cause: Cause,
     },
     /// Synced data is corrupt. Restore the file, or delete it and lose the ids that never reached the coordinator.
-    #[error("{} is damaged at byte {offset}: {what}; restore the file, or delete it and recover from the coordinator", path.display())]
+    #[error(
+        "{} is damaged at byte {offset}: {what}; restore the file, or delete it and recover from the coordinator",
+        path.display()
+    )]
     Damaged {
         /// The pending file.
         path: PathBuf,
@@ -131,7 +134,10 @@ pub enum PendingError {
         what: &'static str,
     },
     /// A newer release wrote the file.
-    #[error("{} has the unknown format version {version}; upgrade the job, or delete the file to roll back", path.display())]
+    #[error(
+        "{} has the unknown format version {version}; upgrade the job, or delete the file to roll back",
+        path.display()
+    )]
     UnknownVersion {
         /// The pending file.
         path: PathBuf,
@@ -139,7 +145,10 @@ pub enum PendingError {
         version: u8,
     },
     /// Another process on this machine has the client open. Stop it, or change the client name or the directory.
-    #[error("{} is held by another process: {holder}; this is {this}. Stop the other process, or use another client name", path.display())]
+    #[error(
+        "{} is held by another process: {holder}; this is {this}. Stop the other process, or use another client name",
+        path.display()
+    )]
     Locked {
         /// The lock file.
         path: PathBuf,

@@ -65,7 +65,12 @@ impl SyncedFile {
         let file = OpenOptions::new().write(true).open(path).map_err(io_error_at(path))?;
         let length = valid_length as u64;
         if valid_length < bytes.len() {
-            tracing::warn!(path = %path.display(), from = valid_length, to = bytes.len(), "discarding a torn tail of the pending file");
+            tracing::warn!(
+                path = %path.display(),
+                from = valid_length,
+                to = bytes.len(),
+                "discarding a torn tail of the pending file"
+            );
             file.set_len(length).map_err(io_error_at(path))?;
         }
         // The records may so far exist only in the page cache. They must be on disk before recovery acts on them.
@@ -109,7 +114,11 @@ impl SyncedFile {
                 Ok(replacement) => return self.compact(replacement),
                 // The current file is intact, so keep using it. Try again when it has doubled once more.
                 Err(error) => {
-                    tracing::warn!(path = %self.path.display(), %error, "cannot compact the pending file; it grows until compaction succeeds");
+                    tracing::warn!(
+                        path = %self.path.display(),
+                        %error,
+                        "cannot compact the pending file; it grows until compaction succeeds"
+                    );
                     self.baseline_length = self.length;
                 }
             }

@@ -148,7 +148,8 @@ macro_rules! floats {
             if !self.is_number() || is_integer(self.text) {
                 return self.parser().$method(visitor);
             }
-            visitor.$visit(parse_float(self.text).map_err(|why| Error::custom(format_args!("{:.100}: {why}", self.text)))?)
+            let invalid = |why| Error::custom(format_args!("{:.100}: {why}", self.text));
+            visitor.$visit(parse_float(self.text).map_err(invalid)?)
         }
     )*};
 }

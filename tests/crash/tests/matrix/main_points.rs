@@ -48,7 +48,8 @@ main_points! {
     }
     postgres {
         direct if "postgres": Connector::Postgres(_, PostgresMode::Direct) => tables(PostgresMode::Direct),
-        direct_keyed if "postgres": Connector::Postgres(_, PostgresMode::DirectKeyed) => tables(PostgresMode::DirectKeyed),
+        direct_keyed if "postgres": Connector::Postgres(_, PostgresMode::DirectKeyed)
+            => tables(PostgresMode::DirectKeyed),
         prepared if "postgres": Connector::Postgres(_, PostgresMode::Prepared) => tables(PostgresMode::Prepared),
         prepared_keyed if "postgres": Connector::Postgres(_, PostgresMode::Keyed) => tables(PostgresMode::Keyed),
         ledger if "postgres": Connector::Postgres(_, PostgresMode::Ledger) => tables(PostgresMode::Ledger),
@@ -58,7 +59,8 @@ main_points! {
         direct if "sqlite": Connector::Sqlite => Harness::new(crate::sqlite::Sqlite),
     }
     sqlx {
-        postgres if "sqlx": Connector::Sqlx(_, SqlDialect::Postgres, _) => crate::sqlx::Bank::start(SqlDialect::Postgres),
+        postgres if "sqlx": Connector::Sqlx(_, SqlDialect::Postgres, _)
+            => crate::sqlx::Bank::start(SqlDialect::Postgres),
         mariadb if "sqlx": Connector::Sqlx(_, SqlDialect::MySql, _) => crate::sqlx::Bank::start(SqlDialect::MySql),
     }
     lake {
@@ -67,16 +69,21 @@ main_points! {
             Harness::new(crate::lake::Lake::start(Some(ratified_servers::IcebergCatalog::apache()))),
     }
     kafka {
-        direct if "kafka": Connector::Kafka { mode: KafkaMode::Direct, .. } => crate::kafka::Topics::start(KafkaMode::Direct),
-        topic if "kafka": Connector::Kafka { mode: KafkaMode::Topic, .. } => crate::kafka::Topics::start(KafkaMode::Topic),
-        files if "kafka": Connector::Kafka { mode: KafkaMode::Files, .. } => crate::kafka::Topics::start(KafkaMode::Files),
+        direct if "kafka": Connector::Kafka { mode: KafkaMode::Direct, .. }
+            => crate::kafka::Topics::start(KafkaMode::Direct),
+        topic if "kafka": Connector::Kafka { mode: KafkaMode::Topic, .. }
+            => crate::kafka::Topics::start(KafkaMode::Topic),
+        files if "kafka": Connector::Kafka { mode: KafkaMode::Files, .. }
+            => crate::kafka::Topics::start(KafkaMode::Files),
     }
     pulsar {
-        direct if "pulsar": Connector::Pulsar { .. } => crate::pulsar::Topics::start(ratified_servers::Pulsar::shared(), false),
+        direct if "pulsar": Connector::Pulsar { .. }
+            => crate::pulsar::Topics::start(ratified_servers::Pulsar::shared(), false),
     }
     topics {
         local if "topics": Connector::LocalTopic => Harness::new(crate::topics::Logs(None)),
-        nats if "topics": Connector::Nats(_) => Harness::new(crate::topics::Logs(Some(ratified_servers::Nats::start(1)))),
+        nats if "topics": Connector::Nats(_)
+            => Harness::new(crate::topics::Logs(Some(ratified_servers::Nats::start(1)))),
     }
 }
 

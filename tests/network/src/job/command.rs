@@ -143,7 +143,9 @@ async fn attempt(sim: &Sim, command: &Command, mut options: CommandOptions) -> C
     let kill = async {
         tokio::select! {
             biased;
-            () = async { if sim.strikes(Choice::Kill, 3) { sim.after_requests(120).await } else { pending().await } } => {}
+            () = async {
+                if sim.strikes(Choice::Kill, 3) { sim.after_requests(120).await } else { pending().await }
+            } => {}
             () = prompt.confirm_slowly() => {}
         }
     };

@@ -199,7 +199,8 @@ mod tests {
         // Builds one line of Cargo's JSON output, for a target named `edge` in the package directory `/w/a`.
         let line = |kind: &str, executable: &str| {
             format!(
-                r#"{{"reason":"compiler-artifact","manifest_path":"/w/a/Cargo.toml","target":{{"kind":["{kind}"],"name":"edge"}},"executable":{executable}}}"#
+                "{{\"reason\":\"compiler-artifact\",\"manifest_path\":\"/w/a/Cargo.toml\",\
+                 \"target\":{{\"kind\":[\"{kind}\"],\"name\":\"edge\"}},\"executable\":{executable}}}"
             )
         };
         let (name, binary) = TestBinary::parse(&line("test", r#""/t/edge-1""#)).unwrap();

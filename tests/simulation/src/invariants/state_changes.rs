@@ -101,7 +101,10 @@ pub fn check(step: &RecordChange<'_>) -> CheckResult {
         // This record says whether an operator has declared the participant gone (*retired* it).
         Key::Participant(name) => {
             let action = calls::operator_action(step.input);
-            let is_requested = matches!(action, Some(OperatorAction::Retire(target) | OperatorAction::Reinstate(target)) if target == name);
+            let is_requested = matches!(
+                action,
+                Some(OperatorAction::Retire(target) | OperatorAction::Reinstate(target)) if target == name
+            );
             ensure(is_requested, || format!("only an operator retires or reinstates a participant: {name}"))
         }
         Key::Audit(number) => check_audit_record(step, *number),

@@ -30,7 +30,8 @@ pub(crate) fn create(
     let writer = [reader, writer].concat();
     let actions = [
         json!({"commitInfo": {"inCommitTimestamp": 1}}),
-        json!({"protocol": {"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": reader, "writerFeatures": writer}}),
+        json!({"protocol": {"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": reader,
+            "writerFeatures": writer}}),
         json!({"metaData": {
             "id": "id", "format": {"provider": "parquet", "options": {}}, "partitionColumns": partitions,
             "schemaString": json!({"type": "struct", "fields": fields}).to_string(), "configuration": configuration,

@@ -24,8 +24,10 @@ pub(crate) fn server() -> SeaweedFs {
     let server = SeaweedFs::with_identities(
         r#"{"identities": [
             {"name": "anonymous", "actions": ["Admin"]},
-            {"name": "job", "credentials": [{"accessKey": "job", "secretKey": "secret"}], "actions": ["Read", "List", "Write"]},
-            {"name": "reader", "credentials": [{"accessKey": "reader", "secretKey": "secret"}], "actions": ["Read", "List"]}
+            {"name": "job", "credentials": [{"accessKey": "job", "secretKey": "secret"}],
+             "actions": ["Read", "List", "Write"]},
+            {"name": "reader", "credentials": [{"accessKey": "reader", "secretKey": "secret"}],
+             "actions": ["Read", "List"]}
         ]}"#,
     );
     server.make_bucket("lake");

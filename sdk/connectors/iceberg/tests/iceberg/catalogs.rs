@@ -216,7 +216,10 @@ async fn botocore_computes_the_same_signatures(catalog: &IcebergCatalog) {
 /// bucket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn vended_credentials_work_with_a_separate_staging_location() {
-    let identity = |name: &str, actions: Value| json!({"name": name, "credentials": [{"accessKey": name, "secretKey": "s"}], "actions": actions});
+    let identity = |name: &str, actions: Value| {
+        json!({"name": name,
+        "credentials": [{"accessKey": name, "secretKey": "s"}], "actions": actions})
+    };
     let identities = json!({"identities": [
         {"name": "anonymous", "actions": ["Admin"]},
         identity("table", json!(["Read:lake", "Write:lake"])),
@@ -230,7 +233,10 @@ async fn vended_credentials_work_with_a_separate_staging_location() {
     let endpoint = format!("http://{}", store.address());
     let keys = {
         let endpoint = endpoint.clone();
-        move |key: &str| json!({"s3.endpoint": endpoint, "s3.region": "us-east-1", "s3.access-key-id": key, "s3.secret-access-key": "s"})
+        move |key: &str| {
+            json!({"s3.endpoint": endpoint, "s3.region": "us-east-1", "s3.access-key-id": key,
+            "s3.secret-access-key": "s"})
+        }
     };
     let admin = keys("admin");
     let vended =

@@ -426,7 +426,8 @@ async fn wrong_credentials_and_missing_permissions_are_permanent() {
     let server = SeaweedFs::with_identities(
         r#"{"identities": [
             {"name": "anonymous", "actions": ["Admin"]},
-            {"name": "reader", "credentials": [{"accessKey": "tester", "secretKey": "secret"}], "actions": ["Read", "List"]}
+            {"name": "reader", "credentials": [{"accessKey": "tester", "secretKey": "secret"}],
+             "actions": ["Read", "List"]}
         ]}"#,
     );
     server.make_bucket(BUCKET);

@@ -71,7 +71,8 @@ const OBSTACLES: [Obstacle; 10] = [
     Obstacle {
         before: "CREATE TABLE t (n bigint)",
         after: "ALTER TABLE t ADD must bigint NOT NULL",
-        expected: "ERROR: null value in column \"must\" of relation \"t\" violates not-null constraint (SQLSTATE 23502)",
+        expected: "ERROR: null value in column \"must\" of relation \"t\" violates not-null constraint \
+                   (SQLSTATE 23502)",
         fix: "ALTER TABLE t ALTER must SET DEFAULT 0",
     },
     Obstacle {

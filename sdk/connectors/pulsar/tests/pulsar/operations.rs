@@ -39,7 +39,9 @@ impl World<'_> {
         let numbers = self.produced..self.produced + self.random.random_range(1..20);
         self.produced = numbers.end;
         let messages: Value = numbers.map(|n| json!({"value": n.to_string()})).collect();
-        self.broker.call(&json!({"command": "produce", "topic": self.topic, "batch": self.random.random_range(1_u8..6), "messages": messages}));
+        self.broker
+            .call(&json!({"command": "produce", "topic": self.topic, "batch": self.random.random_range(1_u8..6),
+            "messages": messages}));
     }
 
     /// Work that deletes nothing unread.

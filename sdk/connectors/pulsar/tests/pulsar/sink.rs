@@ -35,7 +35,8 @@ async fn messages_equal_those_of_the_java_client_and_have_the_same_partitions() 
     ] {
         let [theirs, ours] = [3, 3].map(|partitions| broker.create_topic(partitions));
         for compression in compressions {
-            broker.call(&json!({"command": "produce", "topic": theirs, "hashing": name, "messages": messages.iter().map(as_json).collect::<Value>()}));
+            broker.call(&json!({"command": "produce", "topic": theirs, "hashing": name,
+                "messages": messages.iter().map(as_json).collect::<Value>()}));
             let sink = PulsarSink::raw(&connect(&broker), &ours)
                 .unwrap()
                 .hashing(hashing)

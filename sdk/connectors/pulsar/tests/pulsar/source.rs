@@ -74,7 +74,8 @@ async fn every_position_resumes_exactly_in_compressed_batches_and_past_aborted_m
     let topic = broker.create_topic(0);
     for (index, compression) in (0..).zip(["NONE", "LZ4", "ZLIB", "ZSTD", "SNAPPY"]) {
         let messages: Value = (3 * index..3 * index + 3).map(|n| json!({"value": format!("{n:<99}")})).collect();
-        let mut produce = json!({"command": "produce", "topic": topic, "compression": compression, "batch": index.max(1), "messages": messages});
+        let mut produce = json!({"command": "produce", "topic": topic, "compression": compression,
+            "batch": index.max(1), "messages": messages});
         for end in ["abort", "commit"] {
             produce["transaction"] = broker.call(&json!({"command": "begin", "seconds": 60}));
             broker.call(&produce);
@@ -421,9 +422,11 @@ async fn unreadable_messages_are_dead_letters_and_skip_and_redrive_work() {
     let dir = tempdir().unwrap();
     let topic = broker.create_topic(0);
     let path = |name| dir.path().join(name);
-    let messages = json!([{"value": "1"}, {"value": "two", "key": "k", "properties": {"a": "b"}}, {"value": "13"}, {"value": "3"}]);
+    let messages = json!([{"value": "1"}, {"value": "two", "key": "k", "properties": {"a": "b"}}, {"value": "13"},
+        {"value": "3"}]);
     broker.call(&json!({"command": "produce", "topic": topic, "batch": 10, "messages": messages}));
-    broker.call(&json!({"command": "produce", "topic": topic, "chunk_bytes": 1000, "messages": [{"value": format!("{:<1500}", 4)}]}));
+    broker.call(&json!({"command": "produce", "topic": topic, "chunk_bytes": 1000,
+        "messages": [{"value": format!("{:<1500}", 4)}]}));
     let job = || {
         let source =
             PulsarSource::<PulsarEvent<u64>>::json_with_metadata(&connect(&broker), &topic).unwrap().until_end();

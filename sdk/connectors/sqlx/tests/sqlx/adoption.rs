@@ -8,7 +8,8 @@ use ratified_sqlx::{CursorMove, spi::CursorFuture};
 
 use crate::bank::{Bank, Db, Payment, booking, payments};
 
-on_every_driver!(cursor_row: a_job_without_a_disk, a_job_with_a_disk, an_own_loop, a_rollback_in_the_function_loses_nothing);
+on_every_driver!(cursor_row: a_job_without_a_disk, a_job_with_a_disk, an_own_loop,
+    a_rollback_in_the_function_loses_nothing);
 
 const ROW: &str = "CREATE TABLE progress (value bigint); INSERT INTO progress VALUES (0)";
 

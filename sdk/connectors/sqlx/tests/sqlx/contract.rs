@@ -93,7 +93,8 @@ async fn check<DB: Db>() {
 driver_tests!(check: the_kit_passes_on_postgresql Postgres, the_kit_passes_on_mariadb MySql);
 #[cfg(feature = "_driver-tests")]
 driver_tests!(check: slow_with_sqlx08_on_postgresql Postgres08,
-    slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool, slow_with_diesel Diesel, slow_with_tokio_postgres Tokio);
+    slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool, slow_with_diesel Diesel,
+        slow_with_tokio_postgres Tokio);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_every_mode_of_the_kit_passes_on_postgresql() {

@@ -9,7 +9,8 @@ use crate::{
     drivers::{Postgres, REQUESTS},
 };
 
-on_every_driver!(guards: a_clean_commit_is_one_transaction, a_handler_cannot_end_its_transaction, a_changed_destination_is_noticed);
+on_every_driver!(guards: a_clean_commit_is_one_transaction, a_handler_cannot_end_its_transaction,
+    a_changed_destination_is_noticed);
 
 async fn commit<DB: Db>(sink: &mut JobSink<Direct<Sink<DB>>>, id: i64) -> Result<(), BoxError> {
     sink.write(Payment { id, cents: 1 }).await?;

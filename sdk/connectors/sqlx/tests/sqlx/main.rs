@@ -16,7 +16,8 @@ macro_rules! on_every_driver {
             driver_tests!(run: on_postgresql Postgres, on_mariadb MySql);
             #[cfg(feature = "_driver-tests")]
             driver_tests!(run: slow_with_sqlx08_on_postgresql Postgres08,
-                slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool, slow_with_diesel Diesel, slow_with_tokio_postgres Tokio);
+                slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool, slow_with_diesel Diesel,
+                    slow_with_tokio_postgres Tokio);
         }
     };
 }

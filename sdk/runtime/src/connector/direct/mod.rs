@@ -23,7 +23,8 @@
 //! Binary columns make the comparisons exact:
 //!
 //! ```sql
-//! CREATE TABLE IF NOT EXISTS ratified_markers (name VARBINARY(200) PRIMARY KEY, value MEDIUMBLOB NOT NULL) ENGINE = InnoDB;
+//! CREATE TABLE IF NOT EXISTS ratified_markers (name VARBINARY(200) PRIMARY KEY, value MEDIUMBLOB NOT NULL)
+//!     ENGINE = InnoDB;
 //! ```
 //!
 //! * `begin`: `START TRANSACTION` on a new connection, which is the `Transaction`.

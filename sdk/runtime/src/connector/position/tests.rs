@@ -94,7 +94,8 @@ fn typical_position_types_round_trip() {
 proptest! {
     #[test]
     fn any_number_and_text_is_read_back(
-        bits in any::<u64>(), signed in any::<i64>(), wide in any::<i128>(), text in any::<String>(), bytes in any::<Vec<u8>>()
+        bits in any::<u64>(), signed in any::<i64>(), wide in any::<i128>(), text in any::<String>(),
+            bytes in any::<Vec<u8>>()
     ) {
         let float = f64::from_bits(bits);
         if !float.is_nan() {

@@ -37,7 +37,8 @@ const NAME: &str = "the memory sink";
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), BoxError> {
 /// # let state = tempfile::tempdir()?;
-/// # let coordinator = ratified_coordinator::Coordinator::start(ratified_coordinator::Config::local(state.path())).await?;
+/// # use ratified_coordinator::{Config, Coordinator};
+/// # let coordinator = Coordinator::start(Config::local(state.path())).await?;
 /// # let url = coordinator.base_url();
 /// let output = MemorySink::new();
 /// let job = Job::named("doubles").source(MemorySource::new([1, 2, 3])).map(|n| n * 2).sink(output.clone());

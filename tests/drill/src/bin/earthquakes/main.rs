@@ -32,7 +32,11 @@ const INPUT: &str = "damaged.csv";
 #[derive(Debug, Args)]
 struct Cli {
     /// Earthquake CSV file. The test adds malformed lines to a copy of it.
-    #[arg(long, value_name = "FILE", default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/data/earthquakes.csv"))]
+    #[arg(
+        long,
+        value_name = "FILE",
+        default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/data/earthquakes.csv")
+    )]
     input: PathBuf,
     /// Lines per checkpoint.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]

@@ -42,7 +42,11 @@ const COMMITS_PER_PASS: u64 = 100;
 struct Cli {
     /// Purchases CSV file. The test adds malformed rows to a copy of it. scripts/fetch-completejourney downloads the
     /// full data set.
-    #[arg(long, value_name = "FILE", default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/data/transactions.csv"))]
+    #[arg(
+        long,
+        value_name = "FILE",
+        default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/data/transactions.csv")
+    )]
     input: PathBuf,
     /// Baskets per checkpoint. The default is 1% of the input.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]

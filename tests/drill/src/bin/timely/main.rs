@@ -31,7 +31,11 @@ const EPOCHS_PER_KILL: u64 = 8;
 #[derive(Debug, Args)]
 struct Cli {
     /// Earthquake CSV file.
-    #[arg(long, value_name = "FILE", default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/data/earthquakes.csv"))]
+    #[arg(
+        long,
+        value_name = "FILE",
+        default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/data/earthquakes.csv")
+    )]
     input: PathBuf,
     /// Events per epoch.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100_000))]

@@ -38,7 +38,8 @@ async fn an_empty_target_gets_the_tables_with_their_keys_and_types() {
         r#"{} CREATE SCHEMA "a""b"; CREATE TYPE "a""b".span AS RANGE (subtype = float8); CREATE EXTENSION citext;
         CREATE TABLE "a""b"."x; --" (b citext, "a b" text COLLATE "POSIX", s "a""b".span, m "a""b".span_multirange,
           twice int GENERATED ALWAYS AS (length("a b") * 2) STORED, PRIMARY KEY (b, "a b"));
-        INSERT INTO "a""b"."x; --" VALUES ('B', 'it''s', '[1,2)', '{{[1,2)}}'); {PARTITIONS}; CREATE PUBLICATION p FOR ALL TABLES"#,
+        INSERT INTO "a""b"."x; --" VALUES ('B', 'it''s', '[1,2)', '{{[1,2)}}'); {PARTITIONS};
+        CREATE PUBLICATION p FOR ALL TABLES"#,
         include_str!("types.sql")
     ))
     .await;
@@ -209,7 +210,9 @@ async fn a_type_is_followed_when_it_is_renamed_and_when_another_takes_its_name()
     )
     .await;
     let first = mirror.target(FIRST_ROW);
-    mirror.assert_equal_after("CREATE SCHEMA s; ALTER TYPE st RENAME TO status; ALTER TYPE status SET SCHEMA s; ALTER DOMAIN m RENAME TO n").await;
+    let renames =
+        "CREATE SCHEMA s; ALTER TYPE st RENAME TO status; ALTER TYPE status SET SCHEMA s; ALTER DOMAIN m RENAME TO n";
+    mirror.assert_equal_after(renames).await;
     assert_eq!(mirror.target(FIRST_ROW), first);
     for sql in [
         "CREATE DOMAIN n2 AS numeric(12,4); ALTER TABLE t ALTER v TYPE n2, DROP w; DROP DOMAIN ms, n; ALTER DOMAIN n2 \

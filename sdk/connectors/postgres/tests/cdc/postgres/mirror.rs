@@ -152,24 +152,34 @@ async fn large_values_and_key_changes() {
 
 #[tokio::test]
 async fn column_and_table_clauses() {
-    let schema = r#"CREATE SCHEMA "a.b"; CREATE TABLE "a.b"."x"";--" ("select" int PRIMARY KEY, "it's $1 \" text COLLATE "POSIX");
-        CREATE TABLE g (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, gone int, twice int GENERATED ALWAYS AS (n * 2) STORED,
-          n serial CHECK (n > 0), at timestamptz DEFAULT clock_timestamp()) WITH (fillfactor = 50); ALTER TABLE g DROP gone;
+    let schema = r#"CREATE SCHEMA "a.b";
+        CREATE TABLE "a.b"."x"";--" ("select" int PRIMARY KEY, "it's $1 \" text COLLATE "POSIX");
+        CREATE TABLE g (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, gone int,
+        twice int GENERATED ALWAYS AS (n * 2) STORED,
+          n serial CHECK (n > 0), at timestamptz DEFAULT clock_timestamp()) WITH (fillfactor = 50);
+          ALTER TABLE g DROP gone;
         CREATE TABLE link (a int, b char(3), PRIMARY KEY (b, a)); CREATE TABLE nothing (); CREATE TABLE log (line text);
-        CREATE TABLE i (id int PRIMARY KEY, code text NOT NULL, n int); CREATE UNIQUE INDEX code ON i (code) INCLUDE (n);
-        ALTER TABLE i REPLICA IDENTITY USING INDEX code; CREATE TYPE shape AS (id int); CREATE TABLE typed OF shape (PRIMARY KEY (id));
-        CREATE TABLE parent (id int PRIMARY KEY, n int); CREATE TABLE child (more int, PRIMARY KEY (id)) INHERITS (parent);"#;
+        CREATE TABLE i (id int PRIMARY KEY, code text NOT NULL, n int);
+        CREATE UNIQUE INDEX code ON i (code) INCLUDE (n);
+        ALTER TABLE i REPLICA IDENTITY USING INDEX code; CREATE TYPE shape AS (id int);
+        CREATE TABLE typed OF shape (PRIMARY KEY (id));
+        CREATE TABLE parent (id int PRIMARY KEY, n int);
+        CREATE TABLE child (more int, PRIMARY KEY (id)) INHERITS (parent);"#;
     let insert = |n: u8| {
         format!(
-            r#"INSERT INTO "a.b"."x"";--" VALUES ({n}); INSERT INTO g DEFAULT VALUES; INSERT INTO link VALUES ({n}, 'a');
-            INSERT INTO nothing DEFAULT VALUES; INSERT INTO log VALUES (''), ('\.'), (NULL); INSERT INTO i VALUES ({n}, '{n}');
+            r#"INSERT INTO "a.b"."x"";--" VALUES ({n}); INSERT INTO g DEFAULT VALUES;
+                INSERT INTO link VALUES ({n}, 'a');
+            INSERT INTO nothing DEFAULT VALUES; INSERT INTO log VALUES (''), ('\.'), (NULL);
+            INSERT INTO i VALUES ({n}, '{n}');
             INSERT INTO typed VALUES ({n}); INSERT INTO parent VALUES ({n}); INSERT INTO child VALUES ({n});"#
         )
     };
     let changes = [
         &insert(2),
-        r#"UPDATE "a.b"."x"";--" SET "it's $1 \" = 'a'; UPDATE g SET n = 9; UPDATE link SET a = a; UPDATE link SET b = 'b' WHERE a = 1;
-        UPDATE i SET id = -id, n = 1; UPDATE i SET code = code || 'x'; UPDATE ONLY parent SET n = 1; DELETE FROM ONLY parent WHERE id = 1"#,
+        r#"UPDATE "a.b"."x"";--" SET "it's $1 \" = 'a'; UPDATE g SET n = 9; UPDATE link SET a = a;
+            UPDATE link SET b = 'b' WHERE a = 1;
+        UPDATE i SET id = -id, n = 1; UPDATE i SET code = code || 'x'; UPDATE ONLY parent SET n = 1;
+        DELETE FROM ONLY parent WHERE id = 1"#,
         "UPDATE g SET id = DEFAULT; TRUNCATE ONLY parent, log; INSERT INTO log VALUES ('a'); DELETE FROM link",
     ];
     assert_mirrors(&format!("{schema} {}", insert(1)), ALL, &changes).await;

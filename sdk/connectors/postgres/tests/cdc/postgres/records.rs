@@ -36,26 +36,32 @@ async fn values_are_the_same_in_the_snapshot_and_the_stream_whatever_the_default
     let server = server(
         r#"CREATE TYPE mood AS ENUM ('Glad'); CREATE DOMAIN key AS int;
         CREATE TABLE t AS SELECT 1::key AS id, true AS ok, 1.50 AS price, 'NaN'::real AS ratio, E'ä\t\\N\n\f' AS note,
-          NULL::int AS none, '\x00ff'::bytea AS data, '{"1":true}'::json AS doc, '2024-02-03 05:00:00.5+01'::timestamptz AS at,
+          NULL::int AS none, '\x00ff'::bytea AS data, '{"1":true}'::json AS doc,
+          '2024-02-03 05:00:00.5+01'::timestamptz AS at,
           '2024-02-03 04:00:00.5'::timestamp AS local, '2024-02-03'::date AS day, '[0:0]={Glad}'::mood[] AS moods,
-          ARRAY[['a,"}\', ''], [NULL, 'NULL']] AS grid, '{(1,1),(0,0);(2,2),(0,0)}'::box[] AS boxes, '{}'::int[] AS empty;
-        CREATE PUBLICATION p FOR TABLE t; ALTER ROLE tester SET DateStyle = 'German'; ALTER ROLE tester SET TimeZone = 'Asia/Tokyo';
+          ARRAY[['a,"}\', ''], [NULL, 'NULL']] AS grid, '{(1,1),(0,0);(2,2),(0,0)}'::box[] AS boxes,
+          '{}'::int[] AS empty;
+        CREATE PUBLICATION p FOR TABLE t; ALTER ROLE tester SET DateStyle = 'German';
+        ALTER ROLE tester SET TimeZone = 'Asia/Tokyo';
         ALTER ROLE tester SET bytea_output = 'escape'"#,
     );
     let mut reader = Reader::after_snapshot(&server).await;
     let xid: u32 = server.sql("INSERT INTO t SELECT * FROM t RETURNING xmin").parse().unwrap();
     reader.run(source(&server)).await.unwrap();
     assert_eq!(reader.committed.len(), 2);
-    let after = json!({"id": 1, "ok": true, "price": "1.50", "ratio": "NaN", "note": "ä\t\\N\n\x0c", "none": null, "data": "AP8=",
+    let after = json!({"id": 1, "ok": true, "price": "1.50", "ratio": "NaN", "note": "ä\t\\N\n\x0c", "none": null,
+        "data": "AP8=",
         "doc": "{\"1\":true}", "at": "2024-02-03T04:00:00.5Z", "local": "2024-02-03T04:00:00.5", "day": "2024-02-03",
-        "moods": ["Glad"], "grid": [["a,\"}\\", ""], [null, "NULL"]], "boxes": ["(1,1),(0,0)", "(2,2),(0,0)"], "empty": []});
+        "moods": ["Glad"], "grid": [["a,\"}\\", ""], [null, "NULL"]], "boxes": ["(1,1),(0,0)", "(2,2),(0,0)"],
+            "empty": []});
     for (change, (op, xid)) in reader.committed.iter().zip([("r", None), ("c", Some(xid))]) {
         let ms = change.timestamp_ms();
         assert_eq!(
             server.sql(&format!("SELECT to_timestamp({ms} / 1e3) BETWEEN pg_postmaster_start_time() AND now()")),
             "t"
         );
-        let origin = json!({"connector": "postgresql", "ts_ms": ms, "snapshot": (op == "r").to_string(), "db": "postgres",
+        let origin = json!({"connector": "postgresql", "ts_ms": ms, "snapshot": (op == "r").to_string(),
+            "db": "postgres",
             "schema": "public", "table": "t", "txId": xid, "lsn": change.commit_lsn().as_u64(), "index": 0});
         assert_eq!(json!(change), json!({"before": null, "after": after, "source": origin, "op": op, "ts_ms": ms}));
         let row: Typed = change.after().unwrap().deserialize().unwrap();

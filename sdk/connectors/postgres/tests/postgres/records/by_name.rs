@@ -36,13 +36,16 @@ everything! {
     small: i8 = -8 => "smallint", "-8";
     huge: u128 = u128::MAX => "numeric", "340282366920938463463374607431768211455";
     exact: &'static str = "0.10" => "numeric(4,2)", "0.1";
-    floats: [f64; 4] = [0.1 + 0.2, 5e-324, f64::NAN, f64::NEG_INFINITY] => "float8[]", "'{0.30000000000000004,5e-324,NaN,-Infinity}'";
+    floats: [f64; 4] = [0.1 + 0.2, 5e-324, f64::NAN, f64::NEG_INFINITY]
+        => "float8[]", "'{0.30000000000000004,5e-324,NaN,-Infinity}'";
     words: String = AWKWARD.into() => "text", "awkward";
     code: &'static str = "abc" => "char(4)", "'abc '";
     bits: &'static str = "101" => "bit(3)", "B'101'";
     absent: Option<Value> = None => "jsonb DEFAULT '1'", "NULL";
-    at: DateTime<FixedOffset> = "2024-03-04T05:06:07.5+02:00".parse().unwrap() => "timestamptz", "'2024-03-04 03:06:07.5Z'";
-    system: SystemTime = SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_250) => "timestamptz", "to_timestamp(1700000000.25)";
+    at: DateTime<FixedOffset> = "2024-03-04T05:06:07.5+02:00".parse().unwrap()
+        => "timestamptz", "'2024-03-04 03:06:07.5Z'";
+    system: SystemTime = SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_250)
+        => "timestamptz", "to_timestamp(1700000000.25)";
     born: NaiveDate = "2024-02-29".parse().unwrap() => "date", "'2024-02-29'";
     span: Duration = Duration::from_millis(360_061_500) => "interval", "'100:01:01.5'";
     early: &'static str = "-P1DT2.5S" => "interval", "'-1 day -2.5 s'";
@@ -50,14 +53,16 @@ everything! {
     address: IpAddr = [10, 0, 0, 1].into() => "inet", "'10.0.0.1'";
     mood: Mood = Mood::Happy => "mood", "'happy'";
     moods: Vec<Mood> = vec![Mood::Happy] => "moods", "'{happy}'";
-    tags: Vec<Option<&'static str>> = vec![Some(AWKWARD), None, Some("NULL"), Some("")] => "text[]", "ARRAY[awkward, NULL, 'NULL', '']";
+    tags: Vec<Option<&'static str>> = vec![Some(AWKWARD), None, Some("NULL"), Some("")]
+        => "text[]", "ARRAY[awkward, NULL, 'NULL', '']";
     grid: Vec<(i32, i32)> = vec![(1, 2), (3, 4)] => "int[][]", "'{{1,2},{3,4}}'";
     empty: Vec<u8> = vec![] => "int[]", "'{}'";
     blob: Vec<u8> = vec![0, 92, 255] => "bytea", "decode('005cff', 'hex')";
     blobs: Vec<bytes::Bytes> = vec!["\\".into(), "".into()] => "bytea[]", "ARRAY[decode('5c', 'hex'), '']";
     nested: BTreeMap<u8, &'static str> = [(1, AWKWARD)].into() => "jsonb", "jsonb_build_object('1', awkward)";
     document: Option<String> = Some("[1]".into()) => "jsonb", "'[1]'";
-    documents: Vec<Value> = vec![json!("[1]"), json!([1]), json!(null)] => "jsonb[]", "ARRAY['\"[1]\"', '[1]', 'null']::jsonb[]";
+    documents: Vec<Value> = vec![json!("[1]"), json!([1]), json!(null)]
+        => "jsonb[]", "ARRAY['\"[1]\"', '[1]', 'null']::jsonb[]";
 }
 
 async fn commit<R: Send + 'static>(sink: PostgresSinkBuilder<R>, n: u32, records: Vec<R>) -> Result<(), SinkError> {

@@ -72,7 +72,8 @@ macro_rules! sinks {
     };
 }
 
-sinks!(postgres_sink: Table, on_postgresql: Handler<crate::drivers::Postgres>, on_mariadb: Handler<crate::drivers::MySql>, one_trait: OneTrait);
+sinks!(postgres_sink: Table, on_postgresql: Handler<crate::drivers::Postgres>,
+    on_mariadb: Handler<crate::drivers::MySql>, one_trait: OneTrait);
 
 #[cfg(feature = "_driver-tests")]
 async fn on_driver<DB: crate::drivers::Db>() {
@@ -80,5 +81,6 @@ async fn on_driver<DB: crate::drivers::Db>() {
 }
 
 #[cfg(feature = "_driver-tests")]
-driver_tests!(on_driver: slow_with_sqlx08_on_postgresql Postgres08, slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool,
+driver_tests!(on_driver: slow_with_sqlx08_on_postgresql Postgres08, slow_with_sqlx08_on_mariadb MySql08,
+    slow_with_deadpool Deadpool,
     slow_with_diesel Diesel, slow_with_tokio_postgres Tokio);

@@ -22,7 +22,10 @@ trait Pool: Driver {
 macro_rules! pool {
     ($($pool:ty),+ => |$db:ident, $sql:ident| $execute:expr) => {
         $(impl Pool for $pool {
-            fn run<'a>($db: Self::Db<'a>, statements: Box<dyn Iterator<Item = String> + Send + 'a>) -> HandlerFuture<'a> {
+            fn run<'a>(
+                $db: Self::Db<'a>,
+                statements: Box<dyn Iterator<Item = String> + Send + 'a>,
+            ) -> HandlerFuture<'a> {
                 Box::pin(async move {
                     for $sql in statements {
                         $execute.await?;
