@@ -19,6 +19,7 @@ mod known;
 mod lag;
 mod layout;
 mod lineage;
+mod lsn;
 mod mark;
 mod memory;
 pub(crate) mod migration;
@@ -28,6 +29,7 @@ mod publication;
 mod record;
 mod repair;
 mod review;
+mod server;
 mod settings;
 mod slot;
 mod snapshot;
@@ -45,10 +47,11 @@ mod wire;
 pub(crate) use self::position::CdcPosition;
 pub use self::{
     envelope::Message,
-    position::Lsn,
+    lsn::Lsn,
     publication::Publication,
-    record::{Change, Column, Operation, Row, TableSchema, Value},
+    record::{Change, Column, Operation, Row, TableSchema},
     source::CdcSource,
+    types::Value,
 };
 pub(crate) use self::{
     export::{Inspection, Published},

@@ -10,11 +10,12 @@ use tokio_postgres::{
 };
 
 use super::{
-    APPLICATION, Column, Lsn, TableSchema,
+    APPLICATION, Column, TableSchema,
     catalog::{Catalog, Relation},
-    checks::Server,
     control_tables,
+    lsn::Lsn,
     mark::Reading,
+    server::Server,
     session_settings,
     types::{Encoding, TypeId},
 };

@@ -11,12 +11,12 @@ use ratified_runtime::Cause;
 use serde::de::DeserializeOwned;
 
 use super::{
-    Lsn,
     catalog::{Catalog, Table},
     copy_text,
+    lsn::Lsn,
     migration::Migration,
     typed,
-    types::Encoding,
+    types::{Encoding, Value},
 };
 
 /// The kind of a [`Change`].
@@ -98,18 +98,6 @@ pub struct Column {
     /// FULL.
     pub is_key: bool,
     pub(crate) encoding: Encoding,
-}
-
-/// The value of one column.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Value<'a> {
-    /// SQL NULL.
-    Null,
-    /// A large value that an update did not modify. PostgreSQL sends it only under REPLICA IDENTITY FULL.
-    Unchanged,
-    /// PostgreSQL's text representation, in ISO date style and UTC.
-    Text(Cow<'a, str>),
 }
 
 /// The source transaction of a change. The snapshot has only an LSN and a time.

@@ -4,7 +4,7 @@ use std::{borrow::Cow, iter::Peekable, str::Chars};
 
 use tokio_postgres::types::Type;
 
-use super::Value;
+use super::record::Text;
 
 /// A type's OID and modifier.
 pub(crate) type TypeId = (u32, i32);
@@ -105,4 +105,16 @@ fn quoted(text: &mut Peekable<Chars<'_>>) -> Option<String> {
 
 pub(super) fn bytea(text: &str) -> Result<Vec<u8>, &'static str> {
     text.strip_prefix("\\x").and_then(|digits| hex::decode(digits).ok()).ok_or("invalid bytea text")
+}
+
+/// The value of one column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Value<'a> {
+    /// SQL NULL.
+    Null,
+    /// A large value that an update did not modify. PostgreSQL sends it only under REPLICA IDENTITY FULL.
+    Unchanged,
+    /// PostgreSQL's text representation, in ISO date style and UTC.
+    Text(Cow<'a, str>),
 }

@@ -3,7 +3,7 @@
 use tokio_postgres::types::Type;
 
 use super::{
-    Trouble,
+    error::Trouble,
     key::{self, FIXED_SETTINGS, Key},
     poll::Scope,
     position::{Evidence, Origin, PostgresPosition},

@@ -10,7 +10,7 @@ use tokio_postgres::{
 };
 
 use super::{
-    Trouble,
+    error::Trouble,
     query::{Query, Sql},
 };
 use crate::database::{Failure, Session, literal, qualified};

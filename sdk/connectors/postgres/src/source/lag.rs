@@ -7,10 +7,12 @@ use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{
-    Options, PostgresPosition, Trouble,
+    PostgresPosition,
+    error::Trouble,
     key::{self, Key},
     poll::Connection,
     query::Query,
+    watermark::Options,
 };
 use crate::database::Database;
 

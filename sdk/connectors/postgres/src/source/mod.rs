@@ -1,6 +1,7 @@
 //! A PostgreSQL query as a job source.
 
 mod checks;
+mod error;
 mod key;
 mod lag;
 mod origin;
@@ -14,21 +15,23 @@ mod watermark;
 use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use tokio_postgres::Row;
-
-pub use self::position::PostgresPosition;
-use self::{
-    lag::RowLag,
-    poll::{Connection, Polled},
-    query::Query,
-};
-use crate::database::{Database, Failure, PostgresError, checked_name};
 use ratified_runtime::{
     Cause,
     author::escaped,
     job::{DeadLetter, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities},
     spi::{LagProbe, SourceHooks},
 };
+use tokio_postgres::Row;
+
+pub use self::position::PostgresPosition;
+use self::{
+    error::Trouble,
+    lag::RowLag,
+    poll::{Connection, Polled},
+    query::Query,
+    watermark::Options,
+};
+use crate::database::{Database, Failure, PostgresError, checked_name};
 
 type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 
@@ -100,50 +103,6 @@ pub struct PostgresSource<R> {
     options: Options,
     position: PostgresPosition,
     connection: Option<Connection>,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct Options {
-    follows: bool,
-    waits_for_writers: Option<bool>,
-    lateness: Option<Duration>,
-    ignores_late_rows: bool,
-}
-
-/// Why rows cannot be read.
-#[derive(Debug, thiserror::Error)]
-enum Trouble {
-    #[error("{0}")]
-    Database(Failure),
-    /// Reading on would give a wrong result.
-    #[error("{0}")]
-    Refused(String),
-    /// Rows at or before the position may never have been read.
-    #[error("{fact}; {remedy}")]
-    Lost { fact: String, remedy: String },
-}
-
-impl Trouble {
-    fn into_cause(self) -> Cause {
-        let is_temporary = matches!(&self, Self::Database(failure) if failure.certainty().is_some());
-        match self {
-            Self::Lost { .. } => Cause::lost(self),
-            _ if is_temporary => Cause::temporary(self),
-            _ => Cause::new(self),
-        }
-    }
-}
-
-impl From<Failure> for Trouble {
-    fn from(failure: Failure) -> Self {
-        Self::Database(failure)
-    }
-}
-
-impl From<tokio_postgres::Error> for Trouble {
-    fn from(error: tokio_postgres::Error) -> Self {
-        Failure::permanent("decode the server's response", Cause::new(error).to_string()).into()
-    }
 }
 
 impl<R> fmt::Debug for PostgresSource<R> {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use tokio_postgres::types::Type;
 
-use super::{Trouble, position::digest, query::Query};
+use super::{error::Trouble, position::digest, query::Query};
 use crate::database::Session;
 
 const DOING: &str = "inspect the tables of the source query";

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use tokio_postgres::{Row, types::Type};
 
 use super::{
-    Options, PostgresPosition, Trouble,
+    PostgresPosition,
+    error::Trouble,
     key::{self, Column, Key, Value},
     origin::Tables,
     query::{Query, Sql},
-    watermark::{Bound, Watermark},
+    watermark::{Bound, Options, Watermark},
 };
 use crate::database::{Database, Failure, Session, detect_dead_client, identifier, literal};
 

@@ -6,7 +6,8 @@ use ratified_runtime::job::{Relocate, Relocation};
 use tokio_postgres::types::Type;
 
 use super::{
-    PostgresPosition, Trouble,
+    PostgresPosition,
+    error::Trouble,
     key::{self, Key},
     poll::Scope,
     query::{MAX_COUNTED, Sql},

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio_postgres::types::Type;
 
 use super::{
-    Trouble,
+    error::Trouble,
     key::{self, Key},
     poll::Scope,
 };
@@ -111,4 +111,12 @@ fn policy(scope: &Scope<'_>) -> Result<(bool, Duration), Trouble> {
 
 fn is_timestamp(scope: &Scope<'_>) -> bool {
     scope.columns.first().is_some_and(|first| [Type::TIMESTAMP, Type::TIMESTAMPTZ].contains(&first.kind))
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Options {
+    pub(super) follows: bool,
+    pub(super) waits_for_writers: Option<bool>,
+    pub(super) lateness: Option<Duration>,
+    pub(super) ignores_late_rows: bool,
 }

@@ -5,7 +5,11 @@ use std::collections::HashSet;
 use ratified_runtime::Cause;
 use tokio_postgres::{Row, error::SqlState, types::FromSqlOwned};
 
-use super::{Comparison, MirrorSink, Verification, carry::carry_jobs, connect_aside, target_error};
+use super::{
+    Comparison, MirrorSink, Verification,
+    carry::carry_jobs,
+    settings::{connect_aside, target_error},
+};
 use crate::{
     cdc::{Inspection, Published, catalog::Catalog},
     database::{Failure, Session, literal},

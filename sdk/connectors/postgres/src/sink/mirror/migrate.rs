@@ -6,10 +6,10 @@ use ratified_runtime::{Cause, SinkError};
 use tokio_postgres::error::SqlState;
 
 use super::{
-    Mirrored, Notes, connect_aside,
+    Notes,
     model::Model,
     reconcile::{Changes, Need, Step, reconcile},
-    source_error,
+    settings::{Mirrored, Policy, connect_aside, source_error},
 };
 use crate::{
     cdc::{
@@ -22,14 +22,6 @@ use crate::{
 
 /// An error names at most this many differences. Its statements are always complete.
 const MAX_REASONS: usize = 10;
-
-#[derive(Debug, Clone, Default)]
-pub(super) struct Policy {
-    pub(super) adds_columns: bool,
-    pub(super) follows_schema: bool,
-    pub(super) follows_drops: bool,
-    pub(super) extra_columns: Vec<String>,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {

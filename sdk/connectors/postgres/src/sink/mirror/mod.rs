@@ -9,6 +9,7 @@ mod notes;
 mod plan;
 mod reconcile;
 mod remedy;
+mod settings;
 mod statements;
 mod target;
 mod verify;
@@ -18,35 +19,27 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Cause, CheckpointHint, SinkError, TwoPhaseSink,
+    CheckpointHint, SinkError, TwoPhaseSink,
     author::Capabilities,
     spi::{CapabilitiesExt as _, Decider},
 };
 
 pub(crate) use self::notes::{Notes, Request};
-pub(super) use self::target::{check_target, keep_losses};
+use self::settings::Policy;
 pub use self::{
     cutover::{Cutover, Definition},
     verify::{Comparison, Verification},
     writer::MirrorWriter,
 };
-use super::{
-    DEFAULT_SCHEMA, PostgresCommitter, PostgresHandle,
-    config::Settings,
-    connect::{COMMITTER, connect},
-    names::SinkId,
-    services,
+pub(super) use self::{
+    settings::Mirrored,
+    target::{check_target, keep_losses},
 };
+use super::{DEFAULT_SCHEMA, PostgresCommitter, PostgresHandle, config::Settings, names::SinkId, services};
 use crate::{
-    cdc::{CdcSource, Change, MirrorLink, Publication},
-    database::{Database, Session, checked_name},
+    cdc::{CdcSource, Change, MirrorLink},
+    database::{Database, checked_name},
 };
-
-/// The source's text formats, and plans that look up a batch by index unless it covers much of the table.
-const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = UTC; SET \
-    LOCAL extra_float_digits = 3; SET LOCAL lc_monetary = 'C'; SET LOCAL xmloption = content; SET LOCAL bytea_output = \
-    hex; SET LOCAL array_nulls = on; SET LOCAL search_path = pg_catalog; SET LOCAL plan_cache_mode = \
-    force_custom_plan; SET LOCAL random_page_cost = 0.1; SET LOCAL work_mem = '32MB'; SET LOCAL statement_timeout = 0";
 
 /// Keeps tables of a target database equal to those of a publication. They must be empty at the first start. A table
 /// whose rows may have changed without row events is copied again. As with a subscription, the target's triggers and
@@ -139,26 +132,11 @@ pub struct MirrorSink {
     link: MirrorLink,
 }
 
-/// The part of a sink's settings that only a mirror has.
-#[derive(Debug, Clone)]
-pub(super) struct Mirrored {
-    publication: Publication,
-    slot: String,
-    policy: migrate::Policy,
-}
-
-impl Mirrored {
-    /// The value of `sink` in the mirror's [records](notes).
-    pub(super) fn key(&self, settings: &Settings) -> String {
-        format!("mirror:{}:{}", settings.sink.as_str(), self.slot)
-    }
-}
-
 impl MirrorSink {
     /// A mirror of the source's tables. From now on the source passes schema changes to this sink instead of stopping.
     pub fn new(target: &Database, source: &CdcSource) -> Self {
         let (slot, link) = source.for_mirror();
-        let mirrored = Mirrored { publication: source.publication(), slot, policy: migrate::Policy::default() };
+        let mirrored = Mirrored { publication: source.publication(), slot, policy: Policy::default() };
         Self { target: target.clone(), name: "mirror".to_owned(), schema: DEFAULT_SCHEMA.to_owned(), mirrored, link }
             .linked()
     }
@@ -297,28 +275,5 @@ impl TwoPhaseSink for MirrorSink {
 
     async fn committer(&self) -> Result<PostgresCommitter, SinkError> {
         PostgresCommitter::open(Arc::new(self.settings()?)).await
-    }
-}
-
-/// A connection to the target, outside the job's transaction.
-async fn connect_aside(settings: &Settings) -> Result<Session, SinkError> {
-    let mut session = connect(settings, COMMITTER).await?.session;
-    session.extend_prelude(SETTINGS);
-    Ok(session)
-}
-
-fn target_error(error: SinkError) -> Cause {
-    match error {
-        // The cause is already masked, and may end with statements that must stay exact.
-        SinkError::Rejected(cause) => Cause::new("the mirror's target").with_instructions(format!(": {cause}")),
-        SinkError::Retry { cause, .. } => Cause::temporary(format!("the mirror's target: {cause}")),
-        other => Cause::new(other),
-    }
-}
-
-fn source_error(cause: Cause) -> SinkError {
-    match cause.is_temporary() {
-        true => SinkError::determinate(format!("the mirror waits for its source database: {cause}")),
-        false => SinkError::unusable(cause),
     }
 }

@@ -7,7 +7,11 @@ use ratified_runtime::{Cause, SinkError};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Mirrored, connect_aside, migrate::Migrator, reconcile::Need, target_error, writer::act_as_replica};
+use super::{
+    migrate::Migrator,
+    reconcile::Need,
+    settings::{Mirrored, act_as_replica, connect_aside, target_error},
+};
 use crate::{
     cdc::{Lsn, catalog::Catalog, migration::Migration},
     database::{Failure, Session},

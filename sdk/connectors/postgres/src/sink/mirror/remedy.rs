@@ -6,10 +6,9 @@ use ratified_runtime::SinkError;
 use tokio_postgres::error::{DbError, SqlState};
 
 use super::{
-    connect_aside,
     migrate::{Migrator, stop},
     reconcile::{Changes, Need, Step},
-    source_error,
+    settings::{connect_aside, source_error},
 };
 use crate::{
     cdc::{

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use ratified_runtime::SinkError;
 
-use super::{Mirrored, Notes, connect_aside, migrate::Migrator, source_error};
+use super::{
+    Notes,
+    migrate::Migrator,
+    settings::{Mirrored, connect_aside, source_error},
+};
 use crate::{
     cdc::Publication,
     database::{Failure, Session},

@@ -10,7 +10,10 @@ use ratified_runtime::Cause;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::error::SqlState;
 
-use super::{MirrorSink, Notes, Request, connect_aside, target_error};
+use super::{
+    MirrorSink, Notes, Request,
+    settings::{connect_aside, target_error},
+};
 use crate::{
     cdc::{Inspection, Published, catalog::Table},
     database::{Failure, Session, identifier},

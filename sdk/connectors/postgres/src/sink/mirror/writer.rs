@@ -12,12 +12,15 @@ use ratified_runtime::{
     SinkError, SinkWriter, TxnContext,
     spi::{Current, Stage, WriterHooks, WriterRecordHooks},
 };
-use tokio_postgres::error::SqlState;
 
-use super::{SETTINGS, migrate::Migrator, plan::Plan, source_error, target};
+use super::{
+    migrate::Migrator,
+    plan::Plan,
+    settings::{act_as_replica, source_error},
+    target,
+};
 use crate::{
     cdc::{Change, Operation, TableSchema, migration::Migration},
-    database::Session,
     sink::{
         PostgresHandle, commit, connect::WRITER, control, copy::Line, direct, identity::FilledTables, lines::Lines,
         pool::Pool, record, writer::ends_the_transaction,
@@ -27,21 +30,7 @@ use crate::{
 /// The estimated memory of buffered changes at which they are applied.
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
-const AS_REPLICA: &str = "SET LOCAL session_replication_role = replica";
-
-/// Keeps triggers and foreign keys from firing, if the role may. Returns the settings of each transaction.
-pub(super) async fn act_as_replica(session: &mut Session) -> Result<String, SinkError> {
-    let prelude = match session.run("set up the session", AS_REPLICA).await {
-        Ok(()) => format!("{SETTINGS}; {AS_REPLICA}"),
-        // Each plan checks whether its table needs the setting.
-        Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => SETTINGS.to_owned(),
-        Err(failure) => return Err(failure.into()),
-    };
-    session.extend_prelude(&prelude);
-    Ok(prelude)
-}
-
-/// The writer of a [`MirrorSink`](super::MirrorSink).
+/// The writer of a [`MirrorSink`](crate::MirrorSink).
 pub struct MirrorWriter {
     migrator: Arc<Migrator>,
     filled: FilledTables,

@@ -12,8 +12,8 @@ mod types;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    migrate::Policy,
     model::{Dependent, DependentKind, Model},
+    settings::Policy,
 };
 use crate::{
     cdc::{

@@ -1,0 +1,41 @@
+//! The errors of a query source.
+
+use ratified_runtime::Cause;
+
+use crate::database::Failure;
+
+/// Why rows cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Trouble {
+    #[error("{0}")]
+    Database(Failure),
+    /// Reading on would give a wrong result.
+    #[error("{0}")]
+    Refused(String),
+    /// Rows at or before the position may never have been read.
+    #[error("{fact}; {remedy}")]
+    Lost { fact: String, remedy: String },
+}
+
+impl Trouble {
+    pub(super) fn into_cause(self) -> Cause {
+        let is_temporary = matches!(&self, Self::Database(failure) if failure.certainty().is_some());
+        match self {
+            Self::Lost { .. } => Cause::lost(self),
+            _ if is_temporary => Cause::temporary(self),
+            _ => Cause::new(self),
+        }
+    }
+}
+
+impl From<Failure> for Trouble {
+    fn from(failure: Failure) -> Self {
+        Self::Database(failure)
+    }
+}
+
+impl From<tokio_postgres::Error> for Trouble {
+    fn from(error: tokio_postgres::Error) -> Self {
+        Failure::permanent("decode the server's response", Cause::new(error).to_string()).into()
+    }
+}
