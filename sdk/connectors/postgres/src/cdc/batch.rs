@@ -6,7 +6,7 @@ use super::{BATCH_BYTES, Change};
 pub(super) struct Batch {
     changes: Vec<Change>,
     bytes: usize,
-    /// The number of changes before the last boundary, if the batch contains one.
+    /// The number of changes before the last boundary, if the batch contains one. A job may commit only at a boundary.
     pub(super) complete: Option<usize>,
 }
 

@@ -46,7 +46,8 @@ pub(crate) struct Catalog {
 impl Catalog {
     /// The relations through which a table's rows can be read. A role may have access only to the published one.
     pub(super) fn containers<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = String> {
-        [table].into_iter().chain(self.table(table.published_as).filter(|_| table.is_hidden())).map(Table::own_rows)
+        let root = if table.is_hidden() { self.table(table.published_as) } else { None };
+        iter::once(table).chain(root).map(Table::own_rows)
     }
 
     pub(crate) fn table(&self, oid: u32) -> Option<&Table> {
@@ -65,10 +66,11 @@ impl Catalog {
 
     /// The tables that store the rows of a table: itself or its partitions.
     pub(crate) fn storage_of(&self, oid: u32) -> impl Iterator<Item = &Table> {
-        let own = self.table(oid).filter(|table| !table.is_partitioned);
-        let others = if own.is_some() { &[] } else { self.tables.as_slice() };
-        let is_below = move |table: &&Table| self.ancestry(table).any(|above| above.oid == oid);
-        own.into_iter().chain(others.iter().filter(|table| !table.is_partitioned).filter(is_below))
+        let plain = self.table(oid).filter(|table| !table.is_partitioned);
+        // A plain table needs no search for partitions.
+        let candidates = plain.map_or(self.tables.as_slice(), std::slice::from_ref);
+        let is_below = move |table: &Table| self.ancestry(table).any(|above| above.oid == oid);
+        candidates.iter().filter(move |table| !table.is_partitioned && is_below(table))
     }
 
     /// The default partition that may hold rows within a partition's bound.
@@ -101,6 +103,7 @@ pub(crate) struct Table {
     pub(crate) oid: u32,
     pub(crate) schema: String,
     pub(crate) name: String,
+    /// The OID of the table under whose name its changes arrive, or zero if its partitions are published separately.
     pub(crate) published_as: u32,
     pub(crate) is_partitioned: bool,
     /// The member table of which this one is a partition, or zero.
@@ -209,8 +212,12 @@ impl Table {
         self.columns.iter().find(|column| column.name == name)
     }
 
+    pub(crate) fn key_columns(&self) -> impl Iterator<Item = &Attribute> {
+        self.columns.iter().filter(|column| column.is_key())
+    }
+
     pub(crate) fn key_numbers(&self) -> BTreeSet<u16> {
-        self.columns.iter().filter(|column| column.is_key()).map(|column| column.number).collect()
+        self.key_columns().map(|column| column.number).collect()
     }
 
     pub(super) fn relation(&self) -> Relation {

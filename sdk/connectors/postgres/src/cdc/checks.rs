@@ -10,7 +10,11 @@ use super::{
 use crate::{database::identifier, hypertable};
 
 fn key(table: &Table) -> BTreeSet<&str> {
-    table.columns.iter().filter(|column| column.is_key()).map(|column| column.name.as_str()).collect()
+    table.key_columns().map(|column| column.name.as_str()).collect()
+}
+
+fn lacks_identity(table: &Table) -> bool {
+    !table.has_full_identity && key(table).is_empty()
 }
 
 /// The remedy of REPLICA IDENTITY FULL. The server then rejects updates unless every column is published.
@@ -40,14 +44,12 @@ pub(super) fn warn(server: &Server, catalog: &Catalog) {
              max_slot_wal_keep_size = '50GB'"
         );
     }
-    for table in catalog.published().filter(|table| !table.has_full_identity && key(table).is_empty()) {
-        if catalog.needs_identity {
-            tracing::warn!(
-                table = ?table.to_string(),
-                "the table has no replica identity, so the source rejects UPDATE and DELETE on it; unless it is \
-                 append-only, add a primary key or set REPLICA IDENTITY FULL"
-            );
-        }
+    for table in catalog.published().filter(|table| catalog.needs_identity && lacks_identity(table)) {
+        tracing::warn!(
+            table = ?table.to_string(),
+            "the table has no replica identity, so the source rejects UPDATE and DELETE on it; unless it is \
+             append-only, add a primary key or set REPLICA IDENTITY FULL"
+        );
     }
 }
 
@@ -64,11 +66,7 @@ pub(super) fn check_start(catalog: &Catalog, settings: &Settings) -> Result<(), 
 /// The requirements for streaming.
 pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(), String> {
     if settings.feeds_mirror() && !catalog.publishes_all {
-        if let Some(table) = catalog
-            .tables
-            .iter()
-            .find(|table| !table.is_partitioned && !table.has_full_identity && key(table).is_empty())
-        {
+        if let Some(table) = catalog.tables.iter().find(|table| !table.is_partitioned && lacks_identity(table)) {
             return Err(format!(
                 "a mirror needs every operation, and the source rejects published updates and deletes of a table \
                  without a replica identity; add a primary key to table {table}, or {}",
@@ -125,7 +123,7 @@ fn check_identity(catalog: &Catalog, table: &Table, whole_rows: bool) -> Result<
     if table.has_full_identity || own_key.is_empty() {
         return Ok(());
     }
-    if let Some(column) = published.columns.iter().find(|column| column.is_key() && !column.is_published) {
+    if let Some(column) = published.key_columns().find(|column| !column.is_published) {
         return Err(format!(
             "key column {:?} of table {published} is not published; add it to the column list or, if it is generated, \
              {}",

@@ -1,4 +1,4 @@
-//! What a job's commands do to a change capture source.
+//! The job commands `accept`, `seek` and `reset` for a change capture source.
 
 use ratified_runtime::{
     Cause,
@@ -19,11 +19,10 @@ use super::{
 
 const REHEARSAL_BATCH: usize = 1000;
 
-pub(super) async fn relocate(
-    settings: &Settings,
-    request: &Relocate,
-    committed: &CdcPosition,
-) -> Result<Option<Relocation<CdcPosition>>, Cause> {
+/// `None` if the position stays.
+type Move = Option<Relocation<CdcPosition>>;
+
+pub(super) async fn relocate(settings: &Settings, request: &Relocate, committed: &CdcPosition) -> Result<Move, Cause> {
     match request {
         Relocate::PastLoss if committed.lsn == Lsn::default() => take_over_slot(settings, committed).await,
         Relocate::PastLoss => accept_change(settings, committed).await,
@@ -36,7 +35,7 @@ pub(super) async fn relocate(
 }
 
 /// Adds the token of the change that stops the job to its position.
-async fn accept_change(settings: &Settings, committed: &CdcPosition) -> Result<Option<Relocation<CdcPosition>>, Cause> {
+async fn accept_change(settings: &Settings, committed: &CdcPosition) -> Result<Move, Cause> {
     let Err(error) = rehearse(settings, committed).await else { return Ok(None) };
     if gap::is_gap(&error) && !settings.feeds_mirror() {
         return Ok(Some(gap::continuation(settings, committed)));
@@ -58,7 +57,7 @@ async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Ca
     if settings.feeds_mirror() {
         settings.accepted.extend_from_slice(&committed.accepted);
         let control = Control::open(&settings.publication).await?;
-        Slot::usable(Slot::read(&control.session, &settings.slot).await?, &settings.slot)?;
+        Slot::read_usable(&control.session, &settings.slot).await?;
         let catalog = control.catalog().await?;
         let known = Known::decode(&committed.tables)?.without_control_tables(&catalog);
         return tokens::removed_from_mirror(&settings, &Baseline { known, ..Baseline::default() }, &catalog)
@@ -71,20 +70,18 @@ async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Ca
 }
 
 /// Claims an existing slot for a job that has no snapshot yet.
-async fn take_over_slot(
-    settings: &Settings,
-    committed: &CdcPosition,
-) -> Result<Option<Relocation<CdcPosition>>, Cause> {
+async fn take_over_slot(settings: &Settings, committed: &CdcPosition) -> Result<Move, Cause> {
     if committed.slot == settings.slot {
         return Ok(None);
     }
     let control = Control::open(&settings.publication).await?;
-    Ok(Slot::released(&control.session, settings).await?.map(|_| {
-        let name = &settings.slot;
-        let position = CdcPosition { slot: settings.slot.clone(), ..CdcPosition::default() };
-        let effect = format!("takes over replication slot {name} for a new snapshot; no other job can resume from it");
-        Relocation::forward(position, effect)
-    }))
+    if Slot::released(&control.session, settings).await?.is_none() {
+        return Ok(None);
+    }
+    let name = &settings.slot;
+    let position = CdcPosition { slot: name.clone(), ..CdcPosition::default() };
+    let effect = format!("takes over replication slot {name} for a new snapshot; no other job can resume from it");
+    Ok(Some(Relocation::forward(position, effect)))
 }
 
 /// Drops the slot if the committed position shows that it is this job's.

@@ -116,10 +116,9 @@ impl Decoder {
                     has_full_identity: *replica_identity == b'f',
                     columns: columns.collect(),
                 };
-                // ANALYZE and similar commands repeat an unchanged relation. Under FULL it may have another primary
-                // key.
-                if relation.has_full_identity || self.relations.get(relation_id).is_none_or(|(old, _)| *old != relation)
-                {
+                // ANALYZE repeats an unchanged relation. Under a full identity, it may still have another primary key.
+                let is_changed = self.relations.get(relation_id).is_none_or(|(old, _)| *old != relation);
+                if is_changed || relation.has_full_identity {
                     self.relations.insert(*relation_id, (relation, State::Undefined));
                 }
                 self.described = Some(*relation_id);
@@ -135,24 +134,20 @@ impl Decoder {
         }
     }
 
-    /// The definition of a relation, or else the event that stands for its message.
-    fn definition(&self, oid: u32) -> Result<Result<&Definition, Event>, Cause> {
-        Ok(match self.relations.get(&oid).ok_or_else(|| malformed(format!("unknown relation {oid}")))? {
-            (relation, State::Undefined) => Err(Event::Undefined(relation.clone())),
-            (_, State::Discarded) => Err(Event::Other),
-            (_, State::Defined(definition)) => Ok(definition),
-        })
+    fn state(&self, oid: u32) -> Result<&(Relation, State), Cause> {
+        self.relations.get(&oid).ok_or_else(|| malformed(format!("unknown relation {oid}")))
     }
 
     fn truncate(&mut self, oids: &[u32]) -> Result<Event, Cause> {
         self.described = None;
         let mut changes = Vec::new();
         for (oid, index) in oids.iter().zip(self.next_index..) {
-            match self.definition(*oid)? {
-                Ok(found) => changes.push(Change::new(found.table.clone(), Operation::Truncate, self.commit, index)),
-                Err(Event::Other) => {}
-                Err(undefined) => return Ok(undefined),
-            }
+            let table = match self.state(*oid)? {
+                (relation, State::Undefined) => return Ok(Event::Undefined(relation.clone())),
+                (_, State::Discarded) => continue,
+                (_, State::Defined(definition)) => definition.table.clone(),
+            };
+            changes.push(Change::new(table, Operation::Truncate, self.commit, index));
         }
         self.next_index += oids.len() as u64;
         Ok(Event::Truncate(changes))
@@ -168,9 +163,10 @@ impl Decoder {
         if let Some(partition) = self.described.take().filter(|described| *described != oid) {
             return Ok(Event::Partition { root: oid, partition });
         }
-        let definition = match self.definition(oid)? {
-            Ok(definition) => definition,
-            Err(event) => return Ok(event),
+        let definition = match self.state(oid)? {
+            (relation, State::Undefined) => return Ok(Event::Undefined(relation.clone())),
+            (_, State::Discarded) => return Ok(Event::Other),
+            (_, State::Defined(definition)) => definition,
         };
         let mut change = Change::new(definition.table.clone(), operation, self.commit, self.next_index);
         if let Some(old) = old {
@@ -190,8 +186,7 @@ impl Decoder {
 }
 
 impl Definition {
-    /// Encodes a tuple, taking unchanged values from `old` where it has them. Also returns whether any remain
-    /// unchanged.
+    /// Encodes a tuple as COPY text, with unchanged values from `old`. Also returns whether one is still missing.
     fn line(&self, tuple: &TupleData, old: Option<&TupleData>) -> Result<(Text, bool), Cause> {
         let Self { table, layout, .. } = self;
         let wrong_width = || malformed(format!("a row of table {table} has {} values", tuple.columns.len()));
@@ -199,14 +194,10 @@ impl Definition {
             return Err(wrong_width());
         }
         for (index, label) in &layout.ambiguous {
-            if tuple
-                .get_column(*index)
-                .is_some_and(|value| memchr::memmem::find(value.as_bytes(), label.as_bytes()).is_some())
-            {
-                return Err(Redo::of(
-                    [table.oid],
-                    &format!("table {table} uses an enum value that may have been renamed"),
-                ));
+            let Some(value) = tuple.get_column(*index) else { continue };
+            if memchr::memmem::find(value.as_bytes(), label.as_bytes()).is_some() {
+                let reason = format!("table {table} uses an enum value that may have been renamed");
+                return Err(Redo::of([table.oid], &reason));
             }
         }
         let mut out = Vec::with_capacity(tuple.columns.iter().map(|value| value.as_bytes().len() + 3).sum());
@@ -218,6 +209,7 @@ impl Definition {
                 Cell::Sent(index) => {
                     let value = tuple.get_column(*index).ok_or_else(wrong_width)?;
                     let old = old.and_then(|old| old.get_column(*index)).filter(|old| old.data_type == b't');
+                    // A value is text, null, or unchanged and therefore omitted.
                     match (value.data_type, old) {
                         (b't', _) => copy_text::encode(value.as_bytes(), &mut out),
                         (b'n', _) => out.extend_from_slice(copy_text::NULL.as_bytes()),

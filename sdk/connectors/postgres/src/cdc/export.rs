@@ -1,4 +1,4 @@
-//! The source's side of a verification.
+//! Reads the source for a mirror's verification and cutover.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use super::{
     monitor,
     publication::{Control, filters_query, query_json},
 };
-use crate::database::{Failure, Session, identifier, literal};
+use crate::database::{Session, identifier, literal};
 
 const DOING: &str = "read a snapshot of the source";
 /// The messages that are examined for a stopped job's backlog.
@@ -44,11 +44,8 @@ impl Inspection {
     pub(crate) async fn written_later(&self) -> Result<String, Cause> {
         let reading = self.control.reading().await?;
         let running: Vec<_> = reading.running.iter().map(u32::to_string).collect();
-        Ok(format!(
-            "age(xmin) BETWEEN 0 AND age('{}'::xid) OR xmin = ANY ('{{{}}}'::xid[])",
-            reading.next,
-            running.join(",")
-        ))
+        let running = running.join(",");
+        Ok(format!("age(xmin) BETWEEN 0 AND age('{}'::xid) OR xmin = ANY ('{{{running}}}'::xid[])", reading.next))
     }
 
     pub(crate) async fn is_job_running(&self) -> Result<bool, Cause> {
@@ -66,21 +63,19 @@ impl Inspection {
              $2)"
         );
         let publication = identifier(&self.control.publication.name);
-        Ok(query_json(self.session(), &sql, &[(&self.slot, Type::NAME), (&publication, Type::TEXT)]).await?
-            == Some(true))
+        let found = query_json(self.session(), &sql, &[(&self.slot, Type::NAME), (&publication, Type::TEXT)]).await?;
+        Ok(found == Some(true))
     }
 
     /// Begins the transaction, with an exported snapshot or a new one.
     pub(crate) async fn begin(&self, exported: Option<&str>) -> Result<Published, Cause> {
         let import = exported.map(|name| format!("SET TRANSACTION SNAPSHOT {}", literal(name))).unwrap_or_default();
         let begin = format!("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; {import}");
-        self.session().run(DOING, &begin).await.map_err(Failure::into_cause)?;
+        self.session().run(DOING, &begin).await?;
         let catalog = self.control.catalog().await?;
-        let filtered: Vec<_> = catalog.published().filter(|table| table.has_filter).map(|table| table.oid).collect();
-        if filtered.is_empty() {
+        let Some(query) = filters_query(&self.control.publication, catalog.published()) else {
             return Ok((catalog, HashMap::new()));
-        }
-        let query = filters_query(&self.control.publication, &filtered);
+        };
         let sql = format!("SELECT json_object_agg(id, filter)::text FROM ({query}) AS filters (id, filter)");
         Ok((catalog, query_json(self.session(), &sql, &[]).await?.unwrap_or_default()))
     }

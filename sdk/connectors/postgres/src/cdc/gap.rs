@@ -22,17 +22,18 @@ pub(super) fn is_gap(error: &Cause) -> bool {
 
 /// Adds the remedy to a gap. A log of changes cannot be loaded again, so only a mirror starts over.
 pub(super) fn explain(error: Cause, settings: &Settings) -> Cause {
-    match is_gap(&error) {
-        false => error,
-        true if settings.feeds_mirror() => Cause::new(format!("{error}. Otherwise {START_OVER}")),
-        true if settings.copies_tables => Cause::lost(format!(
-            "{error}. Otherwise the changes after the job's position are lost, and a new snapshot follows"
-        )),
-        true => Cause::lost(format!(
-            "{error}. Otherwise the changes after the job's position are lost; for a new snapshot after them, set \
-             copy_tables(true)"
-        )),
+    if !is_gap(&error) {
+        return error;
     }
+    if settings.feeds_mirror() {
+        return Cause::new(format!("{error}. Otherwise {START_OVER}"));
+    }
+    let next = if settings.copies_tables {
+        ", and a new snapshot follows"
+    } else {
+        "; for a new snapshot after them, set copy_tables(true)"
+    };
+    Cause::lost(format!("{error}. Otherwise the changes after the job's position are lost{next}"))
 }
 
 /// The move of `accept`: a new slot, whose changes follow the earlier output.

@@ -1,4 +1,6 @@
-//! The state of the publication at a position, and its differences from the catalog. The encoding and the digests are
+//! The published tables as a position records them, and their differences from the catalog.
+//!
+//! A table's *file* is its `relfilenode`, which a truncation or a rewrite replaces. The encoding and the digests are
 //! part of the stored format.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,10 +76,6 @@ impl KnownTable {
         digest(&table.published_columns().map(|column| column.version).collect::<Vec<_>>())
     }
 
-    pub(super) fn with_file(self, file: u32) -> Self {
-        Self { file, ..self }
-    }
-
     pub(super) fn of(table: &Table) -> Self {
         let mut known = Self::joined(table);
         if table.is_published() {
@@ -92,29 +90,27 @@ impl KnownTable {
         known
     }
 
-    fn published(&self) -> impl Iterator<Item = &KnownColumn> {
-        self.columns.iter().filter(|column| !column.name.is_empty())
+    fn has_columns_of(&self, table: &Table) -> bool {
+        let other = Self::of(table);
+        other.shape == self.shape && other.numbers == self.numbers
     }
 
-    fn unpublished(&self) -> impl Iterator<Item = &KnownColumn> {
-        self.columns.iter().filter(|column| column.name.is_empty())
+    fn published(&self) -> impl Iterator<Item = &KnownColumn> {
+        self.columns.iter().filter(|column| !column.name.is_empty())
     }
 
     fn column(&self, name: &str) -> Option<&KnownColumn> {
         self.published().find(|column| column.name == name)
     }
 
-    fn number_of(&self, column: &str) -> Option<u16> {
-        self.column(column)?.number
-    }
-
     pub(super) fn adopt(&mut self, relation: &Relation) {
         let columns = relation.columns.iter().map(|column| KnownColumn {
             name: column.name.clone(),
             type_id: column.type_id,
-            number: self.number_of(&column.name),
+            number: self.column(&column.name).and_then(|old| old.number),
         });
-        self.columns = columns.chain(self.unpublished().cloned()).collect();
+        let unpublished = self.columns.iter().filter(|column| column.name.is_empty());
+        self.columns = columns.chain(unpublished.cloned()).collect();
         self.name = format!("{}.{}", relation.schema, relation.name);
         self.shape = Some(shape(relation));
         self.numbers = None;
@@ -127,11 +123,16 @@ impl KnownTable {
         let removed = self.published().filter(|column| !names.contains(&&column.name));
         let mut changes: Vec<_> =
             removed.map(|column| format!("column {:?} was dropped or renamed", column.name)).collect();
-        changes.extend(relation.columns.iter().filter_map(|column| match self.column(&column.name) {
-            None => Some(format!("column {:?} was added", column.name)),
-            Some(old) => (old.type_id != column.type_id).then(|| format!("column {:?} has a new type", column.name)),
-        }));
-        changes.extend((self.name != name).then(|| format!("it was renamed from {}", self.name)));
+        for column in &relation.columns {
+            match self.column(&column.name) {
+                None => changes.push(format!("column {:?} was added", column.name)),
+                Some(old) if old.type_id == column.type_id => {}
+                Some(_) => changes.push(format!("column {:?} has a new type", column.name)),
+            }
+        }
+        if self.name != name {
+            changes.push(format!("it was renamed from {}", self.name));
+        }
         if self.name.is_empty() || changes.is_empty() {
             changes = vec![format!("its columns are now {names:?}")];
         }
@@ -140,8 +141,8 @@ impl KnownTable {
 
     /// Describes a column whose name now belongs to another column. Its values changed without any row event.
     pub(super) fn replacement(&self, now: &Self) -> Option<String> {
-        let is_replaced =
-            |column: &&KnownColumn| self.number_of(&column.name).is_some_and(|old| Some(old) != column.number);
+        let old_number = |column: &KnownColumn| self.column(&column.name)?.number;
+        let is_replaced = |column: &&KnownColumn| old_number(column).is_some_and(|old| Some(old) != column.number);
         let column = match now.columns.iter().find(is_replaced) {
             Some(column) => format!("column {:?}", column.name),
             None if self.shape == now.shape && self.numbers.is_some() && self.numbers != now.numbers => {
@@ -172,13 +173,20 @@ impl Known {
             return Ok(named.into());
         }
         let mut unnamed = self.clone();
-        unnamed.tables.values_mut().for_each(|table| (table.name, table.columns) = Default::default());
+        for table in unnamed.tables.values_mut() {
+            table.name.clear();
+            table.columns.clear();
+        }
         postcard::to_stdvec(&unnamed).map(Bytes::from).map_err(Cause::new)
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Cause> {
         postcard::from_bytes(bytes)
             .map_err(|error| Cause::new(format!("the stored position is damaged: {error}; {}", super::gap::START_OVER)))
+    }
+
+    pub(super) fn has_unexplained_file(&self, oid: u32) -> bool {
+        self.tables.get(&oid).is_some_and(|table| table.file == UNEXPLAINED)
     }
 
     /// Earlier releases captured control tables. Leaving those out is no removal.
@@ -230,28 +238,20 @@ impl Known {
 
     /// The full definitions at this position: the recorded or present ones that match its digests.
     pub(super) fn definitions(&self, recorded: Option<&Catalog>, present: &Catalog) -> Catalog {
-        let definition = |(oid, known): (&u32, &KnownTable)| {
-            let matches = |table: &&Table| {
-                let other = KnownTable::of(table);
-                (other.shape, other.numbers) == (known.shape, known.numbers)
-            };
-            let now = present.table(*oid).filter(|table| digest(&table.membership) == known.membership);
-            let found = recorded.and_then(|recorded| recorded.table(*oid)).filter(matches).or(now.filter(matches));
-            found.cloned().unwrap_or_else(|| {
-                let name = known.name.split_once('.').or(present.table(*oid).map(Table::key)).unwrap_or_default();
-                let published_as = if known.shape.is_some() { *oid } else { 0 };
-                Table {
-                    oid: *oid,
-                    schema: name.0.to_owned(),
-                    name: name.1.to_owned(),
-                    published_as,
-                    is_unknown: true,
-                    ..Table::default()
-                }
-            })
-        };
-        let types = recorded.unwrap_or(present).types.clone();
-        Catalog { tables: self.tables.iter().map(definition).collect(), types, ..Catalog::default() }
+        let mut tables = Vec::new();
+        for (&oid, known) in &self.tables {
+            let earlier = recorded.and_then(|recorded| recorded.table(oid));
+            let current = present.table(oid).filter(|table| digest(&table.membership) == known.membership);
+            if let Some(table) = [earlier, current].into_iter().flatten().find(|table| known.has_columns_of(table)) {
+                tables.push(table.clone());
+                continue;
+            }
+            let (schema, name) = known.name.split_once('.').or(present.table(oid).map(Table::key)).unwrap_or_default();
+            let published_as = if known.shape.is_some() { oid } else { 0 };
+            let unknown = Table { oid, published_as, is_unknown: true, ..Table::default() };
+            tables.push(Table { schema: schema.to_owned(), name: name.to_owned(), ..unknown });
+        }
+        Catalog { tables, types: recorded.unwrap_or(present).types.clone(), ..Catalog::default() }
     }
 }
 

@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{APPLICATION, CdcPosition, Lsn, settings::Settings, slot::Slot};
-use crate::database::{Failure, Session};
+use crate::database::Session;
 
 const MAX_SIGHTINGS: usize = 1024;
 
@@ -34,9 +34,7 @@ impl LagProbe<CdcPosition> for WalLag {
         let (idle, sightings) = &mut *state;
         let session = match idle.take().filter(Session::is_open) {
             Some(session) => session,
-            None => {
-                Session::connect(&self.settings.publication.database, APPLICATION).await.map_err(Failure::into_cause)?
-            }
+            None => Session::connect(&self.settings.publication.database, APPLICATION).await?,
         };
         let name = &self.settings.slot;
         let progress = SourceProgress::default().lag_records(*self.snapshot_rows.borrow());

@@ -46,16 +46,16 @@ impl Layout {
     /// Returns the layout and the converted relation, or `None` if the columns cannot be identified.
     pub(super) fn of(
         relation: &Relation,
-        (old, new): (&Table, &Table),
+        old: &Table,
+        new: &Table,
         catalog: &Catalog,
         mark: Option<&Mark>,
     ) -> Option<(Self, Relation)> {
         let is_unaltered =
             |column: &Attribute| mark.is_some_and(|mark| !mark.precedes(column.version, &catalog.reading));
         let numbers = identify(relation, &slots(old, new, is_unaltered))?;
-        let mut layout = Self::unchanged(relation.columns.len());
+        let mut layout = Self { cells: Vec::new(), width: relation.columns.len(), ambiguous: Vec::new() };
         let mut converted = new.relation();
-        layout.cells.clear();
         for (column, described) in new.published_columns().zip(&mut converted.columns) {
             let index = numbers.iter().position(|number| *number == Some(column.number));
             let sent = index.and_then(|index| relation.columns.get(index));
@@ -64,26 +64,23 @@ impl Layout {
                 return None;
             }
             described.is_identity = relation.has_full_identity || sent.is_some_and(|sent| sent.is_identity);
-            layout.cells.push(index.map_or_else(
-                || Cell::Initial(catalog.initial_value(new.oid, &column.name).map(str::to_owned)),
-                Cell::Sent,
-            ));
+            let Some(index) = index else {
+                layout.cells.push(Cell::Initial(catalog.initial_value(new.oid, &column.name).map(str::to_owned)));
+                continue;
+            };
+            layout.cells.push(Cell::Sent(index));
             for kind in catalog.types_in(column.type_id.0) {
                 let is_new = |label: &&Label| mark.is_some_and(|mark| label.oid > mark.last_label);
                 let added: Vec<_> = kind.labels.iter().flatten().filter(is_new).collect();
-                if let Some(index) = index.filter(|_| added.len() > 1) {
+                // Two new labels may have exchanged their names.
+                if added.len() > 1 {
                     layout.ambiguous.extend(added.iter().map(|label| (index, label.text.clone())));
                 }
             }
         }
         converted.has_full_identity = relation.has_full_identity;
-        let identity: BTreeSet<_> = relation
-            .columns
-            .iter()
-            .zip(numbers)
-            .filter(|(column, _)| column.is_identity)
-            .map(|(_, number)| number)
-            .collect();
+        let in_identity = relation.columns.iter().zip(numbers).filter(|(column, _)| column.is_identity);
+        let identity: BTreeSet<_> = in_identity.map(|(_, number)| number).collect();
         let has_key = identity.is_empty() || identity.into_iter().eq(new.key_numbers().into_iter().map(Some));
         (relation.has_full_identity || has_key).then_some((layout, converted))
     }
@@ -105,9 +102,12 @@ fn slots<'a>(old: &Table, new: &'a Table, is_unaltered: impl Fn(&Attribute) -> b
 /// The number of each of the relation's columns, or `None` for a dropped one, if there is only one possibility.
 fn identify(relation: &Relation, slots: &[Slot<'_>]) -> Option<Vec<Option<u16>>> {
     let mut found = BTreeSet::new();
+    // A depth-first search. Each entry has the remaining slots, and the numbers of the columns that are matched so far.
     let mut open = vec![(slots, Vec::new())];
     for _ in 0..MAX_STEPS {
-        let Some((slots, mut numbers)) = open.pop() else { return found.pop_first().filter(|_| found.is_empty()) };
+        let Some((slots, mut numbers)) = open.pop() else {
+            return if found.len() == 1 { found.pop_first() } else { None };
+        };
         let Some(column) = relation.columns.get(numbers.len()) else {
             if !slots.iter().any(|slot| matches!(slot, Slot::Kept(..))) {
                 found.insert(numbers);

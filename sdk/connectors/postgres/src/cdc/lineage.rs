@@ -14,7 +14,9 @@ fn restored(detail: &str, position: Lsn) -> Cause {
 /// Returns the server's timeline.
 pub(super) async fn verify(connection: &mut Connection, database: u32, position: &CdcPosition) -> Result<u32, Cause> {
     let server = connection.query_one("IDENTIFY_SYSTEM").await?;
-    let (system, timeline, wal_end): (u64, u32, Lsn) = (server.get(0)?, server.get(1)?, server.get(2)?);
+    let system: u64 = server.get(0)?;
+    let timeline: u32 = server.get(1)?;
+    let wal_end: Lsn = server.get(2)?;
     if (system, database) != (position.system, position.database) {
         return Err(gap(format!(
             "the job's position belongs to system identifier {} and database OID {}, but the source has {system} and \
@@ -48,6 +50,7 @@ fn end_of_timeline(history: &str, timeline: u32) -> Option<Lsn> {
 /// Rereads the unconfirmed WAL just before a position. A server restored from a disk snapshot keeps its timeline and
 /// its slot, and may since have written other transactions there.
 pub(super) struct Overlap {
+    /// The LSN and time of the job's last transaction, until the server has sent it again.
     expected: Option<(Lsn, i64)>,
     end: Lsn,
 }

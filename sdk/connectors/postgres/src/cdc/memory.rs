@@ -27,14 +27,16 @@ const HOLD: Duration = Duration::from_secs(15);
 pub(super) struct Memory {
     /// A mirror's definitions at the source's position.
     pub(super) history: Option<Arc<Catalog>>,
-    /// The job ended between the commit of a migration's position and the migration, so the history is from before
-    /// that.
+    /// The job committed a migration's position and ended before it applied the migration, so the history is older.
     pub(super) is_history_behind: bool,
     pub(super) doubts: Doubts,
-    /// The open transaction that a verification waits for, and how many it has waited for.
-    pub(super) postponed: Option<(u32, u32)>,
+    /// The open transaction that a verification waits for.
+    pub(super) awaited_xid: Option<u32>,
+    /// How often that verification was postponed.
+    pub(super) postponements: u32,
     /// The last migration with its end, until it is certain that the target has it.
     pub(super) unsettled: Option<(Arc<Migration>, Lsn)>,
+    /// The requests in the mirror's target, and the task that polls them.
     inbox: Option<(watch::Receiver<Vec<Request>>, Task<Infallible>)>,
     handled: HashSet<Uuid>,
     hold: Option<Hold>,
@@ -81,19 +83,16 @@ impl Memory {
 
     pub(super) fn requests(&self) -> Vec<Request> {
         let Some((inbox, _)) = &self.inbox else { return Vec::new() };
-        inbox
-            .borrow()
-            .iter()
-            .filter(|request| !request.has_response && !self.handled.contains(&request.id))
-            .cloned()
-            .collect()
+        let is_open = |request: &&Request| !request.has_response && !self.handled.contains(&request.id);
+        inbox.borrow().iter().filter(is_open).cloned().collect()
     }
 
     /// Notes that a span has been read.
     pub(super) fn finish(&mut self, span: &Span, exported: Option<Box<Snapshot>>) {
         self.doubts.clear();
         self.is_history_behind = false;
-        self.postponed = None;
+        self.awaited_xid = None;
+        self.postponements = 0;
         let Some(migration) = &span.migration else { return };
         self.unsettled = span.is_announced.then(|| (migration.clone(), span.end()));
         self.history = Some(migration.current.clone());
@@ -104,7 +103,9 @@ impl Memory {
 
     /// Applies a committed migration if none of its records has reached the sink, as behind a filter.
     pub(super) async fn settle(&mut self, notes: Option<Notes>, committed: Lsn) -> Result<(), Cause> {
-        if let Some((notes, (migration, _))) = notes.zip(self.unsettled.as_ref().filter(|(_, end)| committed >= *end)) {
+        let Some(notes) = notes else { return Ok(()) };
+        let Some((migration, end)) = &self.unsettled else { return Ok(()) };
+        if committed >= *end {
             notes.apply_unless_applied(migration).await?;
             self.unsettled = None;
         }
@@ -118,7 +119,8 @@ impl Memory {
 
     /// Whether the source must deliver nothing for now. `is_committed`: the job has committed all that it has read.
     pub(super) async fn is_holding(&mut self, is_committed: bool) -> Result<bool, Cause> {
-        let (Some(hold), Some((inbox, _))) = (&mut self.hold, &self.inbox) else { return Ok(false) };
+        let Some(hold) = &mut self.hold else { return Ok(false) };
+        let Some((inbox, _)) = &self.inbox else { return Ok(false) };
         let is_awaited =
             inbox.borrow().iter().any(|request| request.is_verification() && hold.requests.contains(&request.id));
         let is_late = is_committed && hold.committed_at.get_or_insert_with(Instant::now).elapsed() >= HOLD;

@@ -40,24 +40,16 @@ pub(crate) struct Migration {
 impl Migration {
     /// Whether the target keeps all its tables, columns and rows.
     pub(crate) fn is_quiet(&self) -> bool {
-        let is_same = |(old, new): (&Table, &Table)| {
-            let columns = |table: &'_ Table| -> Vec<_> {
-                table
-                    .columns
-                    .iter()
-                    .map(|column| (column.name.clone(), column.type_name.clone(), column.generated.clone()))
-                    .collect()
-            };
-            (old.oid, old.key(), old.parent, &old.inherits) == (new.oid, new.key(), new.parent, &new.inherits)
-                && columns(old) == columns(new)
-        };
-        let [old, new] =
-            [&self.previous, &self.current].map(|catalog| catalog.tables.iter().filter(|table| !table.is_hidden()));
-        self.replaced.is_empty()
-            && self.requests.is_empty()
-            && old.clone().count() == new.clone().count()
-            && old.zip(new).all(is_same)
+        let old = self.previous.tables.iter().filter(|table| !table.is_hidden());
+        let new = self.current.tables.iter().filter(|table| !table.is_hidden());
+        self.replaced.is_empty() && self.requests.is_empty() && old.map(outline).eq(new.map(outline))
     }
+}
+
+/// The parts of a table's definition that the target shares.
+fn outline(table: &Table) -> impl PartialEq {
+    let columns = table.columns.iter().map(|column| (&column.name, &column.type_name, &column.generated));
+    (table.oid, table.key(), table.parent, &table.inherits, columns.collect::<Vec<_>>())
 }
 
 impl fmt::Debug for Migration {

@@ -4,6 +4,14 @@
 //! overlap. A job never splits a source transaction across commits. `docs/connectors/postgresql-cdc.md` in the
 //! repository covers setup and operation.
 
+// The modules use these terms:
+//
+// * The *stream* is the slot's row changes. It carries no DDL, so the source compares the *catalog* with its position.
+// * A *reading* is a cheap query of the catalog's fingerprint, the end of the WAL and the open transactions.
+// * The *horizon* is the LSN of the last checked reading. The stream never passes it.
+// * A *span* is the transactions from the position to a moment after some DDL, with any tables that are copied again.
+// * A *mirror* is a job whose sink is a `MirrorSink`. It applies DDL to its target as a *migration*.
+
 mod attachment;
 mod batch;
 pub(crate) mod catalog;
@@ -44,7 +52,8 @@ mod types;
 mod watchdog;
 mod wire;
 
-pub(crate) use self::position::CdcPosition;
+use ratified_runtime::Cause;
+
 pub use self::{
     envelope::Message,
     lsn::Lsn,
@@ -55,13 +64,21 @@ pub use self::{
 };
 pub(crate) use self::{
     export::{Inspection, Published},
+    position::CdcPosition,
     settings::MirrorLink,
 };
+use crate::database::Failure;
 
 /// The `application_name` of the source's connections.
 const APPLICATION: &str = "ratified-cdc";
 /// A read ends once its records have this size.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
+
+impl From<Failure> for Cause {
+    fn from(failure: Failure) -> Self {
+        failure.into_cause()
+    }
+}
 
 /// The statements that set up a session of the source.
 fn session_settings() -> String {

@@ -9,14 +9,11 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::{
-    Cause,
-    author::{escaped, traced},
-};
-use tokio::{sync::Notify, task::JoinHandle, time::sleep};
+use ratified_runtime::{Cause, author::escaped};
+use tokio::{sync::Notify, time::sleep};
 use tokio_postgres::error::SqlState;
 
-use super::{APPLICATION, Lsn, settings::Settings, slot::Slot};
+use super::{APPLICATION, Lsn, settings::Settings, slot::Slot, task::Task};
 use crate::database::Session;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -51,14 +48,14 @@ pub(super) fn application(slot: &str) -> String {
 
 pub(super) struct Monitor {
     pub(super) signals: Arc<Signals>,
-    task: JoinHandle<()>,
+    _task: Task<Infallible>,
 }
 
 impl Monitor {
     pub(super) fn start(settings: Settings) -> Self {
         metrics::describe_gauge!(RETAINED, "Bytes of WAL that the replication slot keeps on the source.");
         let signals = Arc::new(Signals::default());
-        Self { task: tokio::spawn(traced(run(settings, signals.clone()))), signals }
+        Self { _task: Task::spawn(run(settings, signals.clone())), signals }
     }
 
     pub(super) fn wal_end(&self) -> Lsn {
@@ -66,13 +63,7 @@ impl Monitor {
     }
 }
 
-impl Drop for Monitor {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-async fn run(settings: Settings, signals: Arc<Signals>) {
+async fn run(settings: Settings, signals: Arc<Signals>) -> Result<Infallible, Cause> {
     loop {
         match Session::connect(&settings.publication.database, &application(&settings.slot)).await {
             Ok(session) => {

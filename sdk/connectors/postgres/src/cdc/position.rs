@@ -1,9 +1,10 @@
-//! The stored position. New fields need a default; an incompatible change needs a new version.
+//! The position that a job stores with each commit. New fields need a default; an incompatible change needs a new
+//! version.
 
-use std::{fmt, str::FromStr};
+use std::fmt;
 
 use bytes::Bytes;
-use ratified_runtime::{Cause, author::Version};
+use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 
 use super::{lsn::Lsn, mark::Mark};

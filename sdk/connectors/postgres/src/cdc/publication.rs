@@ -1,4 +1,4 @@
-//! The ordinary connection that reads the source's catalog.
+//! A publication, and the ordinary SQL connection that reads its catalog beside the replication connection.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,7 +11,7 @@ use tokio_postgres::{
 
 use super::{
     APPLICATION, Column, TableSchema,
-    catalog::{Catalog, Relation},
+    catalog::{Catalog, Relation, Table},
     control_tables,
     lsn::Lsn,
     mark::Reading,
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     Database,
-    database::{Failure, Session, identifier, literal},
+    database::{Session, identifier, literal},
 };
 
 const DOING: &str = "read the source's catalog";
@@ -78,11 +78,8 @@ impl Publication {
 
     /// Whether `other` is connected to the publication's own database.
     pub(crate) async fn is_in(&self, other: &Session) -> Result<bool, Cause> {
-        let compared = async {
-            let own = Session::connect(&self.database, APPLICATION).await?;
-            Ok(own.first_value(DOING, DATABASE).await? == other.first_value(DOING, DATABASE).await?)
-        };
-        compared.await.map_err(Failure::into_cause)
+        let own = Session::connect(&self.database, APPLICATION).await?;
+        Ok(own.first_value(DOING, DATABASE).await? == other.first_value(DOING, DATABASE).await?)
     }
 }
 
@@ -92,22 +89,27 @@ pub(super) async fn query_json<T: DeserializeOwned>(
     sql: &str,
     values: &[(&(dyn ToSql + Sync), Type)],
 ) -> Result<Option<T>, Cause> {
-    session.query_typed(DOING, sql, values).await.map_err(Failure::into_cause)?.first().map(from_json).transpose()
+    session.query_typed(DOING, sql, values).await?.first().map(from_json).transpose()
 }
 
 fn from_json<T: DeserializeOwned>(row: &tokio_postgres::Row) -> Result<T, Cause> {
     serde_json::from_str(row.try_get(0).map_err(Cause::new)?).map_err(|error| Cause::new(format!("{DOING}: {error}")))
 }
 
-/// Selects the OID and the row filter of each of these tables.
-pub(super) fn filters_query(publication: &Publication, oids: &[u32]) -> String {
-    format!(
+/// Selects the OID and the row filter of these tables. Returns `None` if none has a filter.
+pub(super) fn filters_query<'a>(publication: &Publication, tables: impl Iterator<Item = &'a Table>) -> Option<String> {
+    let oids: Vec<_> = tables.filter(|table| table.has_filter).map(|table| table.oid).collect();
+    if oids.is_empty() {
+        return None;
+    }
+    Some(format!(
         "SELECT prrelid::int8, pg_get_expr(prqual, prrelid) FROM pg_publication_rel JOIN pg_publication AS p ON p.oid \
          = prpubid WHERE pubname = {} AND prrelid = ANY (ARRAY{oids:?}::oid[])",
         literal(&publication.name)
-    )
+    ))
 }
 
+/// The ordinary connection to the source.
 pub(super) struct Control {
     pub(super) session: Session,
     pub(super) server: Server,
@@ -122,9 +124,9 @@ pub(super) struct Control {
 
 impl Control {
     pub(super) async fn open(publication: &Publication) -> Result<Self, Cause> {
-        let session = Session::connect(&publication.database, APPLICATION).await.map_err(Failure::into_cause)?;
-        session.require_dedicated(&publication.database).await.map_err(Failure::into_cause)?;
-        session.run(DOING, &session_settings()).await.map_err(Failure::into_cause)?;
+        let session = Session::connect(&publication.database, APPLICATION).await?;
+        session.require_dedicated(&publication.database).await?;
+        session.run(DOING, &session_settings()).await?;
         let server: Server = query_json(&session, Server::QUERY, &[]).await?.unwrap_or_default();
         server.check().map_err(Cause::new)?;
         let mut members = include_str!("members.sql").replace("$signatures", &control_tables::values());
@@ -132,7 +134,7 @@ impl Control {
             members = members.replace("pg_publication_namespace", NO_SCHEMAS);
         }
         let sql = format!("{members}{READING}");
-        let reading = session.within(DOING, session.client().prepare(&sql)).await.map_err(Failure::into_cause)?;
+        let reading = session.within(DOING, session.client().prepare(&sql)).await?;
         let publication = publication.clone();
         let types = HashMap::new();
         let streamed_types = HashMap::new();
@@ -157,9 +159,9 @@ impl Control {
     /// Costs a few hundred bytes, however large the publication is.
     pub(super) async fn reading(&self) -> Result<Reading, Cause> {
         let flushed = self.flushed().await?;
-        let row =
-            self.session.within(DOING, self.session.client().query_one(&self.reading, &[&self.publication.name])).await;
-        Ok(Reading { flushed, ..from_json(&row.map_err(Failure::into_cause)?)? })
+        let client = self.session.client();
+        let row = self.session.within(DOING, client.query_one(&self.reading, &[&self.publication.name])).await?;
+        Ok(Reading { flushed, ..from_json(&row)? })
     }
 
     pub(super) async fn catalog(&self) -> Result<Catalog, Cause> {

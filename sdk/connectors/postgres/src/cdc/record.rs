@@ -1,7 +1,6 @@
 //! The records of the source.
 
 use std::{
-    borrow::Cow,
     fmt,
     ops::{Deref, Range},
     sync::Arc,
@@ -112,6 +111,7 @@ pub(super) struct Commit {
 #[derive(Clone)]
 pub(super) enum Text {
     Owned(String),
+    /// A range of the text that the rows of one batch share.
     Part(Arc<String>, u32, u32),
 }
 
@@ -209,25 +209,17 @@ impl Change {
     /// from an update that keeps its key.
     pub fn before(&self) -> Option<Row<'_>> {
         let is_key_only = !self.table.has_full_identity || self.has_key_only;
-        self.before.as_deref().map(|text| Row {
-            table: &self.table,
-            text,
-            has_unchanged: false,
-            is_key_only,
-            rejects_quoted_json: self.rejects_quoted_json,
-        })
+        Some(Row { is_key_only, ..self.row(self.before.as_deref()?) })
     }
 
     /// The new row of an insert, an update or the snapshot.
     pub fn after(&self) -> Option<Row<'_>> {
-        let has_unchanged = self.has_unchanged;
-        self.after.as_deref().map(|text| Row {
-            table: &self.table,
-            text,
-            has_unchanged,
-            is_key_only: false,
-            rejects_quoted_json: self.rejects_quoted_json,
-        })
+        Some(Row { has_unchanged: self.has_unchanged, ..self.row(self.after.as_deref()?) })
+    }
+
+    fn row<'a>(&'a self, text: &'a str) -> Row<'a> {
+        let rejects_quoted_json = self.rejects_quoted_json;
+        Row { table: &self.table, text, has_unchanged: false, is_key_only: false, rejects_quoted_json }
     }
 
     /// The LSN of the transaction's commit. With [`index`](Self::index), it identifies and orders row changes.

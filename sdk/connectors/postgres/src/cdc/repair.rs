@@ -43,8 +43,13 @@ pub(super) type Doubts = BTreeMap<u32, String>;
 
 /// The stream has shown something that the span did not provide for, and must be read again.
 #[derive(Debug, thiserror::Error)]
-#[error("{}; reading again from the last checkpoint", .0.values().cloned().collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join("; "))]
+#[error("{}; reading again from the last checkpoint", distinct_reasons(.0))]
 pub(super) struct Redo(pub(super) Doubts);
+
+fn distinct_reasons(doubts: &Doubts) -> String {
+    let reasons: BTreeSet<_> = doubts.values().map(String::as_str).collect();
+    Vec::from_iter(reasons).join("; ")
+}
 
 impl Redo {
     pub(super) fn of(oids: impl IntoIterator<Item = u32>, reason: &str) -> Cause {
@@ -53,6 +58,7 @@ impl Redo {
 }
 
 pub(super) struct Span {
+    /// The state at the span's start.
     pub(super) baseline: Baseline,
     pub(super) catalog: Arc<Catalog>,
     /// The span has the transactions before `reading.flushed`.
@@ -106,6 +112,7 @@ impl Repair {
                 _ => drop(self.doubts.insert(request.table, request.reason.clone())),
             }
         }
+        // A span that copies no table needs no snapshot.
         for _ in 0..SETTLE_ATTEMPTS {
             let catalog = Arc::new(control.catalog().await?);
             let (mut span, _) = self.examine(&control, catalog, None).await?;
@@ -158,23 +165,23 @@ impl Repair {
             tokens::require_accepted(&self.settings, findings.iter().filter(|finding| finding.kind == Kind::Removed))?;
         } else if frozen.is_some() {
             // With a snapshot at hand, a copy costs less than reading the span twice.
-            findings
-                .iter_mut()
-                .filter(|finding| finding.kind == Kind::NewFile)
-                .for_each(|finding| finding.kind = Kind::Gap);
+            for finding in findings.iter_mut().filter(|finding| finding.kind == Kind::NewFile) {
+                finding.kind = Kind::Gap;
+            }
         }
-        let doubts = self.doubts.iter().map(|(oid, reason)| (if *oid == 0 { u32::MAX } else { *oid }, reason));
-        findings.extend(doubts.map(|(oid, reason)| Finding::gap(oid, reason.clone(), Digest::default())));
+        for (&oid, reason) in &self.doubts {
+            // Zero is no table in a doubt, but all tables in a finding.
+            let oid = if oid == 0 { u32::MAX } else { oid };
+            findings.push(Finding::gap(oid, reason.clone(), Digest::default()));
+        }
         let scopes = review.scopes(&findings, self.settings.allow_removed_tables);
         let suspects =
             findings.iter().filter(|finding| finding.kind == Kind::NewFile).map(|finding| finding.oid).collect();
-        let is_exact = frozen.is_some();
-        let reading = frozen.unwrap_or_else(|| catalog.reading.clone());
         let span = Span {
             baseline: self.baseline.clone(),
+            is_exact: frozen.is_some(),
+            reading: frozen.unwrap_or_else(|| catalog.reading.clone()),
             catalog,
-            reading,
-            is_exact,
             scopes,
             suspects,
             migration: None,
@@ -225,9 +232,8 @@ pub(super) async fn findings(
     checks::check_tables(review.catalog, settings).map_err(Cause::new)?;
     let mut findings = Vec::new();
     for mut finding in review.findings(&settings.publication.name) {
-        if (finding.kind == Kind::Removed && settings.allow_removed_tables)
-            || any_holds(control, &finding.proofs).await?
-        {
+        let is_allowed = finding.kind == Kind::Removed && settings.allow_removed_tables;
+        if is_allowed || any_holds(control, &finding.proofs).await? {
             continue;
         }
         if any_holds(control, &finding.leads).await? {

@@ -57,15 +57,14 @@ impl Finding {
     }
 
     pub(super) fn new_file(table: &Table) -> Self {
-        if table.has_first_file() {
-            return Self::gap(
-                table.oid,
-                format!("table {table} joined the publication"),
-                digest(&(table.oid, table.file)),
-            );
-        }
-        let how = if table.is_published() { "rewritten" } else { "truncated or rewritten as a single partition" };
-        Self::gap(table.oid, format!("table {table} was {how}"), digest(&(table.oid, table.file)))
+        let change = if table.has_first_file() {
+            "joined the publication"
+        } else if table.is_published() {
+            "was rewritten"
+        } else {
+            "was truncated or rewritten as a single partition"
+        };
+        Self::gap(table.oid, format!("table {table} {change}"), digest(&(table.oid, table.file)))
     }
 }
 
@@ -99,10 +98,8 @@ impl Review<'_> {
         }
         for (oid, old) in known.tables.iter().filter(|(oid, _)| self.catalog.table(**oid).is_none()) {
             let text = format!("table {} (OID {oid}) was dropped, detached or removed from the publication", old.name);
-            findings.push(Finding {
-                kind: Kind::Removed,
-                ..Finding::gap(*oid, text, digest(&("removed", oid, old.membership)))
-            });
+            let event = digest(&("removed", oid, old.membership));
+            findings.push(Finding { kind: Kind::Removed, ..Finding::gap(*oid, text, event) });
         }
         findings
     }
@@ -116,15 +113,19 @@ impl Review<'_> {
         self.baseline.mark.is_some() && !self.is_old(version)
     }
 
+    /// Whether the table is new, or is a member in another way than at the position.
     fn has_moved(&self, table: &Table) -> bool {
         self.baseline.known.tables.get(&table.oid).is_none_or(|old| old.membership != digest(&table.membership))
     }
 
+    /// Whether neither the table nor one above it has moved.
+    fn is_old_member(&self, table: &Table) -> bool {
+        !self.catalog.ancestry(table).any(|above| self.has_moved(above))
+    }
+
     /// Whether the table has been a member since it was created.
     fn is_born_member(&self, table: &Table) -> bool {
-        let is_by_parent = |parent: &Table| {
-            !self.catalog.ancestry(parent).any(|above| self.has_moved(above)) || self.is_born_member(parent)
-        };
+        let is_by_parent = |parent: &Table| self.is_old_member(parent) || self.is_born_member(parent);
         let is_by_listing = table.is_listed && table.listed_version.is_none_or(|version| self.is_old(version));
         table.is_created_in_place
             && !table.is_named
@@ -138,11 +139,11 @@ impl Review<'_> {
             return None;
         }
         let event = digest(&(table.oid, digest(&table.membership)));
-        // The stream omits the truncation of a hidden partition.
-        let may_be_empty = !table.is_named && (table.is_published() || table.file == table.oid);
-        let is_empty = may_be_empty.then(|| format!("pg_relation_size({}::oid) = 0", table.oid));
         let mut finding = Finding::gap(table.oid, format!("table {table} joined the publication"), event);
-        finding.proofs.extend(is_empty);
+        // The stream omits the truncation of a hidden partition.
+        if !table.is_named && (table.is_published() || table.has_first_file()) {
+            finding.proofs.push(format!("pg_relation_size({}::oid) = 0", table.oid));
+        }
         if !table.attachment.as_ref().is_some_and(Attachment::may_have_waited) {
             finding.proofs.extend(self.was_attached_empty(table));
         } else if !self.can_copy {
@@ -151,12 +152,11 @@ impl Review<'_> {
         Some(finding)
     }
 
-    /// A mirror copies the partition instead.
+    /// The proofs that a partition had no rows when it was attached. A mirror copies the partition instead.
     fn was_attached_empty(&self, table: &Table) -> Vec<String> {
-        let is_old_member = |parent: &Table| !self.catalog.ancestry(parent).any(|above| self.has_moved(above));
         let is_provable = self.baseline.history.is_none()
             && table.has_first_file()
-            && self.catalog.table(table.parent).is_some_and(is_old_member);
+            && self.catalog.table(table.parent).is_some_and(|parent| self.is_old_member(parent));
         let Some(attachment) = table.attachment.as_ref().filter(|_| is_provable) else { return Vec::new() };
         self.catalog.containers(table).filter_map(|rows| attachment.proof(table.oid, &rows)).collect()
     }
@@ -184,13 +184,14 @@ impl Review<'_> {
         if old.file == table.file || (old.file == EXPLAINED && !(self.can_copy && has_altered_columns)) {
             return None;
         }
-        let finding = Finding { kind: Kind::NewFile, ..Finding::new_file(table) };
+        let mut finding = Finding { kind: Kind::NewFile, ..Finding::new_file(table) };
+        if old.file == UNEXPLAINED {
+            return Some(finding);
+        }
         // A listed table cannot be unlogged, and the stream has the truncations of a published one.
         let is_harmless =
             table.toast_version.is_some_and(|version| self.is_old(version)) || (table.is_named && !has_altered_columns);
-        if old.file == UNEXPLAINED {
-            return Some(finding);
-        } else if (table.is_published() && is_harmless) || !(self.catalog.publishes_truncate || has_altered_columns) {
+        if (table.is_published() && is_harmless) || !(self.catalog.publishes_truncate || has_altered_columns) {
             return None;
         } else if !self.can_copy && has_altered_columns && self.has_new_shape(table.published_as) {
             // The policy for schema changes decides.
@@ -205,16 +206,15 @@ impl Review<'_> {
         if !self.can_copy && table.is_published() && !has_altered_columns {
             proofs.push(format!("bool_or(xmin = '{}'::xid) IS NOT TRUE", table.version));
         }
-        let proof = (!proofs.is_empty()).then(|| {
-            format!(
-                "SELECT {} FROM (SELECT xmin FROM ONLY {} LIMIT {SAMPLE_ROWS}) AS sample",
-                proofs.join(" OR "),
-                table.quoted()
-            )
-        });
+        if !proofs.is_empty() {
+            let sample = format!("SELECT xmin FROM ONLY {} LIMIT {SAMPLE_ROWS}", table.quoted());
+            finding.proofs.push(format!("SELECT {} FROM ({sample}) AS sample", proofs.join(" OR ")));
+        }
         // A mirror cannot take the rows of a reloaded partition before the old ones are gone.
-        let is_gap = self.can_copy && (has_altered_columns || (table.is_hidden() && self.baseline.history.is_some()));
-        Some(Finding { kind: if is_gap { Kind::Gap } else { Kind::NewFile }, proofs: Vec::from_iter(proof), ..finding })
+        if self.can_copy && (has_altered_columns || (table.is_hidden() && self.baseline.history.is_some())) {
+            finding.kind = Kind::Gap;
+        }
+        Some(finding)
     }
 
     fn has_new_shape(&self, oid: u32) -> bool {
@@ -249,8 +249,8 @@ impl Review<'_> {
                 && table.columns.iter().all(|column| column.version == table.first_version);
             let has_old_partitions = self.catalog.storage_of(table.oid).any(|part| history.table(part.oid).is_some());
             let is_empty_partition = table.parent != 0 && !table.is_created_in_place;
-            return (!(is_original || is_empty_partition) || has_old_partitions)
-                .then(|| "is new, and was altered".to_owned());
+            let is_proven = (is_original || is_empty_partition) && !has_old_partitions;
+            return if is_proven { None } else { Some("is new, and was altered".to_owned()) };
         };
         let is_reused = || history.names().contains(&table.key()) || self.catalog.names().contains(&old.key());
         if old.is_unknown || !old.is_published() {
@@ -260,20 +260,21 @@ impl Review<'_> {
         } else if old.key_numbers() != table.key_numbers() {
             return Some("has another key".to_owned());
         }
-        let is_unproven = |column: &&Attribute| {
-            let is_reused = old.column_named(&column.name).is_some_and(|other| other.number != column.number);
-            is_reused
-                || match old.column(column.number) {
-                    Some(was) => {
-                        !was.is_published
-                            || (was.name != column.name && table.column_named(&was.name).is_some())
-                            || (was.type_id != column.type_id && !widens(&was.type_name, &column.type_name))
-                    }
-                    None => column.number <= old.last_number || !self.has_initial_value(table, &column.name),
-                }
-        };
-        let column = table.published_columns().find(is_unproven)?;
+        let column = table.published_columns().find(|column| !self.has_known_values(old, table, column))?;
         Some(format!("may have new values in column {:?}", column.name))
+    }
+
+    /// Whether a column has kept its values, or was added with one value for all rows.
+    fn has_known_values(&self, old: &Table, table: &Table, column: &Attribute) -> bool {
+        if old.column_named(&column.name).is_some_and(|other| other.number != column.number) {
+            return false;
+        }
+        let Some(was) = old.column(column.number) else {
+            return column.number > old.last_number && self.has_initial_value(table, &column.name);
+        };
+        let is_old_name_taken = was.name != column.name && table.column_named(&was.name).is_some();
+        let keeps_values = was.type_id == column.type_id || widens(&was.type_name, &column.type_name);
+        was.is_published && !is_old_name_taken && keeps_values
     }
 
     /// Whether the catalog still has the one value that an added column gave to all rows. A rewrite erases it.
@@ -290,7 +291,9 @@ impl Review<'_> {
 
     /// A mirror's default partition must give up the rows within the bound of a new partition before that is created.
     fn displaced_rows(&self, table: &Table) -> Option<Finding> {
-        self.baseline.history.as_ref().filter(|_| self.has_moved(table))?;
+        if self.baseline.history.is_none() || !self.has_moved(table) {
+            return None;
+        }
         let default = self.catalog.default_beside(table)?;
         let oid = if table.is_hidden() { table.oid } else { default.oid };
         Some(Finding::gap(oid, format!("table {table} was added beside a default partition"), Digest::default()))
@@ -304,16 +307,16 @@ impl Review<'_> {
             let joined = self.catalog.published().filter(|table| history.table(table.oid).is_none());
             scopes.by_table.extend(joined.map(|table| (table.oid, Scope::New)));
             for old in history.tables.iter().filter(|old| !old.is_published()) {
-                let now = self.catalog.table(old.oid);
-                let has_left = now.is_none_or(|now| now.published_as != old.published_as);
+                let is_stale = match self.catalog.table(old.oid) {
+                    Some(now) if now.published_as == old.published_as => self.has_moved(now),
+                    _ => !keeps_removed,
+                };
                 if old.is_unknown && !keeps_removed {
-                    self.catalog
-                        .published()
-                        .filter(|table| table.is_partitioned)
-                        .for_each(|table| scopes.add(table.oid, None));
-                } else if old.is_hidden()
-                    && if has_left { !keeps_removed } else { now.is_some_and(|now| self.has_moved(now)) }
-                {
+                    // It may have been a partition of any table.
+                    for table in self.catalog.published().filter(|table| table.is_partitioned) {
+                        scopes.add(table.oid, None);
+                    }
+                } else if old.is_hidden() && is_stale {
                     scopes.add(old.published_as, top_bound(history, old));
                 }
             }
@@ -343,6 +346,7 @@ struct Scopes<'a> {
 }
 
 impl Scopes<'_> {
+    /// Adds the partition with this bound, or else the whole table.
     fn add(&mut self, oid: u32, bound: Option<&str>) {
         let Some(table) = self.catalog.table(oid).filter(|table| table.is_published()) else { return };
         let bound = bound.filter(|bound| table.partition_column.is_some() && within(bound, "").is_some());

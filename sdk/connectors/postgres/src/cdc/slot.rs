@@ -1,4 +1,4 @@
-//! The replication slot.
+//! Creates, inspects, advances and drops the job's replication slot.
 
 use std::{pin::pin, time::Duration};
 
@@ -98,6 +98,10 @@ impl Slot {
         }
     }
 
+    pub(super) async fn read_usable(session: &Session, name: &str) -> Result<Self, Cause> {
+        Self::usable(Self::read(session, name).await?, name)
+    }
+
     pub(super) fn usable(slot: Option<Self>, name: &str) -> Result<Self, Cause> {
         match slot {
             None => Err(gap(format!(
@@ -144,7 +148,8 @@ pub(super) async fn create(
     let limit = control.publication.database.timeout / 2;
     let command = format!("CREATE_REPLICATION_SLOT {} {options}", identifier(name));
     let mut created = pin!(connection.query_without_limit(&command));
-    let mut blocked = (None, Instant::now());
+    let mut last_blocker = None;
+    let mut blocked_since = Instant::now();
     loop {
         if let Ok(row) = timeout(max_wait.unwrap_or(limit.min(REPORT_INTERVAL)), &mut created).await {
             return row?.get(1);
@@ -160,11 +165,12 @@ pub(super) async fn create(
         }
         let oldest: Option<(String, bool)> = query_json(&control.session, OLDEST_WRITER, &[]).await?;
         let (blocker, is_prepared) = oldest.unzip();
-        if blocked.0.is_some() && blocked.0 != blocker {
-            blocked.1 = Instant::now();
+        if last_blocker.is_some() && last_blocker != blocker {
+            blocked_since = Instant::now();
         }
         // Nothing ends a prepared transaction by itself.
-        if let Some(blocker) = blocker.as_ref().filter(|_| is_prepared == Some(true) && blocked.1.elapsed() >= limit) {
+        let is_stuck = is_prepared == Some(true) && blocked_since.elapsed() >= limit;
+        if is_stuck && let Some(blocker) = &blocker {
             control.is_true(&format!("pg_terminate_backend({pid})")).await?;
             return Err(Cause::temporary(format!(
                 "creating a replication slot timed out waiting for {blocker}; start its job, or commit or roll it back"
@@ -176,7 +182,7 @@ pub(super) async fn create(
             "the server to read its WAL"
         };
         tracing::warn!(waits_for = blocker.as_deref().unwrap_or(unnamed), "still creating a replication slot");
-        blocked.0 = blocker;
+        last_blocker = blocker;
     }
 }
 
@@ -184,10 +190,11 @@ pub(super) async fn create(
 pub(super) async fn ensure(settings: &Settings, control: &Control, connection: &mut Connection) -> Result<(), Cause> {
     let name = &settings.slot;
     let mut existing = Slot::released(&control.session, settings).await?;
-    if existing.take_if(|_| settings.follows_gap).is_some() {
+    if settings.follows_gap && existing.take().is_some() {
         remove(&control.session, name).await?;
     }
-    control.require_slots(1 + i64::from(existing.is_none())).await?;
+    // The snapshot needs a temporary slot beside the job's.
+    control.require_slots(if existing.is_some() { 1 } else { 2 }).await?;
     if existing.is_some() {
         if !settings.claims_slot {
             tracing::warn!(
@@ -210,11 +217,8 @@ pub(super) async fn advance(session: &Session, settings: &Settings, lsn: Lsn) {
             return Ok(());
         }
         let sql = format!("SELECT FROM pg_replication_slot_advance($1, '{lsn}')");
-        session
-            .query_typed("advance the slot", &sql, &[(&settings.slot, Type::NAME)])
-            .await
-            .map(drop)
-            .map_err(Failure::into_cause)
+        session.query_typed("advance the slot", &sql, &[(&settings.slot, Type::NAME)]).await?;
+        Ok::<_, Cause>(())
     };
     if let Err(error) = advanced.await {
         tracing::warn!(error = %escaped(&error), "the replication slot was not advanced");
@@ -235,7 +239,7 @@ pub(super) async fn check_unused(settings: &Settings) -> Result<(), Cause> {
 }
 
 pub(super) async fn retire(settings: &Settings) -> Result<bool, Cause> {
-    let session = Session::connect(&settings.publication.database, APPLICATION).await.map_err(Failure::into_cause)?;
+    let session = Session::connect(&settings.publication.database, APPLICATION).await?;
     if Slot::released(&session, settings).await?.is_none() {
         return Ok(false);
     }

@@ -92,13 +92,20 @@ fn copied<'a>(catalog: &'a Catalog, scopes: &'a BTreeMap<u32, Scope>) -> impl It
     catalog.published().filter(|table| scopes.get(&table.oid).is_some_and(|scope| *scope != Scope::New))
 }
 
+/// A job's first snapshot, with the position and the definitions after its last row.
+pub(super) struct Initial {
+    pub(super) snapshot: Box<Snapshot>,
+    pub(super) end: CdcPosition,
+    pub(super) catalog: Arc<Catalog>,
+}
+
 pub(super) struct Snapshot {
     connection: Connection,
     /// The remaining tables with their COPY statements. The first is in progress.
     tables: VecDeque<(Arc<TableSchema>, String)>,
     /// Each table begins with a truncation, because the sink already has rows of it.
     truncates: bool,
-    is_table_begun: bool,
+    is_table_truncated: bool,
     /// The records of a batch share one allocation. That suits only a sink that keeps all of them or none.
     shares_text: bool,
     /// The transaction stays open after the last row, because its snapshot is exported.
@@ -113,8 +120,8 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Creates the job's slot, and starts the copy of all tables. Also returns the state after the last row.
-    pub(super) async fn initial(settings: Settings) -> Result<(Box<Self>, CdcPosition, Arc<Catalog>), Cause> {
+    /// Creates the job's slot, and starts the copy of all tables.
+    pub(super) async fn initial(settings: Settings) -> Result<Box<Initial>, Cause> {
         let mut control = Control::open(&settings.publication).await?.for_mirror(settings.feeds_mirror());
         let mut connection = slot::connect(&settings, &control).await?;
         let catalog = control.catalog().await?;
@@ -159,12 +166,11 @@ impl Snapshot {
                 notes.announce(&first, lsn).await?;
             }
             let migration = settings.feeds_mirror().then(|| Arc::new(first));
-            // The first streamed transaction can commit exactly at the consistent point, and must sort after the
-            // snapshot.
+            // A transaction can commit exactly at the consistent point, and must sort after the snapshot.
             let place = (Lsn(lsn.0.saturating_sub(1)), 0);
             let mut snapshot = Self::start(&settings, frozen, &mut control, &scopes, migration, place).await?;
             snapshot.truncates = settings.follows_gap;
-            return Ok((snapshot, end, catalog));
+            return Ok(Box::new(Initial { snapshot, end, catalog }));
         }
         Err(Cause::temporary(
             "published tables were altered or truncated during each attempt to start the snapshot; pause that work",
@@ -182,10 +188,8 @@ impl Snapshot {
     ) -> Result<Box<Self>, Cause> {
         let Frozen { mut connection, catalog, watchdog, .. } = frozen;
         let mut filters = HashMap::<u32, String>::new();
-        let filtered: Vec<_> =
-            copied(&catalog, scopes).filter(|table| table.has_filter).map(|table| table.oid).collect();
-        if !filtered.is_empty() {
-            for row in connection.query(&filters_query(&settings.publication, &filtered)).await? {
+        if let Some(query) = filters_query(&settings.publication, copied(&catalog, scopes)) {
+            for row in connection.query(&query).await? {
                 filters.insert(row.get(0)?, row.get(1)?);
             }
         }
@@ -210,7 +214,7 @@ impl Snapshot {
             connection,
             tables,
             truncates: migration.is_none(),
-            is_table_begun: false,
+            is_table_truncated: false,
             shares_text: migration.is_some(),
             is_kept_open: migration.as_ref().is_some_and(|migration| migration.exported.is_some()),
             commit: Commit { lsn, xid: None, unix_micros: facts.get(0)? },
@@ -227,7 +231,7 @@ impl Snapshot {
 
     async fn start_table(&mut self) -> Result<(), Cause> {
         self.log();
-        self.is_table_begun = false;
+        self.is_table_truncated = false;
         match self.tables.front() {
             Some((_, copy)) => self.connection.start(copy).await,
             None if self.is_kept_open => Ok(()),
@@ -249,8 +253,7 @@ impl Snapshot {
     }
 
     fn log(&mut self) {
-        let rows = self.rows;
-        let estimated_rows = self.estimated_rows;
+        let Self { rows, estimated_rows, .. } = *self;
         let tables_left = self.tables.len();
         match self.tables.front() {
             Some((table, _)) => {
@@ -275,7 +278,8 @@ impl Snapshot {
             self.log();
         }
         while let Some(table) = self.tables.front().map(|(table, _)| table.clone()) {
-            if !std::mem::replace(&mut self.is_table_begun, true) && self.truncates {
+            if self.truncates && !self.is_table_truncated {
+                self.is_table_truncated = true;
                 return Ok(vec![self.next_change(&table, Operation::Truncate)]);
             }
             let (text, ends, is_done) = self.receive(max_records).await?;
@@ -341,8 +345,10 @@ fn copy_statement(table: &Table, conditions: &[String]) -> String {
 async fn check_copy(settings: &Settings, control: &Control, catalog: &Catalog, tables: &[&Table]) -> Result<(), Cause> {
     for published in tables {
         checks::check_readable(published, &control.server.role).map_err(Cause::new)?;
-        let is_filtered = published.has_filter && settings.feeds_mirror();
-        for table in catalog.storage_of(published.oid).filter(|table| is_filtered && !table.has_full_identity) {
+        if !published.has_filter || !settings.feeds_mirror() {
+            continue;
+        }
+        for table in catalog.storage_of(published.oid).filter(|table| !table.has_full_identity) {
             let has_large =
                 format!("SELECT pg_relation_size(reltoastrelid) > 0 FROM pg_class WHERE oid = {}", table.oid);
             if table.published_columns().any(|column| column.can_be_large) && control.is_true(&has_large).await? {

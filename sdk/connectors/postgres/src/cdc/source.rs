@@ -20,9 +20,7 @@ use tokio::sync::watch;
 use tokio_postgres::error::SqlState;
 
 use super::{
-    CdcPosition, Change, Lsn, MirrorLink, Publication,
-    catalog::Catalog,
-    checks, commands, gap,
+    CdcPosition, Change, Lsn, MirrorLink, Publication, checks, commands, gap,
     lag::WalLag,
     memory::Memory,
     monitor::Monitor,
@@ -30,7 +28,7 @@ use super::{
     repair::Redo,
     settings::Settings,
     slot,
-    snapshot::Snapshot,
+    snapshot::{Initial, Snapshot},
     stream::Stream,
     takeover::{self, JobKey},
     task::Task,
@@ -38,16 +36,13 @@ use super::{
 };
 use crate::{Database, PostgresError, database::checked_name};
 
-/// The initial snapshot, with the position and the definitions after it.
-type Initial = (Box<Snapshot>, CdcPosition, Arc<Catalog>);
-
 enum Phase {
     /// Before `seek`, or after a failed or cancelled read.
     Closed,
     /// The position holds only the slot's name, and the next read starts the snapshot.
     Claiming,
     /// The snapshot waits for open transactions.
-    Starting(Task<Initial>),
+    Starting(Task<Box<Initial>>),
     Snapshot(Box<Initial>),
     /// At a boundary, from which the next read starts the stream.
     Disconnected,
@@ -176,7 +171,6 @@ impl CdcSource {
             follows_gap: false,
             mirror: MirrorLink::default(),
         };
-        let (position, acknowledged) = Default::default();
         Ok(Self {
             settings,
             phase: Phase::Closed,
@@ -184,8 +178,8 @@ impl CdcSource {
             memory: Memory::default(),
             job: OwnFiles::default(),
             rejects_quoted_json: false,
-            position,
-            acknowledged,
+            position: CdcPosition::default(),
+            acknowledged: Lsn::default(),
             bytes_read: 0,
             last_commit_ms: None,
             is_in_span: false,
@@ -289,23 +283,26 @@ impl CdcSource {
         Ok(stream)
     }
 
-    async fn await_snapshot(&mut self, mut task: Task<Initial>) -> Result<Read<Change>, Cause> {
+    async fn await_snapshot(&mut self, mut task: Task<Box<Initial>>) -> Result<Read<Change>, Cause> {
         let started = task.result().await.map_err(|error| gap::explain(error, &self.settings))?;
-        self.phase = started.map_or(Phase::Starting(task), |initial| Phase::Snapshot(Box::new(initial)));
+        self.phase = started.map_or(Phase::Starting(task), Phase::Snapshot);
         Ok(Read::Idle)
     }
 
     async fn read_snapshot(&mut self, mut initial: Box<Initial>, max_records: usize) -> Result<Read<Change>, Cause> {
-        let snapshot = &mut initial.0;
+        let snapshot = &mut initial.snapshot;
         let changes = snapshot.read(max_records).await?;
         self.snapshot_rows.send_replace(Some(if snapshot.is_complete() { 0 } else { snapshot.estimated_remainder() }));
         if snapshot.is_complete() {
-            match self.settings.mirror.get().zip(snapshot.migration.clone()) {
-                Some((notes, migration)) if snapshot.is_empty() => notes.start_without_rows(&migration).await?,
-                sent => self.memory.unsettled = sent.map(|(_, migration)| (migration, initial.1.lsn)),
+            if let Some((notes, migration)) = self.settings.mirror.get().zip(snapshot.migration.clone()) {
+                if snapshot.is_empty() {
+                    notes.start_without_rows(&migration).await?;
+                } else {
+                    self.memory.unsettled = Some((migration, initial.end.lsn));
+                }
             }
-            self.position = initial.1;
-            self.memory.history = Some(initial.2);
+            self.position = initial.end;
+            self.memory.history = Some(initial.catalog);
             self.phase = Phase::Disconnected;
         } else {
             self.phase = Phase::Snapshot(initial);
@@ -314,22 +311,27 @@ impl CdcSource {
     }
 
     async fn read_stream(&mut self, mut stream: Box<Stream>, max_records: usize) -> Result<Read<Change>, Cause> {
-        let error = match Box::pin(stream.read(max_records, &mut self.memory)).await {
-            Ok(read) => {
-                self.is_in_span = stream.has_read_span;
-                if !stream.is_inside {
-                    self.position = stream.position.clone();
-                }
-                if self.position.lsn >= stream.tracker.horizon() {
-                    self.last_commit_ms = None;
-                }
-                self.snapshot_rows.send_modify(|rows| *rows = stream.rows_to_copy().or(rows.and(Some(0))));
-                self.phase =
-                    if stream.is_spent && !stream.is_inside { Phase::Disconnected } else { Phase::Stream(stream) };
-                return Ok(read);
+        let read = match Box::pin(stream.read(max_records, &mut self.memory)).await {
+            Ok(read) => read,
+            Err(error) => {
+                return self.recover(stream, error).await.map_err(|error| gap::explain(error, &self.settings));
             }
-            Err(error) => error,
         };
+        self.is_in_span = stream.has_read_span;
+        if !stream.is_inside {
+            self.position = stream.position.clone();
+        }
+        if self.position.lsn >= stream.tracker.horizon() {
+            self.last_commit_ms = None;
+        }
+        // After a copy, the gauge stays at zero.
+        self.snapshot_rows.send_modify(|rows| *rows = stream.rows_to_copy().or(rows.and(Some(0))));
+        self.phase = if stream.is_spent && !stream.is_inside { Phase::Disconnected } else { Phase::Stream(stream) };
+        Ok(read)
+    }
+
+    /// Lets the next read replace a failed stream, or returns the error if the job must handle it.
+    async fn recover(&mut self, stream: Box<Stream>, error: Cause) -> Result<Read<Change>, Cause> {
         let redo = error.as_error().downcast_ref::<Redo>();
         if let Some(Redo(doubts)) = redo {
             self.memory.doubts.extend(doubts.clone());
@@ -338,12 +340,12 @@ impl CdcSource {
                 notes.request_copies(doubts).await?;
             }
         }
-        // A successor may have ended the connection. The job checks that in a restart, and must not race it for the
-        // slot.
+        // A successor may have ended the connection. The job must restart to check that, and not race it for the slot.
         if self.settings.job_key.is_some() && has_state(&error, &SqlState::ADMIN_SHUTDOWN) {
             return Err(error);
         }
-        if stream.is_inside || !(redo.is_some() || (error.is_temporary() && stream.can_reconnect(self.position.lsn))) {
+        let can_retry = redo.is_some() || (error.is_temporary() && stream.can_reconnect(self.position.lsn));
+        if stream.is_inside || !can_retry {
             return Err(error);
         }
         tracing::warn!(error = %escaped(&error), "reconnecting to the source");
@@ -399,7 +401,7 @@ impl Source for CdcSource {
             }
             Phase::Claiming
         } else if needs_snapshot {
-            Phase::Snapshot(Box::new(Box::pin(Snapshot::initial(self.settings.clone())).await?))
+            Phase::Snapshot(Box::pin(Snapshot::initial(self.settings.clone())).await?)
         } else {
             let stream = self.open_stream(true).await?;
             checks::warn(&stream.tracker.control.server, stream.tracker.catalog());
@@ -432,12 +434,10 @@ impl Source for CdcSource {
                 Read::End
             }
             Phase::Snapshot(snapshot) => self.read_snapshot(snapshot, max_records).await?,
-            Phase::Stream(stream) => {
-                self.read_stream(stream, max_records).await.map_err(|error| gap::explain(error, &self.settings))?
-            }
+            Phase::Stream(stream) => self.read_stream(stream, max_records).await?,
             Phase::Disconnected => {
                 let stream = self.open_stream(false).await?;
-                self.read_stream(stream, max_records).await.map_err(|error| gap::explain(error, &self.settings))?
+                self.read_stream(stream, max_records).await?
             }
         };
         if let Read::Records(changes) = &mut read {
@@ -517,12 +517,10 @@ impl Source for CdcSource {
         let lag_time = self.last_commit_ms.and_then(age).unwrap_or_default();
         let progress =
             SourceProgress::default().bytes_read(self.bytes_read).lag_time(lag_time).varies_on_replay(self.is_in_span);
-        match &self.phase {
-            Phase::Snapshot(initial) => progress.lag_records(initial.0.estimated_remainder()),
-            _ => progress.lag_bytes(
-                self.monitor.as_ref().map(|monitor| monitor.wal_end().0.saturating_sub(self.position.lsn.0)),
-            ),
+        if let Phase::Snapshot(initial) = &self.phase {
+            return progress.lag_records(initial.snapshot.estimated_remainder());
         }
+        progress.lag_bytes(self.monitor.as_ref().map(|monitor| monitor.wal_end().0.saturating_sub(self.position.lsn.0)))
     }
 
     fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {

@@ -1,4 +1,8 @@
 //! Reads transactions from the slot, and batches them so that a job can checkpoint between them.
+//!
+//! The stream decodes messages until it has a [`Need`], meets that need, and decodes the same message again. It stops
+//! at the *horizon*, up to which the [`Tracker`] has checked the catalog for DDL. DDL that concerns a mirror or needs a
+//! copy of a table starts a [`Span`].
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -45,10 +49,14 @@ const MAX_SNAPSHOT_WAIT_STEPS: u32 = 9;
 
 /// The reason why decoding paused.
 enum Need {
+    /// The job must take the batch, or commit first.
     Delivery,
+    /// No whole message is buffered.
     Data,
-    /// With whether the stream has passed everything before the horizon.
-    Reading(bool),
+    /// The tracker must check the catalog again, so that the stream can pass the next transaction.
+    Reading {
+        is_at_horizon: bool,
+    },
     Definition(Relation),
     Span,
     SpanEnd,
@@ -112,7 +120,7 @@ impl Stream {
         if position.lsn != Lsn::default() {
             check_slot_name(position, &settings.slot)?;
             lineage::verify(&mut connection, control.server.database, position).await?;
-            Slot::usable(Slot::read(&control.session, &settings.slot).await?, &settings.slot)?;
+            Slot::read_usable(&control.session, &settings.slot).await?;
         }
         Ok(())
     }
@@ -152,7 +160,7 @@ impl Stream {
         connection.query(&format!("START_REPLICATION SLOT {slot} LOGICAL {start} ({options})")).await?;
         let (reader, feedback) = Feedback::start(connection, signals.clone());
         // Nobody else can move the slot from here on.
-        let confirmed = Slot::usable(Slot::read(&tracker.control.session, name).await?, name)?.confirmed;
+        let confirmed = Slot::read_usable(&tracker.control.session, name).await?.confirmed;
         if confirmed > position.lsn {
             return Err(gap(format!(
                 "replication slot {name} is at {confirmed}, after the job's position {}: it was recreated, advanced or \
@@ -240,7 +248,8 @@ impl Stream {
                     Err(error) => {
                         let Some(&Postponed(xid)) = error.as_error().downcast_ref() else { return Err(error) };
                         tracing::info!(xid, "the verification waits for an open transaction; the mirror continues");
-                        memory.postponed = Some((xid, memory.postponed.map_or(1, |(_, count)| count + 1)));
+                        memory.awaited_xid = Some(xid);
+                        memory.postponements += 1;
                         self.stage = Stage::Streaming;
                     }
                 }
@@ -276,7 +285,7 @@ impl Stream {
     async fn fill(&mut self, max_records: usize, memory: &mut Memory) -> Result<(), Cause> {
         let deadline = Instant::now() + MAX_READ_TIME;
         let had_overlap = self.overlap.is_some();
-        let is_postponed = memory.postponed.is_some_and(|(xid, _)| !self.tracker.has_passed(xid));
+        let is_postponed = memory.awaited_xid.is_some_and(|xid| !self.tracker.has_passed(xid));
         let is_due = |request: &Request| !(is_postponed && request.is_verification());
         let is_requested = !memory.doubts.is_empty() || memory.requests().iter().any(is_due);
         // The end of a span is delivered before anything else can fail.
@@ -286,11 +295,16 @@ impl Stream {
                 Need::Data => Instant::now() < deadline && self.reader.fill(self.settings.timeout()).await? > 0,
                 // The other steps can stop the job, so complete transactions are delivered first.
                 _ if self.batch.complete.is_some() => false,
-                Need::Reading(is_at_horizon) => self.advance(is_at_horizon).await?,
-                Need::Definition(relation) => self.define(&relation).await?,
-                Need::Span => self.prepare(memory),
-                Need::SpanEnd if self.last_copy.is_some() => self.start_last_copy()?,
-                Need::SpanEnd => self.leave(memory).await?,
+                Need::Reading { is_at_horizon } => self.try_advance(is_at_horizon).await?,
+                Need::Definition(relation) => self.try_define(&relation).await?,
+                Need::Span => {
+                    self.prepare(memory);
+                    false
+                }
+                Need::SpanEnd => {
+                    self.end_span(memory).await?;
+                    false
+                }
             };
             if !continues {
                 break;
@@ -340,12 +354,14 @@ impl Stream {
             if (self.tracker.needs_span || is_requested) && self.span.is_none() && !self.is_in_transaction {
                 return Ok(if is_paused { Need::Delivery } else { Need::Span });
             }
-            let data =
-                match self.held.take().map_or_else(|| self.reader.next_data(), |held| Ok(Received::Data(held)))? {
+            let data = match self.held.take() {
+                Some(data) => data,
+                None => match self.reader.next_data()? {
                     Received::Data(data) => data,
                     Received::Pending => return Ok(Need::Data),
                     Received::Done => return Err(Cause::temporary("the source ended the replication stream")),
-                };
+                },
+            };
             let event = self.decoder.decode(data.clone())?;
             if self.is_overlap(&event)? {
                 continue;
@@ -363,6 +379,7 @@ impl Stream {
         Ok(Need::Delivery)
     }
 
+    /// Whether the event is before the job's position, and was only sent again to verify the server.
     fn is_overlap(&mut self, event: &Event) -> Result<bool, Cause> {
         let is_passed = match (&mut self.overlap, event) {
             (None, _) | (_, Event::Type(..)) => return Ok(false),
@@ -370,9 +387,13 @@ impl Stream {
             (Some(overlap), Event::Keepalive(lsn)) => overlap.is_passed(*lsn, None)?,
             _ => false,
         };
-        Ok(self.overlap.take_if(|_| is_passed).is_none())
+        if is_passed {
+            self.overlap = None;
+        }
+        Ok(!is_passed)
     }
 
+    /// Takes an event, or returns what must happen before that is possible.
     fn apply(&mut self, event: Event) -> Result<Option<Need>, Cause> {
         let horizon = self.tracker.horizon();
         let span = self.span.as_ref();
@@ -385,15 +406,16 @@ impl Stream {
                 self.position.lsn = self.position.lsn.max(lsn.min(horizon));
                 // A quiet server repeats its position. That checks the catalog, but must not hold up later messages.
                 let is_check_due = (self.tracker.is_due() && !self.tracker.is_settled) || self.settings.until_caught_up;
-                return Ok((lsn > horizon || (lsn == horizon && is_check_due)).then_some(Need::Reading(true)));
+                return Ok((lsn > horizon || (lsn == horizon && is_check_due))
+                    .then_some(Need::Reading { is_at_horizon: true }));
             }
             Event::Begin(commit) if commit.lsn >= horizon && span.is_some() => return Ok(Some(Need::SpanEnd)),
             Event::Begin(commit) if commit.lsn >= horizon => {
                 self.position.lsn = self.position.lsn.max(horizon);
-                return Ok(Some(Need::Reading(true)));
+                return Ok(Some(Need::Reading { is_at_horizon: true }));
             }
             Event::Begin(commit) if !self.tracker.covers(commit) && !span.is_some_and(|span| span.is_exact) => {
-                return Ok(Some(Need::Reading(false)));
+                return Ok(Some(Need::Reading { is_at_horizon: false }));
             }
             Event::Begin(_) => self.is_in_transaction = true,
             Event::Undefined(relation) => return Ok(Some(Need::Definition(relation))),
@@ -411,10 +433,11 @@ impl Stream {
                 let commit = self.decoder.commit;
                 self.is_in_transaction = false;
                 self.last_commit = (commit.lsn, Some(commit.unix_micros));
-                match span.map(Span::is_for_mirror) {
+                match span {
                     None => self.mark_boundary(end)?,
-                    Some(false) => self.mark_transaction(end),
-                    Some(true) => {}
+                    // A mirror commits a span as a whole.
+                    Some(span) if span.is_for_mirror() => {}
+                    Some(_) => self.mark_transaction(end),
                 }
             }
         }
@@ -441,10 +464,14 @@ impl Stream {
         let is_committed = self.acknowledged > lsn || (self.acknowledged == lsn && time.is_none());
         let is_needless = self.settings.is_rehearsal || is_allowed;
         let is_over = is_committed || is_needless || self.is_inside || since.elapsed() >= self.settings.timeout();
-        self.draining_since.take_if(|_| is_over).is_some()
+        if is_over {
+            self.draining_since = None;
+        }
+        is_over
     }
 
-    async fn advance(&mut self, is_at_horizon: bool) -> Result<bool, Cause> {
+    /// Moves the horizon. Returns `false` if that has to wait.
+    async fn try_advance(&mut self, is_at_horizon: bool) -> Result<bool, Cause> {
         if !self.tracker.is_due() {
             return Ok(false);
         } else if self.span.is_some() {
@@ -467,7 +494,8 @@ impl Stream {
         Ok(())
     }
 
-    async fn define(&mut self, relation: &Relation) -> Result<bool, Cause> {
+    /// Tells the decoder the columns of a relation. Returns `false` if the job must commit first.
+    async fn try_define(&mut self, relation: &Relation) -> Result<bool, Cause> {
         if self.tracker.is_changed(relation) && !self.is_drained(self.settings.allow_schema_changes) {
             return Ok(false);
         }
@@ -476,12 +504,13 @@ impl Stream {
         Ok(true)
     }
 
-    /// The job continues to commit meanwhile, because a snapshot waits for its transaction if they share a cluster.
-    fn prepare(&mut self, memory: &Memory) -> bool {
+    /// Prepares a span in the background. A snapshot waits for the job's transaction if they share a cluster, so the
+    /// job must be able to commit meanwhile.
+    fn prepare(&mut self, memory: &Memory) {
         let requests = memory.requests();
         let can_wait =
             !self.tracker.needs_span && memory.doubts.is_empty() && requests.iter().all(Request::is_verification);
-        let attempts = memory.postponed.map_or(0, |(_, count)| count).min(MAX_SNAPSHOT_WAIT_STEPS);
+        let attempts = memory.postponements.min(MAX_SNAPSHOT_WAIT_STEPS);
         let repair = Repair {
             max_wait: can_wait.then(|| SNAPSHOT_WAIT * (attempts + 1)),
             settings: self.settings.clone(),
@@ -491,12 +520,15 @@ impl Stream {
             requests,
         };
         self.stage = Stage::Preparing(Task::spawn(repair.prepare()));
-        false
     }
 
-    fn enter(&mut self, span: Span, mut snapshot: Option<Box<Snapshot>>) {
-        self.last_copy = snapshot.take_if(|_| !span.is_for_mirror());
-        self.stage = snapshot.map_or(Stage::Streaming, Stage::Copying);
+    fn enter(&mut self, span: Span, snapshot: Option<Box<Snapshot>>) {
+        self.stage = Stage::Streaming;
+        match snapshot {
+            // A mirror gets the copy before the span's transactions, and any other job after them.
+            Some(snapshot) if span.is_for_mirror() => self.stage = Stage::Copying(snapshot),
+            snapshot => self.last_copy = snapshot,
+        }
         self.tracker.enter(&span);
         self.decoder.forget_definitions();
         if let Some(migration) = span.migration.as_ref().filter(|_| span.is_announced) {
@@ -504,6 +536,7 @@ impl Stream {
                 migration.replaced.contains_key(&table.oid) || migration.previous.table(table.oid) != Some(table)
             };
             let mut altered: Vec<_> = span.catalog.published().filter(is_altered).collect();
+            // At least one record must carry the migration.
             let unnamed = Table::default();
             if altered.is_empty() {
                 altered.push(span.catalog.published().next().unwrap_or(&unnamed));
@@ -519,24 +552,26 @@ impl Stream {
     }
 
     /// Starts the copy that follows the span's transactions.
-    fn start_last_copy(&mut self) -> Result<bool, Cause> {
-        let mut copied =
-            self.span.iter().flat_map(|span| span.catalog.published().filter(|table| span.is_copied(table.oid)));
-        let is_changed = copied.any(|table| self.tracker.is_changed(&table.relation()));
-        drop(copied);
+    fn start_last_copy(&mut self) -> Result<(), Cause> {
+        let Some(span) = &self.span else { return Ok(()) };
+        let has_changed = |table: &Table| span.is_copied(table.oid) && self.tracker.is_changed(&table.relation());
+        let is_changed = span.catalog.published().any(has_changed);
         if (!is_changed || self.is_drained(self.settings.allow_schema_changes))
             && let Some(span) = &self.span
         {
             self.tracker.begin_copy(span)?;
             self.stage = self.last_copy.take().map_or(Stage::Streaming, Stage::Copying);
         }
-        Ok(false)
+        Ok(())
     }
 
-    async fn leave(&mut self, memory: &mut Memory) -> Result<bool, Cause> {
+    async fn end_span(&mut self, memory: &mut Memory) -> Result<(), Cause> {
+        if self.last_copy.is_some() {
+            return self.start_last_copy();
+        }
         self.tracker.leave()?;
         self.note_progress().await?;
-        let Some(span) = self.span.take() else { return Ok(false) };
+        let Some(span) = self.span.take() else { return Ok(()) };
         if span.is_exact {
             self.last_commit = (span.end(), None);
         }
@@ -546,6 +581,6 @@ impl Stream {
         self.is_spent = span.skips_stream();
         self.tracker.has_caught_up &= !self.is_spent;
         memory.finish(&span, self.exported.take());
-        Ok(false)
+        Ok(())
     }
 }

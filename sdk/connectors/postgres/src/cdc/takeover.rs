@@ -58,7 +58,8 @@ pub(super) async fn evict(settings: &Settings, control: &Control, committed: Opt
         let rows = match control.session.query_typed("take over the slot", &sql, &[(slot, Type::NAME)]).await {
             Ok(rows) => rows,
             Err(error) if error.is(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                tracing::warn!(error = %escaped(&error), slot, "cannot end the job's earlier connection; use one role for all copies");
+                let error = escaped(&error);
+                tracing::warn!(%error, slot, "cannot end the job's earlier connection; use one role for all copies");
                 break;
             }
             Err(error) => return Err(error.into_cause()),

@@ -17,7 +17,8 @@ impl<T: Send + 'static> Task<T> {
 
     /// Waits briefly for the result. It must not be called again after it has returned one.
     pub(super) async fn result(&mut self) -> Result<Option<T>, Cause> {
-        timeout(WAIT, &mut self.0).await.ok().map(|joined| joined.map_err(Cause::new)?).transpose()
+        let Ok(joined) = timeout(WAIT, &mut self.0).await else { return Ok(None) };
+        joined.map_err(Cause::new)?.map(Some)
     }
 }
 

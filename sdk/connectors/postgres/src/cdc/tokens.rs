@@ -1,4 +1,4 @@
-//! Changes that stop a job until an operator accepts them.
+//! Changes that stop a job until an operator accepts them. A token is the digest that identifies one such change.
 
 use ratified_runtime::Cause;
 
@@ -27,9 +27,12 @@ pub(super) fn require_accepted<'a>(
     findings: impl Iterator<Item = &'a Finding>,
 ) -> Result<(), Cause> {
     let findings: Vec<_> = findings.collect();
-    let (texts, events): (Vec<_>, Vec<_>) =
-        findings.iter().map(|finding| (finding.text.as_str(), finding.event)).unzip();
-    let Some(token) = unaccepted(settings, digest(&events)).filter(|_| !texts.is_empty()) else { return Ok(()) };
+    if findings.is_empty() {
+        return Ok(());
+    }
+    let texts: Vec<_> = findings.iter().map(|finding| finding.text.as_str()).collect();
+    let events: Vec<_> = findings.iter().map(|finding| finding.event).collect();
+    let Some(token) = unaccepted(settings, digest(&events)) else { return Ok(()) };
     let remedy = if findings.iter().all(|finding| finding.kind == Kind::Removed) {
         format!(
             "The stream does not delete those rows. To continue, use `accept`, resume with accept({token:?}), or set \
@@ -65,8 +68,10 @@ pub(super) fn removed_from_mirror(settings: &Settings, baseline: &Baseline, cata
     let (names, events): (Vec<_>, Vec<_>) = removed
         .map(|(oid, old)| (format!("{} (OID {oid})", old.name), digest(&("removed", oid, old.membership))))
         .unzip();
-    let token =
-        unaccepted(settings, digest(&events)).filter(|_| !names.is_empty() && !settings.allow_removed_tables)?;
+    if names.is_empty() || settings.allow_removed_tables {
+        return None;
+    }
+    let token = unaccepted(settings, digest(&events))?;
     let change = format!("table {} was dropped or removed from the publication", names.join(", "));
     Some(Unaccepted { token, change, remedy: String::new() })
 }

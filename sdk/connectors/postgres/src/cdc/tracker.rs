@@ -48,6 +48,7 @@ pub(super) struct Tracker {
     pub(super) control: Control,
     settings: Settings,
     pub(super) baseline: Baseline,
+    /// The baseline has changed since it was stored in the position.
     is_dirty: bool,
     latest: Checked,
     /// The reading whose definitions are compared next.
@@ -76,8 +77,10 @@ impl Tracker {
         let history = memory.history.as_deref();
         let known = Known::decode(&position.tables)?.without_control_tables(&catalog);
         let is_mirror = settings.feeds_mirror();
-        let behind = memory.history.clone().filter(|_| memory.is_history_behind);
-        let restored = behind.or_else(|| is_mirror.then(|| Arc::new(known.definitions(history, &catalog))));
+        let restored = match &memory.history {
+            Some(history) if memory.is_history_behind => Some(history.clone()),
+            _ => is_mirror.then(|| Arc::new(known.definitions(history, &catalog))),
+        };
         let latest = Checked { reading: catalog.reading.clone(), catalog, at: Instant::now() };
         let mut tracker = Self {
             control,
@@ -96,6 +99,10 @@ impl Tracker {
         checks::check_tables(&latest.catalog, settings).map_err(Cause::new)?;
         tracker.review(latest).await?;
         Ok(tracker)
+    }
+
+    fn is_mirror(&self) -> bool {
+        self.baseline.history.is_some()
     }
 
     pub(super) fn catalog(&self) -> &Catalog {
@@ -120,6 +127,7 @@ impl Tracker {
         Ok(())
     }
 
+    /// Whether the horizon includes all commits that the pending reading saw, also asynchronous ones.
     fn is_pending_reached(&self) -> bool {
         self.horizon() >= self.pending.reading.inserted
             || self.latest.at >= self.pending.at + self.control.server.async_commit_delay()
@@ -139,14 +147,14 @@ impl Tracker {
     }
 
     fn needs_comparison(&self) -> bool {
-        self.baseline.history.is_none() && self.compared != self.pending.reading.fingerprint
+        !self.is_mirror() && self.compared != self.pending.reading.fingerprint
     }
 
     async fn read(&mut self) -> Result<Checked, Cause> {
         let at = Instant::now();
         let mut read = Checked { reading: self.control.reading().await?, at, ..self.latest.clone() };
         // A span reads the catalog itself.
-        if read.reading.fingerprint != read.catalog.reading.fingerprint && self.baseline.history.is_none() {
+        if read.reading.fingerprint != read.catalog.reading.fingerprint && !self.is_mirror() {
             read.catalog = Arc::new(self.control.catalog().await?);
             read.reading = read.catalog.reading.clone();
             self.control.forget_types();
@@ -175,7 +183,7 @@ impl Tracker {
     /// Moves the horizon to a reading, unless that needs a span or an operator.
     async fn review(&mut self, read: Checked) -> Result<(), Cause> {
         if self.baseline.mark.as_ref().is_none_or(|mark| mark.fingerprint != read.reading.fingerprint) {
-            if self.baseline.history.is_some() {
+            if self.is_mirror() {
                 self.needs_span = true;
                 return Ok(());
             }
@@ -202,8 +210,7 @@ impl Tracker {
     async fn find_first_writers(&mut self) -> Result<(), Cause> {
         let catalog = self.latest.catalog.clone();
         for table in catalog.tables.iter().filter(|table| table.has_first_file()) {
-            let is_unexplained = self.baseline.known.tables.get(&table.oid).is_some_and(|old| old.file == UNEXPLAINED);
-            if !is_unexplained || self.first_writers.contains_key(&table.oid) {
+            if !self.baseline.known.has_unexplained_file(table.oid) || self.first_writers.contains_key(&table.oid) {
                 continue;
             }
             for rows in catalog.containers(table) {
@@ -226,6 +233,7 @@ impl Tracker {
         self.is_dirty = true;
     }
 
+    /// A partition was empty when it was attached if the stream has the transaction that wrote its first row.
     pub(super) fn note_row(&mut self, change: &Change) {
         while let Some((&oid, _)) = self.first_writers.iter().find(|(oid, xid)| {
             change.commit.xid == Some(**xid)
@@ -238,18 +246,18 @@ impl Tracker {
     /// Adopts the state at the end of a span, before any of its records is delivered.
     pub(super) fn enter(&mut self, span: &Span) {
         let catalog = &span.catalog;
-        let is_mirror = self.baseline.history.is_some();
         self.baseline.known.follow(catalog, &span.suspects);
-        for table in catalog.tables.iter().filter(|_| is_mirror) {
-            let file = if span.suspects.contains(&table.oid) && !span.is_copied(table.published_as) {
-                UNEXPLAINED
-            } else {
-                table.file
-            };
-            self.baseline.known.tables.insert(table.oid, KnownTable::of(table).with_file(file));
+        if self.is_mirror() {
+            for table in &catalog.tables {
+                let mut known = KnownTable::of(table);
+                if span.suspects.contains(&table.oid) && !span.is_copied(table.published_as) {
+                    known.file = UNEXPLAINED;
+                }
+                self.baseline.known.tables.insert(table.oid, known);
+            }
+            self.baseline.history = Some(catalog.clone());
         }
         self.baseline.mark = Some(Mark::of(catalog, &span.reading));
-        self.baseline.history = is_mirror.then(|| catalog.clone());
         self.latest = Checked { reading: span.reading.clone(), catalog: catalog.clone(), at: Instant::now() };
         self.pending = self.latest.clone();
         self.needs_span = false;
@@ -286,8 +294,8 @@ impl Tracker {
 
     /// Ends a span. A mirror must not commit a table whose new file is still unexplained.
     pub(super) fn leave(&mut self) -> Result<(), Cause> {
-        if self.baseline.history.is_some() {
-            self.require_explained(&self.latest.catalog.clone().tables.iter().collect::<Vec<_>>())?;
+        if self.is_mirror() {
+            self.require_explained(&self.catalog().tables.iter().collect::<Vec<_>>())?;
             self.has_caught_up = true;
         }
         Ok(())
@@ -310,27 +318,26 @@ impl Tracker {
     }
 
     fn require_explained(&self, tables: &[&Table]) -> Result<(), Cause> {
-        let is_unexplained =
-            |table: &&&Table| self.baseline.known.tables.get(&table.oid).is_some_and(|old| old.file == UNEXPLAINED);
-        let findings: Vec<_> = tables.iter().filter(is_unexplained).map(|table| Finding::new_file(table)).collect();
         if self.settings.is_rehearsal && self.can_copy() {
             return Ok(());
-        } else if !findings.is_empty() && self.can_copy() {
-            return Err(Cause::temporary(Redo(
-                findings.into_iter().map(|finding| (finding.oid, finding.text)).collect(),
-            )));
+        }
+        let unexplained = tables.iter().filter(|table| self.baseline.known.has_unexplained_file(table.oid));
+        let findings: Vec<_> = unexplained.map(|table| Finding::new_file(table)).collect();
+        if !findings.is_empty() && self.can_copy() {
+            let doubts = findings.into_iter().map(|finding| (finding.oid, finding.text)).collect();
+            return Err(Cause::temporary(Redo(doubts)));
         }
         tokens::require_accepted(&self.settings, findings.iter())
     }
 
     pub(super) fn can_copy(&self) -> bool {
-        self.settings.copies_tables || self.baseline.history.is_some()
+        self.settings.copies_tables || self.is_mirror()
     }
 
     /// Whether a relation's columns or name are subject to the policy for schema changes.
     pub(super) fn is_changed(&self, relation: &Relation) -> bool {
-        let known = self.baseline.known.tables.get(&relation.oid).filter(|_| self.baseline.history.is_none());
-        known.is_some_and(|known| known.shape != Some(shape(relation)))
+        let known = self.baseline.known.tables.get(&relation.oid);
+        !self.is_mirror() && known.is_some_and(|known| known.shape != Some(shape(relation)))
     }
 
     fn check_shape(&mut self, relation: &Relation, catalog: &Catalog) -> Result<(), Cause> {
@@ -361,7 +368,7 @@ impl Tracker {
         let is_replaced = span.is_some_and(|span| span.is_for_mirror() && span.is_copied(relation.oid));
         if is_replaced || control_tables::includes(relation) {
             return Ok(None);
-        } else if self.baseline.history.is_none() {
+        } else if !self.is_mirror() {
             self.check_shape(relation, &catalog)?;
             let table = Arc::new(self.control.describe(relation, &catalog).await?);
             return Ok(Some(Definition { table, layout: Layout::unchanged(relation.columns.len()), is_partitioned }));
@@ -369,13 +376,10 @@ impl Tracker {
         let Some(table) = catalog.table(relation.oid).filter(|table| table.is_published()) else { return Ok(None) };
         let start = span.map_or(&self.baseline, |span| &span.baseline);
         let old = start.history.as_ref().and_then(|history| history.table(table.oid)).unwrap_or(table);
-        let (layout, converted) =
-            Layout::of(relation, (old, table), &catalog, start.mark.as_ref()).ok_or_else(|| {
-                Redo::of(
-                    [table.oid],
-                    &format!("the stream has rows of table {table} with columns or a key that it no longer has"),
-                )
-            })?;
+        let Some((layout, converted)) = Layout::of(relation, old, table, &catalog, start.mark.as_ref()) else {
+            let reason = format!("the stream has rows of table {table} with columns or a key that it no longer has");
+            return Err(Redo::of([table.oid], &reason));
+        };
         let migration = span.and_then(|span| span.migration.clone());
         let table = Arc::new(TableSchema { migration, ..self.control.describe(&converted, &catalog).await? });
         Ok(Some(Definition { table, layout, is_partitioned }))
@@ -388,7 +392,7 @@ impl Tracker {
             [Some(self.catalog()), previous].into_iter().flatten().filter_map(|catalog| catalog.table(partition));
         let is_copied = |oid| span.is_some_and(|span| span.is_copied(oid)) || self.catalog().table(oid).is_none();
         let is_kept = self.settings.allow_removed_tables && self.catalog().table(partition).is_none();
-        if self.baseline.history.is_none() || is_kept || tables.any(|table| table.published_as == root) {
+        if !self.is_mirror() || is_kept || tables.any(|table| table.published_as == root) {
             return Ok(());
         }
         let doubted: BTreeSet<_> = [root, partition].into_iter().filter(|oid| !is_copied(*oid)).collect();

@@ -30,8 +30,8 @@ pub(super) fn from_columns<'a, T: DeserializeOwned>(
     let has_wrapped_null = Cell::new(false);
     let read = |wraps_null| {
         with_long_numbers(|numbers| {
-            let reading = Reading { numbers, rejects_quoted_json, wraps_null, has_wrapped_null: &has_wrapped_null };
-            T::deserialize(MapAccessDeserializer::new(Fields { columns: data.iter(), current: None, reading }))
+            let attempt = Attempt { numbers, rejects_quoted_json, wraps_null, has_wrapped_null: &has_wrapped_null };
+            T::deserialize(MapAccessDeserializer::new(Fields { columns: data.iter(), current: None, attempt }))
         })
     };
     match read(true) {
@@ -42,7 +42,7 @@ pub(super) fn from_columns<'a, T: DeserializeOwned>(
 
 /// One attempt to deserialize a row.
 #[derive(Clone, Copy)]
-struct Reading<'de> {
+struct Attempt<'de> {
     numbers: &'de LongNumbers,
     rejects_quoted_json: bool,
     /// serde's buffer gets the document `null` as `Some`, so that an `Option<serde_json::Value>` keeps it. Other types
@@ -54,7 +54,7 @@ struct Reading<'de> {
 struct Fields<'de, 'a> {
     columns: slice::Iter<'de, (&'a Column, Datum<'a>)>,
     current: Option<&'de (&'a Column, Datum<'a>)>,
-    reading: Reading<'de>,
+    attempt: Attempt<'de>,
 }
 
 impl<'de> MapAccess<'de> for Fields<'de, '_> {
@@ -70,8 +70,8 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
             self.current.take().ok_or_else(|| Error::custom("a value was requested before its key"))?;
         // serde buffers the fields of a flattened struct or an enum of rows.
         let is_buffered = type_name::<V>().contains("serde") && type_name::<V>().contains("::content::Content");
-        let reading = Reading { wraps_null: self.reading.wraps_null && is_buffered, ..self.reading };
-        seed.deserialize(Field { datum, reading })
+        let attempt = Attempt { wraps_null: self.attempt.wraps_null && is_buffered, ..self.attempt };
+        seed.deserialize(Field { datum, attempt })
             .map_err(|error| Error::custom(format!("column {:?} of type {}: {error}", column.name, column.type_name)))
     }
 }
@@ -79,15 +79,15 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
 #[derive(Clone, Copy)]
 struct Field<'de> {
     datum: &'de Datum<'de>,
-    reading: Reading<'de>,
+    attempt: Attempt<'de>,
 }
 
 impl<'de> Field<'de> {
     fn document(self, text: &'de str) -> Result<Json<'de, 'de>, Error> {
-        if self.reading.rejects_quoted_json && is_quoted_json(text) {
+        if self.attempt.rejects_quoted_json && is_quoted_json(text) {
             return Err(Error::custom(WOULD_LOSE_QUOTES));
         }
-        Ok(Json::new(text, self.reading.numbers))
+        Ok(Json::new(text, self.attempt.numbers))
     }
 }
 
@@ -134,8 +134,8 @@ impl<'de> Deserializer<'de> for Field<'de> {
             Datum::Scalar(Kind::Bytes, text) => {
                 SeqDeserializer::new(bytea(text).map_err(Error::custom)?.into_iter()).deserialize_any(visitor)
             }
-            Datum::Scalar(Kind::Json, text) if self.reading.wraps_null && text.trim_ascii() == "null" => {
-                self.reading.has_wrapped_null.set(true);
+            Datum::Scalar(Kind::Json, text) if self.attempt.wraps_null && text.trim_ascii() == "null" => {
+                self.attempt.has_wrapped_null.set(true);
                 Wrapped(self.document(text)?, 1).deserialize_any(visitor)
             }
             Datum::Scalar(Kind::Json, text) => self.document(text)?.deserialize_any(visitor),
@@ -169,7 +169,7 @@ impl<'de> Deserializer<'de> for Field<'de> {
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
         match self.datum {
             Datum::Scalar(Kind::Json, text) if name.ends_with("::RawValue") => {
-                Json::new(text, self.reading.numbers).deserialize_newtype_struct(name, visitor)
+                Json::new(text, self.attempt.numbers).deserialize_newtype_struct(name, visitor)
             }
             Datum::Scalar(Kind::Json, text) => self.document(text)?.deserialize_newtype_struct(name, visitor),
             _ => visitor.visit_newtype_struct(self),
@@ -184,7 +184,7 @@ impl<'de> Deserializer<'de> for Field<'de> {
     ) -> Result<V::Value, Error> {
         match self.datum {
             Datum::Scalar(Kind::Json, text) => {
-                Json::new(text, self.reading.numbers).deserialize_enum(name, variants, visitor)
+                Json::new(text, self.attempt.numbers).deserialize_enum(name, variants, visitor)
             }
             Datum::Scalar(_, text) => visitor.visit_enum(text.as_ref().into_deserializer()),
             _ => self.deserialize_any(visitor),
@@ -195,7 +195,9 @@ impl<'de> Deserializer<'de> for Field<'de> {
         visitor.visit_unit()
     }
 
-    serde::forward_to_deserialize_any! { bool char bytes byte_buf unit unit_struct seq tuple tuple_struct map struct identifier }
+    serde::forward_to_deserialize_any! {
+        bool char bytes byte_buf unit unit_struct seq tuple tuple_struct map struct identifier
+    }
 }
 
 impl<'de> IntoDeserializer<'de, Error> for Field<'de> {

@@ -4,8 +4,6 @@ use std::{borrow::Cow, iter::Peekable, str::Chars};
 
 use tokio_postgres::types::Type;
 
-use super::record::Text;
-
 /// A type's OID and modifier.
 pub(crate) type TypeId = (u32, i32);
 
@@ -65,13 +63,16 @@ pub(super) enum Datum<'a> {
     Array(Vec<Datum<'a>>),
 }
 
+/// Converts a timestamp to ISO 8601, and keeps any other text.
 fn scalar(kind: Kind, text: Cow<'_, str>) -> Datum<'_> {
-    let is_timestamp = kind == Kind::Timestamp && !text.ends_with("BC");
-    let Some((date, time)) = is_timestamp.then(|| text.split_once(' ')).flatten() else {
-        return Datum::Scalar(kind, text);
-    };
-    let (time, zone) = time.strip_suffix("+00").map_or((time, ""), |time| (time, "Z"));
-    Datum::Scalar(kind, [date, "T", time, zone].concat().into())
+    if kind == Kind::Timestamp
+        && !text.ends_with("BC")
+        && let Some((date, time)) = text.split_once(' ')
+    {
+        let (time, zone) = time.strip_suffix("+00").map_or((time, ""), |time| (time, "Z"));
+        return Datum::Scalar(kind, [date, "T", time, zone].concat().into());
+    }
+    Datum::Scalar(kind, text)
 }
 
 /// Parses the items after an opening brace.

@@ -30,8 +30,7 @@ const POLL: Duration = Duration::from_millis(250);
 const START_POLL: Duration = Duration::from_millis(5);
 /// A short copy ends by itself within this time.
 const GRACE_PERIOD: &str = "500 ms";
-/// The bounds of the time without a poll after which the server ends the copy. Between them, `Database::timeout`
-/// applies.
+/// The server ends the copy after `Database::timeout` without a poll, within these bounds.
 const MIN_SILENCE: Duration = Duration::from_secs(5);
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
@@ -89,14 +88,14 @@ async fn guard(database: Database, pid: i32, attempted: Attempted) -> Result<(),
     loop {
         let result = run_guard(&database, pid).await;
         attempted.send_replace(true);
-        let Err(error) = result else { break };
+        let Err(error) = result else { return Ok(()) };
         tracing::warn!(error = %escaped(&error), "if this host vanishes, the source may keep the locks of the copy");
-        if error.certainty().is_none() {
-            break;
+        let is_permanent = error.certainty().is_none();
+        if is_permanent {
+            return Ok(());
         }
         sleep(retry_delay(&database)).await;
     }
-    Ok(())
 }
 
 async fn run_guard(database: &Database, pid: i32) -> Result<(), Failure> {
@@ -126,8 +125,8 @@ async fn poll(
     guard_task: &mut Option<Task<()>>,
     attempted: &Attempted,
 ) -> Result<(), Cause> {
-    let session = Session::connect(database, &application(pid)).await.map_err(Failure::into_cause)?;
-    session.run("set up the session", &detect_dead_client("SET")).await.map_err(Failure::into_cause)?;
+    let session = Session::connect(database, &application(pid)).await?;
+    session.run("set up the session", &detect_dead_client("SET")).await?;
     // The guard starts second, so that it cannot take the last connection that the role is allowed.
     if guard_task.is_none() {
         *guard_task = Some(Task::spawn(guard(database.clone(), pid, attempted.clone())));

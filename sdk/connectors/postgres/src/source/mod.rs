@@ -31,7 +31,7 @@ use self::{
     query::Query,
     watermark::Options,
 };
-use crate::database::{Database, Failure, PostgresError, checked_name};
+use crate::database::{Database, PostgresError, checked_name};
 
 type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 

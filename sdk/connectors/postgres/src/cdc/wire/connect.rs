@@ -24,7 +24,7 @@ use super::{Connection, Socket, disconnected, is_login_rejected, tcp::BatchingSt
 use crate::{
     Database,
     cdc::session_settings,
-    database::{DEFAULT_PORT, Failure, Session},
+    database::{DEFAULT_PORT, Session},
 };
 
 const SERVER: &str = "SELECT pg_postmaster_start_time()::text, session_user::text, pg_backend_pid()";
@@ -33,10 +33,10 @@ impl Connection {
     /// Connects to the server of `control`. The driver has chosen it among the URL's hosts, and has already reported
     /// mistakes in credentials and certificates.
     pub(in crate::cdc) async fn open(database: &Database, control: &Session) -> Result<Self, Cause> {
-        let server = control.query_typed_one("identify the server", SERVER, &[]).await.map_err(Failure::into_cause)?;
-        let (started, role): (&str, &str) =
-            (server.try_get(0).map_err(Cause::new)?, server.try_get(1).map_err(Cause::new)?);
-        let (config, _) = database.current_config().await.map_err(Failure::into_cause)?;
+        let server = control.query_typed_one("identify the server", SERVER, &[]).await?;
+        let started: &str = server.try_get(0).map_err(Cause::new)?;
+        let role: &str = server.try_get(1).map_err(Cause::new)?;
+        let (config, _) = database.current_config().await?;
         let mut errors = Vec::new();
         for candidate in candidates(&config) {
             let opening = Self::open_host(database, &candidate.config, config.get_user().unwrap_or(role));
@@ -53,6 +53,7 @@ impl Connection {
                 Err(error) => errors.push(error),
             }
         }
+        // A temporary error takes precedence, because a retry may succeed on that host.
         Err(errors.into_iter().max_by_key(Cause::is_temporary).unwrap_or_else(|| Cause::new("set host in the URL")))
     }
 

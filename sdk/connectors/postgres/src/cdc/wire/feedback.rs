@@ -12,12 +12,11 @@ use postgres_protocol::message::frontend::CopyData;
 use tokio::{
     io::{AsyncWriteExt as _, WriteHalf},
     sync::Mutex,
-    task::JoinHandle,
     time::timeout,
 };
 
 use super::{Connection, Reader, Socket};
-use crate::cdc::{Lsn, monitor::Signals};
+use crate::cdc::{Lsn, monitor::Signals, task::Task};
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -45,7 +44,7 @@ impl Sender {
 
 pub(in crate::cdc) struct Feedback {
     sender: Arc<Mutex<Sender>>,
-    task: JoinHandle<()>,
+    _task: Task<()>,
 }
 
 impl Feedback {
@@ -54,20 +53,20 @@ impl Feedback {
     pub(in crate::cdc) fn start(connection: Connection, signals: Arc<Signals>) -> (Reader, Self) {
         connection.is_replicating.store(true, Ordering::Relaxed);
         let period = PERIOD.min(connection.timeout / 8);
-        let sender = Arc::new(Mutex::new(Sender {
-            socket: connection.writer,
-            confirmed: Lsn::default(),
-            signals: signals.clone(),
-        }));
+        let sender = Sender { socket: connection.writer, confirmed: Lsn::default(), signals: signals.clone() };
+        let sender = Arc::new(Mutex::new(sender));
         let shared = sender.clone();
-        let task = tokio::spawn(async move {
-            while timeout(period, signals.shutdown.notified()).await.is_err()
-                && shared.lock().await.send().await.is_ok()
-            {}
+        let task = Task::spawn(async move {
+            while timeout(period, signals.shutdown.notified()).await.is_err() {
+                if shared.lock().await.send().await.is_err() {
+                    break;
+                }
+            }
             // The reader reports the closed connection.
             let _ = shared.lock().await.socket.shutdown().await;
+            Ok(())
         });
-        (connection.reader, Self { sender, task })
+        (connection.reader, Self { sender, _task: task })
     }
 
     /// Lets the server discard the WAL before `lsn`.
@@ -76,11 +75,5 @@ impl Feedback {
         sender.confirmed = lsn;
         // The reader reports a broken connection, and the next connection confirms the position again.
         let _ = sender.send().await;
-    }
-}
-
-impl Drop for Feedback {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }

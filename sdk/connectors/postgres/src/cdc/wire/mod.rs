@@ -1,4 +1,12 @@
-//! A client for the replication protocol, which `tokio-postgres` does not implement.
+//! A client for PostgreSQL's replication protocol.
+//!
+//! The client is our own because one connection must log in with every setting that the ordinary connection accepts,
+//! create a slot with `USE_SNAPSHOT`, and stream `COPY ... TO STDOUT` in that snapshot. The libraries fall short:
+//!
+//! * `tokio-postgres` 0.7 has no replication mode.
+//! * `pgwire-replication` 0.5 has no `COPY ... TO STDOUT`.
+//! * `pg_walstream` 0.10 copies tables only in its own snapshot procedure, and its Rust client sends no client
+//!   certificate. We use its `pgoutput` parser, and the framing and SCRAM of `postgres-protocol`.
 //!
 //! The socket is read only on demand, so TCP provides the backpressure and memory is bounded by the largest message.
 
@@ -53,19 +61,19 @@ fn field(body: &[u8], code: u8) -> Option<Cow<'_, str>> {
     body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[code])).map(String::from_utf8_lossy)
 }
 
-/// The severity, SQLSTATE and text of an error or a notice.
-fn fields(body: &[u8]) -> (String, SqlState, String) {
-    let state = SqlState::from_code(&field(body, b'C').unwrap_or_default());
-    let text = b"MDHW".iter().filter_map(|code| field(body, *code)).collect::<Vec<_>>().join("; ");
-    (field(body, b'V').unwrap_or_default().into_owned(), state, text)
+impl ServerError {
+    /// Parses an error or a notice. Its text is the message, the detail, the hint and the context.
+    fn parse(body: &[u8]) -> Self {
+        let state = SqlState::from_code(&field(body, b'C').unwrap_or_default());
+        Self { state, text: b"MDHW".iter().filter_map(|code| field(body, *code)).collect::<Vec<_>>().join("; ") }
+    }
 }
 
 fn server_error(body: &[u8]) -> Cause {
-    let (_, state, text) = fields(body);
-    let is_temporary = of_response(&state, field(body, b'R').as_deref(), &text).is_some();
+    let error = ServerError::parse(body);
+    let is_temporary = of_response(&error.state, field(body, b'R').as_deref(), &error.text).is_some();
     // An invalidated slot stays invalid.
-    let is_permanent = !is_temporary || state == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
-    let error = ServerError { state, text };
+    let is_permanent = !is_temporary || error.state == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
     if is_permanent { Cause::new(error) } else { Cause::temporary(error) }
 }
 
@@ -75,10 +83,8 @@ pub(super) fn has_state(error: &Cause, state: &SqlState) -> bool {
 
 /// PostgreSQL's own messages may be translated. Poolers, PAM and LDAP have no SQLSTATE that means only this.
 fn is_login_rejected(error: &Cause) -> bool {
-    error
-        .as_error()
-        .downcast_ref::<ServerError>()
-        .is_some_and(|error| error.state == SqlState::INVALID_PASSWORD || error.text.contains("authentication failed"))
+    let Some(error) = error.as_error().downcast_ref::<ServerError>() else { return false };
+    error.state == SqlState::INVALID_PASSWORD || error.text.contains("authentication failed")
 }
 
 pub(super) fn malformed(detail: impl Display) -> Cause {
@@ -120,13 +126,11 @@ impl Reader {
             let body = self.buffer.split_to(length - HEADER_BYTES).freeze();
             match header.tag() {
                 backend::ERROR_RESPONSE_TAG => return Err(server_error(&body)),
-                backend::NOTICE_RESPONSE_TAG => {
-                    let (severity, state, warning) = fields(&body);
-                    if severity == "WARNING" {
-                        tracing::warn!(warning, sqlstate = state.code(), "the source sent a warning");
-                    }
+                backend::NOTICE_RESPONSE_TAG if field(&body, b'V').as_deref() == Some("WARNING") => {
+                    let ServerError { state, text } = ServerError::parse(&body);
+                    tracing::warn!(warning = text, sqlstate = state.code(), "the source sent a warning");
                 }
-                backend::PARAMETER_STATUS_TAG => {}
+                backend::NOTICE_RESPONSE_TAG | backend::PARAMETER_STATUS_TAG => {}
                 tag => return Ok(Some((tag, body))),
             }
         }
@@ -204,20 +208,9 @@ pub(super) struct Connection {
 impl Connection {
     fn new(socket: Box<dyn Socket>, database: &Database, is_replicating: Arc<AtomicBool>) -> Self {
         let (socket, writer) = tokio::io::split(socket);
-        Self {
-            reader: Reader {
-                socket,
-                buffer: BytesMut::new(),
-                heard_at: Instant::now(),
-                address: database.address(),
-                has_warned: false,
-            },
-            writer,
-            database: database.clone(),
-            timeout: database.timeout,
-            pid: 0,
-            is_replicating,
-        }
+        let address = database.address();
+        let reader = Reader { socket, buffer: BytesMut::new(), heard_at: Instant::now(), address, has_warned: false };
+        Self { reader, writer, database: database.clone(), timeout: database.timeout, pid: 0, is_replicating }
     }
 
     async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> std::io::Result<()>) -> Result<(), Cause> {
