@@ -150,8 +150,10 @@ pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Pa
     let url = text.trim_start_matches("jdbc:").split_once("://");
     let url = url.filter(|(scheme, _)| matches!(scheme.split('+').next(), Some("postgres" | "postgresql")));
     let url = url.map(|(_, rest)| escape_credentials(rest));
-    let split = url.as_deref().map_or_else(|| Some(("", split_pairs(text)?)), split_url);
-    let (address, mut parameters) = split.ok_or(SYNTAX)?;
+    let (address, mut parameters) = match &url {
+        Some(url) => split_url(url).ok_or(SYNTAX)?,
+        None => ("", split_pairs(text).ok_or(SYNTAX)?),
+    };
     let given: Config = format!("postgresql://{address}").parse()?;
     for (key, name) in VARIABLES {
         let is_given = match key {
@@ -173,7 +175,7 @@ pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Pa
     let tls_files = parameters.take_tls()?;
     let password_file = parameters.take("passfile");
     // The driver would give a host without a port the default one, and then find two.
-    let port = (given.get_hosts().len() == 1 && !parameters.has("host")).then(|| parameters.take("port")).flatten();
+    let port = if given.get_hosts().len() == 1 && !parameters.has("host") { parameters.take("port") } else { None };
     let address = port.map_or(address.to_owned(), |port| with_port(address, &port));
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     let query: Vec<_> = parameters.0.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
@@ -245,7 +247,9 @@ fn split_url(url: &str) -> Option<(&str, Parameters)> {
 fn split_pairs(mut text: &str) -> Option<Parameters> {
     let mut parameters = Parameters::default();
     while !text.is_empty() {
-        let (key, rest) = text.split_once('=').map(|(key, rest)| (key.trim_end(), rest.trim_start()))?;
+        let (key, rest) = text.split_once('=')?;
+        let key = key.trim_end();
+        let rest = rest.trim_start();
         if !key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
             return None;
         }

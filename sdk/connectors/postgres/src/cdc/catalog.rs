@@ -73,6 +73,11 @@ impl Catalog {
         candidates.iter().filter(move |table| !table.is_partitioned && is_below(table))
     }
 
+    /// The bound of the published table's direct partition that contains this one.
+    pub(crate) fn top_bound<'a>(&'a self, table: &'a Table) -> Option<&'a str> {
+        self.ancestry(table).find(|above| above.parent == table.published_as).map(|top| top.bound.as_str())
+    }
+
     /// The default partition that may hold rows within a partition's bound.
     pub(crate) fn default_beside(&self, table: &Table) -> Option<&Table> {
         let is_sibling = |other: &&Table| table.parent != 0 && other.parent == table.parent && other.oid != table.oid;

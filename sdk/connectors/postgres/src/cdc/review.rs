@@ -317,7 +317,7 @@ impl Review<'_> {
                         scopes.add(table.oid, None);
                     }
                 } else if old.is_hidden() && is_stale {
-                    scopes.add(old.published_as, top_bound(history, old));
+                    scopes.add(old.published_as, history.top_bound(old));
                 }
             }
         }
@@ -328,16 +328,11 @@ impl Review<'_> {
                 Some(table) if table.published_as == 0 => {
                     self.catalog.storage_of(table.oid).for_each(|part| scopes.add(part.oid, None));
                 }
-                Some(table) => scopes.add(table.published_as, history.and(top_bound(self.catalog, table))),
+                Some(table) => scopes.add(table.published_as, history.and(self.catalog.top_bound(table))),
             }
         }
         scopes.by_table
     }
-}
-
-/// The bound of the partition of the published table that contains this one.
-fn top_bound<'a>(catalog: &'a Catalog, table: &'a Table) -> Option<&'a str> {
-    catalog.ancestry(table).find(|above| above.parent == table.published_as).map(|top| top.bound.as_str())
 }
 
 struct Scopes<'a> {

@@ -1,4 +1,5 @@
-//! Checks that resuming after a position skips no row.
+//! Checks that resuming after a position skips no row: the query, its tables and the session's settings must still be
+//! those of the position, and no row may have appeared before it.
 
 use tokio_postgres::types::Type;
 
@@ -25,10 +26,8 @@ impl Scope<'_> {
 
     pub(super) fn check_query(&self, position: &PostgresPosition) -> Result<(), Trouble> {
         if self.must_check(position) && !self.query.is_query_of(position) {
-            let fact = format!(
-                "the stored position {} belongs to another query or position column",
-                shown(&position.values())
-            );
+            let stored = shown(&position.values());
+            let fact = format!("the stored position {stored} belongs to another query or position column");
             return Err(lost(fact, "restore the query"));
         }
         Ok(())
@@ -75,7 +74,7 @@ impl Scope<'_> {
         let first = self.query.first(&start, "ASC");
         let before = key::under(self.session, &settings_of(position), DOING, &first).await?;
         let now = self.rows(DOING, &first).await?;
-        if before.first().map(key::of_row).transpose()? == now.first().map(key::of_row).transpose()? {
+        if key::of_first(&before)? == key::of_first(&now)? {
             return Ok(());
         }
         let names = self.query.names();
@@ -87,7 +86,9 @@ impl Scope<'_> {
     /// Finds rows that `position > $1` never returns.
     pub(super) async fn audit(&self, position: &PostgresPosition, start: &Key, key: &Key) -> Result<(), Trouble> {
         let row = self.row(DOING, &self.query.audit(start, key)).await?;
-        let (has_null, at_key, in_window): (bool, i64, i64) = (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
+        let has_null: bool = row.try_get(0)?;
+        let at_key: i64 = row.try_get(1)?;
+        let in_window: i64 = row.try_get(2)?;
         if has_null {
             return Err(self.null_position());
         }
@@ -141,7 +142,9 @@ impl Scope<'_> {
                 date_style: tables.date_style.clone(),
             });
         } else if let Some(evidence) = &mut position.evidence {
-            (evidence.query, evidence.tables, evidence.horizon) = (query, tables.roots, tables.horizon);
+            evidence.query = query;
+            evidence.tables = tables.roots;
+            evidence.horizon = tables.horizon;
             evidence.rows = rows;
         }
     }
@@ -149,13 +152,8 @@ impl Scope<'_> {
 
 /// The settings under which the position's row was read.
 fn settings_of(position: &PostgresPosition) -> String {
-    position.evidence.as_ref().map_or(FIXED_SETTINGS.to_owned(), |stored| {
-        format!(
-            "SET LOCAL TimeZone = {}; SET LOCAL DateStyle = {}",
-            literal(&stored.time_zone),
-            literal(&stored.date_style)
-        )
-    })
+    let Some(Evidence { time_zone, date_style, .. }) = &position.evidence else { return FIXED_SETTINGS.to_owned() };
+    format!("SET LOCAL TimeZone = {}; SET LOCAL DateStyle = {}", literal(time_zone), literal(date_style))
 }
 
 fn shown(values: &[String]) -> String {

@@ -86,8 +86,9 @@ fn cast(kind: &Type) -> String {
     qualified(Some(kind.schema()), kind.name())
 }
 
-/// All columns of a row.
-pub(super) fn of_row(row: &Row) -> Result<Key, tokio_postgres::Error> {
+/// All columns of the first row. The key is empty if there is none.
+pub(super) fn of_first(rows: &[Row]) -> Result<Key, tokio_postgres::Error> {
+    let Some(row) = rows.first() else { return Ok(Key::new()) };
     (0..row.len()).map(|index| row.try_get(index)).collect()
 }
 
@@ -103,14 +104,16 @@ pub(super) async fn under(session: &Session, settings: &str, doing: &str, sql: &
     entered.and(rows).and_then(|rows| left.map(|()| rows))
 }
 
+/// Converts stored text to a key.
 pub(super) async fn parse(session: &Session, columns: &[Column], texts: &[String]) -> Result<Key, Trouble> {
     let values =
         texts.iter().zip(columns).map(|(text, column)| format!("{}::text::{}", literal(text), cast(&column.kind)));
     let sql = Sql { text: format!("SELECT {}", values.collect::<Vec<_>>().join(", ")), values: Vec::new() };
     let rows = under(session, FIXED_SETTINGS, "convert the stored position to the column's type", &sql).await?;
-    Ok(rows.first().map(of_row).transpose()?.unwrap_or_default())
+    Ok(of_first(&rows)?)
 }
 
+/// Converts a key to text, and checks that the text converts back to the same key.
 pub(super) async fn format(session: &Session, query: &Query, key: &Key) -> Result<Vec<String>, Trouble> {
     let mut sql = Sql::default();
     let rows = key.iter().map(|value| format!("({0}::text, {0}::text::{1} = {0})", sql.bind(value), cast(&value.kind)));

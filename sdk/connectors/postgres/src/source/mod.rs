@@ -209,14 +209,15 @@ impl<R> PostgresSource<R> {
         committed: &PostgresPosition,
     ) -> Result<Option<Relocation<PostgresPosition>>, Trouble> {
         let mut connection = Connection::open(&self.database).await?;
-        let options = self.options;
         let mut loss = None;
         if *request == Relocate::PastLoss {
-            let polled = connection.poll(&self.query, options, committed.clone(), 0).await;
+            let polled = connection.poll(&self.query, self.options, committed.clone(), 0).await;
             let Err(Trouble::Lost { fact, .. }) = polled else { return polled.map(|_| None) };
-            (loss, connection) = (Some(fact), Connection::open(&self.database).await?);
+            loss = Some(fact);
+            // The failed poll has left its transaction open.
+            connection = Connection::open(&self.database).await?;
         }
-        let scope = connection.inspect(&self.query, options).await?;
+        let scope = connection.inspect(&self.query, self.options).await?;
         let moved = match loss {
             Some(fact) => {
                 let effect = format!("reads no row at or before the stored position, although {fact}");

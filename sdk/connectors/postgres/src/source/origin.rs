@@ -86,7 +86,8 @@ impl Tables {
              'USAGE') FROM pg_class WHERE oid = ANY ($1) AND relfilenode NOT IN (0, oid) AND NOT ({is_old})"
         );
         for row in session.query_typed(DOING, &rewritten, &[(&self.oids, Type::OID_ARRAY)]).await? {
-            let (table, is_readable): (&str, bool) = (row.try_get(0)?, row.try_get(1)?);
+            let table: &str = row.try_get(0)?;
+            let is_readable: bool = row.try_get(1)?;
             let kept = format!(
                 "SELECT EXISTS (SELECT FROM ONLY {table} WHERE {is_old}) OR NOT EXISTS (SELECT FROM ONLY {table})"
             );

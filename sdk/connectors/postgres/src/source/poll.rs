@@ -33,6 +33,7 @@ pub(super) struct Connection {
 /// Valid while the column types stay the same.
 #[derive(Default)]
 struct State {
+    /// The keys of recent positions, by their text.
     keys: BTreeMap<Vec<String>, Key>,
     watermark: Watermark,
     files: u64,
@@ -96,9 +97,10 @@ impl Connection {
             Bound::Waiting | Bound::NoRows => Vec::new(),
         };
         let has_backlog = rows.len() > limit || (limit == 0 && state.has_backlog);
-        if !(std::mem::replace(&mut state.has_backlog, has_backlog) && has_backlog) {
+        if !(state.has_backlog && has_backlog) {
             scope.audit(&position, &state.key(&scope, &position.window.start.values).await?, &after).await?;
         }
+        state.has_backlog = has_backlog;
         if matches!(bound, Bound::Until(_)) {
             state.watermark.is_drained = !has_backlog;
         }
@@ -162,12 +164,13 @@ impl State {
         scope.check_settings(position).await?;
         let key = self.key(scope, &position.values()).await?;
         let files = scope.tables.files;
-        if std::mem::replace(&mut self.files, files) != files {
+        if self.files != files {
+            self.files = files;
             self.watermark = Watermark::default();
             self.has_backlog = false;
         }
-        if !scope.must_check(position) || (position.origin.files != files && scope.check_tables(position, &key).await?)
-        {
+        let has_new_files = position.origin.files != files;
+        if !scope.must_check(position) || (has_new_files && scope.check_tables(position, &key).await?) {
             scope.adopt(position, false);
         }
         if !position.has_window() {

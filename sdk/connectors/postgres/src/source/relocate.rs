@@ -34,10 +34,8 @@ impl Scope<'_> {
         }
         let position = Some(position).filter(|_| !target.is_empty());
         if self.check_query(committed).is_err() {
-            return Ok(Some(Relocation::back(
-                position,
-                "may repeat rows, because the stored position is another query's",
-            )));
+            let effect = "may repeat rows, because the stored position is another query's";
+            return Ok(Some(Relocation::back(position, effect)));
         }
         let current = key::parse(self.session, &self.columns, &values).await?;
         let repeated = if current.is_empty() { 0 } else { self.count(&target, &current).await? };
@@ -76,7 +74,7 @@ impl Scope<'_> {
     }
 
     async fn key_from(&self, sql: &Sql<'_>) -> Result<Key, Trouble> {
-        Ok(self.rows(DOING, sql).await?.first().map(key::of_row).transpose()?.unwrap_or_default())
+        Ok(key::of_first(&self.rows(DOING, sql).await?)?)
     }
 
     async fn key_before(&self, time: &SystemTime) -> Result<Key, Trouble> {

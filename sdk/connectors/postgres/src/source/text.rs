@@ -60,16 +60,19 @@ fn terms(query: &str) -> Vec<String> {
 /// Each token with the offset of its end.
 fn tokens(query: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut rest = query;
-    let all = std::iter::from_fn(move || {
-        rest = rest.trim_ascii_start();
-        // An unterminated token extends to the end, and the server reports it.
-        let length = token_length(rest);
-        let (token, after) = rest.split_at_checked(length.unwrap_or(rest.len()))?;
-        let is_comment = token.starts_with("--") || (token.starts_with("/*") && length.is_some());
-        rest = after;
-        (!token.is_empty()).then_some((!is_comment).then_some((query.len() - rest.len(), token)))
-    });
-    all.flatten()
+    std::iter::from_fn(move || {
+        loop {
+            rest = rest.trim_ascii_start();
+            // An unterminated token extends to the end, and the server reports it.
+            let length = token_length(rest);
+            let (token, after) = rest.split_at_checked(length.unwrap_or(rest.len()))?;
+            rest = after;
+            let is_comment = token.starts_with("--") || (token.starts_with("/*") && length.is_some());
+            if !is_comment {
+                return (!token.is_empty()).then_some((query.len() - rest.len(), token));
+            }
+        }
+    })
 }
 
 fn token_length(text: &str) -> Option<usize> {

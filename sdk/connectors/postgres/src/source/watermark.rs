@@ -26,6 +26,7 @@ pub(super) struct Watermark {
     candidate: Option<Candidate>,
 }
 
+/// The newest visible position. It becomes the watermark once the transactions that were then writing have ended.
 struct Candidate {
     key: Key,
     seen: Instant,
@@ -54,16 +55,16 @@ impl Watermark {
         }
         if self.candidate.is_none() {
             let rows = scope.rows("find the newest position", &scope.query.first(after, "DESC")).await?;
-            let key = rows.first().map(key::of_row).transpose()?;
-            self.candidate =
-                key.map(|key| Candidate { key, seen: Instant::now(), next_warning: WARN_EVERY, writers: None });
+            let key = key::of_first(&rows)?;
+            if !key.is_empty() {
+                self.candidate = Some(Candidate { key, seen: Instant::now(), next_warning: WARN_EVERY, writers: None });
+            }
         }
         let Some(candidate) = &mut self.candidate else { return Ok(Bound::NoRows) };
         if candidate.seen.elapsed() < lateness {
             return Ok(Bound::Waiting);
         }
-        // A program that sets the lateness has stated how long a transaction can take to write. A standby has only
-        // readers.
+        // A configured lateness states how long a transaction can take to write. A standby has only readers.
         let waits_for_all = is_timestamp(scope) && scope.options.lateness.is_none() && !scope.tables.is_standby;
         if waits && candidate.is_blocked_by(scope.tables.writers(scope.session, waits_for_all).await?) {
             return Ok(Bound::Waiting);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tokio_postgres::Row;
 
-use super::cutover::{Cutover, Definition, get, with_grant};
+use super::cutover::{Cutover, Definition, get, texts, with_grant};
 use crate::{
     cdc::catalog::Catalog,
     database::{Failure, Session, identifier, literal, qualified},
@@ -16,7 +16,7 @@ use crate::{
 };
 
 const DOING: &str = "copy the state of the source's jobs";
-/// The schema, the name and the kind of each of the control tables `$1`.
+/// The schema and name of each of the control tables `$1`, and whether it is a coordinator's store.
 const TABLES: &str = "SELECT nspname::text, relname::text, \
      EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'nonce') \
      FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = ANY ($1::oid[]) ORDER BY 1, 2";
@@ -69,7 +69,8 @@ pub(super) async fn carry_jobs(
 ) -> Result<(), Failure> {
     let mut schemas = BTreeMap::<String, Vec<String>>::new();
     for row in source.query(DOING, TABLES, &[&catalog.control_tables]).await? {
-        let (schema, table): (String, String) = (get(&row, 0)?, get(&row, 1)?);
+        let schema: String = get(&row, 0)?;
+        let table: String = get(&row, 1)?;
         // A coordinator's store moves with its own backup, while it is stopped.
         if get(&row, 2)? {
             cutover.unpublished.push(format!("{schema}.{table}"));
@@ -156,7 +157,8 @@ impl Schema<'_> {
             literal(&Kind::Tables.named(&writer.sink, &writer.client))
         );
         for row in self.read(&sql).await? {
-            let (oid, family): (u32, Vec<u32>) = (get(&row, 0)?, get(&row, 2)?);
+            let oid: u32 = get(&row, 0)?;
+            let family: Vec<u32> = get(&row, 2)?;
             if !catalog.published().any(|table| table.oid == oid || family.contains(&table.oid)) {
                 return get(&row, 1).map(Some);
             }
@@ -228,8 +230,7 @@ impl Schema<'_> {
             if rows.is_empty() {
                 return self.source.run(DOING, "CLOSE carried").await;
             }
-            let rows: Vec<String> = rows.iter().map(|row| get(row, 0)).collect::<Result<_, _>>()?;
-            self.target.execute(DOING, &insert, &[&format!("[{}]", rows.join(","))]).await?;
+            self.target.execute(DOING, &insert, &[&format!("[{}]", texts(&rows)?.join(","))]).await?;
         }
     }
 }

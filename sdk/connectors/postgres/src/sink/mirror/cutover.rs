@@ -11,7 +11,7 @@ use super::{
     settings::{connect_aside, target_error},
 };
 use crate::{
-    cdc::{Inspection, Published, catalog::Catalog},
+    cdc::{Published, catalog::Catalog},
     database::{Failure, Session, literal},
 };
 
@@ -95,7 +95,7 @@ impl MirrorSink {
     /// # Errors
     /// The source is still being written, a role may not use a sequence, or the verification fails.
     pub async fn cutover(&self, progress: impl FnMut(&Comparison, usize) + Send) -> Result<Cutover, Cause> {
-        let source = Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?;
+        let source = self.mirrored.inspect().await?;
         let is_newer = source.written_later().await?;
         let verification = Box::pin(self.verify(progress)).await?;
         let (sequences, outdated, missing, unpublished, jobs, left_jobs) = Default::default();
@@ -105,10 +105,8 @@ impl MirrorSink {
         }
         let published = source.begin(None).await?;
         let session = source.session();
-        session.allow_slow_calls(self.mirrored.publication.database()).await.map_err(Failure::into_cause)?;
-        if let Some(table) =
-            find_write(session, &published, &cutover.verification, &is_newer).await.map_err(Failure::into_cause)?
-        {
+        session.allow_slow_calls(self.mirrored.publication.database()).await?;
+        if let Some(table) = find_write(session, &published, &cutover.verification, &is_newer).await? {
             return Err(Cause::new(format!(
                 "table {table} of the source was written during the cutover; stop all writes, and repeat it"
             )));
@@ -117,15 +115,12 @@ impl MirrorSink {
         let (catalog, _) = &published;
         let oids: Vec<_> = catalog.tables.iter().map(|table| table.oid).collect();
         let known = [&oids[..], &catalog.control_tables].concat();
-        let completed = async {
-            cutover.sequences = advance_sequences(session, &target, &oids).await?;
-            let extra = &self.mirrored.policy.extra_columns;
-            (cutover.outdated, cutover.missing) = differences(session, &target, catalog, extra).await?;
-            cutover.unpublished = texts(&session.query("list the source's tables", OTHER_TABLES, &[&known]).await?)?;
-            carry_jobs(session, &target, catalog, &mut cutover).await?;
-            session.run("end the source's snapshot", "COMMIT").await
-        };
-        Box::pin(completed).await.map_err(Failure::into_cause)?;
+        cutover.sequences = advance_sequences(session, &target, &oids).await?;
+        let extra = &self.mirrored.policy.extra_columns;
+        (cutover.outdated, cutover.missing) = differences(session, &target, catalog, extra).await?;
+        cutover.unpublished = texts(&session.query("list the source's tables", OTHER_TABLES, &[&known]).await?)?;
+        Box::pin(carry_jobs(session, &target, catalog, &mut cutover)).await?;
+        session.run("end the source's snapshot", "COMMIT").await?;
         Ok(cutover)
     }
 }
@@ -134,7 +129,8 @@ pub(super) fn get<T: FromSqlOwned>(row: &Row, index: usize) -> Result<T, Failure
     row.try_get(index).map_err(|error| Failure::new("prepare the cutover", error))
 }
 
-fn texts(rows: &[Row]) -> Result<Vec<String>, Failure> {
+/// The first column of each row.
+pub(super) fn texts(rows: &[Row]) -> Result<Vec<String>, Failure> {
     rows.iter().map(|row| get(row, 0)).collect()
 }
 
@@ -163,8 +159,9 @@ async fn find_write(
 async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -> Result<Vec<String>, Failure> {
     let mut advanced = Vec::new();
     for row in source.query("list the source's sequences", SEQUENCES, &[&tables]).await? {
-        let (name, table, column): (String, Option<String>, Option<String>) =
-            (get(&row, 0)?, get(&row, 1)?, get(&row, 2)?);
+        let name: String = get(&row, 0)?;
+        let table: Option<String> = get(&row, 1)?;
+        let column: Option<String> = get(&row, 2)?;
         if target.query("find a sequence", IS_MIRRORED, &[&name, &table]).await?.is_empty() {
             continue;
         }
@@ -214,10 +211,11 @@ async fn differences(
     let sql = include_str!("definitions.sql");
     let tables: Vec<_> = catalog.tables.iter().filter(|table| !table.is_hidden()).map(|table| table.quoted()).collect();
     let schemas = texts(&source.query(doing, SCHEMAS, &[&tables]).await?)?;
+    // A row has a key to compare, a name, the SQL that creates it and that drops it, and whether it affects writes.
     let wanted = source.query(doing, sql, &[&tables, &schemas, &extra_columns]).await?;
     let present = target.query(doing, sql, &[&tables, &schemas, &extra_columns]).await?;
-    let (wanted_keys, present_keys): (HashSet<_>, HashSet<_>) =
-        (texts(&wanted)?.into_iter().collect(), texts(&present)?.into_iter().collect());
+    let wanted_keys: HashSet<_> = texts(&wanted)?.into_iter().collect();
+    let present_keys: HashSet<_> = texts(&present)?.into_iter().collect();
     let mut outdated = Vec::new();
     let mut missing = Vec::new();
     for row in &wanted {

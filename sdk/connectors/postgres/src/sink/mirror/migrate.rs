@@ -32,19 +32,16 @@ enum Verdict {
 
 impl Policy {
     fn verdict(&self, need: Need, migration: &Migration) -> Verdict {
-        let (is_allowed, otherwise) = match need {
-            Need::Nothing => (true, Verdict::Stop),
-            Need::AddColumns => (self.adds_columns || self.follows_schema, Verdict::Stop),
-            Need::FollowSchema => (self.follows_schema, Verdict::Stop),
-            Need::Optional => (self.follows_schema, Verdict::Skip),
-            Need::FollowDrops => (self.follows_drops, Verdict::Stop),
-            Need::OptionalDrop => (self.follows_drops, Verdict::Skip),
-            Need::Removal(is_dropped) if self.follows_schema || self.follows_drops || migration.token.is_none() => {
-                (is_dropped && self.follows_drops, Verdict::Skip)
-            }
-            Need::Removal(_) | Need::Operator => (false, Verdict::Stop),
-        };
-        if is_allowed { Verdict::Run } else { otherwise }
+        let passes_removal = self.follows_schema || self.follows_drops || migration.token.is_none();
+        match need {
+            Need::Nothing => Verdict::Run,
+            Need::AddColumns if self.adds_columns => Verdict::Run,
+            Need::AddColumns | Need::FollowSchema | Need::Optional if self.follows_schema => Verdict::Run,
+            Need::FollowDrops | Need::OptionalDrop | Need::Removal(true) if self.follows_drops => Verdict::Run,
+            Need::Optional | Need::OptionalDrop => Verdict::Skip,
+            Need::Removal(_) if passes_removal => Verdict::Skip,
+            _ => Verdict::Stop,
+        }
     }
 }
 
@@ -85,8 +82,7 @@ impl Migrator {
         Ok(changes)
     }
 
-    /// Checks before the first snapshot that the target has the tables, or may get them. Returns whether it is
-    /// complete.
+    /// Checks before the first snapshot that the target has the tables or may get them. Returns whether it has all.
     pub(super) async fn check_start(&self, session: &Session, current: Arc<Catalog>) -> Result<bool, SinkError> {
         let replaced = current.published().map(|table| (table.oid, Scope::Whole)).collect();
         let migration = Migration { current, is_first: true, replaced, ..Migration::default() };
@@ -112,7 +108,9 @@ impl Migrator {
         if has(|need| matches!(need, Need::AddColumns | Need::FollowSchema | Need::Removal(_))) {
             options.push("follow_schema(true) (--follow-schema)");
         }
-        options.extend(has(|need| need == Need::FollowDrops).then_some("follow_drops(true) (--follow-drops)"));
+        if has(|need| need == Need::FollowDrops) {
+            options.push("follow_drops(true) (--follow-drops)");
+        }
         let mut remedy = if !blocked.is_empty() {
             "Views, triggers or policies of the target are in the way; the statements drop them, so recreate them \
              afterwards. "
@@ -131,11 +129,8 @@ impl Migrator {
             Need::Removal(_) | Need::OptionalDrop => policy.verdict(step.need, migration) != Verdict::Skip,
             _ => true,
         };
-        Err(stop(
-            stops.iter().chain(&blocked).map(|step| step.reason.as_str()).collect(),
-            &remedy,
-            &steps.iter().filter(is_shown).collect::<Vec<_>>(),
-        ))
+        let reasons = stops.iter().chain(&blocked).map(|step| step.reason.as_str()).collect();
+        Err(stop(reasons, &remedy, &steps.iter().filter(is_shown).collect::<Vec<_>>()))
     }
 
     /// Alters the target in the open transaction, and returns the new names of renamed tables. `is_altered` records
@@ -150,13 +145,11 @@ impl Migrator {
         if let Err(error) = self.require_allowed(&changes.steps, migration) {
             changes.include_optional();
             // The source may revert its change after the operator has followed it. The doubt must outlast that.
-            let copied = migration
-                .replaced
-                .iter()
-                .filter(|(oid, scope)| **scope == Scope::Whole && migration.previous.table(**oid).is_some());
-            changes
-                .unproven
-                .extend(copied.map(|(oid, _)| (*oid, "the job stopped before it could copy the table".to_owned())));
+            for (&oid, scope) in &migration.replaced {
+                if *scope == Scope::Whole && migration.previous.table(oid).is_some() {
+                    changes.unproven.insert(oid, "the job stopped before it could copy the table".to_owned());
+                }
+            }
             self.notes.request_copies(&changes.unproven).await.map_err(source_error)?;
             return Err(error);
         } else if !changes.unproven.is_empty() {
@@ -165,21 +158,19 @@ impl Migrator {
         let verdict = |step: &&Step| self.mirrored.policy.verdict(step.need, migration);
         let (separate, steps): (Vec<_>, Vec<_>) =
             changes.steps.iter().filter(|step| verdict(step) == Verdict::Run).partition(|step| step.is_separate);
-        if !separate.is_empty() && *is_altered {
-            return Err(SinkError::determinate(
-                "a type changed twice within one commit; the job resumes with both changes",
-            ));
-        } else if !separate.is_empty() {
+        if !separate.is_empty() {
+            if *is_altered {
+                let reason = "a type changed twice within one commit; the job resumes with both changes";
+                return Err(SinkError::determinate(reason));
+            }
             run(&connect_aside(&self.settings).await?, &separate).await?;
         }
         *is_altered |= steps.iter().any(|step| step.sql.starts_with("ALTER TYPE"));
         run(session, &steps).await?;
-        for step in changes.steps.iter().filter(|step| {
-            matches!(step.need, Need::Removal(_))
-                && step.sql.starts_with("DROP TABLE")
-                && verdict(step) == Verdict::Skip
-        }) {
-            tracing::warn!(reason = step.reason, "the target keeps a table that is no longer mirrored");
+        for step in changes.steps.iter().filter(|step| verdict(step) == Verdict::Skip) {
+            if matches!(step.need, Need::Removal(_)) && step.sql.starts_with("DROP TABLE") {
+                tracing::warn!(reason = step.reason, "the target keeps a table that is no longer mirrored");
+            }
         }
         self.notes.record(session, migration).await?;
         Ok(changes.renamed)
@@ -222,8 +213,8 @@ async fn run(session: &Session, steps: &[&Step]) -> Result<(), SinkError> {
 /// An error that ends with the statements for an operator.
 pub(super) fn stop(mut reasons: Vec<&str>, remedy: &str, steps: &[&Step]) -> SinkError {
     reasons.dedup();
-    let more =
-        reasons.len().checked_sub(MAX_REASONS + 1).map(|count| format!("; and {} more", count + 1)).unwrap_or_default();
+    let omitted = reasons.len().saturating_sub(MAX_REASONS);
+    let more = if omitted > 0 { format!("; and {omitted} more") } else { String::new() };
     reasons.truncate(MAX_REASONS);
     let script = |is_separate: bool| -> String {
         let steps = steps.iter().filter(|step| step.is_separate == is_separate);

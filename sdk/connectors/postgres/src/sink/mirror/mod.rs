@@ -261,7 +261,8 @@ impl TwoPhaseSink for MirrorSink {
             .holds_transaction(true)
             .checkpoint_hint(hint);
         // An invalid name is reported when the sink opens.
-        self.settings().into_iter().map(Arc::new).fold(capabilities, services::add)
+        let Ok(settings) = self.settings() else { return capabilities };
+        services::add(capabilities, Arc::new(settings))
     }
 
     async fn writer(&self) -> Result<MirrorWriter, SinkError> {

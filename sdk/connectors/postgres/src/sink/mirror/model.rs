@@ -1,6 +1,9 @@
 //! The target's tables and types. Planning changes a copy, so that each statement can rely on those before it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::LazyLock,
+};
 
 use serde::Deserialize;
 
@@ -82,8 +85,16 @@ pub(super) struct StoredType {
 }
 
 impl Stored {
+    pub(super) fn key(&self) -> (&str, &str) {
+        (&self.schema, &self.name)
+    }
+
     pub(super) fn quoted(&self) -> String {
         qualified(Some(&self.schema), &self.name)
+    }
+
+    pub(super) fn is_in_primary_key(&self, column: &str) -> bool {
+        self.rules.iter().any(|rule| rule.is_primary && rule.columns.contains(column))
     }
 
     /// The table without the tables that inherit from it, which are mirrored separately.
@@ -107,17 +118,7 @@ impl Model {
 
     /// An unknown id gives a table without columns.
     pub(super) fn get(&self, id: u64) -> &Stored {
-        static MISSING: Stored = Stored {
-            schema: String::new(),
-            name: String::new(),
-            parents: Vec::new(),
-            is_partition: false,
-            partition_key: String::new(),
-            bound: String::new(),
-            columns: Vec::new(),
-            rules: Vec::new(),
-            dependents: Vec::new(),
-        };
+        static MISSING: LazyLock<Stored> = LazyLock::new(Stored::default);
         self.tables.get(&id).unwrap_or(&MISSING)
     }
 
@@ -136,8 +137,15 @@ impl Model {
         [id].into_iter().chain(self.children(id).flat_map(|(child, _)| self.family(child))).collect()
     }
 
+    pub(super) fn remove_family(&mut self, id: u64) {
+        let family = self.family(id);
+        self.tables.retain(|member, _| !family.contains(member));
+    }
+
     pub(super) fn edit(&mut self, id: u64, edit: impl FnOnce(&mut Stored)) {
-        self.tables.get_mut(&id).map(edit);
+        if let Some(table) = self.tables.get_mut(&id) {
+            edit(table);
+        }
     }
 
     pub(super) fn edit_family(&mut self, id: u64, edit: impl Fn(&mut Stored)) {
@@ -157,6 +165,7 @@ impl Model {
     /// Renames a type wherever it is used.
     pub(super) fn rename_type(&mut self, old: &str, new: &str) {
         let rename = |name: &mut String| {
+            // The basis of a domain or a range has a prefix.
             let (kind, used) = name.split_at(name.strip_prefix("d ").or(name.strip_prefix("r ")).map_or(0, |_| 2));
             if let Some(suffix @ ("" | "[]")) = used.strip_prefix(old) {
                 *name = format!("{kind}{new}{suffix}");
@@ -164,10 +173,9 @@ impl Model {
         };
         self.tables.values_mut().flat_map(|table| &mut table.columns).for_each(|column| rename(&mut column.type_name));
         for (mut name, mut kind) in std::mem::take(&mut self.types) {
-            [&mut name, &mut kind.basis]
-                .into_iter()
-                .chain(kind.fields.iter_mut().map(|(_, kind)| kind))
-                .for_each(rename);
+            rename(&mut name);
+            rename(&mut kind.basis);
+            kind.fields.iter_mut().for_each(|(_, field_type)| rename(field_type));
             self.types.insert(name, kind);
         }
     }

@@ -59,14 +59,8 @@ struct Pending {
 
 impl Request {
     fn new(table: u32, reason: &str) -> Self {
-        Self {
-            id: Uuid::new_v4(),
-            has_response: false,
-            table,
-            reason: reason.to_owned(),
-            exports: false,
-            requester: None,
-        }
+        let reason = reason.to_owned();
+        Self { id: Uuid::new_v4(), has_response: false, table, reason, exports: false, requester: None }
     }
 
     pub(super) fn verification(requester: Option<i32>) -> Self {
@@ -135,8 +129,8 @@ impl Notes {
 
     pub(crate) async fn load(&self) -> Result<(Option<Catalog>, Vec<Request>), Cause> {
         let session = self.connect().await?;
-        let history = self.read(&session, HISTORY).await.map_err(Failure::into_cause)?.pop();
-        let requests = self.requests(&session).await.map_err(Failure::into_cause)?;
+        let history = self.read(&session, HISTORY).await?.pop();
+        let requests = self.requests(&session).await?;
         Ok((history.and_then(|(_, json)| serde_json::from_str(&json).ok()), requests))
     }
 
@@ -146,7 +140,7 @@ impl Notes {
             Some(session) => session,
             None => self.connect().await?,
         };
-        let requests = self.requests(&session).await.map_err(Failure::into_cause)?;
+        let requests = self.requests(&session).await?;
         *kept = Some(session);
         Ok(requests)
     }
@@ -159,38 +153,38 @@ impl Notes {
     pub(crate) async fn request_copies(&self, reasons: &BTreeMap<u32, String>) -> Result<(), Cause> {
         let session = self.connect().await?;
         for (table, reason) in reasons {
-            self.add(&session, &Request::new(*table, reason)).await.map_err(Failure::into_cause)?;
+            self.add(&session, &Request::new(*table, reason)).await?;
         }
         Ok(())
     }
 
     /// The name of the snapshot that the job has exported for a request.
     pub(super) async fn response(&self, session: &Session, id: Uuid) -> Result<Option<String>, Failure> {
-        Ok(self
-            .read(session, RESPONSE)
-            .await?
-            .into_iter()
-            .find(|(responded, _)| *responded == id)
-            .map(|(_, name)| name))
+        let responses = self.read(session, RESPONSE).await?;
+        Ok(responses.into_iter().find(|(responded, _)| *responded == id).map(|(_, name)| name))
     }
 
-    pub(super) async fn remove(&self, session: &Session, id: Uuid) -> Result<(), Failure> {
+    /// Returns whether the record existed.
+    pub(super) async fn remove(&self, session: &Session, id: Uuid) -> Result<bool, Failure> {
         let sql = format!("DELETE FROM {} WHERE sink = $1 AND txn_id = $2", self.table());
-        session.execute(DOING, &sql, &[&self.key, &id]).await.map(drop)
+        Ok(session.execute(DOING, &sql, &[&self.key, &id]).await? > 0)
     }
 
     /// Records a migration at once if it leaves the target as it is, and returns whether it does. The history may then
     /// be ahead of the last commit.
     pub(crate) async fn pass_quietly(&self, migration: &Migration) -> Result<bool, Cause> {
-        let mirrored = self.settings.mirrored.as_ref().filter(|mirrored| !mirrored.policy.follows_schema);
-        let Some(mirrored) = mirrored.filter(|_| migration.is_quiet()) else { return Ok(false) };
+        let Some(mirrored) = &self.settings.mirrored else { return Ok(false) };
+        if mirrored.policy.follows_schema || !migration.is_quiet() {
+            return Ok(false);
+        }
         let session = self.connect().await?;
         let changes =
             Migrator::new(self.settings.clone(), mirrored).plan(&session, migration).await.map_err(target_error)?;
         if !changes.unproven.is_empty() || changes.steps.iter().any(|step| step.need != Need::Optional) {
             return Ok(false);
         }
-        or_empty(self.write_history(&session, &migration.current).await).map(|()| true).map_err(Failure::into_cause)
+        or_empty(self.write_history(&session, &migration.current).await)?;
+        Ok(true)
     }
 
     /// Records, outside the job's transaction, that a migration is pending. Applying it removes the record, so the
@@ -198,13 +192,12 @@ impl Notes {
     pub(crate) async fn announce(&self, migration: &Migration, end: Lsn) -> Result<(), Cause> {
         let pending = Pending { end, tables: migration.replaced.keys().copied().collect() };
         let content = serde_json::to_string(&pending).map_err(Cause::new)?;
-        or_empty(self.insert(&self.connect().await?, PENDING, migration.id, &content).await)
-            .map_err(Failure::into_cause)
+        Ok(or_empty(self.insert(&self.connect().await?, PENDING, migration.id, &content).await)?)
     }
 
     /// If the job has committed a position past a migration that the target lacks, the tables whose rows that replaces.
     pub(crate) async fn missed(&self, committed: Lsn) -> Result<Option<Vec<u32>>, Cause> {
-        let notes = self.read(&self.connect().await?, PENDING).await.map_err(Failure::into_cause)?;
+        let notes = self.read(&self.connect().await?, PENDING).await?;
         let pending = notes.iter().filter_map(|(_, json)| serde_json::from_str::<Pending>(json).ok());
         let missed = pending.filter(|pending| pending.end <= committed).map(|pending| pending.tables);
         Ok(missed.reduce(|all, tables| [all, tables].concat()))
@@ -228,8 +221,7 @@ impl Notes {
         session.allow_slow_calls(&self.settings.database).await?;
         session.begin("").await?;
         // The row's lock also keeps a replaced process from applying the migration after its successor.
-        let claim = format!("DELETE FROM {} WHERE sink = $1 AND txn_id = $2", self.table());
-        if !is_announced || session.execute(DOING, &claim, &[&self.key, &migration.id]).await? > 0 {
+        if !is_announced || self.remove(&session, migration.id).await? {
             let intact = IntactTables::read(&session, &self.settings).await?;
             Migrator::new(self.settings.clone(), mirrored).apply(&session, migration, &mut false).await?;
             intact.forget_displaced(&session, &self.settings).await?;

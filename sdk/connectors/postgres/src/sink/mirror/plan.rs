@@ -38,6 +38,15 @@ pub(super) struct Plan {
     changes: NetChanges,
 }
 
+/// Rows in COPY's text format. In the order of these fields, no unique value is taken before it is free.
+#[derive(Default)]
+struct Batches {
+    deletes: Vec<u8>,
+    updates: Vec<u8>,
+    replacements: Vec<u8>,
+    inserts: Vec<u8>,
+}
+
 /// The target's column for each of the source's, or else a description of the mismatch.
 fn counterparts<'a>(version: &TableSchema, target: &'a [Column], extra: &[String]) -> Result<Vec<&'a Column>, String> {
     let is_sent = |own: &Column| version.columns.iter().any(|column| column.name == own.name);
@@ -65,11 +74,12 @@ impl Plan {
         let query = "SELECT relkind = 'p' FROM pg_class WHERE oid = to_regclass($1)";
         let row = session.query_opt(doing, query, &[&table.quoted()]).await?;
         let columns = Column::read_all(session, &table).await?;
-        let matched = row.ok_or_else(|| format!("table {version} does not exist in the target"));
-        let (row, filled) = match matched
-            .and_then(|row| Ok((row, counterparts(version, &columns, &migrator.mirrored.policy.extra_columns)?)))
-        {
-            Ok(matched) => matched,
+        let Some(row) = row else {
+            let mismatch = format!("table {version} does not exist in the target");
+            return Err(Box::pin(migrator.explain_mismatch(version, mismatch)).await);
+        };
+        let filled = match counterparts(version, &columns, &migrator.mirrored.policy.extra_columns) {
+            Ok(filled) => filled,
             Err(mismatch) => return Err(Box::pin(migrator.explain_mismatch(version, mismatch)).await),
         };
         let is_partitioned = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
@@ -78,8 +88,8 @@ impl Plan {
             |column: &crate::cdc::Column| if version.has_full_identity { column.is_key } else { column.is_identity };
         let key: Vec<_> =
             version.columns.iter().zip(&filled).filter(|(column, _)| is_key(column)).map(|(_, own)| *own).collect();
-        [table.columns, table.key] =
-            [&filled, &key].map(|columns| columns.iter().map(|own| own.name.clone()).collect());
+        table.columns = filled.iter().map(|own| own.name.clone()).collect();
+        table.key = key.iter().map(|own| own.name.clone()).collect();
         targets::find(session, &table).await?;
         keyed::check_hazards(session, &migrator.settings, &table, &["INSERT", "UPDATE", "DELETE"]).await?;
         fitness::check(session, &table, Staging::Prepared).await?;
@@ -125,10 +135,9 @@ impl Plan {
         self.changes.add(&self.key, old_key, after)
     }
 
-    /// The rows to delete, update, replace and insert. In this order no unique value is taken before it is free.
     /// Returns `None` if a new row lacks a large value, as one does that has moved from another partition.
-    fn batches(&self, changes: NetChanges) -> Option<[Bytes; 4]> {
-        let [mut deletes, mut updates, mut replacements, mut inserts]: [Vec<u8>; 4] = Default::default();
+    fn batches(&self, changes: NetChanges) -> Option<Batches> {
+        let mut batches = Batches::default();
         let push = |batch: &mut Vec<u8>, parts: &[&[u8]]| parts.iter().for_each(|part| batch.extend_from_slice(part));
         for row in changes.rows {
             match (row.stored_key, row.values) {
@@ -136,17 +145,21 @@ impl Plan {
                     let stays = self.statements.update.is_some() && key == text::project(&values, &self.key);
                     let marks = text::cells(&values).map(|cell| if cell == text::UNCHANGED { b'u' } else { b'-' });
                     let mask = has_unchanged(&values).then(|| marks.collect::<Vec<_>>());
-                    let batch = if stays { &mut updates } else { &mut replacements };
+                    let batch = if stays { &mut batches.updates } else { &mut batches.replacements };
                     push(batch, &[&key, b"\t", &values, b"\t", mask.as_deref().unwrap_or(text::NULL), b"\n"]);
                 }
                 (_, Some(values)) if has_unchanged(&values) => return None,
                 (key, values) => {
-                    key.iter().for_each(|key| push(&mut deletes, &[key, b"\n"]));
-                    values.iter().for_each(|values| push(&mut inserts, &[values, b"\n"]));
+                    if let Some(key) = key {
+                        push(&mut batches.deletes, &[&key, b"\n"]);
+                    }
+                    if let Some(values) = values {
+                        push(&mut batches.inserts, &[&values, b"\n"]);
+                    }
                 }
             }
         }
-        Some([deletes, updates, replacements, inserts].map(Bytes::from))
+        Some(batches)
     }
 
     pub(super) async fn flush(&mut self, line: &mut Line, migrator: &Migrator) -> Result<(), SinkError> {
@@ -180,24 +193,23 @@ impl Plan {
         &self,
         line: &mut Line,
         is_truncated: bool,
-        batches: [Bytes; 4],
+        batches: Batches,
     ) -> Result<Option<(u64, u64)>, Failure> {
         let Statements { insert, truncate, delete, update, replace, .. } = &self.statements;
-        let [deletes, updates, replacements, inserts] = batches;
         if is_truncated {
             line.queue(truncate.clone());
         }
-        let mut statements = vec![(delete.as_str(), deletes)];
-        statements.extend(update.as_deref().zip(Some(updates)));
-        statements.extend(replace.as_deref().zip(Some(replacements)));
+        let mut statements = vec![(delete.as_str(), Bytes::from(batches.deletes))];
+        statements.extend(update.as_deref().zip(Some(batches.updates.into())));
+        statements.extend(replace.as_deref().zip(Some(batches.replacements.into())));
         statements.retain(|(_, rows)| !rows.is_empty());
         let expected: u64 = statements.iter().map(|(_, rows)| text::lines(rows).count() as u64).sum();
         let found: u64 = line.execute(&statements).await.map_err(|(_, failure)| failure)?.iter().sum();
         if found != expected && !self.is_partial {
             return Ok(Some((found, expected)));
         }
-        if !inserts.is_empty() {
-            line.send(insert, inserts).await?;
+        if !batches.inserts.is_empty() {
+            line.send(insert, batches.inserts.into()).await?;
             line.finish().await?;
         }
         Ok(None)

@@ -19,16 +19,14 @@ use crate::{
 };
 
 const COPY_COMMAND: &str = "use pg-mirror's copy command or MirrorSink::copy_again";
-/// The statement that removes constraint or unique index `$2` of table `$1`, or the one of a parent from which it
-/// comes.
+/// The statement that drops constraint or unique index `$2` of table `$1`, in the parent if it is inherited.
 const DROP_RULE: &str = "WITH index AS (SELECT coalesce(pg_partition_root(indexrelid)::oid, indexrelid) AS oid FROM \
     pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = to_regclass($1) AND relname = $2) SELECT format('ALTER \
     TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname) FROM pg_constraint WHERE contype <> 'f' AND conindid IN \
     (TABLE index) OR contype = 'c' AND conname = $2 AND coninhcount = 0 AND conrelid IN (SELECT \
     pg_partition_ancestors(to_regclass($1))) UNION ALL SELECT format('DROP INDEX %s', oid::regclass) FROM index LIMIT \
     1";
-/// The statement that drops the primary key of table `$1`, or the one of a parent from which it comes, if that has
-/// column `$2`.
+/// The statement that drops the own or inherited primary key of table `$1`, if that has column `$2`.
 const DROP_KEY: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I; ', conrelid::regclass, conname) FROM \
     pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey) WHERE contype = 'p' AND \
     conparentid = 0 AND attname = $2 AND conrelid IN (SELECT to_regclass($1) UNION SELECT \
@@ -42,38 +40,33 @@ fn is_copied(version: &TableSchema) -> bool {
     version.migration.as_ref().is_some_and(|migration| migration.replaced.get(&version.oid) == Some(&Scope::Whole))
 }
 
+/// A table's name, and the names and types of its columns.
+fn shape(table: &TableSchema) -> (String, Vec<(&str, &str)>) {
+    (table.to_string(), table.columns.iter().map(|column| (&*column.name, &*column.type_name)).collect())
+}
+
 impl Migrator {
     /// Finds out why a target table did not fit, although no migration is pending that the job knows of.
     pub(super) async fn explain_mismatch(&self, version: &TableSchema, mismatch: String) -> SinkError {
-        let explained = async {
-            let (migration, mut changes) = self.drift().await?;
-            let now = migration.current.table(version.oid).map(|table| TableSchema::of(table, &migration.current));
-            let shape = |table: &TableSchema| {
-                (
-                    table.to_string(),
-                    table
-                        .columns
-                        .iter()
-                        .map(|column| (column.name.clone(), column.type_name.clone()))
-                        .collect::<Vec<_>>(),
-                )
-            };
-            if now.is_none_or(|now| shape(&now) != shape(version)) {
-                return Err(SinkError::determinate(format!("{mismatch}; the source's table has just been altered")));
-            } else if let Err(error) = self.require_allowed(&changes.steps, &migration) {
-                changes.include_optional();
-                self.notes.request_copies(&changes.unproven).await.map_err(source_error)?;
-                return Err(error);
-            }
-            changes.unproven.insert(version.oid, mismatch.clone());
-            Ok(self.copy_and_retry(&changes.unproven).await)
+        let (migration, mut changes) = match self.drift().await {
+            Ok(drift) => drift,
+            Err(error) => return error,
         };
-        explained.await.unwrap_or_else(|error| error)
+        let now = migration.current.table(version.oid).map(|table| TableSchema::of(table, &migration.current));
+        if now.is_none_or(|now| shape(&now) != shape(version)) {
+            return SinkError::determinate(format!("{mismatch}; the source's table has just been altered"));
+        }
+        if let Err(error) = self.require_allowed(&changes.steps, &migration) {
+            changes.include_optional();
+            return self.notes.request_copies(&changes.unproven).await.map_or_else(source_error, |()| error);
+        }
+        changes.unproven.insert(version.oid, mismatch);
+        self.copy_and_retry(&changes.unproven).await
     }
 
     /// How the target's committed schema differs from the source's present one.
     async fn drift(&self) -> Result<(Migration, Changes), SinkError> {
-        let current = Arc::new(self.mirrored.publication.catalog().await.map_err(source_error)?);
+        let current = Arc::new(self.mirrored.catalog().await?);
         let migration = Migration { previous: current.clone(), current, ..Migration::default() };
         let changes = self.plan(&connect_aside(&self.settings).await?, &migration).await?;
         Ok((migration, changes))
@@ -81,6 +74,7 @@ impl Migrator {
 
     /// Gives the remedy for rows that the target has rejected.
     pub(super) async fn explain_rejection(&self, version: &TableSchema, failure: Failure) -> SinkError {
+        // Class 22 is invalid data, and class 23 a violated constraint.
         let is_about_rows = |error: &&DbError| ["22", "23"].iter().any(|class| error.code().code().starts_with(class));
         let Some(error) = failure.db_error().filter(is_about_rows) else { return failure.into() };
         let reason = format!("the target rejects a row of table {version}: {failure}");
@@ -114,7 +108,7 @@ impl Migrator {
     /// snapshot.
     async fn has_newer_types(&self, version: &TableSchema) -> Result<bool, SinkError> {
         let Some(migration) = &version.migration else { return Ok(false) };
-        Ok(self.mirrored.publication.catalog().await.map_err(source_error)?.types != migration.current.types)
+        Ok(self.mirrored.catalog().await?.types != migration.current.types)
     }
 
     /// Stops for the statements that the job has left out, such as a missing partition. Otherwise returns the tables

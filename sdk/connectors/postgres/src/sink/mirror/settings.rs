@@ -4,7 +4,7 @@ use ratified_runtime::{Cause, SinkError};
 use tokio_postgres::error::SqlState;
 
 use crate::{
-    cdc::Publication,
+    cdc::{Inspection, Publication, catalog::Catalog},
     database::Session,
     sink::{
         config::Settings,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The source's text formats, and plans that look up a batch by index unless it covers much of the table.
-pub(super) const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = UTC; SET \
+const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = UTC; SET \
     LOCAL extra_float_digits = 3; SET LOCAL lc_monetary = 'C'; SET LOCAL xmloption = content; SET LOCAL bytea_output = \
     hex; SET LOCAL array_nulls = on; SET LOCAL search_path = pg_catalog; SET LOCAL plan_cache_mode = \
     force_custom_plan; SET LOCAL random_page_cost = 0.1; SET LOCAL work_mem = '32MB'; SET LOCAL statement_timeout = 0";
@@ -40,6 +40,15 @@ impl Mirrored {
     pub(in crate::sink) fn key(&self, settings: &Settings) -> String {
         format!("mirror:{}:{}", settings.sink.as_str(), self.slot)
     }
+
+    pub(super) async fn inspect(&self) -> Result<Inspection, Cause> {
+        Inspection::open(&self.publication, &self.slot).await
+    }
+
+    /// The source's present definitions.
+    pub(super) async fn catalog(&self) -> Result<Catalog, SinkError> {
+        self.publication.catalog().await.map_err(source_error)
+    }
 }
 
 /// A connection to the target, outside the job's transaction.
@@ -59,10 +68,10 @@ pub(super) fn target_error(error: SinkError) -> Cause {
 }
 
 pub(super) fn source_error(cause: Cause) -> SinkError {
-    match cause.is_temporary() {
-        true => SinkError::determinate(format!("the mirror waits for its source database: {cause}")),
-        false => SinkError::unusable(cause),
+    if cause.is_temporary() {
+        return SinkError::determinate(format!("the mirror waits for its source database: {cause}"));
     }
+    SinkError::unusable(cause)
 }
 
 const AS_REPLICA: &str = "SET LOCAL session_replication_role = replica";

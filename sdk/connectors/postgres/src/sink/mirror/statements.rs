@@ -53,15 +53,10 @@ impl Layout<'_> {
         let keys = batch(key.iter().map(|column| column.cast_type.as_str()));
         let matches = index.matches(key) + &self.condition("AND", "t.");
         let rows = batch(key.iter().chain(filled).map(|column| column.cast_type.as_str()).chain(["text"]));
-        let first = key.len();
         let mask = key.len() + filled.len();
         let new_value = |(at, column): (usize, &&Column)| {
-            format!(
-                "CASE substr(u.c{mask}, {}, 1) WHEN 'u' THEN t.{} ELSE u.c{} END",
-                at + 1,
-                column.quoted(),
-                first + at
-            )
+            let sent = key.len() + at;
+            format!("CASE substr(u.c{mask}, {}, 1) WHEN 'u' THEN t.{} ELSE u.c{sent} END", at + 1, column.quoted())
         };
         let updated: Vec<_> =
             filled.iter().enumerate().filter(|(_, column)| !table.key.contains(&column.name)).collect();

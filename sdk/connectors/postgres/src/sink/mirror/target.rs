@@ -26,13 +26,13 @@ pub(super) async fn check_not_source(session: &Session, publication: &Publicatio
 pub(in crate::sink) async fn check_target(settings: &Settings, mirrored: &Mirrored) -> Result<(), SinkError> {
     let session = connect_aside(settings).await?;
     check_not_source(&session, &mirrored.publication).await?;
-    let catalog = Arc::new(mirrored.publication.catalog().await.map_err(source_error)?);
+    let catalog = Arc::new(mirrored.catalog().await?);
     Migrator::new(Arc::new(settings.clone()), mirrored).check_start(&session, catalog).await.map(drop)
 }
 
 /// Checks the published tables that the target has. A backlog may still create or change the others.
 pub(super) async fn check_permissions(settings: &Settings, mirrored: &Mirrored) -> Result<(), SinkError> {
-    let catalog = mirrored.publication.catalog().await.map_err(source_error)?;
+    let catalog = mirrored.catalog().await?;
     let names: Vec<_> = catalog.published().map(|table| table.quoted()).collect();
     let doing = "check the permissions on the target tables";
     let query = "SELECT format('GRANT INSERT, UPDATE, DELETE ON %s TO %I', string_agg(name, ', '), current_user) \
@@ -52,7 +52,7 @@ pub(in crate::sink) async fn keep_losses(
     settings: &Settings,
     mirrored: &Mirrored,
 ) -> Result<(), SinkError> {
-    let catalog = mirrored.publication.catalog().await.map_err(source_error)?;
+    let catalog = mirrored.catalog().await?;
     let (history, requests) = Notes::new(Arc::new(settings.clone()), mirrored).load().await.map_err(source_error)?;
     let find = |schema: &str, name: &str| catalog.published().find(|table| table.key() == (schema, name));
     displaced.retain(|old| {

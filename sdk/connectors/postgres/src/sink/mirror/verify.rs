@@ -92,14 +92,14 @@ impl MirrorSink {
     /// The job is stopped and has a backlog, or a database is unreachable.
     pub async fn verify(&self, mut progress: impl FnMut(&Comparison, usize) + Send) -> Result<Verification, Cause> {
         let notes = self.notes().map_err(target_error)?;
-        let source = Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?;
+        let source = self.mirrored.inspect().await?;
         let target = connect_aside(&notes.settings).await.map_err(target_error)?;
         let (catalog, filters) = match Box::pin(begin_with_job(&notes, &source, &target)).await? {
             Some(begun) => begun,
             None => {
                 freeze(&target).await?;
                 let begun = source.begin(None).await?;
-                if Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?.has_backlog().await? {
+                if self.mirrored.inspect().await?.has_backlog().await? {
                     return Err(Cause::new(
                         "the mirror is stopped and behind the source; start it, and verify while it runs",
                     ));
@@ -107,8 +107,8 @@ impl MirrorSink {
                 begun
             }
         };
-        source.session().allow_slow_calls(self.mirrored.publication.database()).await.map_err(Failure::into_cause)?;
-        target.allow_slow_calls(&self.target).await.map_err(Failure::into_cause)?;
+        source.session().allow_slow_calls(self.mirrored.publication.database()).await?;
+        target.allow_slow_calls(&self.target).await?;
         let mut tables = Vec::new();
         let count = catalog.published().count();
         for table in catalog.published() {
@@ -152,7 +152,7 @@ impl MirrorSink {
     /// # Errors
     /// The source is unreachable.
     pub async fn is_running(&self) -> Result<bool, Cause> {
-        Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?.is_job_running().await
+        self.mirrored.inspect().await?.is_job_running().await
     }
 }
 
@@ -163,7 +163,7 @@ async fn begin_with_job(notes: &Notes, source: &Inspection, target: &Session) ->
     }
     let aside = connect_aside(&notes.settings).await.map_err(target_error)?;
     let request = Request::verification(source.pid().await?);
-    notes.add(&aside, &request).await.map_err(Failure::into_cause)?;
+    notes.add(&aside, &request).await?;
     let begun = async {
         let Some(exported) = await_snapshot(notes, source, &aside, &request).await? else { return Ok(None) };
         freeze(target).await?;
@@ -183,7 +183,7 @@ async fn await_snapshot(
     let mut seen_at = Instant::now();
     let mut logged_at = Instant::now();
     loop {
-        if let Some(name) = notes.response(target, request.id).await.map_err(Failure::into_cause)? {
+        if let Some(name) = notes.response(target, request.id).await? {
             return Ok(Some(name));
         } else if source.is_job_running().await? {
             seen_at = Instant::now();
@@ -218,17 +218,18 @@ async fn compare(
     };
     let skipped = Comparison { table: table.to_string(), rows: 0, is_compared: false, difference: None };
     let is_gone = |failure: &Failure| failure.is(&SqlState::UNDEFINED_TABLE) || failure.is(&SqlState::UNDEFINED_COLUMN);
-    let Some((rows, sum)) =
-        expected.or_else(|failure| if is_gone(&failure) { Ok(None) } else { Err(failure.into_cause()) })?
-    else {
-        return Ok(skipped);
+    let (rows, sum) = match expected {
+        Ok(Some(expected)) => expected,
+        Err(failure) if !is_gone(&failure) => return Err(failure.into_cause()),
+        _ => return Ok(skipped),
     };
     let difference = match found {
         Ok(None) => return Ok(skipped),
         Ok(Some((count, _))) if count != rows => Some(format!("the source has {rows} rows, and the target {count}")),
-        Ok(Some((_, other))) => {
-            (other != sum).then(|| format!("both have {rows} rows, but some values are not the same"))
+        Ok(Some((_, other))) if other != sum => {
+            Some(format!("both have {rows} rows, but some values are not the same"))
         }
+        Ok(Some(_)) => None,
         Err(failure) if failure.certainty().is_some() => return Err(failure.into_cause()),
         Err(failure) => Some(failure.to_string()),
     };
@@ -242,17 +243,14 @@ async fn checksum(session: &Session, table: &Table, filter: Option<&String>) -> 
     let only =
         "SELECT CASE (SELECT relkind FROM pg_class WHERE oid = to_regclass($1)) WHEN 'p' THEN '' ELSE 'ONLY' END";
     // Unlike a query of pg_class, these functions see the present. After a rewrite, the snapshot would see no rows.
-    let is_current = "SELECT FROM pg_partition_tree(to_regclass($1)) AS tree RIGHT JOIN (SELECT to_regclass($1)) AS \
+    let find_altered = "SELECT FROM pg_partition_tree(to_regclass($1)) AS tree RIGHT JOIN (SELECT to_regclass($1)) AS \
         own (id) ON true LEFT JOIN pg_class ON oid = coalesce(relid, id) WHERE oid IS NULL OR relfilenode <> \
         coalesce(pg_relation_filenode(oid), 0) OR (oid = id AND relname <> $2) LIMIT 1";
     // Rolling back releases the table's lock.
     session.run(&doing, "SAVEPOINT compared").await?;
     let read = async {
-        let only: String = session
-            .query_one(&doing, only, &[&table.quoted()])
-            .await?
-            .try_get(0)
-            .map_err(|error| Failure::new(&doing, error))?;
+        let invalid = |error| Failure::new(&doing, error);
+        let only: String = session.query_one(&doing, only, &[&table.quoted()]).await?.try_get(0).map_err(invalid)?;
         let sql = format!(
             "SELECT count(*), coalesce(sum(('x' || left(md5(convert_to(ROW({columns})::text, 'UTF8')), \
              16))::bit(64)::int8), 0)::text FROM {only} {} WHERE {}",
@@ -260,9 +258,10 @@ async fn checksum(session: &Session, table: &Table, filter: Option<&String>) -> 
             filter.map_or("true", String::as_str)
         );
         let row = session.query_one(&doing, &sql, &[]).await?;
-        let sum = row.try_get::<_, i64>(0).and_then(|count| Ok((count.unsigned_abs(), row.try_get(1)?)));
-        let is_altered = session.query_opt(&doing, is_current, &[&table.quoted(), &table.name]).await?.is_some();
-        Ok(Some(sum.map_err(|error| Failure::new(&doing, error))?).filter(|_| !is_altered))
+        let is_altered = session.query_opt(&doing, find_altered, &[&table.quoted(), &table.name]).await?.is_some();
+        let count: i64 = row.try_get(0).map_err(invalid)?;
+        let sum = row.try_get(1).map_err(invalid)?;
+        Ok(if is_altered { None } else { Some((count.unsigned_abs(), sum)) })
     };
     let read = read.await;
     session.run(&doing, "ROLLBACK TO compared; RELEASE compared").await.and(read)

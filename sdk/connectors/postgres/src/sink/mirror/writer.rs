@@ -13,12 +13,7 @@ use ratified_runtime::{
     spi::{Current, Stage, WriterHooks, WriterRecordHooks},
 };
 
-use super::{
-    migrate::Migrator,
-    plan::Plan,
-    settings::{act_as_replica, source_error},
-    target,
-};
+use super::{migrate::Migrator, plan::Plan, settings::act_as_replica, target};
 use crate::{
     cdc::{Change, Operation, TableSchema, migration::Migration},
     sink::{
@@ -39,7 +34,7 @@ pub struct MirrorWriter {
     prelude: String,
     /// What the last transaction has left for the next.
     known: Known,
-    current: Current<Box<Connection>, ()>,
+    current: Current<Box<Transaction>, ()>,
     staged_bytes: u64,
 }
 
@@ -61,7 +56,7 @@ impl MirrorWriter {
         let session = &connected.session;
         target::check_not_source(session, &migrator.mirrored.publication).await?;
         control::ensure(session, &migrator.settings).await?;
-        let catalog = Arc::new(migrator.mirrored.publication.catalog().await.map_err(source_error)?);
+        let catalog = Arc::new(migrator.mirrored.catalog().await?);
         let filled =
             FilledTables::among(session, &catalog.published().map(|table| table.quoted()).collect::<Vec<_>>()).await?;
         // After the first commit, a backlog may have to reach the target before the target can match the source.
@@ -74,15 +69,8 @@ impl MirrorWriter {
             }
         }
         let lines = Lines::new(migrator.settings.clone(), pool, connected);
-        Ok(Self {
-            migrator,
-            filled,
-            lines,
-            prelude,
-            known: Known::default(),
-            current: Current::default(),
-            staged_bytes: 0,
-        })
+        let known = Known::default();
+        Ok(Self { migrator, filled, lines, prelude, known, current: Current::default(), staged_bytes: 0 })
     }
 
     async fn start(&mut self, txn: &TxnContext) -> Result<(Line, PostgresHandle), SinkError> {
@@ -100,7 +88,7 @@ impl MirrorWriter {
         Ok((line, handle))
     }
 
-    fn store_stage(&mut self, stage: Result<Stage<Box<Connection>, ()>, SinkError>) -> Result<(), SinkError> {
+    fn store_stage(&mut self, stage: Result<Stage<Box<Transaction>, ()>, SinkError>) -> Result<(), SinkError> {
         self.current.put(stage.map_err(|error| ends_the_transaction(error.into())))
     }
 }
@@ -116,7 +104,7 @@ impl SinkWriter for MirrorWriter {
         let started = self.start(txn).await;
         let (line, handle) = started.map_err(|error| self.lines.not_begun(txn, error))?;
         let known = std::mem::take(&mut self.known);
-        self.current.begin(txn, Connection::new(self.migrator.clone(), line, txn, known));
+        self.current.begin(txn, Transaction::new(self.migrator.clone(), line, txn, known));
         Ok(handle)
     }
 
@@ -130,12 +118,12 @@ impl SinkWriter for MirrorWriter {
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
-        if let Stage::Open(mut connection) = self.current.take(txn)? {
-            if let Err(error) = connection.prepare(txn, &mut self.filled).await {
+        if let Stage::Open(mut transaction) = self.current.take(txn)? {
+            if let Err(error) = transaction.prepare(txn, &mut self.filled).await {
                 return self.store_stage(Err(error));
             }
-            self.known = connection.known;
-            self.lines.prepared(connection.line, txn);
+            self.known = transaction.known;
+            self.lines.prepared(transaction.line, txn);
         }
         self.store_stage(Ok(Stage::Prepared(())))
     }
@@ -170,14 +158,15 @@ impl WriterRecordHooks for MirrorWriter {
         handle: &mut PostgresHandle,
         changes: &mut Vec<Change>,
     ) -> Result<(), SinkError> {
-        let mut connection = self.current.take_open(txn)?;
-        let written = connection.write(changes).await;
+        let mut transaction = self.current.take_open(txn)?;
+        let written = transaction.write(changes).await;
         handle.rows += changes.len() as u64;
         self.staged_bytes += changes.iter().map(|change| change.bytes() as u64).sum::<u64>();
-        self.store_stage(written.map(|()| Stage::Open(connection)))
+        self.store_stage(written.map(|()| Stage::Open(transaction)))
     }
 }
 
+/// The plans of the tables that have had changes since the last migration.
 #[derive(Default)]
 struct Known {
     plans: Vec<Plan>,
@@ -187,8 +176,7 @@ struct Known {
     migration: Option<Arc<Migration>>,
 }
 
-/// An open transaction.
-struct Connection {
+struct Transaction {
     migrator: Arc<Migrator>,
     line: Line,
     known: Known,
@@ -207,7 +195,7 @@ fn address(version: &Arc<TableSchema>) -> usize {
     Arc::as_ptr(version).addr()
 }
 
-impl Connection {
+impl Transaction {
     fn new(migrator: Arc<Migrator>, line: Line, txn: &TxnContext, known: Known) -> Box<Self> {
         Box::new(Self {
             migrator,
@@ -238,11 +226,8 @@ impl Connection {
                 self.copying = copying;
             }
             let Some(row) = snapshot_row else {
-                let plan = self
-                    .known
-                    .plans
-                    .get_mut(index)
-                    .ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
+                let plan = self.known.plans.get_mut(index);
+                let plan = plan.ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
                 self.window_bytes += plan.add(change);
                 continue;
             };
@@ -258,10 +243,8 @@ impl Connection {
     /// Applies the change's migration, and returns the index of the plan for its version, if it has rows to write.
     async fn adopt(&mut self, change: &Change) -> Result<Option<usize>, SinkError> {
         let version = change.table();
-        if let Some(migration) = version
-            .migration
-            .as_ref()
-            .filter(|new| self.known.migration.as_ref().is_none_or(|old| !Arc::ptr_eq(old, new)))
+        if let Some(migration) = &version.migration
+            && !self.known.migration.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, migration))
         {
             self.flush().await?;
             self.line.close_statements();

@@ -36,12 +36,9 @@ impl Reconciler<'_> {
     pub(super) fn match_columns(&mut self, table: &Table, id: u64) {
         for parent in self.model.get(id).parents.clone() {
             let above = self.model.get(parent);
-            let is_parent =
-                |oid: &u32| self.current.table(*oid).is_some_and(|source| source.key() == (&above.schema, &above.name));
-            if !table.inherits.iter().any(is_parent)
-                && !self.model.get(id).is_partition
-                && self.current_names.contains(&(&above.schema, &above.name))
-            {
+            let is_parent = |oid: &u32| self.current.table(*oid).is_some_and(|source| source.key() == above.key());
+            let is_inherited = table.inherits.iter().any(is_parent) || self.model.get(id).is_partition;
+            if !is_inherited && self.current_names.contains(&above.key()) {
                 let action = format!("NO INHERIT {}", above.quoted());
                 self.alter(Need::FollowSchema, id, &action, format!("table {table} has no parent in the source"));
                 self.model.edit(id, |stored| stored.parents.retain(|other| *other != parent));
@@ -78,18 +75,13 @@ impl Reconciler<'_> {
     pub(super) fn finish_columns(&mut self, table: &Table, id: u64) {
         for column in table.columns.iter().filter(|column| is_carried(table, column)) {
             let name = identifier(&column.name);
-            let stored = self.model.get(id).column(&column.name).cloned();
-            let Some(stored) = stored else {
+            let Some(stored) = self.model.get(id).column(&column.name).cloned() else {
                 if !column.is_published {
                     let root = self.model.partition_root(id);
                     let reason = format!("table {table} has no column {name} in the target");
                     self.provide(Need::Optional, table, &[column.number]);
-                    self.alter(
-                        Need::Optional,
-                        root,
-                        &format!("ADD COLUMN IF NOT EXISTS {}", definition(column)),
-                        reason,
-                    );
+                    let action = format!("ADD COLUMN IF NOT EXISTS {}", definition(column));
+                    self.alter(Need::Optional, root, &action, reason);
                     self.model.edit_family(root, |stored| stored.columns.push(StoredColumn::of(column)));
                 }
                 continue;
@@ -98,12 +90,9 @@ impl Reconciler<'_> {
                 self.convert(table, id, column, &stored);
             }
             let own = self.model.get(id);
-            let is_inherited = own
-                .parents
-                .iter()
-                .any(|parent| self.model.get(*parent).column(&column.name).is_some_and(|above| above.is_not_null));
-            let is_in_key = own.rules.iter().any(|rule| rule.is_primary && rule.columns.contains(&column.name));
-            if stored.is_not_null && !column.is_not_null && !is_inherited && !is_in_key {
+            let mut inherited = own.parents.iter().filter_map(|parent| self.model.get(*parent).column(&column.name));
+            let is_required = inherited.any(|above| above.is_not_null) || own.is_in_primary_key(&column.name);
+            if stored.is_not_null && !column.is_not_null && !is_required {
                 let reason = format!("column {name} of table {table} is NOT NULL only in the target");
                 self.alter(Need::Optional, id, &format!("ALTER COLUMN {name} DROP NOT NULL"), reason);
                 self.model.edit_column(id, &column.name, |stored| stored.is_not_null = false);
@@ -130,10 +119,12 @@ impl Reconciler<'_> {
         // The definition of a partitioned index leaves out its partitions.
         let mut statements: BTreeSet<_> =
             indexes.filter_map(|index| Some(index.definition.as_ref()?.replacen(" ON ONLY ", " ON ", 1))).collect();
-        let set = |default| {
-            format!("ALTER TABLE {} ALTER COLUMN {name} SET DEFAULT {default}", self.model.get(owner).quoted())
-        };
-        statements.extend(stored.default.as_ref().filter(|_| column.has_default).map(set));
+        if column.has_default
+            && let Some(default) = &stored.default
+        {
+            let owner = self.model.get(owner).quoted();
+            statements.insert(format!("ALTER TABLE {owner} ALTER COLUMN {name} SET DEFAULT {default}"));
+        }
         for sql in statements {
             let block = format!(
                 "BEGIN EXECUTE {}; EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception THEN NULL; \
@@ -145,12 +136,8 @@ impl Reconciler<'_> {
     }
 
     fn retype(&mut self, table: &Table, id: u64, column: &Attribute, action: &str) {
-        let reason = self
-            .model
-            .get(id)
-            .column(&column.name)
-            .map(|stored| type_reason(table, column, stored))
-            .unwrap_or_default();
+        let stored = self.model.get(id).column(&column.name);
+        let reason = stored.map(|stored| type_reason(table, column, stored)).unwrap_or_default();
         let owner = self.model.owner(id, &column.name);
         let is_widened = !action.contains(" USING ");
         self.clear_way(Need::FollowSchema, owner, &reason, |dependent| {
@@ -168,15 +155,10 @@ impl Reconciler<'_> {
         });
         self.alter(need, owner, &format!("DROP COLUMN {}", identifier(name)), reason.clone());
         // A child that has declared the column itself keeps it.
-        for child in self
-            .model
-            .family(owner)
-            .into_iter()
-            .skip(1)
-            .filter(|child| !self.model.get(*child).is_partition)
-            .collect::<Vec<_>>()
-        {
-            self.alter(need, child, &format!("DROP COLUMN IF EXISTS {}", identifier(name)), reason.clone());
+        for child in self.model.family(owner).into_iter().skip(1) {
+            if !self.model.get(child).is_partition {
+                self.alter(need, child, &format!("DROP COLUMN IF EXISTS {}", identifier(name)), reason.clone());
+            }
         }
         self.model.edit_family(owner, |stored| {
             stored.columns.retain(|column| column.name != name);
@@ -186,12 +168,8 @@ impl Reconciler<'_> {
 
     /// Drops the generated columns that the source has dropped or redefined. They would block changes of other columns.
     fn drop_generated(&mut self, table: &Table, id: u64) {
-        let before: Vec<_> = self
-            .predecessors(table)
-            .into_iter()
-            .flat_map(|old| old.columns.iter().map(move |was| (old.oid, was.clone())))
-            .collect();
-        for (oid, was) in before.into_iter().filter(|(_, was)| was.generated.is_some()) {
+        let before = self.predecessors(table).flat_map(|old| old.columns.iter().map(|was| (old.oid, was)));
+        for (oid, was) in before.filter(|(_, was)| was.generated.is_some()) {
             let Some(stored) = self.model.get(id).column(&was.name).and_then(|stored| stored.generated.as_ref()) else {
                 continue;
             };
@@ -221,12 +199,8 @@ impl Reconciler<'_> {
             match (self.model.get(id).column(was), self.model.get(id).column(now)) {
                 (Some(_), None) => {
                     let owner = self.model.owner(id, was);
-                    self.alter(
-                        Need::FollowSchema,
-                        owner,
-                        &format!("RENAME COLUMN {} TO {}", identifier(was), identifier(now)),
-                        reason,
-                    );
+                    let action = format!("RENAME COLUMN {} TO {}", identifier(was), identifier(now));
+                    self.alter(Need::FollowSchema, owner, &action, reason);
                     self.model.edit_column(owner, was, |stored| stored.name.clone_from(now));
                     self.model.edit_family(owner, |stored| {
                         let columns = stored.dependents.iter_mut().filter_map(|dependent| dependent.column.as_mut());
@@ -251,18 +225,14 @@ impl Reconciler<'_> {
             if is_published || stored.generated.is_some() || self.policy.extra_columns.contains(&stored.name) {
                 continue;
             }
-            let was_published = |old: &&Table| old.published_columns().any(|column| column.name == stored.name);
-            let (need, hint) = if self.predecessors(table).iter().any(was_published) {
+            let was_published = |old: &Table| old.published_columns().any(|column| column.name == stored.name);
+            let (need, hint) = if self.predecessors(table).any(was_published) {
                 (Need::FollowDrops, "")
             } else {
                 (Need::Operator, " (to keep it, list it in extra_columns)")
             };
-            self.drop_column(
-                need,
-                id,
-                &stored.name,
-                format!("table {table} has no column {:?} in the source{hint}", stored.name),
-            );
+            let reason = format!("table {table} has no column {:?} in the source{hint}", stored.name);
+            self.drop_column(need, id, &stored.name, reason);
         }
     }
 
@@ -280,8 +250,11 @@ impl Reconciler<'_> {
         // A constant default reaches the existing rows without a scan.
         // NULL must be explicit for a domain, which may have a default of its own.
         let is_built_in = self.current.types_in(column.type_id.0).is_empty();
-        let value = initial.map(literal).or((!is_built_in).then(|| "NULL".to_owned()));
-        let default = value.map(|value| format!(" DEFAULT {value}")).unwrap_or_default();
+        let default = match initial {
+            Some(value) => format!(" DEFAULT {}", literal(value)),
+            None if is_built_in => String::new(),
+            None => " DEFAULT NULL".to_owned(),
+        };
         self.provide(need, table, &[column.number]);
         self.alter(need, root, &format!("ADD COLUMN {}{default}", definition(column)), reason.clone());
         if initial.is_some() {
@@ -290,13 +263,9 @@ impl Reconciler<'_> {
         if !self.is_added(table, column) && self.old(table).is_some() {
             self.doubt(id, &reason);
         }
-        for member in self
-            .model
-            .family(root)
-            .into_iter()
-            .filter(|member| self.model.get(*member).column(&column.name).is_none())
-            .collect::<Vec<_>>()
-        {
+        let mut lacking = self.model.family(root);
+        lacking.retain(|member| self.model.get(*member).column(&column.name).is_none());
+        for member in lacking {
             self.model.edit(member, |stored| stored.columns.push(StoredColumn::of(column)));
             self.added.insert((member, column.name.clone()), initial.map(str::to_owned));
         }
@@ -316,11 +285,9 @@ impl Reconciler<'_> {
             }
         } else if planned.is_none_or(|planned| planned.as_deref() != initial) {
             // A cast to a domain would check NULL against its constraints, even if no row needs it.
-            let (value, differs) = match initial.map(|text| format!("CAST({} AS {})", literal(text), column.type_name))
-            {
-                Some(value) => (value.clone(), format!("IS DISTINCT FROM {value}::text")),
-                None => ("NULL".to_owned(), "IS NOT NULL".to_owned()),
-            };
+            let cast = initial.map(|text| format!("CAST({} AS {})", literal(text), column.type_name));
+            let value = cast.as_deref().unwrap_or("NULL");
+            let differs = if cast.is_some() { &format!("IS DISTINCT FROM {value}::text") } else { "IS NOT NULL" };
             let sql =
                 format!("UPDATE {} SET {name} = {value} WHERE {name}::text {differs}", self.model.get(id).own_rows());
             self.push(Need::Nothing, sql, String::new());
@@ -329,8 +296,7 @@ impl Reconciler<'_> {
 }
 
 fn type_reason(table: &Table, column: &Attribute, stored: &StoredColumn) -> String {
-    let name = &column.name;
-    let kind = &column.type_name;
+    let Attribute { name, type_name: kind, .. } = column;
     let own = &stored.type_name;
     format!("column {name:?} of table {table} has type {kind} in the source, but {own} in the target")
 }

@@ -2,6 +2,8 @@
 //!
 //! The plan starts from the target as it is, so an operator may have made any of the changes already. A table whose
 //! values the plan cannot preserve is unproven, and must be copied.
+//!
+//! Here and in the submodules, a `table` is the source's, and an `id` identifies a table of the target's [`Model`].
 
 mod columns;
 mod partitions;
@@ -142,14 +144,10 @@ pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) 
     plan.changes
 }
 
+/// The number of levels of inheritance above a table.
 fn depth(catalog: &Catalog, table: &Table) -> usize {
-    table
-        .inherits
-        .iter()
-        .filter_map(|parent| catalog.table(*parent))
-        .map(|parent| depth(catalog, parent) + 1)
-        .max()
-        .unwrap_or(0)
+    let parents = table.inherits.iter().filter_map(|parent| catalog.table(*parent));
+    parents.map(|parent| depth(catalog, parent) + 1).max().unwrap_or(0)
 }
 
 impl<'a> Reconciler<'a> {
@@ -164,14 +162,13 @@ impl<'a> Reconciler<'a> {
 
     /// Prepares the next step, which the chosen dependents of this table and those below it would block.
     fn clear_way(&mut self, need: Need, id: u64, reason: &str, is_in_way: impl Fn(&Dependent) -> bool) {
-        let family = self.model.family(id);
-        let found =
-            family.iter().flat_map(|id| &self.model.get(*id).dependents).filter(|dependent| is_in_way(dependent));
-        let found: BTreeSet<_> = found
-            .map(|dependent| {
-                (matches!(dependent.kind, DependentKind::View | DependentKind::Clause), dependent.sql.clone())
-            })
-            .collect();
+        let mut found = BTreeSet::new();
+        for member in self.model.family(id) {
+            for dependent in self.model.get(member).dependents.iter().filter(|dependent| is_in_way(dependent)) {
+                let is_obstacle = matches!(dependent.kind, DependentKind::View | DependentKind::Clause);
+                found.insert((is_obstacle, dependent.sql.clone()));
+            }
+        }
         for (is_obstacle, sql) in found {
             if is_obstacle {
                 self.obstacles.push(sql);
@@ -195,8 +192,7 @@ impl<'a> Reconciler<'a> {
     fn create_schema(&mut self, need: Need, schema: &str) {
         if self.model.schemas.insert(schema.to_owned()) {
             let sql = format!("CREATE SCHEMA IF NOT EXISTS {}", identifier(schema));
-            let reason = format!("the target has no schema {schema}");
-            self.changes.steps.push(Step { is_separate: true, ..Step::new(need, sql, reason) });
+            self.push_separate(need, sql, format!("the target has no schema {schema}"));
         }
     }
 
@@ -216,8 +212,7 @@ impl<'a> Reconciler<'a> {
         ids.extend(std::iter::successors(self.model.get(id).partition_of(), |above| {
             self.model.get(*above).partition_of()
         }));
-        let names: BTreeSet<_> =
-            ids.iter().map(|id| self.model.get(*id)).map(|table| (&*table.schema, &*table.name)).collect();
+        let names: BTreeSet<_> = ids.iter().map(|id| self.model.get(*id).key()).collect();
         self.current.published().filter(|table| names.contains(&table.key())).collect()
     }
 
@@ -239,17 +234,17 @@ impl<'a> Reconciler<'a> {
                 };
                 unproven.insert(table.oid, reason.to_owned());
             }
-            let stored = self.model.find(table.key()).filter(|_| self.emptied.insert(table.oid));
-            if let Some(stored) = stored {
+            let Some(stored) = self.model.find(table.key()) else { continue };
+            if self.emptied.insert(table.oid) {
                 self.push(need, format!("DELETE FROM {}", self.model.get(stored).own_rows()), reason.to_owned());
             }
         }
     }
 
+    /// Deletes the rows that the migration sends again. Rows that were never mirrored get a guard.
     fn discard_rows(&mut self, table: &Table) {
-        let (Some(scope), Some(id)) = (self.migration.replaced.get(&table.oid), self.model.find(table.key())) else {
-            return;
-        };
+        let Some(scope) = self.migration.replaced.get(&table.oid) else { return };
+        let Some(id) = self.model.find(table.key()) else { return };
         let delete = format!("DELETE FROM {}", self.model.get(id).own_rows());
         if let Some(condition) = scope.condition(table, "") {
             return self.push(Need::Nothing, format!("{delete} WHERE {condition}"), String::new());

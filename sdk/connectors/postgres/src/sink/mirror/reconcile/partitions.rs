@@ -31,10 +31,9 @@ impl Reconciler<'_> {
             return self.model.find(self.current.table(table.oid).unwrap_or(table).key());
         }
         let parent = self.counterpart(catalog, catalog.table(table.parent)?)?;
-        self.model
-            .children(parent)
-            .find(|(_, child)| child.is_partition && child.bound == table.bound)
-            .map(|(id, _)| id)
+        let (id, _) =
+            self.model.children(parent).find(|(_, child)| child.is_partition && child.bound == table.bound)?;
+        Some(id)
     }
 
     fn detach(&mut self, need: Need, id: u64, reason: String) {
@@ -46,7 +45,11 @@ impl Reconciler<'_> {
             sql = without_references(&root.quoted(), &sql);
         }
         self.push(need, sql, reason);
-        self.model.edit(id, |stored| (stored.parents, stored.is_partition, stored.bound) = Default::default());
+        self.model.edit(id, |stored| {
+            stored.parents.clear();
+            stored.is_partition = false;
+            stored.bound.clear();
+        });
     }
 
     /// Detaching makes the parent equal to the source's without discarding any rows.
@@ -67,27 +70,24 @@ impl Reconciler<'_> {
                 continue;
             }
             let reason = format!("partition {old} was detached or dropped in the source");
-            match self.counterpart(previous, old) {
-                Some(id) => {
-                    self.detach(Need::FollowSchema, id, reason.clone());
-                    let stored = self.model.get(id);
-                    if old.is_hidden()
-                        && self.migration.dropped.contains(&old.oid)
-                        && !self.current_names.contains(&(&stored.schema, &stored.name))
-                    {
-                        let sql = format!("DROP TABLE {}", stored.quoted());
-                        self.clear_table(Need::OptionalDrop, id, &reason);
-                        self.push(Need::OptionalDrop, sql, reason);
-                    }
+            let Some(id) = self.counterpart(previous, old) else {
+                if old.is_hidden() {
+                    self.guard_removed_rows(old, reason);
                 }
-                None if old.is_hidden() => self.guard_removed_rows(old, reason),
-                None => {}
+                continue;
+            };
+            self.detach(Need::FollowSchema, id, reason.clone());
+            let stored = self.model.get(id);
+            let is_dropped = old.is_hidden() && self.migration.dropped.contains(&old.oid);
+            if is_dropped && !self.current_names.contains(&stored.key()) {
+                let sql = format!("DROP TABLE {}", stored.quoted());
+                self.clear_table(Need::OptionalDrop, id, &reason);
+                self.push(Need::OptionalDrop, sql, reason);
             }
         }
     }
 
-    /// Detaches partitions that the history does not explain: the table was not published when the source detached
-    /// them.
+    /// Detaches the partitions that the source detached while their table was not published.
     pub(super) fn detach_strays(&mut self) {
         let current = self.current;
         for table in current.tables.iter().filter(|table| self.previous.table(table.oid).is_none()) {
@@ -108,7 +108,7 @@ impl Reconciler<'_> {
         for table in current.tables.iter().filter(|table| table.parent == 0) {
             let Some(id) = self.model.find(table.key()).filter(|id| self.model.get(*id).is_partition) else { continue };
             let root = self.model.get(self.model.partition_root(id));
-            let Some(root) = current.tables.iter().find(|above| above.key() == (&root.schema, &root.name)) else {
+            let Some(root) = current.tables.iter().find(|above| above.key() == root.key()) else {
                 continue;
             };
             let reason = format!("table {table} is a partition only in the target");
@@ -122,23 +122,18 @@ impl Reconciler<'_> {
     /// The target has no partition to detach, so the copy would discard the removed partition's rows.
     fn guard_removed_rows(&mut self, old: &Table, reason: String) {
         let Some(root) = self.current.table(old.published_as) else { return };
-        let Some(stored) = self.model.find(root.key()).and_then(|id| self.original.tables.get(&id)) else { return };
+        let Some(id) = self.model.find(root.key()) else { return };
+        let Some(stored) = self.original.tables.get(&id) else { return };
         // An operator has detached it already, unless the target is partitioned in another way.
-        let follows = self.model.find(root.key()).is_some_and(|id| self.follows(root, id));
-        let top = self.previous.ancestry(old).find(|above| above.parent == root.oid);
-        let column = root
-            .partition_column
-            .and_then(|number| root.column(number))
-            .filter(|column| stored.column(&column.name).is_some());
-        let condition = top.zip(column).and_then(|(top, column)| within(&top.bound, &identifier(&column.name)));
-        let rows = format!("FROM {} WHERE {}", stored.own_rows(), condition.as_deref().unwrap_or("true"));
-        if !follows {
-            let step = Step {
-                guard: Some(format!("SELECT {rows} LIMIT 1")),
-                ..Step::new(Need::Nothing, format!("DELETE {rows}"), reason)
-            };
-            self.changes.steps.insert(0, step);
+        if self.follows(root, id) {
+            return;
         }
+        let column = root.partition_column.and_then(|number| root.column(number));
+        let column = column.filter(|column| stored.column(&column.name).is_some());
+        let condition = column.and_then(|column| within(self.previous.top_bound(old)?, &identifier(&column.name)));
+        let rows = format!("FROM {} WHERE {}", stored.own_rows(), condition.as_deref().unwrap_or("true"));
+        let guard = Some(format!("SELECT {rows} LIMIT 1"));
+        self.changes.steps.insert(0, Step { guard, ..Step::new(Need::Nothing, format!("DELETE {rows}"), reason) });
     }
 
     /// Whether a target table is partitioned like this one.
@@ -146,13 +141,8 @@ impl Reconciler<'_> {
         let key = &self.model.get(id).partition_key;
         let has_key = !key.is_empty()
             && (*key == table.partition_key || self.old(table).is_some_and(|old| old.partition_key == *key));
-        let is_known = |bound: &&String| {
-            self.current
-                .tables
-                .iter()
-                .chain(&self.previous.tables)
-                .any(|part| part.parent == table.oid && part.bound == **bound)
-        };
+        let tables = self.current.tables.iter().chain(&self.previous.tables);
+        let is_known = |bound: &&String| tables.clone().any(|part| part.parent == table.oid && part.bound == **bound);
         let bounds: Vec<_> =
             self.model.children(id).map(|(_, child)| &child.bound).filter(|bound| *bound != DEFAULT_BOUND).collect();
         has_key && (bounds.is_empty() || bounds.iter().any(is_known))
@@ -168,11 +158,8 @@ impl Reconciler<'_> {
 
     /// Attaches a table that is published under its own name.
     pub(super) fn attach(&mut self, table: &Table, id: u64) {
-        let Some((source, parent)) =
-            self.current.table(table.parent).and_then(|source| Some((source, self.model.find(source.key())?)))
-        else {
-            return;
-        };
+        let Some(source) = self.current.table(table.parent) else { return };
+        let Some(parent) = self.model.find(source.key()) else { return };
         let is_replaced = self.current.storage_of(table.oid).all(|part| self.is_replaced(part));
         if self.model.get(id).is_partition || !self.follows(source, parent) || !is_replaced || self.migration.is_first {
             return;
@@ -182,12 +169,8 @@ impl Reconciler<'_> {
         // A table that was detached earlier may have generated columns that its parent has since lost.
         for column in self.model.get(id).columns.clone() {
             if column.generated.is_some() && self.model.get(parent).column(&column.name).is_none() {
-                self.alter(
-                    Need::FollowSchema,
-                    id,
-                    &format!("DROP COLUMN {}", identifier(&column.name)),
-                    reason.clone(),
-                );
+                let action = format!("DROP COLUMN {}", identifier(&column.name));
+                self.alter(Need::FollowSchema, id, &action, reason.clone());
                 self.model.edit_family(id, |stored| stored.columns.retain(|other| other.name != column.name));
             }
         }
@@ -206,8 +189,8 @@ impl Reconciler<'_> {
     /// ATTACH PARTITION requires each NOT NULL of the parent, including those of its primary key.
     fn match_not_null(&mut self, id: u64, parent: u64, reason: &str) {
         let above = self.model.get(parent).clone();
-        let is_in_key = |name: &String| above.rules.iter().any(|rule| rule.is_primary && rule.columns.contains(name));
-        for column in above.columns.iter().filter(|column| column.is_not_null || is_in_key(&column.name)) {
+        for column in above.columns.iter().filter(|column| column.is_not_null || above.is_in_primary_key(&column.name))
+        {
             if self.model.get(id).column(&column.name).is_some_and(|own| !own.is_not_null) {
                 let action = format!("ALTER COLUMN {} SET NOT NULL", identifier(&column.name));
                 self.alter(Need::FollowSchema, id, &action, reason.to_owned());
@@ -218,33 +201,23 @@ impl Reconciler<'_> {
 
     /// Creates a partition that is published under its root.
     pub(super) fn create_partition(&mut self, table: &Table) {
-        let Some((source, parent)) =
-            self.current.table(table.parent).and_then(|source| Some((source, self.counterpart(self.current, source)?)))
-        else {
-            return;
-        };
+        let Some(source) = self.current.table(table.parent) else { return };
+        let Some(parent) = self.counterpart(self.current, source) else { return };
         if self.counterpart(self.current, table).is_some() || !self.follows(source, parent) {
             return;
         }
         let mut name = table.name.clone();
         let reason = format!("the target has no partition {table}");
-        let need = if self.original.tables.contains_key(&self.model.partition_root(parent)) {
-            Need::Optional
-        } else {
-            Need::FollowSchema
-        };
+        let has_root = self.original.tables.contains_key(&self.model.partition_root(parent));
+        let need = if has_root { Need::Optional } else { Need::FollowSchema };
         match self.model.find(table.key()) {
             Some(id) if self.model.get(id).is_partition => name = format!("partition_{}", table.oid),
             Some(id) => {
                 let stored = self.original.tables.get(&id).filter(|_| !self.previous_names.contains(&table.key()));
                 let guard = stored.map(|stored| format!("SELECT FROM {} LIMIT 1", stored.quoted()));
-                self.push_guarded(
-                    need,
-                    format!("DROP TABLE {}", table.quoted()),
-                    format!("table {table} is a partition only in the source"),
-                    guard,
-                );
-                self.model.family(id).iter().for_each(|member| drop(self.model.tables.remove(member)));
+                let reason = format!("table {table} is a partition only in the source");
+                self.push_guarded(need, format!("DROP TABLE {}", table.quoted()), reason, guard);
+                self.model.remove_family(id);
             }
             None => {}
         }
@@ -257,12 +230,8 @@ impl Reconciler<'_> {
         let above = self.model.get(parent).clone();
         let partitioning =
             if table.is_partitioned { format!(" PARTITION BY {}", table.partition_key) } else { String::new() };
-        let sql = format!(
-            "CREATE TABLE {} PARTITION OF {} {}{partitioning}",
-            qualified(Some(&table.schema), name),
-            above.quoted(),
-            table.bound
-        );
+        let quoted = qualified(Some(&table.schema), name);
+        let sql = format!("CREATE TABLE {quoted} PARTITION OF {} {}{partitioning}", above.quoted(), table.bound);
         self.push(need, sql, reason.to_owned());
         self.model.insert(Stored {
             schema: table.schema.clone(),
@@ -278,27 +247,18 @@ impl Reconciler<'_> {
 
     /// Deletes the rows within a new bound from the default partition. The source sends them again.
     fn vacate_default(&mut self, need: Need, table: &Table, parent: u64, reason: &str) {
-        let default = self
-            .model
-            .children(parent)
-            .find(|(id, child)| child.bound == DEFAULT_BOUND && self.original.tables.contains_key(id));
-        let Some((default, _)) = default else { return };
-        let root = self.current.table(table.published_as).filter(|_| table.is_hidden());
-        let is_copied = |condition: &String| {
-            let top = self.current.ancestry(table).find(|above| above.parent == table.published_as);
-            let own = top.zip(root.and_then(|root| root.column(root.partition_column?)));
-            own.and_then(|(top, column)| within(&top.bound, &identifier(&column.name)))
-                .is_some_and(|own| condition.contains(&own))
-        };
-        let condition =
-            root.and_then(|root| self.migration.replaced.get(&root.oid)?.condition(root, "")).filter(is_copied);
-        match condition {
-            Some(condition) => self.push(
-                need,
-                format!("DELETE FROM {} WHERE {condition}", self.model.get(default).quoted()),
-                reason.to_owned(),
-            ),
-            None => self.empty(need, default, reason),
-        }
+        let existed = |id: &u64| self.original.tables.contains_key(id);
+        let default = self.model.children(parent).find(|(id, child)| child.bound == DEFAULT_BOUND && existed(id));
+        let Some((id, default)) = default else { return };
+        let Some(condition) = self.copied_range(table) else { return self.empty(need, id, reason) };
+        self.push(need, format!("DELETE FROM {} WHERE {condition}", default.quoted()), reason.to_owned());
+    }
+
+    /// The condition for the rows that the migration copies, if those include all of this hidden partition.
+    fn copied_range(&self, table: &Table) -> Option<String> {
+        let root = self.current.table(table.published_as).filter(|_| table.is_hidden())?;
+        let copied = self.migration.replaced.get(&root.oid)?.condition(root, "")?;
+        let own = within(self.current.top_bound(table)?, &identifier(&root.column(root.partition_column?)?.name))?;
+        copied.contains(&own).then_some(copied)
     }
 }

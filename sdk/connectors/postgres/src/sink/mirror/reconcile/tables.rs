@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-impl Reconciler<'_> {
+impl<'a> Reconciler<'a> {
     pub(super) fn rename_tables(&mut self) {
         let pairs = self.current.tables.iter().filter_map(|table| Some((self.old(table)?, table)));
         // Tables that exchange names are copied under their new ones.
@@ -39,38 +39,39 @@ impl Reconciler<'_> {
     fn rename_table(&mut self, id: u64, table: &Table, reason: &str) {
         let need = if table.is_hidden() { Need::Optional } else { Need::FollowSchema };
         let old = self.model.get(id).clone();
-        let mut actions = [
-            (format!("SET SCHEMA {}", identifier(&table.schema)), (&table.schema, &old.name)),
-            (format!("RENAME TO {}", identifier(&table.name)), (&table.schema, &table.name)),
-        ];
-        if self.model.find((&table.schema, &old.name)).is_some_and(|other| other != id) {
-            actions.swap(0, 1);
-            actions[0].1 = (&old.schema, &table.name);
-            actions[1].1 = (&table.schema, &table.name);
-        }
+        let set_schema = format!("SET SCHEMA {}", identifier(&table.schema));
+        let rename = format!("RENAME TO {}", identifier(&table.name));
+        // The table moves first, unless its old name is taken in the new schema. Each action has its resulting name.
+        let actions = if self.model.find((&table.schema, &old.name)).is_some_and(|other| other != id) {
+            [(rename, (&*old.schema, &*table.name)), (set_schema, table.key())]
+        } else {
+            [(set_schema, (&*table.schema, &*old.name)), (rename, table.key())]
+        };
         self.create_schema(Need::FollowSchema, &table.schema);
         for (action, (schema, name)) in actions {
-            if (schema, name) != (&self.model.get(id).schema, &self.model.get(id).name) {
+            if (schema, name) != self.model.get(id).key() {
                 self.alter(need, id, &action, reason.to_owned());
-                self.model.edit(id, |stored| (stored.schema, stored.name) = (schema.clone(), name.clone()));
+                self.model.edit(id, |stored| {
+                    schema.clone_into(&mut stored.schema);
+                    name.clone_into(&mut stored.name);
+                });
             }
         }
         self.changes.renamed.push(table.quoted());
     }
 
     /// The previous definition of the target table that has this table's name.
-    pub(super) fn predecessors(&self, table: &Table) -> Vec<&Table> {
-        self.previous.tables.iter().filter(|old| old.oid == table.oid || old.key() == table.key()).collect()
+    pub(super) fn predecessors<'t>(&self, table: &'t Table) -> impl Iterator<Item = &'a Table> + use<'a, 't> {
+        self.previous.tables.iter().filter(|old| old.oid == table.oid || old.key() == table.key())
     }
 
     /// Drops the constraints that the source has dropped, because its rows may now violate them.
     pub(super) fn drop_rules(&mut self, tables: &[&Table]) {
         let mut dropped = Vec::new();
         for (table, id) in tables.iter().filter_map(|table| Some((table, self.model.find(table.key())?))) {
-            let before = self.predecessors(table).into_iter().flat_map(|old| &old.constraints);
+            let before = self.predecessors(table).flat_map(|old| &old.constraints);
             // An operator may have recreated the key under its old name.
-            let key: BTreeSet<_> =
-                table.columns.iter().filter(|column| column.is_key()).map(|column| column.name.clone()).collect();
+            let key: BTreeSet<_> = table.key_columns().map(|column| column.name.clone()).collect();
             let rules = || self.model.get(id).rules.iter().filter(|rule| !rule.is_key || rule.columns != key);
             for old in before.filter(|old| !table.constraints.iter().any(|now| now.continues(old))) {
                 dropped.extend(rules().find(|rule| rule.name == old.name).map(|rule| (id, rule.clone())));
@@ -102,9 +103,8 @@ impl Reconciler<'_> {
 
     pub(super) fn remove_tables(&mut self) {
         let mut groups = [Need::FollowSchema, Need::Removal(true), Need::Removal(false)].map(|need| (need, Vec::new()));
-        for old in
-            self.previous.tables.iter().filter(|old| !old.is_hidden() && !self.current_names.contains(&old.key()))
-        {
+        let is_gone = |old: &&Table| !old.is_hidden() && !self.current_names.contains(&old.key());
+        for old in self.previous.tables.iter().filter(is_gone) {
             let Some(id) = self.model.find(old.key()) else { continue };
             let (need, what) = match self.current.table(old.oid) {
                 // Its rows are copied under the new name.
@@ -113,22 +113,19 @@ impl Reconciler<'_> {
                 None if self.migration.dropped.contains(&old.oid) => (Need::Removal(true), "was dropped in the source"),
                 None => (Need::Removal(false), "was removed from the publication"),
             };
-            let is_container = self.model.family(id).into_iter().any(|below| {
-                let below = self.model.get(below);
-                self.current_names.contains(&(&below.schema, &below.name))
-            });
-            if let Some((_, tables)) = groups.iter_mut().find(|group| group.0 == need && !is_container) {
+            // Dropping a parent would also drop the mirrored tables below it.
+            if self.model.family(id).iter().any(|below| self.current_names.contains(&self.model.get(*below).key())) {
+                continue;
+            }
+            if let Some((_, tables)) = groups.iter_mut().find(|(group, _)| *group == need) {
                 tables.push((id, format!("table {old} {what}")));
             }
         }
         for (need, tables) in groups.into_iter().filter(|(_, tables)| !tables.is_empty()) {
             tables.iter().for_each(|(id, reason)| self.clear_table(need, *id, reason));
             let (ids, reasons): (Vec<_>, Vec<_>) = tables.into_iter().unzip();
-            self.push(
-                need,
-                format!("DROP TABLE IF EXISTS {}", list(ids.iter().map(|id| self.model.get(*id).quoted()))),
-                reasons.join("; "),
-            );
+            let names = list(ids.iter().map(|id| self.model.get(*id).quoted()));
+            self.push(need, format!("DROP TABLE IF EXISTS {names}"), reasons.join("; "));
             self.model.tables.retain(|id, _| need != Need::FollowSchema || !ids.contains(id));
         }
     }
@@ -138,36 +135,36 @@ impl Reconciler<'_> {
         let old = self.previous.tables.iter().find(|old| old.key() == table.key() && old.oid != table.oid);
         let Some((old, id)) = old.zip(self.model.find(table.key())) else { return };
         let stored = self.model.get(id);
-        let has_other_types = table
-            .columns
-            .iter()
-            .any(|column| stored.column(&column.name).is_some_and(|own| own.type_name != column.type_name));
+        let is_retyped = |new: &Attribute| stored.column(&new.name).is_some_and(|own| own.type_name != new.type_name);
         // A plain table can stand in for one that is published under its root.
         let differs = if stored.partition_key.is_empty() {
             !table.is_published()
         } else {
-            stored.partition_key != table.partition_key || has_other_types
+            stored.partition_key != table.partition_key || table.columns.iter().any(is_retyped)
         };
         if differs && stored.partition_key == old.partition_key {
             let need = if self.migration.keeps_removed { Need::FollowDrops } else { Need::FollowSchema };
             let reason = format!("table {table} was replaced in the source by one that is partitioned in another way");
             self.clear_table(need, id, &reason);
             self.push(need, format!("DROP TABLE {}", table.quoted()), reason);
-            self.model.family(id).iter().for_each(|member| drop(self.model.tables.remove(member)));
+            self.model.remove_family(id);
         }
+    }
+
+    /// The target's table with the name that this table of the source has at present.
+    fn find_current(&self, oid: u32) -> Option<u64> {
+        self.model.find(self.current.table(oid)?.key())
     }
 
     /// Gives a table the parents that it has gained in the source.
     pub(super) fn inherit(&mut self, table: &Table, id: u64) {
-        let is_gained = |parent: &&u32| {
-            !self.migration.is_first && self.previous.table(table.oid).is_none_or(|old| !old.inherits.contains(parent))
-        };
-        let parents = table
-            .inherits
-            .iter()
-            .filter(is_gained)
-            .filter_map(|parent| self.model.find(self.current.table(*parent)?.key()));
-        for parent in parents.filter(|parent| !self.model.get(id).parents.contains(parent)).collect::<Vec<_>>() {
+        let old = self.previous.table(table.oid);
+        for oid in &table.inherits {
+            let Some(parent) = self.find_current(*oid) else { continue };
+            let is_gained = !self.migration.is_first && old.is_none_or(|old| !old.inherits.contains(oid));
+            if !is_gained || self.model.get(id).parents.contains(&parent) {
+                continue;
+            }
             let action = format!("INHERIT {}", self.model.get(parent).quoted());
             self.alter(Need::FollowSchema, id, &action, format!("table {table} has a parent only in the source"));
             self.model.edit(id, |stored| stored.parents.push(parent));
@@ -177,11 +174,9 @@ impl Reconciler<'_> {
     /// Returns `None` for a partitioned table that has no rows of its own and that the target does without.
     pub(super) fn find_or_create(&mut self, table: &Table) -> Option<u64> {
         let is_container = !table.is_published();
-        let mut parts = self.current.storage_of(table.oid);
+        let is_left_out = |column: &Attribute| !column.is_published && column.generated.is_none();
         // A column list makes the partitions differ from their parent.
-        if is_container
-            && parts.any(|part| part.columns.iter().any(|column| !column.is_published && column.generated.is_none()))
-        {
+        if is_container && self.current.storage_of(table.oid).any(|part| part.columns.iter().any(is_left_out)) {
             return None;
         } else if let Some(id) = self.model.find(table.key()) {
             return Some(id);
@@ -190,19 +185,18 @@ impl Reconciler<'_> {
         }
         let reason = format!("table {table} does not exist in the target");
         self.create_schema(Need::FollowSchema, &table.schema);
-        let parent = self.current.table(table.parent).and_then(|parent| self.model.find(parent.key()));
-        let id = match parent.filter(|parent| !self.model.get(*parent).partition_key.is_empty()) {
-            Some(parent) => self.push_partition(Need::FollowSchema, table, &table.name, parent, &reason),
-            None => self.create_table(table, &reason),
-        };
+        let id =
+            match self.find_current(table.parent).filter(|parent| !self.model.get(*parent).partition_key.is_empty()) {
+                Some(parent) => self.push_partition(Need::FollowSchema, table, &table.name, parent, &reason),
+                None => self.create_table(table, &reason),
+            };
         if table.is_published() && !self.is_replaced(table) {
             self.changes.unproven.insert(table.oid, reason);
         }
         Some(id)
     }
 
-    /// A target may store partitions as separate tables. It gets a parent only together with all rows of its
-    /// partitions.
+    /// A target may store partitions as separate tables. It gets their parent only together with all their rows.
     fn needs_container(&self, table: &Table) -> bool {
         let parts: Vec<_> = self.current.storage_of(table.oid).collect();
         let is_wanted = if self.migration.is_first {
@@ -225,11 +219,9 @@ impl Reconciler<'_> {
             if columns.len() == table.columns.len() { table.partition_key.clone() } else { String::new() };
         let partitioning =
             if partition_key.is_empty() { String::new() } else { format!(" PARTITION BY {partition_key}") };
-        let parents: Vec<_> =
-            table.inherits.iter().filter_map(|parent| self.model.find(self.current.table(*parent)?.key())).collect();
-        let own = columns
-            .iter()
-            .filter(|column| parents.iter().all(|parent| self.model.get(*parent).column(&column.name).is_none()));
+        let parents: Vec<_> = table.inherits.iter().filter_map(|parent| self.find_current(*parent)).collect();
+        let is_inherited = |name: &str| parents.iter().any(|parent| self.model.get(*parent).column(name).is_some());
+        let own = columns.iter().filter(|column| !is_inherited(&column.name));
         let names = list(parents.iter().map(|parent| self.model.get(*parent).quoted()));
         let inherits = if parents.is_empty() { String::new() } else { format!(" INHERITS ({names})") };
         let mut sql = format!("CREATE TABLE {} ({}){inherits}{partitioning}", table.quoted(), list(own.map(clause)));
@@ -242,23 +234,14 @@ impl Reconciler<'_> {
             sql = format!("DELETE FROM {}", table.own_rows());
         }
         self.push(Need::FollowSchema, sql, reason.to_owned());
-        let columns = columns
-            .into_iter()
-            .map(|column| StoredColumn { is_not_null: column.is_not_null, ..StoredColumn::of(column) })
-            .collect();
-        self.model.insert(Stored {
-            schema: table.schema.clone(),
-            name: table.name.clone(),
-            parents,
-            partition_key,
-            columns,
-            rules,
-            ..Stored::default()
-        })
+        let stored = |column: &Attribute| StoredColumn { is_not_null: column.is_not_null, ..StoredColumn::of(column) };
+        let columns = columns.into_iter().map(stored).collect();
+        let named = Stored { schema: table.schema.clone(), name: table.name.clone(), ..Stored::default() };
+        self.model.insert(Stored { parents, partition_key, columns, rules, ..named })
     }
 
     pub(super) fn add_key(&mut self, table: &Table, id: u64) {
-        let mut key: Vec<_> = table.columns.iter().filter(|column| column.is_key()).collect();
+        let mut key: Vec<_> = table.key_columns().collect();
         key.sort_by_key(|column| column.key_index);
         let stored = self.model.get(id);
         let columns = key.iter().map(|column| column.name.clone()).collect::<BTreeSet<_>>();

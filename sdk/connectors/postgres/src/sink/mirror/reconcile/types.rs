@@ -9,6 +9,11 @@ use crate::{
     sink::{columns::list, mirror::model::StoredType},
 };
 
+/// An array, a multirange or a table's row type has no definition of its own.
+fn has_definition(kind: &UserType) -> bool {
+    kind.statement.is_some() || kind.labels.is_some() || kind.fields.is_some()
+}
+
 impl Reconciler<'_> {
     pub(super) fn create_types(&mut self) {
         self.rename_types();
@@ -20,9 +25,7 @@ impl Reconciler<'_> {
                 let has_replaced_part = kind.parts.iter().any(|part| replaced.contains(part));
                 if has_replaced_part || stored.as_ref().is_some_and(|stored| self.is_another(kind, stored)) {
                     replaced.insert(kind.oid);
-                    if stored.take().is_some()
-                        && (kind.statement.is_some() || kind.labels.is_some() || kind.fields.is_some())
-                    {
+                    if stored.take().is_some() && has_definition(kind) {
                         self.set_aside(kind);
                     }
                 }
@@ -41,16 +44,12 @@ impl Reconciler<'_> {
     }
 
     fn rename_types(&mut self) {
-        for kind in self
-            .current
-            .types
-            .iter()
-            .filter(|kind| kind.statement.as_ref().is_none_or(|sql| !sql.starts_with("CREATE EXTENSION")))
-        {
-            let is_own = kind.statement.is_some() || kind.labels.is_some() || kind.fields.is_some();
-            let old = self.previous.types.iter().find(|old| old.oid == kind.oid && is_own);
-            let is_free = !self.model.types.contains_key(&kind.name);
-            let Some(old) = old.filter(|old| is_free && self.model.types.contains_key(&old.name)) else { continue };
+        for kind in self.current.types.iter().filter(|kind| has_definition(kind)) {
+            let Some(old) = self.previous.types.iter().find(|old| old.oid == kind.oid) else { continue };
+            let is_extension = kind.statement.as_ref().is_some_and(|sql| sql.starts_with("CREATE EXTENSION"));
+            if is_extension || self.model.types.contains_key(&kind.name) || !self.model.types.contains_key(&old.name) {
+                continue;
+            }
             let reason = format!("type {} was renamed to {} in the source", old.name, kind.name);
             let mut statements = Vec::new();
             if old.short_name != kind.short_name {
@@ -58,11 +57,8 @@ impl Reconciler<'_> {
             }
             if old.schema != kind.schema {
                 self.create_schema(Need::FollowSchema, &kind.schema);
-                statements.push(format!(
-                    "ALTER TYPE {} SET SCHEMA {}",
-                    qualified(Some(&old.schema), &kind.short_name),
-                    identifier(&kind.schema)
-                ));
+                let renamed = qualified(Some(&old.schema), &kind.short_name);
+                statements.push(format!("ALTER TYPE {renamed} SET SCHEMA {}", identifier(&kind.schema)));
             }
             self.push_separate(Need::FollowSchema, statements.join("; "), reason);
             self.model.rename_type(&old.name, &kind.name);
@@ -73,11 +69,8 @@ impl Reconciler<'_> {
     fn is_another(&self, kind: &UserType, stored: &StoredType) -> bool {
         let labels: Vec<_> = kind.labels.iter().flatten().map(|label| &label.text).collect();
         let is_new = self.previous.types.iter().any(|old| old.name == kind.name && old.oid != kind.oid);
-        let has_same_order = stored
-            .labels
-            .iter()
-            .filter(|text| labels.contains(text))
-            .eq(labels.iter().copied().filter(|text| stored.labels.contains(text)));
+        let in_target = stored.labels.iter().filter(|text| labels.contains(text));
+        let has_same_order = in_target.eq(labels.iter().copied().filter(|text| stored.labels.contains(text)));
         kind.basis != stored.basis || (self.policy.follows_schema && is_new && !has_same_order)
     }
 
@@ -97,12 +90,9 @@ impl Reconciler<'_> {
                 format!("CREATE TYPE {name} AS ENUM ({})", list(labels.iter().map(|label| literal(&label.text))))
             }
             (_, _, Some(fields)) => {
-                format!(
-                    "CREATE TYPE {name} AS ({})",
-                    list(fields.iter().map(|(field, kind)| format!("{} {kind}", identifier(field))))
-                )
+                let fields = list(fields.iter().map(|(field, kind)| format!("{} {kind}", identifier(field))));
+                format!("CREATE TYPE {name} AS ({fields})")
             }
-            // An array, a multirange or a table's row type comes with something else.
             _ => return,
         };
         self.create_schema(Need::FollowSchema, &kind.schema);
@@ -113,13 +103,8 @@ impl Reconciler<'_> {
     fn match_labels(&mut self, kind: &UserType, labels: &[Label], mut stored: Vec<String>) {
         let name = &kind.name;
         let is_used = |text: &String| labels.iter().any(|label| label.text == *text);
-        let old = self
-            .previous
-            .types
-            .iter()
-            .find(|old| old.oid == kind.oid)
-            .and_then(|old| old.labels.as_deref())
-            .unwrap_or_default();
+        let old = self.previous.types.iter().find(|old| old.oid == kind.oid);
+        let old = old.and_then(|old| old.labels.as_deref()).unwrap_or_default();
         let committed = stored.clone();
         for (index, label) in labels.iter().enumerate().filter(|(_, label)| !committed.contains(&label.text)) {
             let text = literal(&label.text);
@@ -132,11 +117,8 @@ impl Reconciler<'_> {
             }
             let next = labels.iter().skip(index).find(|next| committed.contains(&next.text));
             let place = next.map(|next| format!(" BEFORE {}", literal(&next.text))).unwrap_or_default();
-            self.push_separate(
-                Need::Optional,
-                format!("ALTER TYPE {name} ADD VALUE IF NOT EXISTS {text}{place}"),
-                reason,
-            );
+            let sql = format!("ALTER TYPE {name} ADD VALUE IF NOT EXISTS {text}{place}");
+            self.push_separate(Need::Optional, sql, reason);
         }
         // The stream may have a new value under an earlier name, which the target would take for a leftover one.
         let has_grown = !old.is_empty() && labels.iter().any(|label| old.iter().all(|was| was.oid != label.oid));
@@ -151,9 +133,8 @@ impl Reconciler<'_> {
         let reason = format!("type {} has other fields in the target", kind.name);
         let pairs = || fields.iter().zip(&stored.fields);
         let is_free = |field: &String| stored.fields.iter().all(|(other, _)| other != field);
-        if fields.len() == stored.fields.len()
-            && pairs().all(|(new, old)| new == old || (new.1 == old.1 && is_free(&new.0)))
-        {
+        let is_only_renamed = pairs().all(|(new, old)| new == old || (new.1 == old.1 && is_free(&new.0)));
+        if fields.len() == stored.fields.len() && is_only_renamed {
             for ((new, _), (old, _)) in pairs().filter(|(new, old)| new != old) {
                 let sql =
                     format!("ALTER TYPE {name} RENAME ATTRIBUTE {} TO {} CASCADE", identifier(old), identifier(new));
@@ -163,18 +144,12 @@ impl Reconciler<'_> {
         }
         let same = pairs().take_while(|(new, old)| new == old).count();
         for (field, _) in stored.fields.iter().skip(same) {
-            self.push(
-                Need::FollowDrops,
-                format!("ALTER TYPE {name} DROP ATTRIBUTE {} CASCADE", identifier(field)),
-                reason.clone(),
-            );
+            let sql = format!("ALTER TYPE {name} DROP ATTRIBUTE {} CASCADE", identifier(field));
+            self.push(Need::FollowDrops, sql, reason.clone());
         }
         for (field, kind) in fields.iter().skip(same) {
-            self.push(
-                Need::FollowSchema,
-                format!("ALTER TYPE {name} ADD ATTRIBUTE {} {kind} CASCADE", identifier(field)),
-                reason.clone(),
-            );
+            let sql = format!("ALTER TYPE {name} ADD ATTRIBUTE {} {kind} CASCADE", identifier(field));
+            self.push(Need::FollowSchema, sql, reason.clone());
         }
         self.doubt_users(kind, &reason);
     }
