@@ -42,8 +42,8 @@ impl Connected {
 
 /// Connects to the first host that responds.
 ///
-/// The driver's `connect_timeout` covers only the TCP handshake. Here it also covers the login, for every host but the
-/// last.
+/// The driver's `connect_timeout` covers only the TCP handshake. Here it also covers the login, except on the last
+/// host.
 ///
 /// # Errors
 /// The driver's error for the last host. See [`SetupError`](crate::SetupError).

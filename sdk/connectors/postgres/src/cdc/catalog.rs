@@ -144,8 +144,7 @@ pub(crate) struct Table {
     /// The transaction that created the table.
     #[serde(skip_serializing)]
     pub(super) first_version: u32,
-    /// The transaction that created the TOAST table. ALTER TABLE replaces that in a rewrite; VACUUM and TRUNCATE do
-    /// not.
+    /// The transaction that created the TOAST table. A rewrite by ALTER TABLE replaces it, unlike VACUUM and TRUNCATE.
     #[serde(skip_serializing)]
     pub(super) toast_version: Option<u32>,
     #[serde(skip_serializing)]

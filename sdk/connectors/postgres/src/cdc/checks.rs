@@ -158,9 +158,3 @@ pub(super) fn check_readable(table: &Table, role: &str) -> Result<(), String> {
     }
     Ok(())
 }
-
-/// Whether `synchronous_standby_names` lets the job's connection count as a synchronous standby.
-pub(super) fn may_be_synchronous(names: &str) -> bool {
-    let mut names = names.split(|c: char| c.is_whitespace() || matches!(c, ',' | '(' | ')' | '"'));
-    names.any(|name| name == "*" || name.eq_ignore_ascii_case(crate::cdc::APPLICATION))
-}

@@ -10,7 +10,6 @@ use super::{
     known::Known,
     memory::Memory,
     publication::Control,
-    review::Baseline,
     settings::Settings,
     slot::{self, Slot},
     stream::Stream,
@@ -60,11 +59,12 @@ async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Ca
         Slot::read_usable(&control.session, &settings.slot).await?;
         let catalog = control.catalog().await?;
         let known = Known::decode(&committed.tables)?.without_control_tables(&catalog);
-        return tokens::removed_from_mirror(&settings, &Baseline { known, ..Baseline::default() }, &catalog)
-            .map_or(Ok(()), |stop| Err(Cause::new(stop)));
+        let stop = tokens::removed_from_mirror(&settings, &known, &catalog);
+        return stop.map_or(Ok(()), |stop| Err(Cause::new(stop)));
     }
     let mut memory = Memory::default();
-    let mut stream = Box::new(Box::pin(Stream::open(&settings, committed.clone(), Default::default(), &memory)).await?);
+    let opened = Box::pin(Stream::open(&settings, committed.clone(), Default::default(), &memory, false));
+    let mut stream = Box::new(opened.await?);
     while Box::pin(stream.read(REHEARSAL_BATCH, &mut memory)).await? != Read::End {}
     Ok(())
 }

@@ -56,8 +56,7 @@ enum State {
 
 pub(super) struct Decoder {
     parser: LogicalReplicationParser,
-    /// The server also describes partitions whose rows it sends under their root, so relations are defined on first
-    /// use.
+    /// Each is defined on first use, because the server also describes partitions whose rows it sends under their root.
     relations: BTreeMap<u32, (Relation, State)>,
     /// The last relation that was described since the previous row.
     described: Option<u32>,

@@ -18,6 +18,7 @@ pub(super) struct WalLag {
     settings: Settings,
     /// The estimated rows that are left of the snapshot, if this process has taken one.
     snapshot_rows: watch::Receiver<Option<u64>>,
+    /// The idle connection, and the ends of the WAL that were seen.
     state: Mutex<(Option<Session>, Sightings)>,
 }
 

@@ -1,5 +1,4 @@
-//! The position that a job stores with each commit. New fields need a default; an incompatible change needs a new
-//! version.
+//! The position that each commit stores. New fields need a default; an incompatible change needs a new version.
 
 use std::fmt;
 

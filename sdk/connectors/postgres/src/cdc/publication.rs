@@ -44,8 +44,8 @@ const DATABASE: &str = "SELECT concat(extract(epoch FROM pg_postmaster_start_tim
 /// A publication in a source database.
 #[derive(Debug, Clone)]
 pub struct Publication {
-    pub(super) database: Database,
-    pub(super) name: String,
+    pub(crate) database: Database,
+    pub(crate) name: String,
 }
 
 impl Publication {
@@ -61,14 +61,6 @@ impl Publication {
             tables.push(Arc::new(control.describe(&table.relation(), &catalog).await?));
         }
         Ok(tables)
-    }
-
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-
-    pub(crate) fn database(&self) -> &Database {
-        &self.database
     }
 
     /// The present definitions, as a mirror needs them.
@@ -169,14 +161,14 @@ impl Control {
         let sql = format!("{}{}", self.members, include_str!("catalog.sql"));
         let values: [(&(dyn ToSql + Sync), Type); 2] =
             [(&self.publication.name, Type::NAME), (&self.is_for_mirror, Type::BOOL)];
-        let mut catalog: Catalog = query_json(&self.session, &sql, &values).await?.ok_or_else(|| {
+        let Some(mut catalog) = query_json::<Catalog>(&self.session, &sql, &values).await? else {
             let name = identifier(&self.publication.name);
-            Cause::new(format!(
+            return Err(Cause::new(format!(
                 "publication {name} does not exist in the source database; correct the name, or run CREATE PUBLICATION \
                  {name} FOR TABLE ... Tables that are updated or deleted from need a primary key or REPLICA IDENTITY \
                  FULL"
-            ))
-        })?;
+            )));
+        };
         if catalog.types.iter().any(|kind| kind.name == DROPPED_TYPE) {
             return Err(Cause::temporary("a type was dropped while the source's catalog was being read"));
         }

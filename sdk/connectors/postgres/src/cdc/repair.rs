@@ -198,10 +198,11 @@ impl Repair {
                 dropped.insert(old.oid);
             }
         }
+        let removed = tokens::removed_from_mirror(&self.settings, &self.baseline.known, &span.catalog);
         let migration = Migration {
             id: Uuid::new_v4(),
             adopted: OnceLock::new(),
-            token: tokens::removed_from_mirror(&self.settings, &self.baseline, &span.catalog).map(|stop| stop.token),
+            token: removed.map(|stop| stop.token),
             previous,
             current: span.catalog.clone(),
             is_first: false,

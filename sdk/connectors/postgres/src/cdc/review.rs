@@ -301,11 +301,11 @@ impl Review<'_> {
 
     /// The rows to send again for these findings, by published table.
     pub(super) fn scopes(&self, findings: &[Finding], keeps_removed: bool) -> BTreeMap<u32, Scope> {
-        let mut scopes = Scopes { catalog: self.catalog, by_table: BTreeMap::new() };
+        let mut scopes = BTreeMap::new();
         let history = self.baseline.history.as_deref();
         if let Some(history) = history {
             let joined = self.catalog.published().filter(|table| history.table(table.oid).is_none());
-            scopes.by_table.extend(joined.map(|table| (table.oid, Scope::New)));
+            scopes.extend(joined.map(|table| (table.oid, Scope::New)));
             for old in history.tables.iter().filter(|old| !old.is_published()) {
                 let is_stale = match self.catalog.table(old.oid) {
                     Some(now) if now.published_as == old.published_as => self.has_moved(now),
@@ -313,39 +313,34 @@ impl Review<'_> {
                 };
                 if old.is_unknown && !keeps_removed {
                     // It may have been a partition of any table.
-                    for table in self.catalog.published().filter(|table| table.is_partitioned) {
-                        scopes.add(table.oid, None);
-                    }
+                    let partitioned = self.catalog.published().filter(|table| table.is_partitioned);
+                    scopes.extend(partitioned.map(|table| (table.oid, Scope::Whole)));
                 } else if old.is_hidden() && is_stale {
-                    scopes.add(old.published_as, history.top_bound(old));
+                    self.widen(&mut scopes, old.published_as, history.top_bound(old));
                 }
             }
         }
         for finding in findings.iter().filter(|finding| finding.kind == Kind::Gap) {
             match self.catalog.table(finding.oid) {
-                None if finding.oid == 0 => self.catalog.published().for_each(|table| scopes.add(table.oid, None)),
+                None if finding.oid == 0 => {
+                    scopes.extend(self.catalog.published().map(|table| (table.oid, Scope::Whole)));
+                }
                 None => {}
                 Some(table) if table.published_as == 0 => {
-                    self.catalog.storage_of(table.oid).for_each(|part| scopes.add(part.oid, None));
+                    self.catalog.storage_of(table.oid).for_each(|part| self.widen(&mut scopes, part.oid, None));
                 }
-                Some(table) => scopes.add(table.published_as, history.and(self.catalog.top_bound(table))),
+                // Only a mirror can replace part of a table.
+                Some(table) => self.widen(&mut scopes, table.published_as, history.and(self.catalog.top_bound(table))),
             }
         }
-        scopes.by_table
+        scopes
     }
-}
 
-struct Scopes<'a> {
-    catalog: &'a Catalog,
-    by_table: BTreeMap<u32, Scope>,
-}
-
-impl Scopes<'_> {
     /// Adds the partition with this bound, or else the whole table.
-    fn add(&mut self, oid: u32, bound: Option<&str>) {
+    fn widen(&self, scopes: &mut BTreeMap<u32, Scope>, oid: u32, bound: Option<&str>) {
         let Some(table) = self.catalog.table(oid).filter(|table| table.is_published()) else { return };
         let bound = bound.filter(|bound| table.partition_column.is_some() && within(bound, "").is_some());
-        match (self.by_table.entry(oid).or_insert(Scope::Partitions(BTreeSet::new())), bound) {
+        match (scopes.entry(oid).or_insert(Scope::Partitions(BTreeSet::new())), bound) {
             (Scope::Partitions(bounds), Some(bound)) => drop(bounds.insert(bound.to_owned())),
             (scope, _) => *scope = Scope::Whole,
         }

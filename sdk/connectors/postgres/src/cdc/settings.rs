@@ -1,4 +1,4 @@
-//! The source's options.
+//! The options of a change capture source. The public ones are documented on `CdcSource`.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -18,12 +18,9 @@ pub(super) struct Settings {
     pub(super) allow_removed_tables: bool,
     pub(super) copies_tables: bool,
     pub(super) accepted: Vec<String>,
-    /// The job commits the slot's name before the slot is created, and so can recognize another owner's.
-    pub(super) claims_slot: bool,
-    /// Identifies the connections of a named job.
+    /// Set under a named job, whose connections it identifies. Such a job commits the slot's name before the slot is
+    /// created, and so can recognize another owner's.
     pub(super) job_key: Option<JobKey>,
-    /// The stream is opened by `seek`, and may end the job's earlier connection to the slot.
-    pub(super) takes_over: bool,
     /// The stream is read only to find the change that stops it.
     pub(super) is_rehearsal: bool,
     /// As in the position of the last seek.

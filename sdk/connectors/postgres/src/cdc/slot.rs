@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{
-    APPLICATION, Lsn, checks,
+    APPLICATION, Lsn,
     gap::gap,
     publication::{Control, WAL_END, query_json},
     settings::Settings,
@@ -59,7 +59,8 @@ impl Slot {
 
     /// Whether the source's commits would wait for a client that reports its flushed position.
     pub(super) fn may_be_synchronous(&self) -> bool {
-        checks::may_be_synchronous(&self.synchronous_names)
+        let mut names = self.synchronous_names.split(|c: char| c.is_whitespace() || matches!(c, ',' | '(' | ')' | '"'));
+        names.any(|name| name == "*" || name.eq_ignore_ascii_case(APPLICATION))
     }
 
     /// Lets standbys synchronize the slot, on PostgreSQL 17 and later.
@@ -196,7 +197,7 @@ pub(super) async fn ensure(settings: &Settings, control: &Control, connection: &
     // The snapshot needs a temporary slot beside the job's.
     control.require_slots(if existing.is_some() { 1 } else { 2 }).await?;
     if existing.is_some() {
-        if !settings.claims_slot {
+        if settings.job_key.is_none() {
             tracing::warn!(
                 slot = name,
                 "the snapshot reuses an existing slot; no other job can resume from it afterwards"

@@ -106,10 +106,6 @@ pub(super) struct Snapshot {
     /// Each table begins with a truncation, because the sink already has rows of it.
     truncates: bool,
     is_table_truncated: bool,
-    /// The records of a batch share one allocation. That suits only a sink that keeps all of them or none.
-    shares_text: bool,
-    /// The transaction stays open after the last row, because its snapshot is exported.
-    is_kept_open: bool,
     commit: Commit,
     index: u64,
     rows: u64,
@@ -215,8 +211,6 @@ impl Snapshot {
             tables,
             truncates: migration.is_none(),
             is_table_truncated: false,
-            shares_text: migration.is_some(),
-            is_kept_open: migration.as_ref().is_some_and(|migration| migration.exported.is_some()),
             commit: Commit { lsn, xid: None, unix_micros: facts.get(0)? },
             index,
             rows: 0,
@@ -234,7 +228,7 @@ impl Snapshot {
         self.is_table_truncated = false;
         match self.tables.front() {
             Some((_, copy)) => self.connection.start(copy).await,
-            None if self.is_kept_open => Ok(()),
+            None if self.is_kept_open() => Ok(()),
             None => self.connection.start("COMMIT").await,
         }
     }
@@ -248,8 +242,9 @@ impl Snapshot {
         self.rows == 0
     }
 
+    /// Whether the transaction stays open after the last row, because its snapshot is exported.
     pub(super) fn is_kept_open(&self) -> bool {
-        self.is_kept_open
+        self.migration.as_ref().is_some_and(|migration| migration.exported.is_some())
     }
 
     fn log(&mut self) {
@@ -319,7 +314,8 @@ impl Snapshot {
         self.rows += ends.len() as u64;
         let change = |end| {
             let row = Text::part(&text, std::mem::replace(&mut start, end)..end);
-            let row = if self.shares_text { row } else { Text::Owned((*row).to_owned()) };
+            // Sharing one allocation suits only a mirror, which keeps all records of a batch or none.
+            let row = if self.migration.is_some() { row } else { Text::Owned((*row).to_owned()) };
             Change { after: Some(row), ..self.next_change(table, Operation::Snapshot) }
         };
         ends.into_iter().map(change).collect()

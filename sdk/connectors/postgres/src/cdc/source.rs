@@ -99,8 +99,7 @@ enum Phase {
 ///
 /// # Load on the source
 /// While WAL is being written, the job reads a fingerprint of the catalog up to five times a second, and less often if
-/// that is slow. It reads the definitions only when the fingerprint changes. Warnings from the server appear in the
-/// job's log.
+/// that is slow. It reads the definitions only when the fingerprint changes. The job logs the server's warnings.
 ///
 /// A snapshot logs its progress every 10 seconds. If another session waits half a second for one of its locks, the
 /// snapshot ends with a temporary error, and `Job::named` starts it again.
@@ -164,9 +163,7 @@ impl CdcSource {
             allow_removed_tables: false,
             copies_tables: false,
             accepted: Vec::new(),
-            claims_slot: false,
             job_key: None,
-            takes_over: false,
             is_rehearsal: false,
             follows_gap: false,
             mirror: MirrorLink::default(),
@@ -276,8 +273,7 @@ impl CdcSource {
 
     async fn open_stream(&mut self, takes_over: bool) -> Result<Box<Stream>, Cause> {
         let signals = self.monitor.as_ref().map(|monitor| monitor.signals.clone()).unwrap_or_default();
-        let settings = Settings { takes_over, ..self.settings.clone() };
-        let opened = Box::pin(Stream::open(&settings, self.position.clone(), signals, &self.memory));
+        let opened = Box::pin(Stream::open(&self.settings, self.position.clone(), signals, &self.memory, takes_over));
         let mut stream = Box::new(opened.await.map_err(|error| gap::explain(error, &self.settings))?);
         stream.acknowledge(self.acknowledged).await;
         Ok(stream)
@@ -358,7 +354,7 @@ impl CdcSource {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Stream(stream) if stream.is_due_to_close() => {
                 let has_ended = stream.has_ended();
-                let control = Box::new(stream.close());
+                let control = Box::new(stream.tracker.control);
                 slot::advance(&control.session, &self.settings, self.acknowledged).await;
                 if has_ended { Phase::Ended(control) } else { Phase::Disconnected }
             }
@@ -391,7 +387,7 @@ impl Source for CdcSource {
         self.monitor = Some(Monitor::start(self.settings.clone()));
         self.memory.restart(self.settings.mirror.get(), self.position.lsn).await?;
         let needs_snapshot = self.position.lsn == Lsn::default();
-        self.phase = if needs_snapshot && self.settings.claims_slot {
+        self.phase = if needs_snapshot && self.settings.job_key.is_some() {
             if self.position.slot == self.settings.slot {
                 let control = Box::pin(Control::open(&self.settings.publication)).await?;
                 takeover::evict(&self.settings, &control, None).await?;
@@ -443,8 +439,8 @@ impl Source for CdcSource {
         if let Read::Records(changes) = &mut read {
             for change in changes.iter_mut() {
                 change.rejects_quoted_json = self.rejects_quoted_json;
+                self.bytes_read += change.bytes() as u64;
             }
-            self.bytes_read += changes.iter().map(Change::bytes).sum::<usize>() as u64;
             self.last_commit_ms = changes.last().map(Change::timestamp_ms).filter(|ms| *ms > 0);
             if let Some(change) = changes.iter().find(|change| self.settings.whole_rows && change.has_unchanged) {
                 self.phase = Phase::Closed;
@@ -578,7 +574,6 @@ impl JobSource for CdcSource {
 #[async_trait]
 impl JobHooks for CdcSource {
     async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
-        self.settings.claims_slot = true;
         self.settings.job_key = Some(JobKey::of(job.name()));
         job.run(self).await
     }

@@ -125,11 +125,13 @@ impl Stream {
         Ok(())
     }
 
+    /// With `takes_over`, it ends the job's earlier connection to the slot.
     pub(super) async fn open(
         settings: &Settings,
         mut position: CdcPosition,
         signals: Arc<Signals>,
         memory: &Memory,
+        takes_over: bool,
     ) -> Result<Self, Cause> {
         let name = &settings.slot;
         let mut settings = settings.clone();
@@ -141,7 +143,7 @@ impl Stream {
         if !settings.is_rehearsal {
             takeover::label(&settings, &control, &mut connection).await?;
         }
-        if settings.takes_over {
+        if takes_over {
             takeover::evict(&settings, &control, Some(position.lsn)).await?;
         }
         let found = Slot::usable(Slot::released(&control.session, &settings).await?, name)?;
@@ -208,18 +210,13 @@ impl Stream {
         }
     }
 
-    /// Whether it is time to [close](Self::close) the stream, because its confirmations do not move the slot.
+    /// Whether it is time to close the stream, because its confirmations do not move the slot.
     pub(super) fn is_due_to_close(&self) -> bool {
         let is_between = !self.is_inside && self.span.is_none() && matches!(self.stage, Stage::Streaming);
         self.signals.abstains.load(Ordering::Relaxed)
             && is_between
             && self.overlap.is_none()
             && (self.has_ended() || (self.acknowledged > self.start && self.opened_at.elapsed() >= ADVANCE_INTERVAL))
-    }
-
-    /// Returns the connection that can advance the slot.
-    pub(super) fn close(self) -> Control {
-        self.tracker.control
     }
 
     /// Whether a failed stream can be replaced at once. One that made no progress may fail the same way again, and is
@@ -406,8 +403,8 @@ impl Stream {
                 self.position.lsn = self.position.lsn.max(lsn.min(horizon));
                 // A quiet server repeats its position. That checks the catalog, but must not hold up later messages.
                 let is_check_due = (self.tracker.is_due() && !self.tracker.is_settled) || self.settings.until_caught_up;
-                return Ok((lsn > horizon || (lsn == horizon && is_check_due))
-                    .then_some(Need::Reading { is_at_horizon: true }));
+                let needs_reading = lsn > horizon || (lsn == horizon && is_check_due);
+                return Ok(needs_reading.then_some(Need::Reading { is_at_horizon: true }));
             }
             Event::Begin(commit) if commit.lsn >= horizon && span.is_some() => return Ok(Some(Need::SpanEnd)),
             Event::Begin(commit) if commit.lsn >= horizon => {

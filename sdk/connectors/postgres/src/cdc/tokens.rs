@@ -4,8 +4,8 @@ use ratified_runtime::Cause;
 
 use super::{
     catalog::Catalog,
-    known::{Digest, KnownTable, digest},
-    review::{Baseline, Finding, Kind},
+    known::{Digest, Known, KnownTable, digest},
+    review::{Finding, Kind},
     settings::Settings,
 };
 
@@ -62,12 +62,13 @@ pub(super) fn require_allowed(settings: &Settings, change: &str, catalog: &Catal
 }
 
 /// The published tables that a mirror has lost. Its sink stops for them only if the target still has them.
-pub(super) fn removed_from_mirror(settings: &Settings, baseline: &Baseline, catalog: &Catalog) -> Option<Unaccepted> {
-    let removed =
-        baseline.known.tables.iter().filter(|(oid, old)| old.shape.is_some() && catalog.table(**oid).is_none());
-    let (names, events): (Vec<_>, Vec<_>) = removed
-        .map(|(oid, old)| (format!("{} (OID {oid})", old.name), digest(&("removed", oid, old.membership))))
-        .unzip();
+pub(super) fn removed_from_mirror(settings: &Settings, known: &Known, catalog: &Catalog) -> Option<Unaccepted> {
+    let mut names = Vec::new();
+    let mut events = Vec::new();
+    for (oid, old) in known.tables.iter().filter(|(oid, old)| old.shape.is_some() && catalog.table(**oid).is_none()) {
+        names.push(format!("{} (OID {oid})", old.name));
+        events.push(digest(&("removed", oid, old.membership)));
+    }
     if names.is_empty() || settings.allow_removed_tables {
         return None;
     }

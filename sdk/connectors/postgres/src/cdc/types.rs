@@ -47,9 +47,8 @@ impl Encoding {
             (Value::Text(text), None) => scalar(self.kind, text),
             (Value::Text(text), Some(delimiter)) => {
                 // Explicit bounds, as in `[0:1]={a,b}`, are skipped.
-                let parsed = text
-                    .split_once('{')
-                    .and_then(|(_, items)| array(&mut items.chars().peekable(), self.kind, delimiter));
+                let items = text.split_once('{').map(|(_, items)| items);
+                let parsed = items.and_then(|items| array(&mut items.chars().peekable(), self.kind, delimiter));
                 parsed.unwrap_or(Datum::Scalar(Kind::Text, text))
             }
         }

@@ -45,7 +45,7 @@ pub(super) async fn watch(database: &Database, control: &Control, pid: i32) -> T
     let task = Task::spawn(keep_polling(database.clone(), pid, attempted.clone()));
     let is_running = format!(
         "EXISTS (SELECT FROM pg_stat_activity WHERE application_name = {} AND wait_event = 'PgSleep')",
-        literal(&guard_application(pid))
+        literal(&application("guard", pid))
     );
     let deadline = Instant::now() + max_silence(database);
     while matches!(control.is_true(&is_running).await, Ok(false)) && !*attempted.borrow() && Instant::now() < deadline {
@@ -74,13 +74,9 @@ fn retry_delay(database: &Database) -> Duration {
     max_silence(database) / 6
 }
 
-/// The `application_name` by which the guard finds the polling session.
-fn application(pid: i32) -> String {
-    format!("{APPLICATION} watchdog {pid}")
-}
-
-fn guard_application(pid: i32) -> String {
-    format!("{APPLICATION} guard {pid}")
+/// The `application_name` of the `guard` or the `watchdog` of a copy. The guard finds the polling session by it.
+fn application(role: &str, pid: i32) -> String {
+    format!("{APPLICATION} {role} {pid}")
 }
 
 /// Keeps the guard running on the server until the copy has ended.
@@ -100,7 +96,7 @@ async fn guard(database: Database, pid: i32, attempted: Attempted) -> Result<(),
 
 async fn run_guard(database: &Database, pid: i32) -> Result<(), Failure> {
     let doing = "guard the copy";
-    let session = Session::connect(database, &guard_application(pid)).await?;
+    let session = Session::connect(database, &application("guard", pid)).await?;
     // The statement must outlive its client.
     session.run(doing, &format!("{}; SET client_connection_check_interval = 0", session_settings())).await?;
     // Without track_activities there is no state_change, and the existence of the session has to suffice.
@@ -111,7 +107,7 @@ async fn run_guard(database: &Database, pid: i32) -> Result<(), Failure> {
          max(coalesce(state_change, clock_timestamp())) FROM pg_stat_activity WHERE application_name = {})); IF \
          clock_timestamp() - seen > interval '{} ms' THEN PERFORM pg_terminate_backend({pid}); END IF; PERFORM \
          pg_sleep({}); PERFORM pg_stat_clear_snapshot(); END LOOP; END",
-        literal(&application(pid)),
+        literal(&application("watchdog", pid)),
         max_silence(database).as_millis(),
         POLL.as_secs_f64()
     );
@@ -125,7 +121,7 @@ async fn poll(
     guard_task: &mut Option<Task<()>>,
     attempted: &Attempted,
 ) -> Result<(), Cause> {
-    let session = Session::connect(database, &application(pid)).await?;
+    let session = Session::connect(database, &application("watchdog", pid)).await?;
     session.run("set up the session", &detect_dead_client("SET")).await?;
     // The guard starts second, so that it cannot take the last connection that the role is allowed.
     if guard_task.is_none() {

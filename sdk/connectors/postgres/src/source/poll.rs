@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join;
 use tokio_postgres::{Row, types::Type};
 
 use super::{
@@ -128,9 +129,7 @@ impl Connection {
     async fn begin(&mut self, query: &Query) -> Result<Vec<Column>, Trouble> {
         let session = &self.session;
         let describe = query.describe();
-        let (begun, row) =
-            futures_util::future::join(session.run(DOING, &self.begin), session.query_typed_one(DOING, &describe, &[]))
-                .await;
+        let (begun, row) = join(session.run(DOING, &self.begin), session.query_typed_one(DOING, &describe, &[])).await;
         let row = begun.and(row)?;
         let columns = query.columns.iter().map(|name| Column::find(&row, name)).collect::<Result<Vec<_>, _>>()?;
         for schema in columns.iter().map(|column| column.kind.schema()).filter(|schema| *schema != "pg_catalog") {

@@ -53,7 +53,11 @@ impl Query {
 
     /// The position columns, quoted.
     pub(super) fn names(&self) -> String {
-        self.list(usize::MAX, ", ", str::to_owned)
+        self.leading_names(usize::MAX)
+    }
+
+    fn leading_names(&self, count: usize) -> String {
+        self.list(count, ", ", str::to_owned)
     }
 
     fn list(&self, count: usize, separator: &str, item: impl Fn(&str) -> String) -> String {
@@ -66,7 +70,7 @@ impl Query {
     }
 
     fn digest(&self, text: &str, position: &PostgresPosition) -> u64 {
-        digest(&[text, &self.list(position.values().len().max(1), ", ", str::to_owned)])
+        digest(&[text, &self.leading_names(position.values().len().max(1))])
     }
 
     /// A digest that stays the same if only the other selected columns change.
@@ -89,7 +93,12 @@ impl Query {
             return "true".to_owned();
         }
         let values: Vec<_> = key.iter().map(|value| sql.bind(value)).collect();
-        format!("({}) {operator} ({})", self.list(key.len(), ", ", str::to_owned), values.join(", "))
+        format!("({}) {operator} ({})", self.leading_names(key.len()), values.join(", "))
+    }
+
+    /// The condition for the positions in `(after, until]`.
+    fn range<'a>(&self, sql: &mut Sql<'a>, after: &'a Key, until: &'a Key) -> String {
+        format!("{} AND {}", self.compare(sql, ">", after), self.compare(sql, "<=", until))
     }
 
     fn has_null(&self, count: usize) -> String {
@@ -110,27 +119,29 @@ impl Query {
         let mut sql = Sql::default();
         let names = self.names();
         let from = &self.from;
-        let after = self.compare(&mut sql, ">", after);
-        let until = self.compare(&mut sql, "<=", until);
+        let range = self.range(&mut sql, after, until);
         // Only the server knows that 1.0 equals 1.00.
         let repeats = self.list(usize::MAX, " AND ", |name| format!("{name} = lag({name}) OVER (ORDER BY {names})"));
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         sql.with(format!(
             "SELECT *, coalesce({repeats}, false) AS ratified_is_repeated, pg_catalog.hashtextextended({ROWS}::text, \
-             0) AS ratified_hash FROM (SELECT * FROM {from} WHERE {after} AND {until} ORDER BY {names} LIMIT {limit}) \
+             0) AS ratified_hash FROM (SELECT * FROM {from} WHERE {range} ORDER BY {names} LIMIT {limit}) \
              AS {ROWS} ORDER BY {names}"
         ))
     }
 
-    /// The first position after a key in `ASC` or `DESC` order.
-    pub(super) fn first<'a>(&self, after: &'a Key, direction: &str) -> Sql<'a> {
-        let mut sql = Sql::default();
+    /// Selects the first position that meets a condition, in `ASC` or `DESC` order.
+    fn first_where(&self, condition: &str, direction: &str) -> String {
         let names = self.names();
-        let from = &self.from;
-        let after = self.compare(&mut sql, ">", after);
         let has_null = self.has_null(usize::MAX);
         let order = self.list(usize::MAX, ", ", |name| format!("{name} {direction}"));
-        sql.with(format!("SELECT {names} FROM {from} WHERE {after} AND NOT ({has_null}) ORDER BY {order} LIMIT 1"))
+        format!("SELECT {names} FROM {} WHERE {condition} AND NOT ({has_null}) ORDER BY {order} LIMIT 1", self.from)
+    }
+
+    pub(super) fn first<'a>(&self, after: &'a Key, direction: &str) -> Sql<'a> {
+        let mut sql = Sql::default();
+        let after = self.compare(&mut sql, ">", after);
+        sql.with(self.first_where(&after, direction))
     }
 
     /// Whether a position is NULL, how many rows are at `key`, and how many are in `(start, key]`.
@@ -146,10 +157,10 @@ impl Query {
         if key.is_empty() {
             return sql.with(format!("SELECT {nulls}, 0::bigint, 0::bigint"));
         }
-        let [at, after, until] =
-            [("=", key), (">", start), ("<=", key)].map(|(is, key)| self.compare(&mut sql, is, key));
+        let at = self.compare(&mut sql, "=", key);
+        let range = self.range(&mut sql, start, key);
         let count = format!("SELECT count(*) FROM {from} WHERE");
-        sql.with(format!("SELECT {nulls}, ({count} {at}), ({count} {after} AND {until})"))
+        sql.with(format!("SELECT {nulls}, ({count} {at}), ({count} {range})"))
     }
 
     /// Whether the leading `columns` of the row at `key` have this hash.
@@ -166,12 +177,8 @@ impl Query {
 
     pub(super) fn count<'a>(&self, after: &'a Key, until: &'a Key) -> Sql<'a> {
         let mut sql = Sql::default();
-        let from = &self.from;
-        let after = self.compare(&mut sql, ">", after);
-        let until = self.compare(&mut sql, "<=", until);
-        sql.with(format!(
-            "SELECT count(*) FROM (SELECT FROM {from} WHERE {after} AND {until} LIMIT {MAX_COUNTED}) AS q"
-        ))
+        let range = self.range(&mut sql, after, until);
+        sql.with(format!("SELECT count(*) FROM (SELECT FROM {} WHERE {range} LIMIT {MAX_COUNTED}) AS q", self.from))
     }
 
     /// The hash of the row at `key`, as [`batch`](Self::batch) computes it.
@@ -184,20 +191,14 @@ impl Query {
 
     /// The last position whose first column is before this time.
     pub(super) fn last_before<'a>(&self, time: &'a SystemTime) -> Sql<'a> {
-        let names = self.names();
-        let from = &self.from;
-        let has_null = self.has_null(usize::MAX);
-        let first = self.list(1, "", str::to_owned);
-        let order = self.list(usize::MAX, ", ", |name| format!("{name} DESC"));
-        let text =
-            format!("SELECT {names} FROM {from} WHERE {first} < $1 AND NOT ({has_null}) ORDER BY {order} LIMIT 1");
-        Sql { text, values: vec![(time, Type::TIMESTAMPTZ)] }
+        let is_before = format!("{} < $1", self.leading_names(1));
+        Sql { text: self.first_where(&is_before, "DESC"), values: vec![(time, Type::TIMESTAMPTZ)] }
     }
 
     /// The age in seconds of the first position after a key, whose first column is a time. Zero if there is none.
     pub(super) fn age_after<'a>(&self, after: &'a Key) -> Sql<'a> {
         let mut sql = self.first(after, "ASC");
-        let first = self.list(1, "", str::to_owned);
+        let first = self.leading_names(1);
         sql.text = format!(
             "SELECT greatest(0, (SELECT extract(epoch FROM now()) - extract(epoch FROM {first}::timestamptz) FROM ({}) \
              AS q))::float8",

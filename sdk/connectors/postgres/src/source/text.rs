@@ -14,8 +14,7 @@ pub(super) fn normalized(query: &str) -> String {
 }
 
 /// The normalized query without the select items other than `*` and the position columns. It decides which rows the
-/// query has, and their positions. `None` if the other items can affect that, or a position column is not among the
-/// items.
+/// query has, and their positions. `None` if the other items can affect that, or a position column is missing.
 pub(super) fn row_selection(query: &str, position_columns: &[String]) -> Option<String> {
     let terms = terms(query);
     let find = |keyword: &str| terms.iter().position(|term| term.eq_ignore_ascii_case(keyword));

@@ -99,11 +99,8 @@ impl Candidate {
 fn policy(scope: &Scope<'_>) -> Result<(bool, Duration), Trouble> {
     let Scope { options, tables, .. } = scope;
     if tables.is_standby && options.waits_for_writers == Some(true) {
-        return Err(Trouble::Refused(
-            "wait_for_writers cannot see writers from a standby; connect to the primary, or use allowed_lateness \
-             instead"
-                .to_owned(),
-        ));
+        let remedy = "connect to the primary, or use allowed_lateness instead";
+        return Err(Trouble::Refused(format!("wait_for_writers cannot see writers from a standby; {remedy}")));
     }
     let waits = options.waits_for_writers.unwrap_or(true);
     let needs_delay = waits && (is_timestamp(scope) || tables.filters_by_clock || tables.is_standby);
@@ -114,6 +111,7 @@ fn is_timestamp(scope: &Scope<'_>) -> bool {
     scope.columns.first().is_some_and(|first| [Type::TIMESTAMP, Type::TIMESTAMPTZ].contains(&first.kind))
 }
 
+/// The options of a `PostgresSource`, which documents them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Options {
     pub(super) follows: bool,

@@ -279,9 +279,7 @@ impl Connection {
         let mut rows = Vec::new();
         loop {
             match self.receive().await? {
-                (backend::DATA_ROW_TAG, body) => {
-                    rows.push(TextRow::parse(&body).ok_or_else(|| malformed("short row"))?)
-                }
+                (backend::DATA_ROW_TAG, row) => rows.push(TextRow::parse(&row).ok_or_else(|| malformed("short row"))?),
                 (backend::READY_FOR_QUERY_TAG | COPY_BOTH_RESPONSE_TAG, _) => return Ok(rows),
                 _ => {}
             }

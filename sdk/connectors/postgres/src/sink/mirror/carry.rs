@@ -1,5 +1,4 @@
-//! Copies the control tables of the jobs that write to a mirror's source, so that those jobs can continue in the
-//! target.
+//! Copies the control tables of the jobs that write to a mirror's source, so that they can continue in the target.
 
 use std::collections::BTreeMap;
 

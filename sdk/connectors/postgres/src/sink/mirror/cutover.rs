@@ -45,8 +45,7 @@ pub struct Cutover {
     pub verification: Verification,
     /// The target's sequences that now continue after the source's.
     pub sequences: Vec<String>,
-    /// What the target must lose first: it affects writes and the source does not have it, or the source has redefined
-    /// it.
+    /// The objects to drop first: those that affect writes and that the source lacks, and those that it has redefined.
     pub outdated: Vec<Definition>,
     /// What the source has and the target lacks, in the order in which it can be created.
     pub missing: Vec<Definition>,
@@ -105,7 +104,7 @@ impl MirrorSink {
         }
         let published = source.begin(None).await?;
         let session = source.session();
-        session.allow_slow_calls(self.mirrored.publication.database()).await?;
+        session.allow_slow_calls(&self.mirrored.publication.database).await?;
         if let Some(table) = find_write(session, &published, &cutover.verification, &is_newer).await? {
             return Err(Cause::new(format!(
                 "table {table} of the source was written during the cutover; stop all writes, and repeat it"
@@ -170,7 +169,8 @@ async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -
             with_grant(source, &read, "read a sequence of the source", &format!("SELECT ON SEQUENCE {name}")).await?;
         let (value, is_called): (i64, bool) =
             state.first().map_or(Ok((0, false)), |row| Ok((get(row, 0)?, get(row, 1)?)))?;
-        let behind = if get(&row, 3)? { "<" } else { ">" };
+        let is_ascending = get(&row, 3)?;
+        let behind = if is_ascending { "<" } else { ">" };
         // A sequence with other bounds is listed among the definitions.
         for own in texts(&target.query("find a sequence", COUNTERPARTS, &[&name, &table, &column, &value]).await?)? {
             let set = format!(
@@ -187,17 +187,14 @@ async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -
 }
 
 /// Runs a query, and names the privilege that it needs if it is denied.
-pub(super) async fn with_grant(
-    session: &Session,
-    sql: &str,
-    doing: &str,
-    privilege: &str,
-) -> Result<Vec<Row>, Failure> {
+pub(super) async fn with_grant(session: &Session, sql: &str, doing: &str, grant: &str) -> Result<Vec<Row>, Failure> {
     let role: String = get(&session.query_one(doing, "SELECT quote_ident(current_user)", &[]).await?, 0)?;
-    session.query(doing, sql, &[]).await.map_err(|failure| match failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
-        true => Failure::permanent(doing, format!("permission denied; run GRANT {privilege} TO {role}")),
-        false => failure,
-    })
+    match session.query(doing, sql, &[]).await {
+        Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+            Err(Failure::permanent(doing, format!("permission denied; run GRANT {grant} TO {role}")))
+        }
+        result => result,
+    }
 }
 
 /// The outdated and the missing definitions of the target.

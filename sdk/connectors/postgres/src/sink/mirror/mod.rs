@@ -208,7 +208,7 @@ impl MirrorSink {
     }
 
     fn destination(&self) -> String {
-        format!("the tables of publication {} in {}", self.mirrored.publication.name(), self.target.address())
+        format!("the tables of publication {} in {}", self.mirrored.publication.name, self.target.address())
     }
 
     /// Gives the source the present settings. An invalid name is reported when the sink opens.

@@ -94,17 +94,13 @@ impl Notes {
         Self { key: mirrored.key(&settings), settings }
     }
 
-    fn table(&self) -> String {
-        self.settings.own("staged")
-    }
-
     async fn connect(&self) -> Result<Session, Cause> {
         connect_aside(&self.settings).await.map_err(target_error)
     }
 
     /// The id and content of each record of a kind.
     async fn read(&self, session: &Session, kind: &str) -> Result<Vec<(Uuid, String)>, Failure> {
-        let sql = format!("SELECT txn_id, parts FROM {} WHERE sink = $1 AND client = $2", self.table());
+        let sql = format!("SELECT txn_id, parts FROM {} WHERE sink = $1 AND client = $2", self.settings.own("staged"));
         let rows = or_empty(session.query(DOING, &sql, &[&self.key, &kind]).await)?;
         let read: Result<_, _> = rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect();
         read.map_err(|error| Failure::new(DOING, error))
@@ -114,7 +110,7 @@ impl Notes {
         let sql = format!(
             "INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) VALUES ($1, $2, $3, $4, {NOT_STAGED}) ON \
              CONFLICT DO NOTHING",
-            self.table()
+            self.settings.own("staged")
         );
         session.execute(DOING, &sql, &[&self.key, &kind, &id, &content]).await.map(drop)
     }
@@ -166,7 +162,7 @@ impl Notes {
 
     /// Returns whether the record existed.
     pub(super) async fn remove(&self, session: &Session, id: Uuid) -> Result<bool, Failure> {
-        let sql = format!("DELETE FROM {} WHERE sink = $1 AND txn_id = $2", self.table());
+        let sql = format!("DELETE FROM {} WHERE sink = $1 AND txn_id = $2", self.settings.own("staged"));
         Ok(session.execute(DOING, &sql, &[&self.key, &id]).await? > 0)
     }
 

@@ -41,6 +41,7 @@ pub(super) struct Plan {
 /// Rows in COPY's text format. In the order of these fields, no unique value is taken before it is free.
 #[derive(Default)]
 struct Batches {
+    is_truncated: bool,
     deletes: Vec<u8>,
     updates: Vec<u8>,
     replacements: Vec<u8>,
@@ -137,7 +138,7 @@ impl Plan {
 
     /// Returns `None` if a new row lacks a large value, as one does that has moved from another partition.
     fn batches(&self, changes: NetChanges) -> Option<Batches> {
-        let mut batches = Batches::default();
+        let mut batches = Batches { is_truncated: changes.is_truncated, ..Batches::default() };
         let push = |batch: &mut Vec<u8>, parts: &[&[u8]]| parts.iter().for_each(|part| batch.extend_from_slice(part));
         for row in changes.rows {
             match (row.stored_key, row.values) {
@@ -165,18 +166,15 @@ impl Plan {
     pub(super) async fn flush(&mut self, line: &mut Line, migrator: &Migrator) -> Result<(), SinkError> {
         let changes = std::mem::take(&mut self.changes);
         let version = self.version.clone();
-        let is_truncated = changes.is_truncated;
         let Some(batches) = self.batches(changes).filter(|_| !self.is_incomplete) else {
             let reason = format!(
                 "the source did not send a key or a large value of table {version}; a full replica identity avoids that"
             );
             return Err(Box::pin(migrator.copy_and_retry(&BTreeMap::from([(version.oid, reason)]))).await);
         };
-        match self.apply(line, is_truncated, batches).await {
+        match self.apply(line, batches).await {
             Ok(None) => Ok(()),
-            Ok(Some((found, expected))) => {
-                Err(Box::pin(migrator.explain_missing_rows(&version, found, expected)).await)
-            }
+            Ok(Some((found, sent))) => Err(Box::pin(migrator.explain_missing_rows(&version, found, sent)).await),
             Err(failure) => Err(self.explain(migrator, failure).await),
         }
     }
@@ -189,14 +187,9 @@ impl Plan {
     }
 
     /// Returns the numbers of found and expected rows if some were missing.
-    async fn apply(
-        &self,
-        line: &mut Line,
-        is_truncated: bool,
-        batches: Batches,
-    ) -> Result<Option<(u64, u64)>, Failure> {
+    async fn apply(&self, line: &mut Line, batches: Batches) -> Result<Option<(u64, u64)>, Failure> {
         let Statements { insert, truncate, delete, update, replace, .. } = &self.statements;
-        if is_truncated {
+        if batches.is_truncated {
             line.queue(truncate.clone());
         }
         let mut statements = vec![(delete.as_str(), Bytes::from(batches.deletes))];

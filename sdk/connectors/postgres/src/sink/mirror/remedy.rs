@@ -85,12 +85,9 @@ impl Migrator {
             let may_be_outdated = version.migration.is_some() && (is_duplicate || error.constraint().is_none());
             match self.relaxation(version, error).await? {
                 Some(sql) if is_copied(version) || !may_be_outdated => {
-                    let foreign = if is_duplicate {
-                        format!("If something else has written to the table, {COPY_COMMAND}. ")
-                    } else {
-                        String::new()
-                    };
-                    Ok(stop(vec![&reason], &foreign, &[&Step::new(Need::Operator, sql, String::new())]))
+                    let hint = format!("If something else has written to the table, {COPY_COMMAND}. ");
+                    let step = Step::new(Need::Operator, sql, String::new());
+                    Ok(stop(vec![&reason], if is_duplicate { &hint } else { "" }, &[&step]))
                 }
                 None if is_copied(version) && !self.has_newer_types(version).await? => Ok(SinkError::unusable(
                     format!("{reason}. Alter the target so that it takes the row, and restart the job"),
@@ -104,8 +101,7 @@ impl Migrator {
         explained.await.unwrap_or_else(|error| error)
     }
 
-    /// Whether a type has changed since the snapshot. A value prints with the present definition of its type, even in a
-    /// snapshot.
+    /// Whether a type has changed since the snapshot. Even there, a value prints with its type's present definition.
     async fn has_newer_types(&self, version: &TableSchema) -> Result<bool, SinkError> {
         let Some(migration) = &version.migration else { return Ok(false) };
         Ok(self.mirrored.catalog().await?.types != migration.current.types)

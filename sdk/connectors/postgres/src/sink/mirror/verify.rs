@@ -9,6 +9,7 @@ use futures_util::future::join;
 use ratified_runtime::Cause;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::error::SqlState;
+use uuid::Uuid;
 
 use super::{
     MirrorSink, Notes, Request,
@@ -83,8 +84,7 @@ impl MirrorSink {
     /// meanwhile.
     ///
     /// Both databases keep a snapshot until the comparison ends. Each table is locked against DDL while it is read.
-    /// Only published columns are compared. A table that is truncated or altered before its turn does not count as
-    /// equal.
+    /// Only published columns are compared. A table that is truncated or altered before its turn is not equal.
     ///
     /// To repair a table, call [`copy_again`](Self::copy_again).
     ///
@@ -107,12 +107,13 @@ impl MirrorSink {
                 begun
             }
         };
-        source.session().allow_slow_calls(self.mirrored.publication.database()).await?;
+        source.session().allow_slow_calls(&self.mirrored.publication.database).await?;
         target.allow_slow_calls(&self.target).await?;
         let mut tables = Vec::new();
         let count = catalog.published().count();
         for table in catalog.published() {
-            let comparison = Box::pin(compare(source.session(), &target, table, filters.get(&table.oid))).await?;
+            let filter = filters.get(&table.oid).map_or("true", String::as_str);
+            let comparison = Box::pin(compare(source.session(), &target, table, filter)).await?;
             progress(&comparison, count - tables.len() - 1);
             tables.push(comparison);
         }
@@ -134,7 +135,7 @@ impl MirrorSink {
                 found.extend(catalog.published().filter(|table| table.name == name));
             }
             let [table] = found.as_slice() else {
-                let publication = self.mirrored.publication.name();
+                let publication = &self.mirrored.publication.name;
                 return Err(Cause::new(format!(
                     "publication {publication} has {} tables named {name:?}; give schema.name as in \
                      pg_publication_tables",
@@ -165,7 +166,7 @@ async fn begin_with_job(notes: &Notes, source: &Inspection, target: &Session) ->
     let request = Request::verification(source.pid().await?);
     notes.add(&aside, &request).await?;
     let begun = async {
-        let Some(exported) = await_snapshot(notes, source, &aside, &request).await? else { return Ok(None) };
+        let Some(exported) = await_snapshot(notes, source, &aside, request.id).await? else { return Ok(None) };
         freeze(target).await?;
         let begun = source.begin(Some(&exported)).await;
         begun.map(Some).map_err(|error| Cause::temporary(format!("the job has moved on; verify again: {error}")))
@@ -177,13 +178,13 @@ async fn begin_with_job(notes: &Notes, source: &Inspection, target: &Session) ->
 async fn await_snapshot(
     notes: &Notes,
     source: &Inspection,
-    target: &Session,
-    request: &Request,
+    aside: &Session,
+    id: Uuid,
 ) -> Result<Option<String>, Cause> {
     let mut seen_at = Instant::now();
     let mut logged_at = Instant::now();
     loop {
-        if let Some(name) = notes.response(target, request.id).await? {
+        if let Some(name) = notes.response(aside, id).await? {
             return Ok(Some(name));
         } else if source.is_job_running().await? {
             seen_at = Instant::now();
@@ -203,13 +204,8 @@ async fn freeze(target: &Session) -> Result<(), Cause> {
     target.begin_repeatable_read("SET LOCAL idle_in_transaction_session_timeout = 0").await.map_err(Failure::into_cause)
 }
 
-async fn compare(
-    source: &Session,
-    target: &Session,
-    table: &Table,
-    filter: Option<&String>,
-) -> Result<Comparison, Cause> {
-    let mut both = std::pin::pin!(join(checksum(source, table, filter), checksum(target, table, None)));
+async fn compare(source: &Session, target: &Session, table: &Table, filter: &str) -> Result<Comparison, Cause> {
+    let mut both = std::pin::pin!(join(checksum(source, table, filter), checksum(target, table, "true")));
     let (expected, found) = loop {
         match timeout(LOG_INTERVAL, &mut both).await {
             Ok(both) => break both,
@@ -237,7 +233,7 @@ async fn compare(
 }
 
 /// The number of rows and their checksum, or `None` if the table no longer is what the snapshot describes.
-async fn checksum(session: &Session, table: &Table, filter: Option<&String>) -> Result<Option<(u64, String)>, Failure> {
+async fn checksum(session: &Session, table: &Table, filter: &str) -> Result<Option<(u64, String)>, Failure> {
     let doing = format!("read table {table}");
     let columns = list(table.published_columns().map(|column| identifier(&column.name)));
     let only =
@@ -253,9 +249,8 @@ async fn checksum(session: &Session, table: &Table, filter: Option<&String>) -> 
         let only: String = session.query_one(&doing, only, &[&table.quoted()]).await?.try_get(0).map_err(invalid)?;
         let sql = format!(
             "SELECT count(*), coalesce(sum(('x' || left(md5(convert_to(ROW({columns})::text, 'UTF8')), \
-             16))::bit(64)::int8), 0)::text FROM {only} {} WHERE {}",
-            table.quoted(),
-            filter.map_or("true", String::as_str)
+             16))::bit(64)::int8), 0)::text FROM {only} {} WHERE {filter}",
+            table.quoted()
         );
         let row = session.query_one(&doing, &sql, &[]).await?;
         let is_altered = session.query_opt(&doing, find_altered, &[&table.quoted(), &table.name]).await?.is_some();

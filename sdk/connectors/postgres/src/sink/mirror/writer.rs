@@ -103,8 +103,18 @@ impl SinkWriter for MirrorWriter {
         self.lines.clear();
         let started = self.start(txn).await;
         let (line, handle) = started.map_err(|error| self.lines.not_begun(txn, error))?;
-        let known = std::mem::take(&mut self.known);
-        self.current.begin(txn, Transaction::new(self.migrator.clone(), line, txn, known));
+        let transaction = Transaction {
+            migrator: self.migrator.clone(),
+            line,
+            known: std::mem::take(&mut self.known),
+            unchecked: Some(txn.clone()),
+            window_bytes: 0,
+            copying: None,
+            snapshot_rows: Vec::new(),
+            has_altered_types: false,
+            used: BTreeSet::new(),
+        };
+        self.current.begin(txn, Box::new(transaction));
         Ok(handle)
     }
 
@@ -196,20 +206,6 @@ fn address(version: &Arc<TableSchema>) -> usize {
 }
 
 impl Transaction {
-    fn new(migrator: Arc<Migrator>, line: Line, txn: &TxnContext, known: Known) -> Box<Self> {
-        Box::new(Self {
-            migrator,
-            line,
-            known,
-            unchecked: Some(txn.clone()),
-            window_bytes: 0,
-            copying: None,
-            snapshot_rows: Vec::new(),
-            has_altered_types: false,
-            used: BTreeSet::new(),
-        })
-    }
-
     async fn write(&mut self, changes: &[Change]) -> Result<(), SinkError> {
         for change in changes {
             let index = match self.known.by_version.get(&address(change.table())) {
@@ -309,9 +305,8 @@ impl Transaction {
         let settings = &self.migrator.settings;
         if settings.is_direct {
             let check = self.unchecked.as_ref().map(|txn| record::check_tables(connected, settings, txn));
-            let (marked, checked) =
-                join(direct::mark(connected, settings, txn, Some(filled), SinkError::from), OptionFuture::from(check))
-                    .await;
+            let mark = direct::mark(connected, settings, txn, Some(filled), SinkError::from);
+            let (marked, checked) = join(mark, OptionFuture::from(check)).await;
             return marked.and(checked.unwrap_or(Ok(())));
         }
         commit::prepare(connected, settings, txn, filled, SinkError::from).await

@@ -170,9 +170,8 @@ impl Reconciler<'_> {
     fn drop_generated(&mut self, table: &Table, id: u64) {
         let before = self.predecessors(table).flat_map(|old| old.columns.iter().map(|was| (old.oid, was)));
         for (oid, was) in before.filter(|(_, was)| was.generated.is_some()) {
-            let Some(stored) = self.model.get(id).column(&was.name).and_then(|stored| stored.generated.as_ref()) else {
-                continue;
-            };
+            let stored = self.model.get(id).column(&was.name);
+            let Some(stored) = stored.and_then(|stored| stored.generated.as_ref()) else { continue };
             let same = table.column(was.number).filter(|_| oid == table.oid);
             let named = table.column_named(&was.name);
             let is_redefined = named.is_some_and(|now| {

@@ -97,8 +97,7 @@ struct Reconciler<'a> {
 }
 
 pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) -> Changes {
-    let previous = &*migration.previous;
-    let current = &*migration.current;
+    let Migration { previous, current, .. } = migration;
     let mut plan = Reconciler {
         migration,
         previous,
@@ -209,17 +208,18 @@ impl<'a> Reconciler<'a> {
     /// The published tables that store rows of this table in the target, or contain it.
     fn published_in(&self, id: u64) -> Vec<&'a Table> {
         let mut ids = self.model.family(id);
-        ids.extend(std::iter::successors(self.model.get(id).partition_of(), |above| {
-            self.model.get(*above).partition_of()
-        }));
+        let parent = |id: &u64| self.model.get(*id).partition_of();
+        ids.extend(std::iter::successors(parent(&id), parent));
         let names: BTreeSet<_> = ids.iter().map(|id| self.model.get(*id).key()).collect();
         self.current.published().filter(|table| names.contains(&table.key())).collect()
     }
 
     /// Notes that the target's values in this table and those below it cannot be trusted.
     fn doubt(&mut self, id: u64, reason: &str) {
-        for table in self.published_in(id).into_iter().filter(|table| !self.is_replaced(table)).collect::<Vec<_>>() {
-            self.changes.unproven.insert(table.oid, reason.to_owned());
+        for table in self.published_in(id) {
+            if !self.is_replaced(table) {
+                self.changes.unproven.insert(table.oid, reason.to_owned());
+            }
         }
     }
 
@@ -227,11 +227,8 @@ impl<'a> Reconciler<'a> {
     fn empty(&mut self, need: Need, id: u64, reason: &str) {
         for table in self.published_in(id) {
             if !self.is_replaced(table) {
-                let unproven = if need == Need::Optional {
-                    &mut self.changes.optionally_unproven
-                } else {
-                    &mut self.changes.unproven
-                };
+                let Changes { unproven, optionally_unproven, .. } = &mut self.changes;
+                let unproven = if need == Need::Optional { optionally_unproven } else { unproven };
                 unproven.insert(table.oid, reason.to_owned());
             }
             let Some(stored) = self.model.find(table.key()) else { continue };

@@ -10,8 +10,7 @@ use crate::{
     sink::mirror::model::{DependentKind, Stored},
 };
 
-/// Runs a statement while the foreign keys to a table are dropped. The backlog may still hold the deletes that satisfy
-/// them.
+/// Runs a statement without the foreign keys to a table. The backlog may still hold the deletes that satisfy them.
 fn without_references(table: &str, sql: &str) -> String {
     let block = format!(
         "DECLARE k record; again text := ''; BEGIN FOR k IN SELECT conrelid::regclass AS t, conname, relkind, \
@@ -189,9 +188,9 @@ impl Reconciler<'_> {
     /// ATTACH PARTITION requires each NOT NULL of the parent, including those of its primary key.
     fn match_not_null(&mut self, id: u64, parent: u64, reason: &str) {
         let above = self.model.get(parent).clone();
-        for column in above.columns.iter().filter(|column| column.is_not_null || above.is_in_primary_key(&column.name))
-        {
-            if self.model.get(id).column(&column.name).is_some_and(|own| !own.is_not_null) {
+        for column in &above.columns {
+            let is_required = column.is_not_null || above.is_in_primary_key(&column.name);
+            if is_required && self.model.get(id).column(&column.name).is_some_and(|own| !own.is_not_null) {
                 let action = format!("ALTER COLUMN {} SET NOT NULL", identifier(&column.name));
                 self.alter(Need::FollowSchema, id, &action, reason.to_owned());
                 self.model.edit_column(id, &column.name, |stored| stored.is_not_null = true);
