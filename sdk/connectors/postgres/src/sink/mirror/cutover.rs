@@ -94,11 +94,17 @@ impl MirrorSink {
     /// # Errors
     /// The source is still being written, a role may not use a sequence, or the verification fails.
     pub async fn cutover(&self, progress: impl FnMut(&Comparison, usize) + Send) -> Result<Cutover, Cause> {
-        let source = self.mirrored.inspect().await?;
+        let source = self.inspect_source().await?;
         let is_newer = source.written_later().await?;
-        let verification = Box::pin(self.verify(progress)).await?;
-        let (sequences, outdated, missing, unpublished, jobs, left_jobs) = Default::default();
-        let mut cutover = Cutover { verification, sequences, outdated, missing, unpublished, jobs, left_jobs };
+        let mut cutover = Cutover {
+            verification: Box::pin(self.verify(progress)).await?,
+            sequences: Vec::new(),
+            outdated: Vec::new(),
+            missing: Vec::new(),
+            unpublished: Vec::new(),
+            jobs: Vec::new(),
+            left_jobs: Vec::new(),
+        };
         if !cutover.is_ready() {
             return Ok(cutover);
         }
@@ -167,8 +173,8 @@ async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -
         let read = format!("SELECT last_value, is_called FROM {name}");
         let state =
             with_grant(source, &read, "read a sequence of the source", &format!("SELECT ON SEQUENCE {name}")).await?;
-        let (value, is_called): (i64, bool) =
-            state.first().map_or(Ok((0, false)), |row| Ok((get(row, 0)?, get(row, 1)?)))?;
+        let value: i64 = state.first().map_or(Ok(0), |row| get(row, 0))?;
+        let is_called: bool = state.first().map_or(Ok(false), |row| get(row, 1))?;
         let is_ascending = get(&row, 3)?;
         let behind = if is_ascending { "<" } else { ">" };
         // A sequence with other bounds is listed among the definitions.

@@ -4,7 +4,7 @@ use ratified_runtime::{Cause, SinkError};
 use tokio_postgres::error::SqlState;
 
 use crate::{
-    cdc::{Inspection, Publication, catalog::Catalog},
+    cdc::{Publication, catalog::Catalog},
     database::Session,
     sink::{
         config::Settings,
@@ -39,10 +39,6 @@ impl Mirrored {
     /// The value of `sink` in the mirror's [records](super::notes).
     pub(in crate::sink) fn key(&self, settings: &Settings) -> String {
         format!("mirror:{}:{}", settings.sink.as_str(), self.slot)
-    }
-
-    pub(super) async fn inspect(&self) -> Result<Inspection, Cause> {
-        Inspection::open(&self.publication, &self.slot).await
     }
 
     /// The source's present definitions.

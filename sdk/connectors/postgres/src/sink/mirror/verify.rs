@@ -92,14 +92,14 @@ impl MirrorSink {
     /// The job is stopped and has a backlog, or a database is unreachable.
     pub async fn verify(&self, mut progress: impl FnMut(&Comparison, usize) + Send) -> Result<Verification, Cause> {
         let notes = self.notes().map_err(target_error)?;
-        let source = self.mirrored.inspect().await?;
+        let source = self.inspect_source().await?;
         let target = connect_aside(&notes.settings).await.map_err(target_error)?;
         let (catalog, filters) = match Box::pin(begin_with_job(&notes, &source, &target)).await? {
             Some(begun) => begun,
             None => {
                 freeze(&target).await?;
                 let begun = source.begin(None).await?;
-                if self.mirrored.inspect().await?.has_backlog().await? {
+                if self.inspect_source().await?.has_backlog().await? {
                     return Err(Cause::new(
                         "the mirror is stopped and behind the source; start it, and verify while it runs",
                     ));
@@ -153,7 +153,11 @@ impl MirrorSink {
     /// # Errors
     /// The source is unreachable.
     pub async fn is_running(&self) -> Result<bool, Cause> {
-        self.mirrored.inspect().await?.is_job_running().await
+        self.inspect_source().await?.is_job_running().await
+    }
+
+    pub(super) async fn inspect_source(&self) -> Result<Inspection, Cause> {
+        Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await
     }
 }
 

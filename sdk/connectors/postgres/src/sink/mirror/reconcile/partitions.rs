@@ -30,9 +30,8 @@ impl Reconciler<'_> {
             return self.model.find(self.current.table(table.oid).unwrap_or(table).key());
         }
         let parent = self.counterpart(catalog, catalog.table(table.parent)?)?;
-        let (id, _) =
-            self.model.children(parent).find(|(_, child)| child.is_partition && child.bound == table.bound)?;
-        Some(id)
+        let found = self.model.children(parent).find(|(_, child)| child.is_partition && child.bound == table.bound);
+        found.map(|(id, _)| id)
     }
 
     fn detach(&mut self, need: Need, id: u64, reason: String) {
