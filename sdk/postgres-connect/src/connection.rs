@@ -87,7 +87,10 @@ async fn try_host(candidate: &Candidate, tls: Option<&rustls::ClientConfig>, lim
 
 /// One configuration for each address of a single host.
 async fn resolve(config: &Config) -> Vec<Config> {
-    let ([Host::Tcp(name)], []) = (config.get_hosts(), config.get_hostaddrs()) else { return vec![config.clone()] };
+    let [Host::Tcp(name)] = config.get_hosts() else { return vec![config.clone()] };
+    if !config.get_hostaddrs().is_empty() {
+        return vec![config.clone()];
+    }
     let port = config.get_ports().first().copied().unwrap_or(DEFAULT_PORT);
     let mut resolved = Vec::new();
     match lookup_host((name.as_str(), port)).await {

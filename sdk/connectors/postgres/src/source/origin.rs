@@ -112,7 +112,7 @@ impl Plan {
             Value::Array(plans) => plans.iter().for_each(|plan| self.visit(plan)),
             Value::Object(node) => {
                 let text = |key| node.get(key).and_then(Value::as_str);
-                if let (Some(schema), Some(name)) = (text("Schema"), text("Relation Name")) {
+                if let Some((schema, name)) = text("Schema").zip(text("Relation Name")) {
                     self.schemas.push(schema.to_owned());
                     self.names.push(name.to_owned());
                 }

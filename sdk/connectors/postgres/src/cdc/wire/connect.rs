@@ -94,7 +94,10 @@ fn timed_out(config: &Config, limit: Duration) -> Cause {
 
 /// The number of addresses that [`dial`] may try, and at least one.
 async fn address_count(config: &Config, limit: Duration) -> u32 {
-    let ([Host::Tcp(name)], []) = (config.get_hosts(), config.get_hostaddrs()) else { return 1 };
+    let [Host::Tcp(name)] = config.get_hosts() else { return 1 };
+    if !config.get_hostaddrs().is_empty() {
+        return 1;
+    }
     let Ok(Ok(addresses)) = timeout(limit, lookup_host((name.as_str(), DEFAULT_PORT))).await else { return 1 };
     u32::try_from(addresses.count()).unwrap_or(1).max(1)
 }
