@@ -1,73 +1,20 @@
 //! Requirements on the server and the published tables. Each error gives the statement that fixes it.
 
-use std::{collections::BTreeSet, time::Duration};
-
-use serde::Deserialize;
+use std::collections::BTreeSet;
 
 use super::{
     catalog::{Attribute, Catalog, Table},
+    server::Server,
     settings::Settings,
 };
 use crate::{database::identifier, hypertable};
 
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct Server {
-    pub(super) version: u32,
-    pub(super) database: u32,
-    pub(super) role: String,
-    pub(super) free_slots: i64,
-    pub(super) max_slots: i64,
-    max_senders: i64,
-    wal_level: String,
-    pub(super) is_standby: bool,
-    has_feedback: bool,
-    writer_delay_ms: u64,
-    keeps_all_wal: bool,
-}
-
-impl Server {
-    pub(super) const QUERY: &str = "SELECT to_json(server)::text FROM (SELECT oid::int8 AS database, \
-        current_setting('server_version_num')::int / 10000 AS version, quote_ident(current_user) AS role, slots AS \
-        max_slots, slots - (SELECT count(*) FROM pg_replication_slots) AS free_slots, \
-        current_setting('max_wal_senders')::int AS max_senders, current_setting('wal_level') AS wal_level, \
-        current_setting('hot_standby_feedback')::bool AS has_feedback, (SELECT setting::int FROM pg_settings WHERE \
-        name = 'wal_writer_delay') AS writer_delay_ms, pg_is_in_recovery() AS is_standby, \
-        (current_setting('max_slot_wal_keep_size', true) = '-1') IS TRUE AS keeps_all_wal FROM pg_database, \
-        CAST(current_setting('max_replication_slots') AS int) AS slots WHERE datname = current_database()) AS server";
-
-    /// The time within which an asynchronous commit is flushed.
-    pub(super) fn async_commit_delay(&self) -> Duration {
-        Duration::from_millis(3 * self.writer_delay_ms)
-    }
-
-    pub(super) fn check(&self) -> Result<(), String> {
-        let set = |name: &str, found: &str, needed: &str| {
-            Err(format!(
-                "{name} is {found} on the source; run ALTER SYSTEM SET {name} = {needed} and restart the server"
-            ))
-        };
-        match self {
-            Self { version: ..14, .. } => {
-                Err(format!("the source runs PostgreSQL {}; upgrade to 14 or later", self.version))
-            }
-            Self { is_standby: true, version: ..16, .. } => {
-                Err("the source is a standby, which needs PostgreSQL 16 or later; use the primary's URL".to_owned())
-            }
-            Self { is_standby: true, has_feedback: false, .. } => Err("the source is a standby without \
-                hot_standby_feedback, so vacuum on the primary would invalidate the slot; run ALTER SYSTEM SET \
-                hot_standby_feedback = on; SELECT pg_reload_conf()"
-                .to_owned()),
-            Self { wal_level, is_standby: false, .. } if wal_level != "logical" => {
-                set("wal_level", wal_level, "logical")
-            }
-            Self { max_senders: 0, .. } => set("max_wal_senders", "0", "10"),
-            _ => Ok(()),
-        }
-    }
-}
-
 fn key(table: &Table) -> BTreeSet<&str> {
-    table.columns.iter().filter(|column| column.is_key()).map(|column| column.name.as_str()).collect()
+    table.key_columns().map(|column| column.name.as_str()).collect()
+}
+
+fn lacks_identity(table: &Table) -> bool {
+    !table.has_full_identity && key(table).is_empty()
 }
 
 /// The remedy of REPLICA IDENTITY FULL. The server then rejects updates unless every column is published.
@@ -97,14 +44,12 @@ pub(super) fn warn(server: &Server, catalog: &Catalog) {
              max_slot_wal_keep_size = '50GB'"
         );
     }
-    for table in catalog.published().filter(|table| !table.has_full_identity && key(table).is_empty()) {
-        if catalog.needs_identity {
-            tracing::warn!(
-                table = ?table.to_string(),
-                "the table has no replica identity, so the source rejects UPDATE and DELETE on it; unless it is \
-                 append-only, add a primary key or set REPLICA IDENTITY FULL"
-            );
-        }
+    for table in catalog.published().filter(|table| catalog.needs_identity && lacks_identity(table)) {
+        tracing::warn!(
+            table = ?table.to_string(),
+            "the table has no replica identity, so the source rejects UPDATE and DELETE on it; unless it is \
+             append-only, add a primary key or set REPLICA IDENTITY FULL"
+        );
     }
 }
 
@@ -121,11 +66,7 @@ pub(super) fn check_start(catalog: &Catalog, settings: &Settings) -> Result<(), 
 /// The requirements for streaming.
 pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(), String> {
     if settings.feeds_mirror() && !catalog.publishes_all {
-        if let Some(table) = catalog
-            .tables
-            .iter()
-            .find(|table| !table.is_partitioned && !table.has_full_identity && key(table).is_empty())
-        {
+        if let Some(table) = catalog.tables.iter().find(|table| !table.is_partitioned && lacks_identity(table)) {
             return Err(format!(
                 "a mirror needs every operation, and the source rejects published updates and deletes of a table \
                  without a replica identity; add a primary key to table {table}, or {}",
@@ -182,7 +123,7 @@ fn check_identity(catalog: &Catalog, table: &Table, whole_rows: bool) -> Result<
     if table.has_full_identity || own_key.is_empty() {
         return Ok(());
     }
-    if let Some(column) = published.columns.iter().find(|column| column.is_key() && !column.is_published) {
+    if let Some(column) = published.key_columns().find(|column| !column.is_published) {
         return Err(format!(
             "key column {:?} of table {published} is not published; add it to the column list or, if it is generated, \
              {}",
@@ -216,10 +157,4 @@ pub(super) fn check_readable(table: &Table, role: &str) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-/// Whether `synchronous_standby_names` lets the job's connection count as a synchronous standby.
-pub(super) fn may_be_synchronous(names: &str) -> bool {
-    let mut names = names.split(|c: char| c.is_whitespace() || matches!(c, ',' | '(' | ')' | '"'));
-    names.any(|name| name == "*" || name.eq_ignore_ascii_case(super::APPLICATION))
 }

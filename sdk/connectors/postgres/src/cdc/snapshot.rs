@@ -92,17 +92,20 @@ fn copied<'a>(catalog: &'a Catalog, scopes: &'a BTreeMap<u32, Scope>) -> impl It
     catalog.published().filter(|table| scopes.get(&table.oid).is_some_and(|scope| *scope != Scope::New))
 }
 
+/// A job's first snapshot, with the position and the definitions after its last row.
+pub(super) struct Initial {
+    pub(super) snapshot: Box<Snapshot>,
+    pub(super) end: CdcPosition,
+    pub(super) catalog: Arc<Catalog>,
+}
+
 pub(super) struct Snapshot {
     connection: Connection,
     /// The remaining tables with their COPY statements. The first is in progress.
     tables: VecDeque<(Arc<TableSchema>, String)>,
     /// Each table begins with a truncation, because the sink already has rows of it.
     truncates: bool,
-    is_table_begun: bool,
-    /// The records of a batch share one allocation. That suits only a sink that keeps all of them or none.
-    shares_text: bool,
-    /// The transaction stays open after the last row, because its snapshot is exported.
-    is_kept_open: bool,
+    is_table_truncated: bool,
     commit: Commit,
     index: u64,
     rows: u64,
@@ -113,8 +116,8 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Creates the job's slot, and starts the copy of all tables. Also returns the state after the last row.
-    pub(super) async fn initial(settings: Settings) -> Result<(Box<Self>, CdcPosition, Arc<Catalog>), Cause> {
+    /// Creates the job's slot, and starts the copy of all tables.
+    pub(super) async fn initial(settings: Settings) -> Result<Box<Initial>, Cause> {
         let mut control = Control::open(&settings.publication).await?.for_mirror(settings.feeds_mirror());
         let mut connection = slot::connect(&settings, &control).await?;
         let catalog = control.catalog().await?;
@@ -159,12 +162,11 @@ impl Snapshot {
                 notes.announce(&first, lsn).await?;
             }
             let migration = settings.feeds_mirror().then(|| Arc::new(first));
-            // The first streamed transaction can commit exactly at the consistent point, and must sort after the
-            // snapshot.
+            // A transaction can commit exactly at the consistent point, and must sort after the snapshot.
             let place = (Lsn(lsn.0.saturating_sub(1)), 0);
             let mut snapshot = Self::start(&settings, frozen, &mut control, &scopes, migration, place).await?;
             snapshot.truncates = settings.follows_gap;
-            return Ok((snapshot, end, catalog));
+            return Ok(Box::new(Initial { snapshot, end, catalog }));
         }
         Err(Cause::temporary(
             "published tables were altered or truncated during each attempt to start the snapshot; pause that work",
@@ -182,10 +184,8 @@ impl Snapshot {
     ) -> Result<Box<Self>, Cause> {
         let Frozen { mut connection, catalog, watchdog, .. } = frozen;
         let mut filters = HashMap::<u32, String>::new();
-        let filtered: Vec<_> =
-            copied(&catalog, scopes).filter(|table| table.has_filter).map(|table| table.oid).collect();
-        if !filtered.is_empty() {
-            for row in connection.query(&filters_query(&settings.publication, &filtered)).await? {
+        if let Some(query) = filters_query(&settings.publication, copied(&catalog, scopes)) {
+            for row in connection.query(&query).await? {
                 filters.insert(row.get(0)?, row.get(1)?);
             }
         }
@@ -210,9 +210,7 @@ impl Snapshot {
             connection,
             tables,
             truncates: migration.is_none(),
-            is_table_begun: false,
-            shares_text: migration.is_some(),
-            is_kept_open: migration.as_ref().is_some_and(|migration| migration.exported.is_some()),
+            is_table_truncated: false,
             commit: Commit { lsn, xid: None, unix_micros: facts.get(0)? },
             index,
             rows: 0,
@@ -227,10 +225,10 @@ impl Snapshot {
 
     async fn start_table(&mut self) -> Result<(), Cause> {
         self.log();
-        self.is_table_begun = false;
+        self.is_table_truncated = false;
         match self.tables.front() {
             Some((_, copy)) => self.connection.start(copy).await,
-            None if self.is_kept_open => Ok(()),
+            None if self.is_kept_open() => Ok(()),
             None => self.connection.start("COMMIT").await,
         }
     }
@@ -244,13 +242,13 @@ impl Snapshot {
         self.rows == 0
     }
 
+    /// Whether the transaction stays open after the last row, because its snapshot is exported.
     pub(super) fn is_kept_open(&self) -> bool {
-        self.is_kept_open
+        self.migration.as_ref().is_some_and(|migration| migration.exported.is_some())
     }
 
     fn log(&mut self) {
-        let rows = self.rows;
-        let estimated_rows = self.estimated_rows;
+        let Self { rows, estimated_rows, .. } = *self;
         let tables_left = self.tables.len();
         match self.tables.front() {
             Some((table, _)) => {
@@ -275,7 +273,8 @@ impl Snapshot {
             self.log();
         }
         while let Some(table) = self.tables.front().map(|(table, _)| table.clone()) {
-            if !std::mem::replace(&mut self.is_table_begun, true) && self.truncates {
+            if self.truncates && !self.is_table_truncated {
+                self.is_table_truncated = true;
                 return Ok(vec![self.next_change(&table, Operation::Truncate)]);
             }
             let (text, ends, is_done) = self.receive(max_records).await?;
@@ -315,7 +314,8 @@ impl Snapshot {
         self.rows += ends.len() as u64;
         let change = |end| {
             let row = Text::part(&text, std::mem::replace(&mut start, end)..end);
-            let row = if self.shares_text { row } else { Text::Owned((*row).to_owned()) };
+            // Sharing one allocation suits only a mirror, which keeps all records of a batch or none.
+            let row = if self.migration.is_some() { row } else { Text::Owned((*row).to_owned()) };
             Change { after: Some(row), ..self.next_change(table, Operation::Snapshot) }
         };
         ends.into_iter().map(change).collect()
@@ -341,8 +341,10 @@ fn copy_statement(table: &Table, conditions: &[String]) -> String {
 async fn check_copy(settings: &Settings, control: &Control, catalog: &Catalog, tables: &[&Table]) -> Result<(), Cause> {
     for published in tables {
         checks::check_readable(published, &control.server.role).map_err(Cause::new)?;
-        let is_filtered = published.has_filter && settings.feeds_mirror();
-        for table in catalog.storage_of(published.oid).filter(|table| is_filtered && !table.has_full_identity) {
+        if !published.has_filter || !settings.feeds_mirror() {
+            continue;
+        }
+        for table in catalog.storage_of(published.oid).filter(|table| !table.has_full_identity) {
             let has_large =
                 format!("SELECT pg_relation_size(reltoastrelid) > 0 FROM pg_class WHERE oid = {}", table.oid);
             if table.published_columns().any(|column| column.can_be_large) && control.is_true(&has_large).await? {

@@ -20,9 +20,7 @@ use tokio::sync::watch;
 use tokio_postgres::error::SqlState;
 
 use super::{
-    CdcPosition, Change, Lsn, MirrorLink, Publication,
-    catalog::Catalog,
-    checks, commands, gap,
+    CdcPosition, Change, Lsn, MirrorLink, Publication, checks, commands, gap,
     lag::WalLag,
     memory::Memory,
     monitor::Monitor,
@@ -30,7 +28,7 @@ use super::{
     repair::Redo,
     settings::Settings,
     slot,
-    snapshot::Snapshot,
+    snapshot::{Initial, Snapshot},
     stream::Stream,
     takeover::{self, JobKey},
     task::Task,
@@ -38,16 +36,13 @@ use super::{
 };
 use crate::{Database, PostgresError, database::checked_name};
 
-/// The initial snapshot, with the position and the definitions after it.
-type Initial = (Box<Snapshot>, CdcPosition, Arc<Catalog>);
-
 enum Phase {
     /// Before `seek`, or after a failed or cancelled read.
     Closed,
     /// The position holds only the slot's name, and the next read starts the snapshot.
     Claiming,
     /// The snapshot waits for open transactions.
-    Starting(Task<Initial>),
+    Starting(Task<Box<Initial>>),
     Snapshot(Box<Initial>),
     /// At a boundary, from which the next read starts the stream.
     Disconnected,
@@ -104,8 +99,7 @@ enum Phase {
 ///
 /// # Load on the source
 /// While WAL is being written, the job reads a fingerprint of the catalog up to five times a second, and less often if
-/// that is slow. It reads the definitions only when the fingerprint changes. Warnings from the server appear in the
-/// job's log.
+/// that is slow. It reads the definitions only when the fingerprint changes. The job logs the server's warnings.
 ///
 /// A snapshot logs its progress every 10 seconds. If another session waits half a second for one of its locks, the
 /// snapshot ends with a temporary error, and `Job::named` starts it again.
@@ -169,14 +163,11 @@ impl CdcSource {
             allow_removed_tables: false,
             copies_tables: false,
             accepted: Vec::new(),
-            claims_slot: false,
             job_key: None,
-            takes_over: false,
             is_rehearsal: false,
             follows_gap: false,
             mirror: MirrorLink::default(),
         };
-        let (position, acknowledged) = Default::default();
         Ok(Self {
             settings,
             phase: Phase::Closed,
@@ -184,8 +175,8 @@ impl CdcSource {
             memory: Memory::default(),
             job: OwnFiles::default(),
             rejects_quoted_json: false,
-            position,
-            acknowledged,
+            position: CdcPosition::default(),
+            acknowledged: Lsn::default(),
             bytes_read: 0,
             last_commit_ms: None,
             is_in_span: false,
@@ -282,30 +273,32 @@ impl CdcSource {
 
     async fn open_stream(&mut self, takes_over: bool) -> Result<Box<Stream>, Cause> {
         let signals = self.monitor.as_ref().map(|monitor| monitor.signals.clone()).unwrap_or_default();
-        let settings = Settings { takes_over, ..self.settings.clone() };
-        let opened = Box::pin(Stream::open(&settings, self.position.clone(), signals, &self.memory));
+        let opened = Box::pin(Stream::open(&self.settings, self.position.clone(), signals, &self.memory, takes_over));
         let mut stream = Box::new(opened.await.map_err(|error| gap::explain(error, &self.settings))?);
         stream.acknowledge(self.acknowledged).await;
         Ok(stream)
     }
 
-    async fn await_snapshot(&mut self, mut task: Task<Initial>) -> Result<Read<Change>, Cause> {
+    async fn await_snapshot(&mut self, mut task: Task<Box<Initial>>) -> Result<Read<Change>, Cause> {
         let started = task.result().await.map_err(|error| gap::explain(error, &self.settings))?;
-        self.phase = started.map_or(Phase::Starting(task), |initial| Phase::Snapshot(Box::new(initial)));
+        self.phase = started.map_or(Phase::Starting(task), Phase::Snapshot);
         Ok(Read::Idle)
     }
 
     async fn read_snapshot(&mut self, mut initial: Box<Initial>, max_records: usize) -> Result<Read<Change>, Cause> {
-        let snapshot = &mut initial.0;
+        let snapshot = &mut initial.snapshot;
         let changes = snapshot.read(max_records).await?;
         self.snapshot_rows.send_replace(Some(if snapshot.is_complete() { 0 } else { snapshot.estimated_remainder() }));
         if snapshot.is_complete() {
-            match self.settings.mirror.get().zip(snapshot.migration.clone()) {
-                Some((notes, migration)) if snapshot.is_empty() => notes.start_without_rows(&migration).await?,
-                sent => self.memory.unsettled = sent.map(|(_, migration)| (migration, initial.1.lsn)),
+            if let Some((notes, migration)) = self.settings.mirror.get().zip(snapshot.migration.clone()) {
+                if snapshot.is_empty() {
+                    notes.start_without_rows(&migration).await?;
+                } else {
+                    self.memory.unsettled = Some((migration, initial.end.lsn));
+                }
             }
-            self.position = initial.1;
-            self.memory.history = Some(initial.2);
+            self.position = initial.end;
+            self.memory.history = Some(initial.catalog);
             self.phase = Phase::Disconnected;
         } else {
             self.phase = Phase::Snapshot(initial);
@@ -314,22 +307,27 @@ impl CdcSource {
     }
 
     async fn read_stream(&mut self, mut stream: Box<Stream>, max_records: usize) -> Result<Read<Change>, Cause> {
-        let error = match Box::pin(stream.read(max_records, &mut self.memory)).await {
-            Ok(read) => {
-                self.is_in_span = stream.has_read_span;
-                if !stream.is_inside {
-                    self.position = stream.position.clone();
-                }
-                if self.position.lsn >= stream.tracker.horizon() {
-                    self.last_commit_ms = None;
-                }
-                self.snapshot_rows.send_modify(|rows| *rows = stream.rows_to_copy().or(rows.and(Some(0))));
-                self.phase =
-                    if stream.is_spent && !stream.is_inside { Phase::Disconnected } else { Phase::Stream(stream) };
-                return Ok(read);
+        let read = match Box::pin(stream.read(max_records, &mut self.memory)).await {
+            Ok(read) => read,
+            Err(error) => {
+                return self.recover(stream, error).await.map_err(|error| gap::explain(error, &self.settings));
             }
-            Err(error) => error,
         };
+        self.is_in_span = stream.has_read_span;
+        if !stream.is_inside {
+            self.position = stream.position.clone();
+        }
+        if self.position.lsn >= stream.tracker.horizon() {
+            self.last_commit_ms = None;
+        }
+        // After a copy, the gauge stays at zero.
+        self.snapshot_rows.send_modify(|rows| *rows = stream.rows_to_copy().or(rows.and(Some(0))));
+        self.phase = if stream.is_spent && !stream.is_inside { Phase::Disconnected } else { Phase::Stream(stream) };
+        Ok(read)
+    }
+
+    /// Lets the next read replace a failed stream, or returns the error if the job must handle it.
+    async fn recover(&mut self, stream: Box<Stream>, error: Cause) -> Result<Read<Change>, Cause> {
         let redo = error.as_error().downcast_ref::<Redo>();
         if let Some(Redo(doubts)) = redo {
             self.memory.doubts.extend(doubts.clone());
@@ -338,12 +336,12 @@ impl CdcSource {
                 notes.request_copies(doubts).await?;
             }
         }
-        // A successor may have ended the connection. The job checks that in a restart, and must not race it for the
-        // slot.
+        // A successor may have ended the connection. The job must restart to check that, and not race it for the slot.
         if self.settings.job_key.is_some() && has_state(&error, &SqlState::ADMIN_SHUTDOWN) {
             return Err(error);
         }
-        if stream.is_inside || !(redo.is_some() || (error.is_temporary() && stream.can_reconnect(self.position.lsn))) {
+        let can_retry = redo.is_some() || (error.is_temporary() && stream.can_reconnect(self.position.lsn));
+        if stream.is_inside || !can_retry {
             return Err(error);
         }
         tracing::warn!(error = %escaped(&error), "reconnecting to the source");
@@ -356,7 +354,7 @@ impl CdcSource {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Stream(stream) if stream.is_due_to_close() => {
                 let has_ended = stream.has_ended();
-                let control = Box::new(stream.close());
+                let control = Box::new(stream.tracker.control);
                 slot::advance(&control.session, &self.settings, self.acknowledged).await;
                 if has_ended { Phase::Ended(control) } else { Phase::Disconnected }
             }
@@ -389,7 +387,7 @@ impl Source for CdcSource {
         self.monitor = Some(Monitor::start(self.settings.clone()));
         self.memory.restart(self.settings.mirror.get(), self.position.lsn).await?;
         let needs_snapshot = self.position.lsn == Lsn::default();
-        self.phase = if needs_snapshot && self.settings.claims_slot {
+        self.phase = if needs_snapshot && self.settings.job_key.is_some() {
             if self.position.slot == self.settings.slot {
                 let control = Box::pin(Control::open(&self.settings.publication)).await?;
                 takeover::evict(&self.settings, &control, None).await?;
@@ -399,7 +397,7 @@ impl Source for CdcSource {
             }
             Phase::Claiming
         } else if needs_snapshot {
-            Phase::Snapshot(Box::new(Box::pin(Snapshot::initial(self.settings.clone())).await?))
+            Phase::Snapshot(Box::pin(Snapshot::initial(self.settings.clone())).await?)
         } else {
             let stream = self.open_stream(true).await?;
             checks::warn(&stream.tracker.control.server, stream.tracker.catalog());
@@ -432,19 +430,17 @@ impl Source for CdcSource {
                 Read::End
             }
             Phase::Snapshot(snapshot) => self.read_snapshot(snapshot, max_records).await?,
-            Phase::Stream(stream) => {
-                self.read_stream(stream, max_records).await.map_err(|error| gap::explain(error, &self.settings))?
-            }
+            Phase::Stream(stream) => self.read_stream(stream, max_records).await?,
             Phase::Disconnected => {
                 let stream = self.open_stream(false).await?;
-                self.read_stream(stream, max_records).await.map_err(|error| gap::explain(error, &self.settings))?
+                self.read_stream(stream, max_records).await?
             }
         };
         if let Read::Records(changes) = &mut read {
             for change in changes.iter_mut() {
                 change.rejects_quoted_json = self.rejects_quoted_json;
+                self.bytes_read += change.bytes() as u64;
             }
-            self.bytes_read += changes.iter().map(Change::bytes).sum::<usize>() as u64;
             self.last_commit_ms = changes.last().map(Change::timestamp_ms).filter(|ms| *ms > 0);
             if let Some(change) = changes.iter().find(|change| self.settings.whole_rows && change.has_unchanged) {
                 self.phase = Phase::Closed;
@@ -517,12 +513,10 @@ impl Source for CdcSource {
         let lag_time = self.last_commit_ms.and_then(age).unwrap_or_default();
         let progress =
             SourceProgress::default().bytes_read(self.bytes_read).lag_time(lag_time).varies_on_replay(self.is_in_span);
-        match &self.phase {
-            Phase::Snapshot(initial) => progress.lag_records(initial.0.estimated_remainder()),
-            _ => progress.lag_bytes(
-                self.monitor.as_ref().map(|monitor| monitor.wal_end().0.saturating_sub(self.position.lsn.0)),
-            ),
+        if let Phase::Snapshot(initial) = &self.phase {
+            return progress.lag_records(initial.snapshot.estimated_remainder());
         }
+        progress.lag_bytes(self.monitor.as_ref().map(|monitor| monitor.wal_end().0.saturating_sub(self.position.lsn.0)))
     }
 
     fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
@@ -580,7 +574,6 @@ impl JobSource for CdcSource {
 #[async_trait]
 impl JobHooks for CdcSource {
     async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
-        self.settings.claims_slot = true;
         self.settings.job_key = Some(JobKey::of(job.name()));
         job.run(self).await
     }

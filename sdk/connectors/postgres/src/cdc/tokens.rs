@@ -1,11 +1,11 @@
-//! Changes that stop a job until an operator accepts them.
+//! Changes that stop a job until an operator accepts them. A token is the digest that identifies one such change.
 
 use ratified_runtime::Cause;
 
 use super::{
     catalog::Catalog,
-    known::{Digest, KnownTable, digest},
-    review::{Baseline, Finding, Kind},
+    known::{Digest, Known, KnownTable, digest},
+    review::{Finding, Kind},
     settings::Settings,
 };
 
@@ -27,9 +27,12 @@ pub(super) fn require_accepted<'a>(
     findings: impl Iterator<Item = &'a Finding>,
 ) -> Result<(), Cause> {
     let findings: Vec<_> = findings.collect();
-    let (texts, events): (Vec<_>, Vec<_>) =
-        findings.iter().map(|finding| (finding.text.as_str(), finding.event)).unzip();
-    let Some(token) = unaccepted(settings, digest(&events)).filter(|_| !texts.is_empty()) else { return Ok(()) };
+    if findings.is_empty() {
+        return Ok(());
+    }
+    let texts: Vec<_> = findings.iter().map(|finding| finding.text.as_str()).collect();
+    let events: Vec<_> = findings.iter().map(|finding| finding.event).collect();
+    let Some(token) = unaccepted(settings, digest(&events)) else { return Ok(()) };
     let remedy = if findings.iter().all(|finding| finding.kind == Kind::Removed) {
         format!(
             "The stream does not delete those rows. To continue, use `accept`, resume with accept({token:?}), or set \
@@ -59,14 +62,17 @@ pub(super) fn require_allowed(settings: &Settings, change: &str, catalog: &Catal
 }
 
 /// The published tables that a mirror has lost. Its sink stops for them only if the target still has them.
-pub(super) fn removed_from_mirror(settings: &Settings, baseline: &Baseline, catalog: &Catalog) -> Option<Unaccepted> {
-    let removed =
-        baseline.known.tables.iter().filter(|(oid, old)| old.shape.is_some() && catalog.table(**oid).is_none());
-    let (names, events): (Vec<_>, Vec<_>) = removed
-        .map(|(oid, old)| (format!("{} (OID {oid})", old.name), digest(&("removed", oid, old.membership))))
-        .unzip();
-    let token =
-        unaccepted(settings, digest(&events)).filter(|_| !names.is_empty() && !settings.allow_removed_tables)?;
+pub(super) fn removed_from_mirror(settings: &Settings, known: &Known, catalog: &Catalog) -> Option<Unaccepted> {
+    let mut names = Vec::new();
+    let mut events = Vec::new();
+    for (oid, old) in known.tables.iter().filter(|(oid, old)| old.shape.is_some() && catalog.table(**oid).is_none()) {
+        names.push(format!("{} (OID {oid})", old.name));
+        events.push(digest(&("removed", oid, old.membership)));
+    }
+    if names.is_empty() || settings.allow_removed_tables {
+        return None;
+    }
+    let token = unaccepted(settings, digest(&events))?;
     let change = format!("table {} was dropped or removed from the publication", names.join(", "));
     Some(Unaccepted { token, change, remedy: String::new() })
 }

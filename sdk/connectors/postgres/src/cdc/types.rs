@@ -4,8 +4,6 @@ use std::{borrow::Cow, iter::Peekable, str::Chars};
 
 use tokio_postgres::types::Type;
 
-use super::Value;
-
 /// A type's OID and modifier.
 pub(crate) type TypeId = (u32, i32);
 
@@ -49,9 +47,8 @@ impl Encoding {
             (Value::Text(text), None) => scalar(self.kind, text),
             (Value::Text(text), Some(delimiter)) => {
                 // Explicit bounds, as in `[0:1]={a,b}`, are skipped.
-                let parsed = text
-                    .split_once('{')
-                    .and_then(|(_, items)| array(&mut items.chars().peekable(), self.kind, delimiter));
+                let items = text.split_once('{').map(|(_, items)| items);
+                let parsed = items.and_then(|items| array(&mut items.chars().peekable(), self.kind, delimiter));
                 parsed.unwrap_or(Datum::Scalar(Kind::Text, text))
             }
         }
@@ -65,13 +62,16 @@ pub(super) enum Datum<'a> {
     Array(Vec<Datum<'a>>),
 }
 
+/// Converts a timestamp to ISO 8601, and keeps any other text.
 fn scalar(kind: Kind, text: Cow<'_, str>) -> Datum<'_> {
-    let is_timestamp = kind == Kind::Timestamp && !text.ends_with("BC");
-    let Some((date, time)) = is_timestamp.then(|| text.split_once(' ')).flatten() else {
-        return Datum::Scalar(kind, text);
-    };
-    let (time, zone) = time.strip_suffix("+00").map_or((time, ""), |time| (time, "Z"));
-    Datum::Scalar(kind, [date, "T", time, zone].concat().into())
+    if kind == Kind::Timestamp
+        && !text.ends_with("BC")
+        && let Some((date, time)) = text.split_once(' ')
+    {
+        let (time, zone) = time.strip_suffix("+00").map_or((time, ""), |time| (time, "Z"));
+        return Datum::Scalar(kind, [date, "T", time, zone].concat().into());
+    }
+    Datum::Scalar(kind, text)
 }
 
 /// Parses the items after an opening brace.
@@ -105,4 +105,16 @@ fn quoted(text: &mut Peekable<Chars<'_>>) -> Option<String> {
 
 pub(super) fn bytea(text: &str) -> Result<Vec<u8>, &'static str> {
     text.strip_prefix("\\x").and_then(|digits| hex::decode(digits).ok()).ok_or("invalid bytea text")
+}
+
+/// The value of one column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Value<'a> {
+    /// SQL NULL.
+    Null,
+    /// A large value that an update did not modify. PostgreSQL sends it only under REPLICA IDENTITY FULL.
+    Unchanged,
+    /// PostgreSQL's text representation, in ISO date style and UTC.
+    Text(Cow<'a, str>),
 }

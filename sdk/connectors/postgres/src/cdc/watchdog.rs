@@ -30,8 +30,7 @@ const POLL: Duration = Duration::from_millis(250);
 const START_POLL: Duration = Duration::from_millis(5);
 /// A short copy ends by itself within this time.
 const GRACE_PERIOD: &str = "500 ms";
-/// The bounds of the time without a poll after which the server ends the copy. Between them, `Database::timeout`
-/// applies.
+/// The server ends the copy after `Database::timeout` without a poll, within these bounds.
 const MIN_SILENCE: Duration = Duration::from_secs(5);
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
@@ -46,7 +45,7 @@ pub(super) async fn watch(database: &Database, control: &Control, pid: i32) -> T
     let task = Task::spawn(keep_polling(database.clone(), pid, attempted.clone()));
     let is_running = format!(
         "EXISTS (SELECT FROM pg_stat_activity WHERE application_name = {} AND wait_event = 'PgSleep')",
-        literal(&guard_application(pid))
+        literal(&application("guard", pid))
     );
     let deadline = Instant::now() + max_silence(database);
     while matches!(control.is_true(&is_running).await, Ok(false)) && !*attempted.borrow() && Instant::now() < deadline {
@@ -75,13 +74,9 @@ fn retry_delay(database: &Database) -> Duration {
     max_silence(database) / 6
 }
 
-/// The `application_name` by which the guard finds the polling session.
-fn application(pid: i32) -> String {
-    format!("{APPLICATION} watchdog {pid}")
-}
-
-fn guard_application(pid: i32) -> String {
-    format!("{APPLICATION} guard {pid}")
+/// The `application_name` of the `guard` or the `watchdog` of a copy. The guard finds the polling session by it.
+fn application(role: &str, pid: i32) -> String {
+    format!("{APPLICATION} {role} {pid}")
 }
 
 /// Keeps the guard running on the server until the copy has ended.
@@ -89,19 +84,19 @@ async fn guard(database: Database, pid: i32, attempted: Attempted) -> Result<(),
     loop {
         let result = run_guard(&database, pid).await;
         attempted.send_replace(true);
-        let Err(error) = result else { break };
+        let Err(error) = result else { return Ok(()) };
         tracing::warn!(error = %escaped(&error), "if this host vanishes, the source may keep the locks of the copy");
-        if error.certainty().is_none() {
-            break;
+        let is_permanent = error.certainty().is_none();
+        if is_permanent {
+            return Ok(());
         }
         sleep(retry_delay(&database)).await;
     }
-    Ok(())
 }
 
 async fn run_guard(database: &Database, pid: i32) -> Result<(), Failure> {
     let doing = "guard the copy";
-    let session = Session::connect(database, &guard_application(pid)).await?;
+    let session = Session::connect(database, &application("guard", pid)).await?;
     // The statement must outlive its client.
     session.run(doing, &format!("{}; SET client_connection_check_interval = 0", session_settings())).await?;
     // Without track_activities there is no state_change, and the existence of the session has to suffice.
@@ -112,7 +107,7 @@ async fn run_guard(database: &Database, pid: i32) -> Result<(), Failure> {
          max(coalesce(state_change, clock_timestamp())) FROM pg_stat_activity WHERE application_name = {})); IF \
          clock_timestamp() - seen > interval '{} ms' THEN PERFORM pg_terminate_backend({pid}); END IF; PERFORM \
          pg_sleep({}); PERFORM pg_stat_clear_snapshot(); END LOOP; END",
-        literal(&application(pid)),
+        literal(&application("watchdog", pid)),
         max_silence(database).as_millis(),
         POLL.as_secs_f64()
     );
@@ -126,8 +121,8 @@ async fn poll(
     guard_task: &mut Option<Task<()>>,
     attempted: &Attempted,
 ) -> Result<(), Cause> {
-    let session = Session::connect(database, &application(pid)).await.map_err(Failure::into_cause)?;
-    session.run("set up the session", &detect_dead_client("SET")).await.map_err(Failure::into_cause)?;
+    let session = Session::connect(database, &application("watchdog", pid)).await?;
+    session.run("set up the session", &detect_dead_client("SET")).await?;
     // The guard starts second, so that it cannot take the last connection that the role is allowed.
     if guard_task.is_none() {
         *guard_task = Some(Task::spawn(guard(database.clone(), pid, attempted.clone())));

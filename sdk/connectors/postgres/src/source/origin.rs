@@ -3,7 +3,7 @@
 use serde_json::Value;
 use tokio_postgres::types::Type;
 
-use super::{Trouble, position::digest, query::Query};
+use super::{error::Trouble, position::digest, query::Query};
 use crate::database::Session;
 
 const DOING: &str = "inspect the tables of the source query";
@@ -86,7 +86,8 @@ impl Tables {
              'USAGE') FROM pg_class WHERE oid = ANY ($1) AND relfilenode NOT IN (0, oid) AND NOT ({is_old})"
         );
         for row in session.query_typed(DOING, &rewritten, &[(&self.oids, Type::OID_ARRAY)]).await? {
-            let (table, is_readable): (&str, bool) = (row.try_get(0)?, row.try_get(1)?);
+            let table: &str = row.try_get(0)?;
+            let is_readable: bool = row.try_get(1)?;
             let kept = format!(
                 "SELECT EXISTS (SELECT FROM ONLY {table} WHERE {is_old}) OR NOT EXISTS (SELECT FROM ONLY {table})"
             );
@@ -111,7 +112,7 @@ impl Plan {
             Value::Array(plans) => plans.iter().for_each(|plan| self.visit(plan)),
             Value::Object(node) => {
                 let text = |key| node.get(key).and_then(Value::as_str);
-                if let (Some(schema), Some(name)) = (text("Schema"), text("Relation Name")) {
+                if let Some((schema, name)) = text("Schema").zip(text("Relation Name")) {
                     self.schemas.push(schema.to_owned());
                     self.names.push(name.to_owned());
                 }

@@ -4,14 +4,16 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join;
 use tokio_postgres::{Row, types::Type};
 
 use super::{
-    Options, PostgresPosition, Trouble,
+    PostgresPosition,
+    error::Trouble,
     key::{self, Column, Key, Value},
     origin::Tables,
     query::{Query, Sql},
-    watermark::{Bound, Watermark},
+    watermark::{Bound, Options, Watermark},
 };
 use crate::database::{Database, Failure, Session, detect_dead_client, identifier, literal};
 
@@ -32,6 +34,7 @@ pub(super) struct Connection {
 /// Valid while the column types stay the same.
 #[derive(Default)]
 struct State {
+    /// The keys of recent positions, by their text.
     keys: BTreeMap<Vec<String>, Key>,
     watermark: Watermark,
     files: u64,
@@ -95,9 +98,10 @@ impl Connection {
             Bound::Waiting | Bound::NoRows => Vec::new(),
         };
         let has_backlog = rows.len() > limit || (limit == 0 && state.has_backlog);
-        if !(std::mem::replace(&mut state.has_backlog, has_backlog) && has_backlog) {
+        if !(state.has_backlog && has_backlog) {
             scope.audit(&position, &state.key(&scope, &position.window.start.values).await?, &after).await?;
         }
+        state.has_backlog = has_backlog;
         if matches!(bound, Bound::Until(_)) {
             state.watermark.is_drained = !has_backlog;
         }
@@ -125,9 +129,7 @@ impl Connection {
     async fn begin(&mut self, query: &Query) -> Result<Vec<Column>, Trouble> {
         let session = &self.session;
         let describe = query.describe();
-        let (begun, row) =
-            futures_util::future::join(session.run(DOING, &self.begin), session.query_typed_one(DOING, &describe, &[]))
-                .await;
+        let (begun, row) = join(session.run(DOING, &self.begin), session.query_typed_one(DOING, &describe, &[])).await;
         let row = begun.and(row)?;
         let columns = query.columns.iter().map(|name| Column::find(&row, name)).collect::<Result<Vec<_>, _>>()?;
         for schema in columns.iter().map(|column| column.kind.schema()).filter(|schema| *schema != "pg_catalog") {
@@ -161,12 +163,13 @@ impl State {
         scope.check_settings(position).await?;
         let key = self.key(scope, &position.values()).await?;
         let files = scope.tables.files;
-        if std::mem::replace(&mut self.files, files) != files {
+        if self.files != files {
+            self.files = files;
             self.watermark = Watermark::default();
             self.has_backlog = false;
         }
-        if !scope.must_check(position) || (position.origin.files != files && scope.check_tables(position, &key).await?)
-        {
+        let has_new_files = position.origin.files != files;
+        if !scope.must_check(position) || (has_new_files && scope.check_tables(position, &key).await?) {
             scope.adopt(position, false);
         }
         if !position.has_window() {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio_postgres::types::Type;
 
 use super::{
-    Trouble,
+    error::Trouble,
     key::{self, Key},
     poll::Scope,
 };
@@ -26,6 +26,7 @@ pub(super) struct Watermark {
     candidate: Option<Candidate>,
 }
 
+/// The newest visible position. It becomes the watermark once the transactions that were then writing have ended.
 struct Candidate {
     key: Key,
     seen: Instant,
@@ -54,16 +55,16 @@ impl Watermark {
         }
         if self.candidate.is_none() {
             let rows = scope.rows("find the newest position", &scope.query.first(after, "DESC")).await?;
-            let key = rows.first().map(key::of_row).transpose()?;
-            self.candidate =
-                key.map(|key| Candidate { key, seen: Instant::now(), next_warning: WARN_EVERY, writers: None });
+            let key = key::of_first(&rows)?;
+            if !key.is_empty() {
+                self.candidate = Some(Candidate { key, seen: Instant::now(), next_warning: WARN_EVERY, writers: None });
+            }
         }
         let Some(candidate) = &mut self.candidate else { return Ok(Bound::NoRows) };
         if candidate.seen.elapsed() < lateness {
             return Ok(Bound::Waiting);
         }
-        // A program that sets the lateness has stated how long a transaction can take to write. A standby has only
-        // readers.
+        // A configured lateness states how long a transaction can take to write. A standby has only readers.
         let waits_for_all = is_timestamp(scope) && scope.options.lateness.is_none() && !scope.tables.is_standby;
         if waits && candidate.is_blocked_by(scope.tables.writers(scope.session, waits_for_all).await?) {
             return Ok(Bound::Waiting);
@@ -98,11 +99,8 @@ impl Candidate {
 fn policy(scope: &Scope<'_>) -> Result<(bool, Duration), Trouble> {
     let Scope { options, tables, .. } = scope;
     if tables.is_standby && options.waits_for_writers == Some(true) {
-        return Err(Trouble::Refused(
-            "wait_for_writers cannot see writers from a standby; connect to the primary, or use allowed_lateness \
-             instead"
-                .to_owned(),
-        ));
+        let remedy = "connect to the primary, or use allowed_lateness instead";
+        return Err(Trouble::Refused(format!("wait_for_writers cannot see writers from a standby; {remedy}")));
     }
     let waits = options.waits_for_writers.unwrap_or(true);
     let needs_delay = waits && (is_timestamp(scope) || tables.filters_by_clock || tables.is_standby);
@@ -111,4 +109,13 @@ fn policy(scope: &Scope<'_>) -> Result<(bool, Duration), Trouble> {
 
 fn is_timestamp(scope: &Scope<'_>) -> bool {
     scope.columns.first().is_some_and(|first| [Type::TIMESTAMP, Type::TIMESTAMPTZ].contains(&first.kind))
+}
+
+/// The options of a `PostgresSource`, which documents them.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Options {
+    pub(super) follows: bool,
+    pub(super) waits_for_writers: Option<bool>,
+    pub(super) lateness: Option<Duration>,
+    pub(super) ignores_late_rows: bool,
 }

@@ -5,9 +5,13 @@ use std::collections::HashSet;
 use ratified_runtime::Cause;
 use tokio_postgres::{Row, error::SqlState, types::FromSqlOwned};
 
-use super::{Comparison, MirrorSink, Verification, carry::carry_jobs, connect_aside, target_error};
+use super::{
+    Comparison, MirrorSink, Verification,
+    carry::carry_jobs,
+    settings::{connect_aside, target_error},
+};
 use crate::{
-    cdc::{Inspection, Published, catalog::Catalog},
+    cdc::{Published, catalog::Catalog},
     database::{Failure, Session, literal},
 };
 
@@ -41,8 +45,7 @@ pub struct Cutover {
     pub verification: Verification,
     /// The target's sequences that now continue after the source's.
     pub sequences: Vec<String>,
-    /// What the target must lose first: it affects writes and the source does not have it, or the source has redefined
-    /// it.
+    /// The objects to drop first: those that affect writes and that the source lacks, and those that it has redefined.
     pub outdated: Vec<Definition>,
     /// What the source has and the target lacks, in the order in which it can be created.
     pub missing: Vec<Definition>,
@@ -91,20 +94,24 @@ impl MirrorSink {
     /// # Errors
     /// The source is still being written, a role may not use a sequence, or the verification fails.
     pub async fn cutover(&self, progress: impl FnMut(&Comparison, usize) + Send) -> Result<Cutover, Cause> {
-        let source = Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?;
+        let source = self.inspect_source().await?;
         let is_newer = source.written_later().await?;
-        let verification = Box::pin(self.verify(progress)).await?;
-        let (sequences, outdated, missing, unpublished, jobs, left_jobs) = Default::default();
-        let mut cutover = Cutover { verification, sequences, outdated, missing, unpublished, jobs, left_jobs };
+        let mut cutover = Cutover {
+            verification: Box::pin(self.verify(progress)).await?,
+            sequences: Vec::new(),
+            outdated: Vec::new(),
+            missing: Vec::new(),
+            unpublished: Vec::new(),
+            jobs: Vec::new(),
+            left_jobs: Vec::new(),
+        };
         if !cutover.is_ready() {
             return Ok(cutover);
         }
         let published = source.begin(None).await?;
         let session = source.session();
-        session.allow_slow_calls(self.mirrored.publication.database()).await.map_err(Failure::into_cause)?;
-        if let Some(table) =
-            find_write(session, &published, &cutover.verification, &is_newer).await.map_err(Failure::into_cause)?
-        {
+        session.allow_slow_calls(&self.mirrored.publication.database).await?;
+        if let Some(table) = find_write(session, &published, &cutover.verification, &is_newer).await? {
             return Err(Cause::new(format!(
                 "table {table} of the source was written during the cutover; stop all writes, and repeat it"
             )));
@@ -113,15 +120,12 @@ impl MirrorSink {
         let (catalog, _) = &published;
         let oids: Vec<_> = catalog.tables.iter().map(|table| table.oid).collect();
         let known = [&oids[..], &catalog.control_tables].concat();
-        let completed = async {
-            cutover.sequences = advance_sequences(session, &target, &oids).await?;
-            let extra = &self.mirrored.policy.extra_columns;
-            (cutover.outdated, cutover.missing) = differences(session, &target, catalog, extra).await?;
-            cutover.unpublished = texts(&session.query("list the source's tables", OTHER_TABLES, &[&known]).await?)?;
-            carry_jobs(session, &target, catalog, &mut cutover).await?;
-            session.run("end the source's snapshot", "COMMIT").await
-        };
-        Box::pin(completed).await.map_err(Failure::into_cause)?;
+        cutover.sequences = advance_sequences(session, &target, &oids).await?;
+        let extra = &self.mirrored.policy.extra_columns;
+        (cutover.outdated, cutover.missing) = differences(session, &target, catalog, extra).await?;
+        cutover.unpublished = texts(&session.query("list the source's tables", OTHER_TABLES, &[&known]).await?)?;
+        Box::pin(carry_jobs(session, &target, catalog, &mut cutover)).await?;
+        session.run("end the source's snapshot", "COMMIT").await?;
         Ok(cutover)
     }
 }
@@ -130,7 +134,8 @@ pub(super) fn get<T: FromSqlOwned>(row: &Row, index: usize) -> Result<T, Failure
     row.try_get(index).map_err(|error| Failure::new("prepare the cutover", error))
 }
 
-fn texts(rows: &[Row]) -> Result<Vec<String>, Failure> {
+/// The first column of each row.
+pub(super) fn texts(rows: &[Row]) -> Result<Vec<String>, Failure> {
     rows.iter().map(|row| get(row, 0)).collect()
 }
 
@@ -159,17 +164,19 @@ async fn find_write(
 async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -> Result<Vec<String>, Failure> {
     let mut advanced = Vec::new();
     for row in source.query("list the source's sequences", SEQUENCES, &[&tables]).await? {
-        let (name, table, column): (String, Option<String>, Option<String>) =
-            (get(&row, 0)?, get(&row, 1)?, get(&row, 2)?);
+        let name: String = get(&row, 0)?;
+        let table: Option<String> = get(&row, 1)?;
+        let column: Option<String> = get(&row, 2)?;
         if target.query("find a sequence", IS_MIRRORED, &[&name, &table]).await?.is_empty() {
             continue;
         }
         let read = format!("SELECT last_value, is_called FROM {name}");
         let state =
             with_grant(source, &read, "read a sequence of the source", &format!("SELECT ON SEQUENCE {name}")).await?;
-        let (value, is_called): (i64, bool) =
-            state.first().map_or(Ok((0, false)), |row| Ok((get(row, 0)?, get(row, 1)?)))?;
-        let behind = if get(&row, 3)? { "<" } else { ">" };
+        let value: i64 = state.first().map_or(Ok(0), |row| get(row, 0))?;
+        let is_called: bool = state.first().map_or(Ok(false), |row| get(row, 1))?;
+        let is_ascending = get(&row, 3)?;
+        let behind = if is_ascending { "<" } else { ">" };
         // A sequence with other bounds is listed among the definitions.
         for own in texts(&target.query("find a sequence", COUNTERPARTS, &[&name, &table, &column, &value]).await?)? {
             let set = format!(
@@ -186,17 +193,14 @@ async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -
 }
 
 /// Runs a query, and names the privilege that it needs if it is denied.
-pub(super) async fn with_grant(
-    session: &Session,
-    sql: &str,
-    doing: &str,
-    privilege: &str,
-) -> Result<Vec<Row>, Failure> {
+pub(super) async fn with_grant(session: &Session, sql: &str, doing: &str, grant: &str) -> Result<Vec<Row>, Failure> {
     let role: String = get(&session.query_one(doing, "SELECT quote_ident(current_user)", &[]).await?, 0)?;
-    session.query(doing, sql, &[]).await.map_err(|failure| match failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
-        true => Failure::permanent(doing, format!("permission denied; run GRANT {privilege} TO {role}")),
-        false => failure,
-    })
+    match session.query(doing, sql, &[]).await {
+        Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+            Err(Failure::permanent(doing, format!("permission denied; run GRANT {grant} TO {role}")))
+        }
+        result => result,
+    }
 }
 
 /// The outdated and the missing definitions of the target.
@@ -210,10 +214,11 @@ async fn differences(
     let sql = include_str!("definitions.sql");
     let tables: Vec<_> = catalog.tables.iter().filter(|table| !table.is_hidden()).map(|table| table.quoted()).collect();
     let schemas = texts(&source.query(doing, SCHEMAS, &[&tables]).await?)?;
+    // A row has a key to compare, a name, the SQL that creates it and that drops it, and whether it affects writes.
     let wanted = source.query(doing, sql, &[&tables, &schemas, &extra_columns]).await?;
     let present = target.query(doing, sql, &[&tables, &schemas, &extra_columns]).await?;
-    let (wanted_keys, present_keys): (HashSet<_>, HashSet<_>) =
-        (texts(&wanted)?.into_iter().collect(), texts(&present)?.into_iter().collect());
+    let wanted_keys: HashSet<_> = texts(&wanted)?.into_iter().collect();
+    let present_keys: HashSet<_> = texts(&present)?.into_iter().collect();
     let mut outdated = Vec::new();
     let mut missing = Vec::new();
     for row in &wanted {

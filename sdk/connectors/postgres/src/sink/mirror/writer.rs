@@ -12,12 +12,10 @@ use ratified_runtime::{
     SinkError, SinkWriter, TxnContext,
     spi::{Current, Stage, WriterHooks, WriterRecordHooks},
 };
-use tokio_postgres::error::SqlState;
 
-use super::{SETTINGS, migrate::Migrator, plan::Plan, source_error, target};
+use super::{migrate::Migrator, plan::Plan, settings::act_as_replica, target};
 use crate::{
     cdc::{Change, Operation, TableSchema, migration::Migration},
-    database::Session,
     sink::{
         PostgresHandle, commit, connect::WRITER, control, copy::Line, direct, identity::FilledTables, lines::Lines,
         pool::Pool, record, writer::ends_the_transaction,
@@ -27,21 +25,7 @@ use crate::{
 /// The estimated memory of buffered changes at which they are applied.
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
-const AS_REPLICA: &str = "SET LOCAL session_replication_role = replica";
-
-/// Keeps triggers and foreign keys from firing, if the role may. Returns the settings of each transaction.
-pub(super) async fn act_as_replica(session: &mut Session) -> Result<String, SinkError> {
-    let prelude = match session.run("set up the session", AS_REPLICA).await {
-        Ok(()) => format!("{SETTINGS}; {AS_REPLICA}"),
-        // Each plan checks whether its table needs the setting.
-        Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => SETTINGS.to_owned(),
-        Err(failure) => return Err(failure.into()),
-    };
-    session.extend_prelude(&prelude);
-    Ok(prelude)
-}
-
-/// The writer of a [`MirrorSink`](super::MirrorSink).
+/// The writer of a [`MirrorSink`](crate::MirrorSink).
 pub struct MirrorWriter {
     migrator: Arc<Migrator>,
     filled: FilledTables,
@@ -50,7 +34,7 @@ pub struct MirrorWriter {
     prelude: String,
     /// What the last transaction has left for the next.
     known: Known,
-    current: Current<Box<Connection>, ()>,
+    current: Current<Box<Transaction>, ()>,
     staged_bytes: u64,
 }
 
@@ -72,7 +56,7 @@ impl MirrorWriter {
         let session = &connected.session;
         target::check_not_source(session, &migrator.mirrored.publication).await?;
         control::ensure(session, &migrator.settings).await?;
-        let catalog = Arc::new(migrator.mirrored.publication.catalog().await.map_err(source_error)?);
+        let catalog = Arc::new(migrator.mirrored.catalog().await?);
         let filled =
             FilledTables::among(session, &catalog.published().map(|table| table.quoted()).collect::<Vec<_>>()).await?;
         // After the first commit, a backlog may have to reach the target before the target can match the source.
@@ -85,15 +69,8 @@ impl MirrorWriter {
             }
         }
         let lines = Lines::new(migrator.settings.clone(), pool, connected);
-        Ok(Self {
-            migrator,
-            filled,
-            lines,
-            prelude,
-            known: Known::default(),
-            current: Current::default(),
-            staged_bytes: 0,
-        })
+        let known = Known::default();
+        Ok(Self { migrator, filled, lines, prelude, known, current: Current::default(), staged_bytes: 0 })
     }
 
     async fn start(&mut self, txn: &TxnContext) -> Result<(Line, PostgresHandle), SinkError> {
@@ -111,7 +88,7 @@ impl MirrorWriter {
         Ok((line, handle))
     }
 
-    fn store_stage(&mut self, stage: Result<Stage<Box<Connection>, ()>, SinkError>) -> Result<(), SinkError> {
+    fn store_stage(&mut self, stage: Result<Stage<Box<Transaction>, ()>, SinkError>) -> Result<(), SinkError> {
         self.current.put(stage.map_err(|error| ends_the_transaction(error.into())))
     }
 }
@@ -126,8 +103,18 @@ impl SinkWriter for MirrorWriter {
         self.lines.clear();
         let started = self.start(txn).await;
         let (line, handle) = started.map_err(|error| self.lines.not_begun(txn, error))?;
-        let known = std::mem::take(&mut self.known);
-        self.current.begin(txn, Connection::new(self.migrator.clone(), line, txn, known));
+        let transaction = Transaction {
+            migrator: self.migrator.clone(),
+            line,
+            known: std::mem::take(&mut self.known),
+            unchecked: Some(txn.clone()),
+            window_bytes: 0,
+            copying: None,
+            snapshot_rows: Vec::new(),
+            has_altered_types: false,
+            used: BTreeSet::new(),
+        };
+        self.current.begin(txn, Box::new(transaction));
         Ok(handle)
     }
 
@@ -141,12 +128,12 @@ impl SinkWriter for MirrorWriter {
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
-        if let Stage::Open(mut connection) = self.current.take(txn)? {
-            if let Err(error) = connection.prepare(txn, &mut self.filled).await {
+        if let Stage::Open(mut transaction) = self.current.take(txn)? {
+            if let Err(error) = transaction.prepare(txn, &mut self.filled).await {
                 return self.store_stage(Err(error));
             }
-            self.known = connection.known;
-            self.lines.prepared(connection.line, txn);
+            self.known = transaction.known;
+            self.lines.prepared(transaction.line, txn);
         }
         self.store_stage(Ok(Stage::Prepared(())))
     }
@@ -181,14 +168,15 @@ impl WriterRecordHooks for MirrorWriter {
         handle: &mut PostgresHandle,
         changes: &mut Vec<Change>,
     ) -> Result<(), SinkError> {
-        let mut connection = self.current.take_open(txn)?;
-        let written = connection.write(changes).await;
+        let mut transaction = self.current.take_open(txn)?;
+        let written = transaction.write(changes).await;
         handle.rows += changes.len() as u64;
         self.staged_bytes += changes.iter().map(|change| change.bytes() as u64).sum::<u64>();
-        self.store_stage(written.map(|()| Stage::Open(connection)))
+        self.store_stage(written.map(|()| Stage::Open(transaction)))
     }
 }
 
+/// The plans of the tables that have had changes since the last migration.
 #[derive(Default)]
 struct Known {
     plans: Vec<Plan>,
@@ -198,8 +186,7 @@ struct Known {
     migration: Option<Arc<Migration>>,
 }
 
-/// An open transaction.
-struct Connection {
+struct Transaction {
     migrator: Arc<Migrator>,
     line: Line,
     known: Known,
@@ -218,21 +205,7 @@ fn address(version: &Arc<TableSchema>) -> usize {
     Arc::as_ptr(version).addr()
 }
 
-impl Connection {
-    fn new(migrator: Arc<Migrator>, line: Line, txn: &TxnContext, known: Known) -> Box<Self> {
-        Box::new(Self {
-            migrator,
-            line,
-            known,
-            unchecked: Some(txn.clone()),
-            window_bytes: 0,
-            copying: None,
-            snapshot_rows: Vec::new(),
-            has_altered_types: false,
-            used: BTreeSet::new(),
-        })
-    }
-
+impl Transaction {
     async fn write(&mut self, changes: &[Change]) -> Result<(), SinkError> {
         for change in changes {
             let index = match self.known.by_version.get(&address(change.table())) {
@@ -249,11 +222,8 @@ impl Connection {
                 self.copying = copying;
             }
             let Some(row) = snapshot_row else {
-                let plan = self
-                    .known
-                    .plans
-                    .get_mut(index)
-                    .ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
+                let plan = self.known.plans.get_mut(index);
+                let plan = plan.ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
                 self.window_bytes += plan.add(change);
                 continue;
             };
@@ -269,10 +239,8 @@ impl Connection {
     /// Applies the change's migration, and returns the index of the plan for its version, if it has rows to write.
     async fn adopt(&mut self, change: &Change) -> Result<Option<usize>, SinkError> {
         let version = change.table();
-        if let Some(migration) = version
-            .migration
-            .as_ref()
-            .filter(|new| self.known.migration.as_ref().is_none_or(|old| !Arc::ptr_eq(old, new)))
+        if let Some(migration) = &version.migration
+            && !self.known.migration.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, migration))
         {
             self.flush().await?;
             self.line.close_statements();
@@ -337,9 +305,8 @@ impl Connection {
         let settings = &self.migrator.settings;
         if settings.is_direct {
             let check = self.unchecked.as_ref().map(|txn| record::check_tables(connected, settings, txn));
-            let (marked, checked) =
-                join(direct::mark(connected, settings, txn, Some(filled), SinkError::from), OptionFuture::from(check))
-                    .await;
+            let mark = direct::mark(connected, settings, txn, Some(filled), SinkError::from);
+            let (marked, checked) = join(mark, OptionFuture::from(check)).await;
             return marked.and(checked.unwrap_or(Ok(())));
         }
         commit::prepare(connected, settings, txn, filled, SinkError::from).await
