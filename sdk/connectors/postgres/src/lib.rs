@@ -64,7 +64,7 @@ pub mod spi {
     };
     pub use crate::{
         decision_row::Tended,
-        sink::{PostgresCommitter, PostgresHandle, PostgresStep, PostgresWriter, config::PostgresTuning},
+        sink::{PostgresCommitter, PostgresHandle, PostgresStep, PostgresTuning, PostgresWriter},
         source::PostgresPosition,
     };
 }

@@ -1,6 +1,6 @@
 //! Whether a row or its table is to blame for an error.
 
-use ratified_runtime::{ErrorScope, SinkError};
+use ratified_runtime::{ErrorScope, SinkError, spi::Certainty};
 use tokio_postgres::error::DbError;
 
 use super::{config::Settings, targets::Target};
@@ -196,4 +196,14 @@ fn copy_line(error: &DbError) -> Option<(usize, &str)> {
     let (_, rest) = error.where_()?.lines().find(|line| line.starts_with("COPY "))?.split_once(", line ")?;
     let (digits, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
     Some((digits.parse().ok()?, rest))
+}
+
+pub(super) fn ends_the_transaction(fault: Fault) -> SinkError {
+    match fault.error {
+        // The database transaction is gone, so repeating this call alone cannot help.
+        SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },
+        // No other row can clear the table now.
+        error if !fault.doubted_tables.is_empty() => error.with_scope(ErrorScope::Sink),
+        error => error,
+    }
 }

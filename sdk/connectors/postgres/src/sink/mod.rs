@@ -2,15 +2,17 @@
 
 mod binary;
 mod blame;
+mod builder;
 mod catalog;
 mod claims;
 mod columns;
 mod commit;
 mod committer;
-pub(crate) mod config;
+mod config;
 mod connect;
 mod control;
 mod copy;
+mod definition;
 mod direct;
 mod encode;
 mod fence;
@@ -32,6 +34,7 @@ mod record;
 mod row;
 mod seen;
 mod services;
+mod stage;
 mod stall;
 mod state;
 mod table;
@@ -43,23 +46,18 @@ mod writer;
 use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
-
-use self::{config::Settings, encode::Mapping};
 use ratified_runtime::{
     CheckpointHint, ClientName, RecordSize, SinkError, TwoPhaseSink,
     author::Capabilities,
     spi::{CapabilitiesExt as _, Decider, SinkRecordHooks},
 };
 
-pub use self::config::PostgresStep;
 #[cfg(feature = "cdc")]
 pub use self::mirror::{Comparison, Cutover, Definition, MirrorSink, MirrorWriter, Verification};
 pub use self::{
+    builder::{MAX_ROW_BYTES, MAX_TABLES, PostgresSinkBuilder, PostgresTuning},
     committer::PostgresCommitter,
-    config::{
-        DEFAULT_KEEP_MARKERS, DEFAULT_KEEP_MARKERS_FOR, DEFAULT_MAX_ROW_BYTES, DEFAULT_SCHEMA, MAX_ROW_BYTES,
-        MAX_TABLES, PostgresSinkBuilder,
-    },
+    config::{DEFAULT_KEEP_MARKERS, DEFAULT_KEEP_MARKERS_FOR, DEFAULT_MAX_ROW_BYTES, DEFAULT_SCHEMA, PostgresStep},
     control::control_tables,
     handle::{PostgresHandle, Staging},
     names::MAX_SINK_NAME_CHARS,
@@ -68,6 +66,7 @@ pub use self::{
     table::{MAX_COLUMNS, Table},
     writer::PostgresWriter,
 };
+use self::{config::Settings, encode::Mapping};
 pub(crate) use self::{control::DDL_LOCK, pool::SharedPool};
 
 /// The server idles during each checkpoint, but a larger one takes longer to repeat after a rejection.

@@ -117,7 +117,7 @@ impl NewFields {
 
 /// The rows are already rolled back, so repeating only the current call cannot help.
 fn must_abort(error: SinkError) -> SinkError {
-    super::writer::ends_the_transaction(error.into())
+    super::blame::ends_the_transaction(error.into())
 }
 
 fn sql_type(shape: &Shape) -> &'static str {

@@ -4,12 +4,13 @@ use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext,
+    CommitOrder, SinkError, SinkWriter, TxnContext,
     author::escaped,
-    spi::{Certainty, Current, Stage, WriterCapabilities, WriterHooks, WriterRecordHooks},
+    spi::{Current, Stage, WriterCapabilities, WriterHooks, WriterRecordHooks},
 };
 use tokio::time::Instant;
 
+pub(super) use super::blame::ends_the_transaction;
 use super::{
     blame::Fault,
     catalog::Fingerprint,
@@ -390,15 +391,5 @@ impl<R: Send + 'static> PostgresWriter<R> {
         let result = result.map_err(ends_the_transaction);
         self.current.put(result.as_ref().map(|_| stage).map_err(Clone::clone))?;
         result
-    }
-}
-
-pub(super) fn ends_the_transaction(fault: Fault) -> SinkError {
-    match fault.error {
-        // The database transaction is gone, so repeating this call alone cannot help.
-        SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },
-        // No other row can clear the table now.
-        error if !fault.doubted_tables.is_empty() => error.with_scope(ErrorScope::Sink),
-        error => error,
     }
 }

@@ -69,7 +69,7 @@ impl Audit {
             return None;
         }
         let Parts { name, rows, same_key, version, .. } = parts;
-        let key_first = super::key_first(table);
+        let key_first = super::sql::key_first(table);
         let select = |test: &str, operator: Option<&str>| {
             let versions = version.zip(operator);
             let condition = versions

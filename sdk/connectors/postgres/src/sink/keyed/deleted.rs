@@ -11,7 +11,10 @@ use std::time::Duration;
 use ratified_runtime::SinkError;
 use tokio_postgres::error::SqlState;
 
-use super::{deleted_tables::Lookup, key_first, values};
+use super::{
+    deleted_tables::Lookup,
+    sql::{key_first, values},
+};
 use crate::{
     database::{Failure, Session, identifier, literal},
     sink::{

@@ -49,7 +49,7 @@ impl Index {
         // ON CONFLICT fails if any index on its columns is deferrable.
         if let Some(Self { name, .. }) = indexes.iter().filter(is_on_key).find(|index| !index.is_immediate) {
             let why = format!("its key constraint {name:?} is deferrable; recreate it as NOT DEFERRABLE");
-            return Err(super::unsafe_table(table, &why));
+            return Err(super::checks::unsafe_table(table, &why));
         }
         indexes.iter().filter(is_on_key).find(|index| index.defect.is_none()).ok_or_else(|| {
             let defect = |index: &Self| {
@@ -60,7 +60,7 @@ impl Index {
             let why = format!(
                 "it has no unique index on exactly ({key}){defects}. Run CREATE UNIQUE INDEX ON {table} ({key})"
             );
-            super::unsafe_table(table, &why)
+            super::checks::unsafe_table(table, &why)
         })
     }
 

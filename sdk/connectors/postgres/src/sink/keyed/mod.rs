@@ -1,12 +1,14 @@
 //! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one array per column.
 
 mod audit;
+mod checks;
 pub(super) mod deleted;
 mod deleted_tables;
 pub(super) mod dropped;
 mod index;
 pub(super) mod locks;
 pub(super) mod remembering;
+mod sql;
 mod turns;
 
 use std::{
@@ -17,69 +19,27 @@ use std::{
 use bytes::Bytes;
 use ratified_runtime::SinkError;
 
-use self::deleted::Deleted;
-pub(super) use self::{audit::Audit, index::Index, turns::Contention};
+pub(super) use self::{
+    audit::Audit,
+    checks::check_hazards,
+    index::Index,
+    sql::{batch, insert, values},
+    turns::Contention,
+};
+use self::{
+    checks::{check_column, unsafe_table},
+    deleted::Deleted,
+    sql::{insert_values, key_first, typed_batch},
+};
 use super::{
     binary::{Array, Wire},
     catalog::Behaviour,
     columns::{Column, list},
     config::Settings,
-    names::IN_OWNERS_TRANSACTION,
     table::{Mode, Table},
     text,
 };
-use crate::database::{Failure, Session};
-
-fn unsafe_table(table: &Table, why: &str) -> SinkError {
-    SinkError::unusable(format!("cannot write to table {table} by key: {why}"))
-}
-
-/// Rejects a table on which these kinds of statement would fail, or silently do something else.
-pub(super) async fn check_hazards(
-    session: &Session,
-    settings: &Settings,
-    table: &Table,
-    events: &[&str],
-) -> Result<(), SinkError> {
-    let doing = format!("check table {table}");
-    let query = include_str!("hazards.sql");
-    let name = table.quoted();
-    let is_mirror = settings.is_mirror();
-    let may_skip = settings.allows_skipped_rows;
-    let row =
-        session.query_opt(&doing, query, &[&name, &table.key, &table.columns, &events, &is_mirror, &may_skip]).await;
-    let Some(row) = row.map_err(Failure::into_determinate)? else { return Ok(()) };
-    Err(unsafe_table(table, row.try_get(0).map_err(|error| Failure::new(&doing, error))?))
-}
-
-/// The parameters as a relation `u` with the columns `c0`, `c1` and so on of these types, and the row number `n`.
-pub(super) fn batch<'a>(types: impl IntoIterator<Item = &'a str>) -> String {
-    typed_batch(types, &[])
-}
-
-/// Like [`batch`], for parameters of these types instead of text.
-fn typed_batch<'a>(types: impl IntoIterator<Item = &'a str>, wires: &[Wire]) -> String {
-    let casts: Vec<_> = types.into_iter().enumerate().map(|(at, kind)| format!("c{at}::{kind} AS c{at}")).collect();
-    let array =
-        |at: usize| format!("${}::pg_catalog.{}[]", at + 1, wires.get(at).unwrap_or(&Wire::Text).sql_type().name());
-    let arrays = list((0..casts.len()).map(array));
-    let names = values(0..casts.len());
-    let rows = format!("unnest({arrays}) WITH ORDINALITY AS texts ({names}, n)");
-    format!("(SELECT {}, n FROM {rows} WHERE {IN_OWNERS_TRANSACTION}) u", list(casts))
-}
-
-/// Inserts a [`batch`] in order. `name` is the table's qualified name.
-pub(super) fn insert(table: &Table, name: &str, rows: &str) -> String {
-    insert_values(table, name, &values(0..table.columns.len()), rows)
-}
-
-fn insert_values(table: &Table, name: &str, values: &str, rows: &str) -> String {
-    // COPY also fills an identity column with what it is given.
-    format!(
-        "INSERT INTO {name} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {values} FROM {rows} ORDER BY n",
-        table.column_list()
-    )
-}
+use crate::database::Session;
 
 /// The row that an upsert proposes. The server checks its constraints before it looks for the key, so a kept column
 /// needs its stored value.
@@ -101,16 +61,6 @@ fn unmatched(table: &Table, parts: &audit::Parts<'_>) -> String {
          {is_deleted}",
         key_first(table)
     )
-}
-
-/// These columns of a [`batch`].
-pub(super) fn values(indexes: impl IntoIterator<Item = usize>) -> String {
-    list(indexes.into_iter().map(|at| format!("c{at}")))
-}
-
-/// Selects the key of a [`batch`] as its first columns, and then any version.
-fn key_first(table: &Table) -> String {
-    list(table.delete_indexes().into_iter().enumerate().map(|(to, from)| format!("c{from} AS c{to}")))
 }
 
 /// How many rows one statement may take, if the result must equal that of one statement per row.
@@ -286,21 +236,6 @@ impl Keyed {
         };
         pieces.into_iter().map(|rows| (self.statement.as_str(), rows)).collect()
     }
-}
-
-fn check_column(table: &Table, column: &Column) -> Result<(), SinkError> {
-    let why = match table.key.contains(&column.name) {
-        true if column.is_generated => "is generated, so records cannot supply it; choose another key",
-        true if !column.is_not_null => "allows NULL, which matches no row; run ALTER TABLE ... SET NOT NULL",
-        false if table.version.as_ref() == Some(&column.name) && !column.is_not_null => {
-            "is the version, but allows NULL; run ALTER TABLE ... SET NOT NULL"
-        }
-        false if column.is_always_identity && table.mode == Mode::Upsert => {
-            "is GENERATED ALWAYS and cannot be updated; omit it, or run ALTER TABLE ... SET GENERATED BY DEFAULT"
-        }
-        _ => return Ok(()),
-    };
-    Err(unsafe_table(table, &format!("column {:?} {why}", column.name)))
 }
 
 /// Starts a new piece at each row whose `compared` values may equal those of an earlier row of the piece.
