@@ -12,10 +12,12 @@ use ratified_runtime::{
     SinkError, TwoPhaseSink, TxnId,
     half::{HalfError, HalfId, HalfMessages, HalfState},
 };
-use tokio_postgres::{GenericClient, Row, error::SqlState, types::Type};
+use tokio_postgres::{GenericClient, error::SqlState, types::Type};
 use uuid::Uuid;
 
-use crate::database::{Database, Failure, PostgresError, Session, checked_name, identifier, literal};
+use crate::database::{
+    Database, Failure, PostgresError, Session, TypedValues, checked_name, identifier, literal, value_at,
+};
 
 /// How long [`DecisionRow::answer`] waits for a local transaction that is running, unless set otherwise.
 pub const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -180,7 +182,7 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         let doing = "read the decision";
         let read = format!("SELECT outcome FROM {} WHERE txn_id = $1", self.table);
         let row = session.query_typed(doing, &read, &[(&id, Type::UUID)]).await?.pop();
-        let outcome: Option<String> = row.map(|row| text(&row, 0, doing)).transpose()?;
+        let outcome: Option<String> = row.map(|row| value_at(&row, 0, doing)).transpose()?;
         self.end(session, "COMMIT").await?;
         Ok(match outcome.as_deref() {
             Some("COMMIT") => Verdict::Commit,
@@ -196,19 +198,28 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
     /// An error of the database or the coordinator. The call is safe to retry.
     pub async fn tend<S: TwoPhaseSink>(&self, messages: &HalfMessages<S>) -> Result<Tended, HalfError> {
         let failed = |failure: Failure| HalfError::Sink { call: "DecisionRow::tend", error: failure.into() };
-        let session = self.begin().await.map_err(failed)?;
-        let rows = self.unsettled(&session).await.map_err(failed)?;
-        self.end(session, "COMMIT").await.map_err(failed)?;
-        let compared = stream::iter(rows).map(|(id, is_commit)| async move {
+        let rows = self.unsettled().await.map_err(failed)?;
+        let comparisons = stream::iter(rows).map(|(id, is_commit)| async move {
             let agrees = agrees(messages.state_of(&id).await, is_commit)?;
             Ok::<_, HalfError>((id, agrees))
         });
-        let compared: Vec<_> = compared.buffer_unordered(AT_ONCE).try_collect().await?;
-        let of = |wanted| compared.iter().filter(move |(_, agrees)| *agrees == Some(wanted)).map(|(id, _)| id);
-        let session = self.begin().await.map_err(failed)?;
-        let settled = self.note(&session, "SETTLED", of(true)).await.map_err(failed)?;
-        self.note(&session, "DIFFERS", of(false)).await.map_err(failed)?;
-        let differing: Vec<HalfId> = of(false).cloned().collect();
+        let mut agreeing = Vec::new();
+        let mut differing = Vec::new();
+        for (id, agrees) in comparisons.buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await? {
+            match agrees {
+                Some(true) => agreeing.push(id),
+                Some(false) => differing.push(id),
+                None => {}
+            }
+        }
+        self.settle(&agreeing, differing).await.map_err(failed)
+    }
+
+    /// Records the results of the comparison, and removes old rows.
+    async fn settle(&self, agreeing: &[HalfId], differing: Vec<HalfId>) -> Result<Tended, Failure> {
+        let session = self.begin().await?;
+        let settled = self.note(&session, "SETTLED", agreeing).await?;
+        self.note(&session, "DIFFERS", &differing).await?;
         for id in &differing {
             tracing::error!(%id, "half message outcome differs from its local transaction; reconcile it manually");
         }
@@ -217,13 +228,14 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
              AND written_at < now() - interval '7 days' LIMIT $1 FOR UPDATE SKIP LOCKED) RETURNING true",
             self.table
         );
-        let removed = session.query_typed("remove old decisions", &remove, &[(&PAGE, Type::INT8)]).await;
-        let removed = removed.map_err(failed)?.len() as u64;
-        self.end(session, "COMMIT").await.map_err(failed)?;
+        let removed = session.query_typed("remove old decisions", &remove, &[(&PAGE, Type::INT8)]).await?.len() as u64;
+        self.end(session, "COMMIT").await?;
         Ok(Tended { settled, removed, differing })
     }
 
-    async fn unsettled(&self, session: &Session) -> Result<Vec<(HalfId, bool)>, Failure> {
+    /// The oldest rows that have not been compared yet, and whether each says COMMIT.
+    async fn unsettled(&self) -> Result<Vec<(HalfId, bool)>, Failure> {
+        let session = self.begin().await?;
         let doing = "read the decisions";
         let query = format!(
             "SELECT client, outcome, txn_id FROM {} WHERE message IS NULL ORDER BY written_at LIMIT $1",
@@ -232,25 +244,24 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         let rows = session.query_typed(doing, &query, &[(&PAGE, Type::INT8)]).await?;
         let mut found = Vec::with_capacity(rows.len());
         for row in &rows {
-            let txn_id: Uuid = row.try_get(2).map_err(|error| Failure::new(doing, error))?;
+            let txn_id: Uuid = value_at(row, 2, doing)?;
             // A row that another program wrote may not name a message.
-            if let (Ok(client), Ok(txn_id)) = (text(row, 0, doing)?.parse(), TxnId::try_from(txn_id)) {
-                found.push((HalfId::new(client, txn_id), text(row, 1, doing)? == "COMMIT"));
+            if let (Ok(client), Ok(txn_id)) = (value_at::<&str>(row, 0, doing)?.parse(), TxnId::try_from(txn_id)) {
+                found.push((HalfId::new(client, txn_id), value_at::<&str>(row, 1, doing)? == "COMMIT"));
             }
         }
+        self.end(session, "COMMIT").await?;
         Ok(found)
     }
 
-    async fn note(&self, session: &Session, message: &str, ids: impl Iterator<Item = &HalfId>) -> Result<u64, Failure> {
-        let ids: Vec<Uuid> = ids.map(|id| id.txn_id.as_uuid()).collect();
+    async fn note(&self, session: &Session, message: &str, ids: &[HalfId]) -> Result<u64, Failure> {
+        let ids: Vec<Uuid> = ids.iter().map(|id| id.txn_id.as_uuid()).collect();
         if ids.is_empty() {
             return Ok(0);
         }
         let update = format!("UPDATE {} SET message = $1 WHERE txn_id = ANY($2) RETURNING true", self.table);
-        let rows = session
-            .query_typed("record message outcomes", &update, &[(&message, Type::TEXT), (&ids, Type::UUID_ARRAY)])
-            .await?;
-        Ok(rows.len() as u64)
+        let values: TypedValues<'_> = &[(&message, Type::TEXT), (&ids, Type::UUID_ARRAY)];
+        Ok(session.query_typed("record message outcomes", &update, values).await?.len() as u64)
     }
 
     /// Starts a transaction. Its settings are local, so a pooler's other clients never see them.
@@ -296,8 +307,4 @@ fn agrees(state: Result<HalfState, HalfError>, is_commit: bool) -> Result<Option
         }
         Err(error) => Err(error),
     }
-}
-
-fn text(row: &Row, column: usize, doing: &str) -> Result<String, Failure> {
-    row.try_get(column).map_err(|error| Failure::new(doing, error))
 }

@@ -13,7 +13,8 @@ pub(crate) fn is_chunk(schema: &str, table: &str) -> bool {
 /// The 7 in `_hyper_7_12_chunk`.
 pub(crate) fn hypertable_id(chunk: &str) -> Option<u32> {
     let (hypertable, number) = chunk.strip_prefix("_hyper_")?.strip_suffix("_chunk")?.split_once('_')?;
-    number.parse::<u32>().and(hypertable.parse()).ok()
+    number.parse::<u32>().ok()?;
+    hypertable.parse().ok()
 }
 
 /// The hypertable's name for a chunk's constraint. An index has the chunk's name as a prefix, and a key has two

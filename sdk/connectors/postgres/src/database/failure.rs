@@ -3,14 +3,14 @@
 use std::{io, time::Duration};
 
 use ratified_postgres_connect::{SetupError, describe, is_gateway_error};
-use tokio_postgres::{
-    Error,
-    error::{DbError, SqlState},
-};
-
 #[cfg(feature = "cdc")]
 use ratified_runtime::Cause;
 use ratified_runtime::{SinkError, spi::Certainty};
+use tokio_postgres::{
+    Error, Row,
+    error::{DbError, SqlState},
+    types::FromSql,
+};
 
 const READ_ONLY: &str = "the server is a standby, or default_transaction_read_only is on, as during a switchover or \
     when the disk is full. A running job continues once the server allows writes";
@@ -24,24 +24,21 @@ pub(crate) struct Failure {
 
 #[derive(Debug)]
 enum Why {
-    Server(Box<Error>),
-    /// The connection to this server was lost.
-    Closed(String),
-    Timeout {
-        server: String,
-        after: Duration,
+    Driver(Box<Error>),
+    /// A failure that this crate has detected or explained itself.
+    Other {
+        text: String,
+        certainty: Option<Certainty>,
     },
-    /// A pooler has moved the connection to another server.
-    Moved,
-    /// A setup problem that no retry fixes.
-    Permanent(String),
-    /// Nothing was sent, and a retry may succeed.
-    Temporary(String),
 }
 
 impl Failure {
     pub(crate) fn new(doing: &str, error: Error) -> Self {
-        Self { doing: doing.to_owned(), why: Why::Server(Box::new(error)) }
+        Self { doing: doing.to_owned(), why: Why::Driver(Box::new(error)) }
+    }
+
+    fn other(doing: &str, text: String, certainty: Option<Certainty>) -> Self {
+        Self { doing: doing.to_owned(), why: Why::Other { text, certainty } }
     }
 
     /// A failed connection attempt. `missing` says why the password file supplied no password.
@@ -57,41 +54,49 @@ impl Failure {
         }
     }
 
-    /// A prelude divides by zero on another server than the first.
+    /// A failure of the statements that begin each transaction. They divide by zero on another server than the first.
     pub(super) fn of_prelude(self) -> Self {
-        if self.is(&SqlState::DIVISION_BY_ZERO) { Self { why: Why::Moved, ..self } } else { self }
+        if !self.is(&SqlState::DIVISION_BY_ZERO) {
+            return self;
+        }
+        Self::temporary(&self.doing, "the server behind the pooler has restarted or changed")
     }
 
     /// A failed call on an open connection. The driver reports a keepalive timeout only as a closed connection.
     pub(super) fn of_call(doing: &str, server: &str, error: Error) -> Self {
         if error.is_closed() {
-            return Self { doing: doing.to_owned(), why: Why::Closed(server.to_owned()) };
+            return Self::other(
+                doing,
+                format!("connection closed (database {server})"),
+                Some(Certainty::Indeterminate),
+            );
         }
         Self::new(doing, error)
     }
 
     pub(super) fn timeout(doing: &str, server: &str, after: Duration) -> Self {
-        Self { doing: doing.to_owned(), why: Why::Timeout { server: server.to_owned(), after } }
+        let text = format!("no response within {after:?} from {server}; check the server, or raise Database::timeout");
+        Self::other(doing, text, Some(Certainty::Indeterminate))
     }
 
+    /// A setup problem that no retry fixes.
     pub(crate) fn permanent(doing: &str, why: impl Into<String>) -> Self {
-        Self { doing: doing.to_owned(), why: Why::Permanent(why.into()) }
+        Self::other(doing, why.into(), None)
     }
 
     /// A write that was withheld, because the server's transactions are read-only.
     pub(crate) fn read_only(doing: &str) -> Self {
-        Self::temporary(doing, READ_ONLY.to_owned())
+        Self::temporary(doing, READ_ONLY)
     }
 
-    pub(super) fn temporary(doing: &str, why: String) -> Self {
-        Self { doing: doing.to_owned(), why: Why::Temporary(why) }
+    /// Nothing has changed, and a retry may succeed.
+    pub(super) fn temporary(doing: &str, why: impl Into<String>) -> Self {
+        Self::other(doing, why.into(), Some(Certainty::Determinate))
     }
 
     pub(crate) fn db_error(&self) -> Option<&DbError> {
-        match &self.why {
-            Why::Server(error) => error.as_db_error(),
-            Why::Closed(_) | Why::Timeout { .. } | Why::Moved | Why::Permanent(_) | Why::Temporary(_) => None,
-        }
+        let Why::Driver(error) = &self.why else { return None };
+        error.as_db_error()
     }
 
     pub(crate) fn is(&self, state: &SqlState) -> bool {
@@ -102,10 +107,8 @@ impl Failure {
     /// nothing.
     pub(crate) fn certainty(&self) -> Option<Certainty> {
         match &self.why {
-            Why::Closed(_) | Why::Timeout { .. } => Some(Certainty::Indeterminate),
-            Why::Moved | Why::Temporary(_) => Some(Certainty::Determinate),
-            Why::Permanent(_) => None,
-            Why::Server(error) => match error.as_db_error() {
+            Why::Other { certainty, .. } => *certainty,
+            Why::Driver(error) => match error.as_db_error() {
                 Some(response) => of_response(response.code(), response.routine(), response.message()),
                 // The connection has failed or is misconfigured.
                 None => of_driver(error),
@@ -141,22 +144,18 @@ impl From<Failure> for SinkError {
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.why {
-            Why::Closed(server) => write!(f, "{}: connection closed (database {server})", self.doing),
-            Why::Timeout { server, after } => {
-                write!(
-                    f,
-                    "{}: no response within {after:?} from {server}; check the server, or raise Database::timeout",
-                    self.doing
-                )
-            }
-            Why::Moved => write!(f, "{}: the server behind the pooler has restarted or changed", self.doing),
-            Why::Permanent(why) | Why::Temporary(why) => write!(f, "{}: {why}", self.doing),
-            Why::Server(error) if self.is(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
+            Why::Other { text, .. } => write!(f, "{}: {text}", self.doing),
+            Why::Driver(error) if self.is(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
                 write!(f, "{}: {}; {READ_ONLY}", self.doing, describe(error))
             }
-            Why::Server(error) => write!(f, "{}: {}", self.doing, describe(error)),
+            Why::Driver(error) => write!(f, "{}: {}", self.doing, describe(error)),
         }
     }
+}
+
+/// Reads one column of a row that the call `doing` has returned.
+pub(crate) fn value_at<'a, T: FromSql<'a>>(row: &'a Row, column: usize, doing: &str) -> Result<T, Failure> {
+    row.try_get(column).map_err(|error| Failure::new(doing, error))
 }
 
 /// Classifies an error without an SQLSTATE. A TLS error, such as a rejected certificate, is permanent. Any other
@@ -177,7 +176,7 @@ fn of_driver(error: &Error) -> Option<Certainty> {
 pub(crate) fn of_response(state: &SqlState, routine: Option<&str>, message: &str) -> Option<Certainty> {
     if is_gateway_error(state.code(), routine) {
         // The gateway may have lost the server after it had forwarded the request.
-        return SetupError::find(message).is_none().then_some(Certainty::Indeterminate);
+        return if SetupError::find(message).is_some() { None } else { Some(Certainty::Indeterminate) };
     }
     // Two sessions that change one catalog row at once get an internal error.
     if message.starts_with("tuple concurrently") {

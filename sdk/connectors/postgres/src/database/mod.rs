@@ -7,29 +7,28 @@ mod session;
 mod silence;
 
 use std::{
+    any::Any,
     fmt,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, Mutex, Weak, atomic::AtomicBool},
     time::Duration,
 };
 
 use ratified_postgres_connect::{Parsed, TlsFiles, parse, set_network_defaults, variable};
+use ratified_runtime::{Cause, author::Place};
 use thiserror::Error;
 use tokio_postgres::{Config, config::SslMode};
 
-use self::password::{Fetched, Origin, RotatingPassword};
-use crate::sink::SharedPool;
-use ratified_runtime::{Cause, author::Place};
-
-pub(crate) use self::{
-    failure::Failure,
-    session::{Session, TypedValues, pipeline},
-    silence::detect_dead_client,
-};
+use self::password::{Origin, RotatingPassword};
 #[cfg(feature = "cdc")]
 pub(crate) use self::{
     failure::of_response,
     session::is_working,
     silence::{WARN_AFTER, warn_of_silence},
+};
+pub(crate) use self::{
+    failure::{Failure, value_at},
+    session::{Session, TypedValues, Values, pipeline, row_struct},
+    silence::detect_dead_client,
 };
 #[cfg(feature = "cdc")]
 pub(crate) use ratified_postgres_connect::DEFAULT_PORT;
@@ -104,7 +103,9 @@ pub struct Database {
     pub(crate) timeout: Duration,
     /// Set once connections are known to keep their server session.
     is_dedicated: Arc<AtomicBool>,
-    pub(crate) sink_pool: SharedPool,
+    /// The idle connections that the sinks of this database share. A changed setting starts a new pool. The type is
+    /// erased, because it belongs to the sink.
+    pub(crate) sink_pool: Arc<Mutex<Option<Weak<dyn Any + Send + Sync>>>>,
 }
 
 impl Database {
@@ -145,9 +146,12 @@ impl Database {
     /// The same, but the driver skips read-only hosts. `None` if there is only one host. This is not the default,
     /// because it also skips a primary whose transactions are read-only by default.
     pub(crate) fn without_standbys(&self) -> Option<Self> {
+        if self.config.get_hosts().len() <= 1 && self.config.get_hostaddrs().len() <= 1 {
+            return None;
+        }
         let mut database = self.clone();
         database.config.target_session_attrs(tokio_postgres::config::TargetSessionAttrs::ReadWrite);
-        (self.config.get_hosts().len().max(self.config.get_hostaddrs().len()) > 1).then_some(database)
+        Some(database)
     }
 
     /// Settings that psql takes from the environment.
@@ -165,7 +169,7 @@ impl Database {
             query_settings: Vec::new(),
             timeout: DEFAULT_TIMEOUT,
             is_dedicated: Arc::default(),
-            sink_pool: SharedPool::default(),
+            sink_pool: Arc::default(),
         }
     }
 
@@ -173,7 +177,7 @@ impl Database {
     #[must_use]
     pub fn tls(mut self, config: rustls::ClientConfig) -> Self {
         self.tls = Some(Arc::new(config));
-        self.sink_pool = SharedPool::default();
+        self.sink_pool = Arc::default();
         self
     }
 
@@ -197,7 +201,7 @@ impl Database {
         F: Future<Output = Result<String, Cause>> + Send + 'static,
     {
         self.password = Some(RotatingPassword::new(Origin::Callback(Box::new(move || Box::pin(fetch())))));
-        self.sink_pool = SharedPool::default();
+        self.sink_pool = Arc::default();
         self
     }
 
@@ -207,11 +211,9 @@ impl Database {
     /// # Errors
     /// [`PostgresError::OutOfBounds`].
     pub fn timeout(mut self, timeout: Duration) -> Result<Self, PostgresError> {
-        if !(Duration::from_millis(1)..=MAX_TIMEOUT).contains(&timeout) {
-            return Err(PostgresError::OutOfBounds { key: "timeout", bounds: "1 ms..=24 h" });
-        }
+        require((Duration::from_millis(1)..=MAX_TIMEOUT).contains(&timeout), "timeout", "1 ms..=24 h")?;
         self.timeout = timeout;
-        self.sink_pool = SharedPool::default();
+        self.sink_pool = Arc::default();
         Ok(self)
     }
 
@@ -221,15 +223,13 @@ impl Database {
         let mut config = self.config.clone();
         set_network_defaults(&mut config, self.timeout);
         let Some(password) = &self.password else { return Ok((config, None)) };
-        match tokio::time::timeout(self.timeout, password.fetch(&self.config)).await {
-            Ok(Ok(Fetched::Password(password))) => {
-                config.password(password);
-                Ok((config, None))
-            }
-            Ok(Ok(Fetched::Missing(why))) => Ok((config, Some(why))),
-            Ok(Err(cause)) if cause.is_temporary() => Err(Failure::temporary(doing, cause.to_string())),
-            Ok(Err(cause)) => Err(Failure::permanent(doing, cause.to_string())),
-            Err(_) => Err(Failure::temporary(doing, format!("no result within {:?}", self.timeout))),
+        let Ok(filled) = tokio::time::timeout(self.timeout, password.fill(&mut config, &self.config)).await else {
+            return Err(Failure::temporary(doing, format!("no result within {:?}", self.timeout)));
+        };
+        match filled {
+            Ok(why_missing) => Ok((config, why_missing)),
+            Err(cause) if cause.is_temporary() => Err(Failure::temporary(doing, cause.to_string())),
+            Err(cause) => Err(Failure::permanent(doing, cause.to_string())),
         }
     }
 
@@ -275,11 +275,16 @@ impl fmt::Debug for Database {
     }
 }
 
+/// Fails with the message that `key` must be `bounds`, unless the setting is valid.
+pub(crate) fn require(is_valid: bool, key: &'static str, bounds: &'static str) -> Result<(), PostgresError> {
+    if is_valid { Ok(()) } else { Err(PostgresError::OutOfBounds { key, bounds }) }
+}
+
 /// Checks the name of something in the database.
 pub(crate) fn checked_name(what: &'static str, name: impl Into<String>) -> Result<String, PostgresError> {
     let name = name.into();
-    let taken = (1..=MAX_IDENTIFIER_BYTES).contains(&name.len()) && !name.contains('\0');
-    if taken { Ok(name) } else { Err(PostgresError::Identifier { what, name }) }
+    let is_valid = (1..=MAX_IDENTIFIER_BYTES).contains(&name.len()) && !name.contains('\0');
+    if is_valid { Ok(name) } else { Err(PostgresError::Identifier { what, name }) }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use ratified_postgres_connect::read_passfile;
 use ratified_runtime::Cause;
+use tokio::task::spawn_blocking;
 use tokio_postgres::Config;
 
 pub(super) type Callback = Box<dyn Fn() -> BoxFuture<'static, Result<String, Cause>> + Send + Sync>;
@@ -28,28 +29,27 @@ pub(super) struct RotatingPassword {
     has_worked: Arc<AtomicBool>,
 }
 
-/// The password for one connection.
-pub(super) enum Fetched {
-    Password(String),
-    /// The reason why the file has none. The server may not ask for one.
-    Missing(String),
-}
-
 impl RotatingPassword {
     pub(super) fn new(origin: Origin) -> Self {
         Self { origin: Arc::new(origin), has_worked: Arc::default() }
     }
 
-    pub(super) async fn fetch(&self, config: &Config) -> Result<Fetched, Cause> {
-        let path = match &*self.origin {
-            Origin::Callback(callback) => return callback().await.map(Fetched::Password),
-            Origin::File(path) => path,
+    /// Sets the password in `config`. A file is searched for the address in `configured`. If it has no password, this
+    /// returns the reason, which is no error yet: the server may not ask for one.
+    pub(super) async fn fill(&self, config: &mut Config, configured: &Config) -> Result<Option<String>, Cause> {
+        let password = match &*self.origin {
+            Origin::Callback(callback) => callback().await?,
+            Origin::File(path) => {
+                let path = path.clone();
+                let configured = configured.clone();
+                match spawn_blocking(move || read_passfile(&path, &configured)).await.map_err(Cause::temporary)? {
+                    Ok(password) => password,
+                    Err(why_missing) => return Ok(Some(why_missing)),
+                }
+            }
         };
-        let path = path.clone();
-        let config = config.clone();
-        let read =
-            tokio::task::spawn_blocking(move || read_passfile(&path, &config)).await.map_err(Cause::temporary)?;
-        Ok(read.map_or_else(Fetched::Missing, Fetched::Password))
+        config.password(password);
+        Ok(None)
     }
 
     pub(super) fn note_login(&self) {

@@ -8,6 +8,7 @@ use tokio_postgres::SimpleQueryMessage;
 use super::{Database, Failure, Session};
 
 const DOING: &str = "check the connection for a pooler";
+/// Identifies the server session.
 const BACKEND: &str = "SELECT concat(pg_backend_pid(), ' ', extract(epoch FROM pg_postmaster_start_time()))";
 /// A busy pool can return the same server session by chance.
 const ROUNDS: usize = 3;
@@ -23,9 +24,10 @@ impl Session {
                 return Ok(());
             }
             let other = Self::connect(database, "ratified-setup").await?;
-            let own = self.backend().await?;
+            let own = self.first_value(DOING, BACKEND).await?;
             for _ in 0..ROUNDS {
-                if other.backend().await? == own || self.backend().await? != own {
+                let is_shared = other.first_value(DOING, BACKEND).await? == own;
+                if is_shared || self.first_value(DOING, BACKEND).await? != own {
                     return Err(Failure::permanent(
                         DOING,
                         "the URL leads to a transaction pooler, but this connector needs its own server sessions; use \
@@ -36,10 +38,6 @@ impl Session {
             database.is_dedicated.store(true, Ordering::Relaxed);
             Ok(())
         })
-    }
-
-    async fn backend(&self) -> Result<Option<String>, Failure> {
-        self.first_value(DOING, BACKEND).await
     }
 
     /// The first value that these statements return, as text. Prepares nothing on the server.

@@ -1,8 +1,8 @@
-//! One database connection. Every call on it has a timeout.
+//! One database connection. Every call on it has a timeout, and takes a phrase `doing` that its error starts with.
 
 use std::{
-    future::{Future, poll_fn},
-    pin::{Pin, pin},
+    future::poll_fn,
+    pin::pin,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -13,7 +13,6 @@ use std::{
 
 use bytes::BytesMut;
 use futures_util::future::{BoxFuture, join3, maybe_done};
-use ratified_postgres_connect::Connected;
 use tokio::{
     task::{AbortHandle, JoinHandle},
     time::timeout,
@@ -21,10 +20,10 @@ use tokio::{
 use tokio_postgres::{
     Client, Error, Row,
     error::SqlState,
-    types::{ToSql, Type},
+    types::{FromSqlOwned, ToSql, Type},
 };
 
-use super::{Database, Failure, RotatingPassword, silence::warn_if_slow};
+use super::{Database, Failure, silence::warn_if_slow, value_at};
 
 /// Parameters of a statement.
 pub(crate) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
@@ -39,7 +38,7 @@ pub(crate) struct Session {
     /// The hosts and the database, for errors and warnings.
     address: String,
     timeout: Duration,
-    /// The server process of the open transaction, if calls may last for as long as it works.
+    /// The database and the process id of the open transaction, if calls may last for as long as it works.
     worker: Mutex<Option<Box<(Database, i32)>>>,
     /// The statements that begin each transaction; empty if calls run as they are.
     prelude: String,
@@ -63,26 +62,25 @@ impl Session {
             config.application_name(application);
             let tls = database.load_tls().map_err(|why| Failure::permanent(doing, why))?;
             let connecting = pin!(ratified_postgres_connect::connect(&config, tls));
-            let connected = timeout(database.timeout, warn_if_slow(&address, "connect", connecting)).await;
-            match connected {
-                Ok(Ok(Connected { unsupported: Some(why), .. })) => Err(Failure::permanent(doing, why)),
-                Ok(Ok(Connected { client, task: connection, .. })) => {
-                    database.password.iter().for_each(RotatingPassword::note_login);
-                    Ok(Self {
-                        client: Arc::new(client),
-                        connection,
-                        address,
-                        timeout: database.timeout,
-                        worker: Mutex::new(None),
-                        prelude: String::new(),
-                        is_in_transaction: AtomicBool::new(false),
-                    })
-                }
-                Ok(Err(error)) => {
-                    Err(Failure::of_connect(doing, error, missing.as_deref(), database.may_be_rotating()))
-                }
-                Err(_) => Err(Failure::timeout("connect to the database", &address, database.timeout)),
+            let connected = timeout(database.timeout, warn_if_slow(&address, "connect", connecting))
+                .await
+                .map_err(|_| Failure::timeout("connect to the database", &address, database.timeout))?
+                .map_err(|error| Failure::of_connect(doing, error, missing.as_deref(), database.may_be_rotating()))?;
+            if let Some(why) = connected.unsupported {
+                return Err(Failure::permanent(doing, why));
             }
+            if let Some(password) = &database.password {
+                password.note_login();
+            }
+            Ok(Self {
+                client: Arc::new(connected.client),
+                connection: connected.task,
+                address,
+                timeout: database.timeout,
+                worker: Mutex::new(None),
+                prelude: String::new(),
+                is_in_transaction: AtomicBool::new(false),
+            })
         })
     }
 
@@ -119,18 +117,21 @@ impl Session {
     ) -> Result<T, Failure> {
         let call = pin!(call);
         let mut call = pin!(warn_if_slow(&self.address, doing, call));
-        let mut limit = Some(self.timeout);
-        while let Some(wait) = limit {
+        let mut wait = self.timeout;
+        loop {
             if let Ok(result) = timeout(wait, &mut call).await {
                 return result.map_err(|error| Failure::of_call(doing, &self.address, error));
             }
+            let was_last_wait = wait < self.timeout;
             let worker = self.worker.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            limit = match worker.filter(|_| wait == self.timeout) {
-                Some(worker) if is_working(&worker.0, worker.1, doing).await => Some(wait),
+            let Some((database, pid)) = worker.as_deref() else { break };
+            if was_last_wait {
+                break;
+            }
+            if !is_working(database, *pid, doing).await {
                 // The response may be on its way.
-                Some(_) => Some(wait / 10),
-                None => None,
-            };
+                wait /= 10;
+            }
         }
         // The server may still be running the call. Close the connection, since its state is unknown.
         self.connection.abort();
@@ -140,9 +141,7 @@ impl Session {
     /// Lets the calls of the open transaction exceed the timeout while the server is working on them.
     #[cfg(feature = "cdc")]
     pub(crate) async fn allow_slow_calls(&self, database: &Database) -> Result<(), Failure> {
-        let doing = "identify the server process";
-        let row = self.query_one(doing, "SELECT pg_backend_pid()", &[]).await?;
-        let pid = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+        let pid = self.query_value("identify the server process", "SELECT pg_backend_pid()", &[]).await?;
         *self.worker.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new((database.clone(), pid)));
         Ok(())
     }
@@ -238,10 +237,8 @@ impl Session {
         sql: &str,
         values: TypedValues<'_>,
     ) -> Result<Row, Failure> {
-        self.query_typed(doing, sql, values)
-            .await?
-            .pop()
-            .ok_or_else(|| Failure::permanent(doing, "the query returned no row"))
+        let mut rows = self.query_typed(doing, sql, values).await?;
+        rows.pop().ok_or_else(|| Failure::permanent(doing, "the query returned no row"))
     }
 
     /// The row of a query that has exactly one.
@@ -252,6 +249,14 @@ impl Session {
     /// The row of a query that has at most one.
     pub(crate) async fn query_opt(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<Option<Row>, Failure> {
         Ok(self.query(doing, sql, values).await?.pop())
+    }
+
+    /// The first column of a query's only row.
+    pub(crate) async fn query_value<T>(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<T, Failure>
+    where
+        T: FromSqlOwned,
+    {
+        value_at(&self.query_one(doing, sql, values).await?, 0, doing)
     }
 
     /// How many rows a statement has changed.
@@ -270,10 +275,25 @@ impl Session {
     }
 }
 
+/// Defines a struct, and its function `from_row`, which reads each field from the column of the same name.
+macro_rules! row_struct {
+    ($(#[$meta:meta])* $vis:vis struct $name:ident { $($(#[$doc:meta])* $field_vis:vis $field:ident: $kind:ty,)* }) => {
+        $(#[$meta])* $vis struct $name { $($(#[$doc])* $field_vis $field: $kind,)* }
+
+        impl $name {
+            fn from_row(row: &tokio_postgres::Row) -> Result<Self, tokio_postgres::Error> {
+                Ok(Self { $($field: row.try_get(stringify!($field))?,)* })
+            }
+        }
+    };
+}
+pub(crate) use row_struct;
+
 /// Runs calls in one round trip. The driver sends requests in the order in which they are first polled.
 pub(crate) async fn pipeline<F: Future>(calls: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     let mut calls: Vec<_> = calls.into_iter().map(|call| Box::pin(maybe_done(call))).collect();
     poll_fn(|context| {
+        // Counting polls every call, also those after the first that is pending.
         let pending = calls.iter_mut().map(|call| call.as_mut().poll(context)).filter(Poll::is_pending).count();
         if pending == 0 { Poll::Ready(()) } else { Poll::Pending }
     })
@@ -293,11 +313,7 @@ fn with_types<'a>(values: Values<'a>) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
 }
 
 /// Whether a server process is running a statement, according to a new connection. Logs that it is.
-pub(crate) fn is_working<'a>(
-    database: &'a Database,
-    pid: i32,
-    doing: &'a str,
-) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>> {
+pub(crate) fn is_working<'a>(database: &'a Database, pid: i32, doing: &'a str) -> BoxFuture<'a, bool> {
     Box::pin(async move {
         let sql = "SELECT extract(epoch FROM now() - query_start)::int8, coalesce(wait_event, '') FROM \
             pg_stat_activity WHERE pid = $1 AND state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'";

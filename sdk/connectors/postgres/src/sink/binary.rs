@@ -34,9 +34,11 @@ impl Wire {
     pub(super) fn of_type(sql_type: &Type) -> Option<Self> {
         use Wire::{Bool, Date, Float8, Int2, Int4, Int8, Numeric, Text, Timestamp, Timestamptz, Uuid};
 
+        if [Type::VARCHAR, Type::BPCHAR, Type::JSON].contains(sql_type) {
+            return Some(Text);
+        }
         let all = [Bool, Int2, Int4, Int8, Float8, Numeric, Date, Timestamp, Timestamptz, Uuid, Text];
-        let is_text = [Type::VARCHAR, Type::BPCHAR, Type::JSON].contains(sql_type);
-        all.into_iter().find(|wire| wire.sql_type() == *sql_type).or(is_text.then_some(Text))
+        all.into_iter().find(|wire| wire.sql_type() == *sql_type)
     }
 
     /// Takes a name as `format_type` prints it.
@@ -73,7 +75,7 @@ impl Wire {
         }
     }
 
-    /// Appends the value's length and its bytes.
+    /// Appends the value's length and its bytes. `None` if the value must be sent as text.
     #[inline]
     fn append(self, cell: &[u8], out: &mut Vec<u8>) -> Option<()> {
         match self {
@@ -85,36 +87,35 @@ impl Wire {
                 let (length, value) = out.get_mut(start..)?.split_first_chunk_mut()?;
                 *length = i32::try_from(value.len()).ok()?.to_be_bytes();
             }
-            Self::Bool => put([u8::from(cell == b"true")], out, matches!(cell, b"true" | b"false"))?,
-            Self::Int2 => put(i16::try_from(integer(cell)?).ok()?.to_be_bytes(), out, true)?,
-            Self::Int4 => put(i32::try_from(integer(cell)?).ok()?.to_be_bytes(), out, true)?,
-            Self::Int8 => put(integer(cell)?.to_be_bytes(), out, true)?,
-            Self::Float8 => {
-                // Short enough neither to overflow nor to underflow.
-                let is_plain = cell.len() < 100 && cell.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
-                put(str::from_utf8(cell).ok()?.parse::<f64>().ok()?.to_be_bytes(), out, is_plain)?;
+            Self::Bool if matches!(cell, b"true" | b"false") => put([u8::from(cell == b"true")], out),
+            Self::Int2 => put(i16::try_from(integer(cell)?).ok()?.to_be_bytes(), out),
+            Self::Int4 => put(i32::try_from(integer(cell)?).ok()?.to_be_bytes(), out),
+            Self::Int8 => put(integer(cell)?.to_be_bytes(), out),
+            // Short enough neither to overflow nor to underflow.
+            Self::Float8 if cell.len() < 100 && cell.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-')) => {
+                put(str::from_utf8(cell).ok()?.parse::<f64>().ok()?.to_be_bytes(), out);
             }
             Self::Numeric => numeric(PlainDecimal::parse(cell)?, out)?,
             Self::Date => {
-                let time = PlainTime::parse(cell)?;
-                put((time.days - DAYS_1970_TO_2000).to_be_bytes(), out, time.nanos.is_none())?;
+                let date = PlainTime::parse(cell).filter(|date| date.nanos.is_none())?;
+                put((date.days - DAYS_1970_TO_2000).to_be_bytes(), out);
             }
             Self::Timestamp | Self::Timestamptz => {
-                let time = PlainTime::parse(cell)?;
-                let micros = time.micros()? - i64::from(DAYS_1970_TO_2000) * 86_400_000_000;
-                put(micros.to_be_bytes(), out, time.offset.is_some() == (self == Self::Timestamptz))?;
+                let needs_offset = self == Self::Timestamptz;
+                let time = PlainTime::parse(cell).filter(|time| time.offset.is_some() == needs_offset)?;
+                put((time.micros()? - i64::from(DAYS_1970_TO_2000) * 86_400_000_000).to_be_bytes(), out);
             }
-            Self::Uuid => put(uuid::Uuid::try_parse_ascii(cell).ok()?.into_bytes(), out, cell.len() == 36)?,
+            Self::Uuid if cell.len() == 36 => put(uuid::Uuid::try_parse_ascii(cell).ok()?.into_bytes(), out),
+            Self::Bool | Self::Float8 | Self::Uuid => return None,
         }
         Some(())
     }
 }
 
 #[inline]
-fn put<const N: usize>(value: [u8; N], out: &mut Vec<u8>, is_valid: bool) -> Option<()> {
+fn put<const N: usize>(value: [u8; N], out: &mut Vec<u8>) {
     out.extend_from_slice(&(N as u32).to_be_bytes());
     out.extend_from_slice(&value);
-    is_valid.then_some(())
 }
 
 #[inline]
@@ -132,6 +133,7 @@ fn numeric(number: PlainDecimal, out: &mut Vec<u8>) -> Option<()> {
     let places = number.scale.div_ceil(4) as usize;
     let mut whole = magnitude / unit;
     let mut fraction = (magnitude % unit).checked_mul(10_u64.pow(number.scale.next_multiple_of(4) - number.scale))?;
+    // The digits are collected from the least significant one: first the fraction, then the whole part.
     let mut digits = [0_u16; 10];
     let mut count = 0;
     while count < places || whole > 0 {
@@ -156,7 +158,11 @@ fn for_each_cell(rows: &[u8], width: usize, mut visit: impl FnMut(usize, &[u8]) 
     let mut column = 0;
     for end in memchr::memchr2_iter(b'\t', b'\n', rows) {
         let is_last = column + 1 == width;
-        visit(column, rows.get(start..end).filter(|_| is_last == (rows.get(end) == Some(&b'\n')))?)?;
+        let ends_row = rows.get(end) == Some(&b'\n');
+        if is_last != ends_row {
+            return None;
+        }
+        visit(column, rows.get(start..end)?)?;
         start = end + 1;
         column = if is_last { 0 } else { column + 1 };
     }
@@ -199,9 +205,9 @@ impl Array {
 
     /// Transposes rows into `text[]` parameters.
     pub(super) fn of_texts(rows: &[u8]) -> Vec<Self> {
+        let width = text::lines(rows).next().map_or(0, |first| text::cells(first).count());
         // Without parameters, the driver rejects the statement.
-        Self::of_rows(rows, text::lines(rows).take(1).flat_map(text::cells).map(|_| Some(Wire::Text)))
-            .unwrap_or_default()
+        Self::of_rows(rows, std::iter::repeat_n(Some(Wire::Text), width)).unwrap_or_default()
     }
 }
 

@@ -1,10 +1,28 @@
-//! Whether a row or its table is to blame for an error.
+//! Whether a row or its table is to blame for an error. A bad row can become a dead letter; a bad table stops the job.
 
 use ratified_runtime::{ErrorScope, SinkError, spi::Certainty};
 use tokio_postgres::error::DbError;
 
 use super::{config::Settings, targets::Target};
 use crate::{database::Failure, hypertable};
+
+// The SQLSTATE codes and classes that errors of rows have, from Appendix A of the PostgreSQL manual.
+const DATA_CLASS: &str = "22";
+const SEQUENCE_EXHAUSTED: &str = "2200H";
+const CONSTRAINT_CLASS: &str = "23";
+const RESTRICT: &str = "23001";
+const NOT_NULL: &str = "23502";
+const FOREIGN_KEY: &str = "23503";
+const UNIQUE: &str = "23505";
+const CHECK: &str = "23514";
+const SYNTAX: &str = "42601";
+const LIMIT_EXCEEDED: &str = "54000";
+const TOO_COMPLEX: &str = "54001";
+const PLPGSQL_CLASS: &str = "P0";
+const RAISED: &str = "P0001";
+
+/// Turns the failure of a statement on this target into a fault.
+pub(super) type Classify = fn(Failure, &Target, &Settings) -> Fault;
 
 /// A failure to stage rows.
 #[derive(Debug)]
@@ -25,14 +43,7 @@ pub(super) struct Fault {
 
 impl From<SinkError> for Fault {
     fn from(error: SinkError) -> Self {
-        Self {
-            error: error.or_scope(ErrorScope::Sink),
-            doubted_tables: Vec::new(),
-            row: None,
-            column: None,
-            is_repeatable: false,
-            violated_key: None,
-        }
+        Self::new(error.or_scope(ErrorScope::Sink))
     }
 }
 
@@ -43,8 +54,12 @@ impl From<Failure> for Fault {
 }
 
 impl Fault {
+    fn new(error: SinkError) -> Self {
+        Self { error, doubted_tables: Vec::new(), row: None, column: None, is_repeatable: false, violated_key: None }
+    }
+
     pub(super) fn doubtful(error: SinkError, table: usize) -> Self {
-        Self { error, doubted_tables: vec![table], row: None, column: None, is_repeatable: false, violated_key: None }
+        Self { doubted_tables: vec![table], ..Self::new(error) }
     }
 
     pub(super) fn at_record(self, index: usize) -> Self {
@@ -53,43 +68,47 @@ impl Fault {
 
     /// Classifies the failure of a statement that inserted or checked rows of these tables.
     pub(super) fn of<'a>(failure: Failure, targets: impl IntoIterator<Item = &'a Target>) -> Self {
-        let Some(error) = failure.db_error().filter(|_| failure.certainty().is_none()) else { return failure.into() };
+        let Some(error) = rejection(&failure) else { return failure.into() };
         let mut targets: Vec<_> = targets.into_iter().collect();
         let scope = scope_of(error, &targets);
         let row = copy_line(error).and_then(|(line, _)| line.checked_sub(1));
+        let error = SinkError::from(failure).with_scope(scope.unwrap_or(ErrorScope::Record));
+        if scope.is_some() {
+            return Self { row, ..Self::new(error) };
+        }
+        // A trigger is the likeliest source of an error that does not show its scope.
         if targets.iter().any(|target| target.behaviour.has_triggers) {
             targets.retain(|target| target.behaviour.has_triggers);
         }
-        let doubted_tables = targets.iter().filter(|_| scope.is_none()).map(|target| target.index).collect();
-        Self {
-            error: SinkError::from(failure).with_scope(scope.unwrap_or(ErrorScope::Record)),
-            doubted_tables,
-            row,
-            column: None,
-            is_repeatable: false,
-            violated_key: None,
-        }
+        Self { row, doubted_tables: targets.iter().map(|target| target.index).collect(), ..Self::new(error) }
+    }
+
+    /// [`of`](Self::of) as a [`Classify`].
+    pub(super) fn of_target(failure: Failure, target: &Target, _: &Settings) -> Self {
+        Self::of(failure, [target])
     }
 
     /// Like [`of`](Self::of), for an error that may become a dead letter.
     pub(super) fn of_row(failure: Failure, target: &Target, settings: &Settings) -> Self {
-        let Some(error) = failure.db_error().filter(|_| failure.certainty().is_none()) else { return failure.into() };
+        let Some(error) = rejection(&failure) else { return failure.into() };
         let (line, rest) = copy_line(error).unwrap_or_default();
-        let column = match error.code().code() {
-            "23502" if settings.maps_by_name() => target.filled.iter().find(|name| error.column() == Some(name)),
-            code if code.starts_with("23") => None,
+        let code = error.code().code();
+        let column = match code {
+            NOT_NULL if settings.maps_by_name() => target.filled.iter().find(|name| error.column() == Some(name)),
+            _ if code.starts_with(CONSTRAINT_CLASS) => None,
             _ => target.filled.iter().find(|name| rest.starts_with(&format!(", column {name}: "))),
         };
         // The line counts within the batch, but readers would take it for a line of the input.
-        let message =
-            target.behaviour.names.iter().chain([&target.stage]).fold(failure.to_string(), |message, name| {
-                message.replace(&format!("COPY {name}, line {line}"), &format!("table {}", target.table))
-            });
-        let is_of_the_values = column.is_some() || error.code().code() == "23514";
-        let violated_key = constraint(error).filter(|_| error.code().code() == "23505").map(str::to_owned);
-        let mut fault = Self { violated_key, ..Self::of(failure, [target]) };
-        fault.is_repeatable = is_of_the_values && fault.doubted_tables.is_empty() && !target.behaviour.has_triggers;
-        Self { error: SinkError::rejected(message).with_scope(fault.error.scope()), column: column.cloned(), ..fault }
+        let mut message = failure.to_string();
+        for name in target.behaviour.names.iter().chain([&target.stage]) {
+            message = message.replace(&format!("COPY {name}, line {line}"), &format!("table {}", target.table));
+        }
+        let is_of_the_values = column.is_some() || code == CHECK;
+        let violated_key = if code == UNIQUE { constraint(error).map(str::to_owned) } else { None };
+        let fault = Self::of(failure, [target]);
+        let is_repeatable = is_of_the_values && fault.doubted_tables.is_empty() && !target.behaviour.has_triggers;
+        let error = SinkError::rejected(message).with_scope(fault.error.scope());
+        Self { error, column: column.cloned(), is_repeatable, violated_key, ..fault }
     }
 
     /// Fails if BEFORE triggers have skipped rows that must not be skipped.
@@ -111,10 +130,15 @@ impl Fault {
     }
 }
 
-/// `None`: the error alone does not tell. The codes are those of Appendix A of the PostgreSQL manual.
+/// The server's error, unless a retry may succeed.
+fn rejection(failure: &Failure) -> Option<&DbError> {
+    if failure.certainty().is_none() { failure.db_error() } else { None }
+}
+
+/// `None` if the error alone does not show whether the row or the table is wrong.
 fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
     let code = error.code().code();
-    let is_about_data = code.starts_with("22") || code.starts_with("23");
+    let is_about_data = code.starts_with(DATA_CLASS) || code.starts_with(CONSTRAINT_CLASS);
     let named = targets.iter().filter(|target| is_about(error, target));
     // A table has further targets for deletes and for partial rows.
     let owner = named.max_by_key(|target| target.filled.len());
@@ -126,16 +150,17 @@ fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
             Some(ErrorScope::Record)
         }
         // An update or delete of a row that another table refers to.
-        ("23503" | "23001", _) if is_keyed && !error.where_().is_some_and(|context| context.contains("PL/pgSQL")) => {
+        (FOREIGN_KEY | RESTRICT, _)
+            if is_keyed && !error.where_().is_some_and(|context| context.contains("PL/pgSQL")) =>
+        {
             Some(ErrorScope::Record)
         }
-        // An exhausted sequence.
-        ("2200H", _) => Some(ErrorScope::Sink),
+        (SEQUENCE_EXHAUSTED, _) => Some(ErrorScope::Sink),
         // A missing partition is a check violation without a constraint.
-        ("23514", _) if error.constraint().is_none() => Some(ErrorScope::Sink),
-        (_, Some(target)) if is_about_data || code == "54000" => scope_of_constraint(error, target),
+        (CHECK, _) if error.constraint().is_none() => Some(ErrorScope::Sink),
+        (_, Some(target)) if is_about_data || code == LIMIT_EXCEEDED => scope_of_constraint(error, target),
         // A trigger failed to write to another table, such as an audit log whose sequence trails its rows.
-        ("23502" | "23505", None)
+        (NOT_NULL | UNIQUE, None)
             if error.table().is_some()
                 && chunk(error).is_none()
                 && targets.iter().all(|target| target.behaviour.children.is_empty()) =>
@@ -143,11 +168,11 @@ fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
             Some(ErrorScope::Sink)
         }
         // Some types report bad input as a syntax error or an exceeded limit.
-        ("42601" | "54000" | "54001", _) if is_in_value => Some(ErrorScope::Record),
+        (SYNTAX | LIMIT_EXCEEDED | TOO_COMPLEX, _) if is_in_value => Some(ErrorScope::Record),
         // A failed cast does not name its column. A trial repeats it through COPY, which does.
-        _ if is_keyed && error.where_().is_none() && (is_about_data || code == "42601") => Some(ErrorScope::Record),
+        _ if is_keyed && error.where_().is_none() && (is_about_data || code == SYNTAX) => Some(ErrorScope::Record),
         _ if is_about_data && (is_in_value || !runs_code) => Some(ErrorScope::Record),
-        _ if is_about_data || code.starts_with("P0") || code == "54000" => None,
+        _ if is_about_data || code.starts_with(PLPGSQL_CLASS) || code == LIMIT_EXCEEDED => None,
         _ => Some(ErrorScope::Sink),
     }
 }
@@ -175,7 +200,7 @@ fn constraint(error: &DbError) -> Option<&str> {
 /// Whether a plain `RAISE` came from a trigger's own test of the row, rather than from a function that it calls.
 fn is_validation(error: &DbError, targets: &[&Target]) -> bool {
     let is_direct = error.where_().is_some_and(|context| context.matches("PL/pgSQL").count() == 1);
-    error.code().code() == "P0001" && is_direct && matches!(targets, [target] if target.behaviour.raises_on_content)
+    error.code().code() == RAISED && is_direct && matches!(targets, [target] if target.behaviour.raises_on_content)
 }
 
 fn scope_of_constraint(error: &DbError, target: &Target) -> Option<ErrorScope> {
@@ -184,8 +209,9 @@ fn scope_of_constraint(error: &DbError, target: &Target) -> Option<ErrorScope> {
     match error.code().code() {
         // A trigger or a generation expression may derive the column from the record.
         _ if error.column().is_some_and(|column| !is_among(column, &target.filled)) => None,
-        _ if is_unrelated => (!target.behaviour.has_triggers).then_some(ErrorScope::Sink),
-        "23503" => Some(ErrorScope::Reference),
+        _ if is_unrelated && target.behaviour.has_triggers => None,
+        _ if is_unrelated => Some(ErrorScope::Sink),
+        FOREIGN_KEY => Some(ErrorScope::Reference),
         _ => Some(ErrorScope::Record),
     }
 }
@@ -198,6 +224,7 @@ fn copy_line(error: &DbError) -> Option<(usize, &str)> {
     Some((digits.parse().ok()?, rest))
 }
 
+/// The error to report for a fault that has rolled the database transaction back.
 pub(super) fn ends_the_transaction(fault: Fault) -> SinkError {
     match fault.error {
         // The database transaction is gone, so repeating this call alone cannot help.

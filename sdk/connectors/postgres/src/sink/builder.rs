@@ -16,7 +16,7 @@ use super::{
     row::PgRecord,
     table::Table,
 };
-use crate::database::{Database, PostgresError, checked_name};
+use crate::database::{Database, PostgresError, checked_name, require};
 
 /// The maximum size of the row buffer: 64 MiB.
 const MAX_BUFFER_BYTES: usize = 64 * 1024 * 1024;
@@ -345,39 +345,26 @@ impl<R> PostgresSinkBuilder<R> {
         let settings = &mut self.settings;
         settings.sink = self.name.as_deref().map_or(Ok(SinkId::main()), SinkId::parse)?;
         settings.tables.iter().try_for_each(Table::check)?;
-        let is_keyed = settings.is_keyed();
-        settings.schema = checked_name("schema", std::mem::take(&mut settings.schema))?;
-        let is_within = |value: usize, max: usize| (1..=max).contains(&value);
-        let kept_for = settings.keep_markers_for.unwrap_or_default();
+        checked_name("schema", &settings.schema)?;
+        let tables = &settings.tables;
         let is_by_name = self.mapping.is_by_name();
-        let names: BTreeSet<_> = settings.tables.iter().map(Table::unquoted).collect();
-        for (is_taken, key, bounds) in [
-            (
-                settings.tables.iter().all(|table| table.columns.is_empty() == is_by_name),
-                "each table",
-                "a Table::from for serde records, and a Table::new for a PgRecord",
-            ),
-            (!is_by_name || names.len() == settings.tables.len(), "each table", "listed once"),
-            (is_within(settings.tables.len(), MAX_TABLES), "the number of tables", "1..=64"),
-            (is_within(settings.buffer_bytes, MAX_BUFFER_BYTES), "buffer_bytes", "1..=67108864"),
-            (is_within(settings.max_row_bytes, MAX_ROW_BYTES), "max_row_bytes", "1..=67108864"),
-            (settings.keep_markers > 0, "the number of kept markers", "at least 1"),
-            (kept_for <= MAX_KEEP_MARKERS_FOR, "the time that markers are kept", "at most a hundred years"),
-            (
-                !is_keyed || settings.staging == Staging::Prepared,
-                "the staging of keyed writes",
-                "Staging::Prepared, or unset for a direct commit",
-            ),
-            (is_keyed || self.mapping.is_delete.is_none(), "delete_when", "combined with upsert or insert_or_ignore"),
-            (
-                self.mapping.batches.is_none() || self.mapping.is_delete.is_none(),
-                "delete_when",
-                "used with rows, not batches",
-            ),
-        ] {
-            if !is_taken {
-                return Err(PostgresError::OutOfBounds { key, bounds });
-            }
+        let table_kinds = "a Table::from for serde records, and a Table::new for a PgRecord";
+        require(tables.iter().all(|table| table.columns.is_empty() == is_by_name), "each table", table_kinds)?;
+        let names: BTreeSet<_> = tables.iter().map(Table::unquoted).collect();
+        require(!is_by_name || names.len() == tables.len(), "each table", "listed once")?;
+        require((1..=MAX_TABLES).contains(&tables.len()), "the number of tables", "1..=64")?;
+        require((1..=MAX_BUFFER_BYTES).contains(&settings.buffer_bytes), "buffer_bytes", "1..=67108864")?;
+        require((1..=MAX_ROW_BYTES).contains(&settings.max_row_bytes), "max_row_bytes", "1..=67108864")?;
+        require(settings.keep_markers > 0, "the number of kept markers", "at least 1")?;
+        let kept_for = settings.keep_markers_for.unwrap_or_default();
+        require(kept_for <= MAX_KEEP_MARKERS_FOR, "the time that markers are kept", "at most a hundred years")?;
+        if settings.is_keyed() {
+            let stagings = "Staging::Prepared, or unset for a direct commit";
+            require(settings.staging == Staging::Prepared, "the staging of keyed writes", stagings)?;
+        }
+        if self.mapping.is_delete.is_some() {
+            require(settings.is_keyed(), "delete_when", "combined with upsert or insert_or_ignore")?;
+            require(self.mapping.batches.is_none(), "delete_when", "used with rows, not batches")?;
         }
         Ok(PostgresSink { settings: Arc::new(self.settings), mapping: Arc::new(self.mapping) })
     }

@@ -1,93 +1,66 @@
 //! What an insert into a table checks and touches, according to the catalog.
 
-use tokio_postgres::{Error, Row, types::Oid};
+use tokio_postgres::types::Oid;
 
 use super::{config::Settings, table::Table};
-use crate::database::{Failure, Session};
+use crate::database::{Failure, Session, row_struct, value_at};
 
-#[derive(Debug, Clone)]
-pub(super) struct Behaviour {
-    /// The table, followed by its partitions.
-    pub(super) family: Vec<Oid>,
-    /// The tables at the other end of a foreign key, in either direction.
-    pub(super) related: Vec<Oid>,
-    /// Their names, as errors report them.
-    pub(super) names: Vec<String>,
-    /// The tables that its immediate foreign keys refer to.
-    parents: Vec<Oid>,
-    /// The tables that its insert triggers name.
-    touched: Vec<Oid>,
-    /// Its triggers may reach tables that they do not name.
-    touches_anything: bool,
-    /// Constraints on columns that no record fills.
-    pub(super) unrelated_constraints: Vec<String>,
-    pub(super) has_triggers: bool,
-    /// It has a BEFORE row trigger other than `suppress_redundant_updates_trigger`.
-    pub(super) may_skip: bool,
-    /// It has that trigger, so an update that changes nothing is not counted.
-    pub(super) skips_redundant_updates: bool,
-    /// Every `RAISE` in its triggers directly follows a condition on `NEW`.
-    pub(super) raises_on_content: bool,
-    /// A BEFORE trigger may store a row elsewhere.
-    pub(super) may_route: bool,
-    /// Every `RETURN NULL` in its BEFORE triggers directly follows a condition on `NEW`.
-    pub(super) skips_on_content: bool,
-    /// A sequence records the order in which rows arrive.
-    pub(super) numbers_rows: bool,
-    pub(super) has_foreign_keys: bool,
-    pub(super) has_unique_keys: bool,
-    pub(super) has_deferrable: bool,
-    /// The quoted names of constraints that are deferrable, but not deferred.
-    pub(super) initially_immediate: Vec<String>,
-    pub(super) has_defaults: bool,
-    /// The names of some tables that inherit from it. A trigger or TimescaleDB may route rows to them.
-    pub(super) children: Vec<String>,
-    pub(super) has_row_security: bool,
-    /// COPY ignores them.
-    pub(super) has_insert_rules: bool,
-    /// Partition bounds, generated columns, checks on defaults, or indexes that a value can fail.
-    has_other_checks: bool,
-    /// An SQL condition that holds for every row that violates a CHECK or NOT NULL constraint. Absent if the table has
-    /// other constraints, or checks that call user functions, which may read earlier rows.
-    violation: Option<String>,
+row_struct! {
+    /// The row that `catalog.sql` returns for a table.
+    #[derive(Debug, Clone)]
+    pub(super) struct Behaviour {
+        /// The table, followed by its partitions.
+        pub(super) family: Vec<Oid>,
+        /// The tables at the other end of a foreign key, in either direction.
+        pub(super) related: Vec<Oid>,
+        /// Their names, as errors report them.
+        pub(super) names: Vec<String>,
+        /// The tables that its immediate foreign keys refer to.
+        parents: Vec<Oid>,
+        /// The tables that its insert triggers name.
+        touched: Vec<Oid>,
+        /// Its triggers may reach tables that they do not name.
+        touches_anything: bool,
+        /// Constraints on columns that no record fills.
+        pub(super) unrelated_constraints: Vec<String>,
+        pub(super) has_triggers: bool,
+        /// It has a BEFORE row trigger other than `suppress_redundant_updates_trigger`.
+        pub(super) may_skip: bool,
+        /// It has that trigger, so an update that changes nothing is not counted.
+        pub(super) skips_redundant_updates: bool,
+        /// Every `RAISE` in its triggers directly follows a condition on `NEW`.
+        pub(super) raises_on_content: bool,
+        /// A BEFORE trigger may store a row elsewhere.
+        pub(super) may_route: bool,
+        /// Every `RETURN NULL` in its BEFORE triggers directly follows a condition on `NEW`.
+        pub(super) skips_on_content: bool,
+        /// A sequence records the order in which rows arrive.
+        pub(super) numbers_rows: bool,
+        pub(super) has_foreign_keys: bool,
+        pub(super) has_unique_keys: bool,
+        pub(super) has_deferrable: bool,
+        /// The quoted names of constraints that are deferrable, but not deferred.
+        pub(super) initially_immediate: Vec<String>,
+        pub(super) has_defaults: bool,
+        /// The names of some tables that inherit from it. A trigger or TimescaleDB may route rows to them.
+        pub(super) children: Vec<String>,
+        pub(super) has_row_security: bool,
+        /// COPY ignores them.
+        pub(super) has_insert_rules: bool,
+        /// Partition bounds, generated columns, checks on defaults, or indexes that a value can fail.
+        has_other_checks: bool,
+        /// An SQL condition that holds for every row that violates a CHECK or NOT NULL constraint. Absent if the
+        /// table has other constraints, or checks that call user functions, which may read earlier rows.
+        violation: Option<String>,
+    }
 }
 
 impl Behaviour {
     pub(super) async fn read(session: &Session, table: &Table) -> Result<Self, Failure> {
         let doing = format!("read the constraints of table {table}");
-        let row = session
-            .query_one(&doing, include_str!("catalog.sql"), &[&table.quoted(), &table.columns(), &table.mode.events()])
-            .await?;
+        let query = include_str!("catalog.sql");
+        let row = session.query_one(&doing, query, &[&table.quoted(), &table.columns(), &table.mode.events()]).await?;
         Self::from_row(&row).map_err(|error| Failure::new(&doing, error))
-    }
-
-    fn from_row(row: &Row) -> Result<Self, Error> {
-        Ok(Self {
-            family: row.try_get("family")?,
-            names: row.try_get("names")?,
-            parents: row.try_get("parents")?,
-            touched: row.try_get("touched")?,
-            touches_anything: row.try_get("touches_anything")?,
-            unrelated_constraints: row.try_get("unrelated_constraints")?,
-            has_triggers: row.try_get("has_triggers")?,
-            may_skip: row.try_get("may_skip")?,
-            skips_redundant_updates: row.try_get("skips_redundant_updates")?,
-            raises_on_content: row.try_get("raises_on_content")?,
-            related: row.try_get("related")?,
-            may_route: row.try_get("may_route")?,
-            skips_on_content: row.try_get("skips_on_content")?,
-            numbers_rows: row.try_get("numbers_rows")?,
-            has_foreign_keys: row.try_get("has_foreign_keys")?,
-            has_unique_keys: row.try_get("has_unique_keys")?,
-            has_deferrable: row.try_get("has_deferrable")?,
-            initially_immediate: row.try_get("initially_immediate")?,
-            has_defaults: row.try_get("has_defaults")?,
-            children: row.try_get("children")?,
-            has_row_security: row.try_get("has_row_security")?,
-            has_insert_rules: row.try_get("has_insert_rules")?,
-            has_other_checks: row.try_get("has_other_checks")?,
-            violation: row.try_get("violation")?,
-        })
     }
 
     /// Whether a row of this table must arrive after the rows of `other` that were emitted before it.
@@ -111,7 +84,7 @@ impl Behaviour {
 
     /// A COPY filter that passes every invalid row, if the table's rows can be validated without inserting them.
     pub(super) fn screen(&self) -> Option<&str> {
-        self.violation.as_deref().filter(|_| !self.checks_more_than_its_stage() && !self.numbers_rows)
+        if self.checks_more_than_its_stage() || self.numbers_rows { None } else { self.violation.as_deref() }
     }
 
     /// Whether the table can reject a row that its staging table accepts.
@@ -154,10 +127,7 @@ impl Fingerprint {
         let tables: Vec<_> = settings.tables.iter().map(Table::quoted).collect();
         let columns: Vec<_> = settings.tables.iter().flat_map(Table::columns).collect();
         let rows = session.query(doing, FINGERPRINT, &[&tables, &columns]).await?;
-        let text = |index: usize| {
-            let texts = rows.iter().map(|row| row.try_get::<_, &str>(index));
-            texts.collect::<Result<String, _>>().map_err(|error| Failure::new(doing, error))
-        };
+        let text = |index| rows.iter().map(|row| value_at::<&str>(row, index, doing)).collect::<Result<String, _>>();
         Ok(Self { types: text(0)?, constraints: text(1)? })
     }
 }

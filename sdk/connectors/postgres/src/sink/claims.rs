@@ -1,4 +1,5 @@
-//! The runtime's claims. Each call of a running job is one statement, and one round trip.
+//! Stores the runtime's claims, the small records by which a job owns its output and finds its last commit, as
+//! [notes](super::notes). Each call of a running job is one statement, and one round trip.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -12,10 +13,11 @@ use tokio_postgres::{Row, types::Type};
 use super::{
     committer::PostgresCommitter,
     control::{self, or_empty},
-    fence, identity, markers,
+    fence::Owners,
+    identity, markers,
     notes::{Kind, NOT_STAGED},
 };
-use crate::database::{Failure, TypedValues};
+use crate::database::{TypedValues, value_at};
 
 /// The next prepare or commit flushes and replicates all earlier WAL, so a claim need not wait for that itself.
 const WITHOUT_FLUSH: &str = "set_config('synchronous_commit', 'off', true)";
@@ -64,7 +66,7 @@ impl ClaimRows {
         let dones = format!("{DONE}{txn}");
         let rows =
             self.query(doing, &sql, &[(&self.sink, Type::TEXT), (&commits, Type::TEXT), (&dones, Type::TEXT)]).await?;
-        rows.iter().map(|row| row.try_get(0).map_err(|error| Failure::new(doing, error).into())).collect()
+        rows.iter().map(|row| Ok(value_at(row, 0, doing)?)).collect()
     }
 
     fn removal(&self) -> String {
@@ -81,7 +83,7 @@ impl ClaimStore for ClaimRows {
         if !oldest.is_empty() && !keys.iter().any(|key| key.starts_with(COMMIT)) {
             keys = self.list_from("").await?;
         }
-        keys.iter().filter_map(|key| txn_of(key)).min().unwrap_or_default().clone_into(&mut self.oldest());
+        *self.oldest() = keys.iter().filter_map(|key| txn_of(key)).min().unwrap_or_default().to_owned();
         Ok(keys)
     }
 
@@ -89,7 +91,7 @@ impl ClaimStore for ClaimRows {
         let doing = "read a claim";
         let sql = format!("SELECT decode(parts, 'escape') FROM {} WHERE sink = $1 AND client = $2", self.table);
         let rows = self.query(doing, &sql, &[(&self.sink, Type::TEXT), (&key, Type::TEXT)]).await?;
-        Ok(rows.first().map(|row| row.try_get(0)).transpose().map_err(|error| Failure::new(doing, error))?)
+        Ok(rows.first().map(|row| value_at(row, 0, doing)).transpose()?)
     }
 
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
@@ -120,7 +122,7 @@ impl ClaimStore for ClaimRows {
 
     async fn forget_epoch(&self) -> Result<(), SinkError> {
         let mut lease = self.committer.lease().await?;
-        fence::forget(lease.session(), &self.committer.settings, &self.client).await?;
+        Owners::of(lease.session(), &self.committer.settings, &self.client).forget().await?;
         lease.seen().forget(&self.client);
         lease.release();
         Ok(())

@@ -2,7 +2,7 @@
 
 use futures_util::future::join;
 use ratified_runtime::{ClientName, Committed, SinkError, TxnContext, TxnId};
-use tokio_postgres::{error::SqlState, types::Type};
+use tokio_postgres::error::SqlState;
 
 use super::{
     config::{PostgresStep, Settings},
@@ -11,7 +11,7 @@ use super::{
     markers,
     names::Gid,
 };
-use crate::database::{Failure, literal};
+use crate::database::{Failure, literal, value_at};
 
 /// PostgreSQL allows `COMMIT PREPARED` while transactions are read-only. This check then divides by zero and leaves a
 /// failed transaction open, so that a commit in the same round trip fails too.
@@ -25,19 +25,19 @@ pub(super) async fn prepare<E: From<Failure>>(
     filled: &FilledTables,
     classify: impl FnOnce(Failure) -> E,
 ) -> Result<(), E> {
-    let Connected { session, database, .. } = connected;
+    let session = &connected.session;
     let (marked, recorded) =
         join(markers::write(session, settings, txn), filled.record(connected, settings, txn)).await;
     marked.and(recorded)?;
-    let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
+    let gid = Gid::new(&settings.sink, connected.database, &txn.client, txn.txn_id);
     settings.step(PostgresStep::Prepare);
     session.end("prepare", &format!("PREPARE TRANSACTION {}", literal(gid.as_str()))).await.map_err(classify)?;
     // If the transaction had failed, the server rolls it back without an error.
     if is_prepared(connected, settings, txn).await? {
         return Ok(());
     }
-    Err(Failure::permanent("prepare", format!("{gid} was rolled back instead of prepared; check the server log"))
-        .into())
+    let why = format!("{gid} was rolled back instead of prepared; check the server log");
+    Err(Failure::permanent("prepare", why).into())
 }
 
 /// Commits a prepared transaction, or verifies by its commit marker that it is already committed.
@@ -46,8 +46,8 @@ pub(super) async fn commit(
     settings: &Settings,
     txn: &TxnContext,
 ) -> Result<Committed, SinkError> {
-    let Connected { session, database, .. } = connected;
-    let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
+    let session = &connected.session;
+    let gid = Gid::new(&settings.sink, connected.database, &txn.client, txn.txn_id);
     connected.dedicate(settings).await?;
     settings.step(PostgresStep::Commit);
     let doing = "commit the prepared transaction";
@@ -81,25 +81,19 @@ pub(super) async fn commit(
 pub(super) async fn is_prepared(connected: &Connected, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let gid = Gid::new(&settings.sink, connected.database, &txn.client, txn.txn_id);
     let query = "SELECT 1 FROM pg_prepared_xacts WHERE gid = $1 AND database = current_database()";
-    Ok(!connected
-        .session
-        .query_typed("find the prepared transaction", query, &[(&gid.as_str(), Type::TEXT)])
-        .await?
-        .is_empty())
+    Ok(connected.session.query_opt("find the prepared transaction", query, &[&gid.as_str()]).await?.is_some())
 }
 
 /// Rolls back the transaction if it is prepared.
 pub(super) async fn abort(connected: &Connected, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
-    let Connected { session, database, .. } = connected;
-    let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
+    let session = &connected.session;
+    let gid = Gid::new(&settings.sink, connected.database, &txn.client, txn.txn_id);
     if !is_prepared(connected, settings, txn).await? {
         return Ok(());
     }
     connected.dedicate(settings).await?;
-    match session
-        .end("roll back the prepared transaction", &format!("ROLLBACK PREPARED {}", literal(gid.as_str())))
-        .await
-    {
+    let statement = format!("ROLLBACK PREPARED {}", literal(gid.as_str()));
+    match session.end("roll back the prepared transaction", &statement).await {
         // Another committer was faster.
         Err(failure) if failure.is(&SqlState::UNDEFINED_OBJECT) => Ok(()),
         ended => Ok(ended?),
@@ -118,13 +112,14 @@ pub(super) async fn list(
     let query = "SELECT gid, owner::text, current_user::text, \
          owner = current_user OR (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) \
          FROM pg_prepared_xacts WHERE database = current_database()";
-    let read = |error| SinkError::from(Failure::new(doing, error));
     let mut ids = Vec::new();
     for row in session.query(doing, query, &[]).await? {
-        let gid: String = row.try_get(0).map_err(read)?;
+        let gid: String = value_at(&row, 0, doing)?;
         let Some(id) = Gid::parse(&gid, &settings.sink, *database, client) else { continue };
-        if !row.try_get::<_, bool>(3).map_err(read)? {
-            let (owner, this): (String, String) = (row.try_get(1).map_err(read)?, row.try_get(2).map_err(read)?);
+        let may_end: bool = value_at(&row, 3, doing)?;
+        if !may_end {
+            let owner: &str = value_at(&row, 1, doing)?;
+            let this: &str = value_at(&row, 2, doing)?;
             return Err(SinkError::rejected(format!(
                 "{gid} was prepared by the role {owner:?}, and only that role may end it: connect as {owner:?}, not \
                  as {this:?}"

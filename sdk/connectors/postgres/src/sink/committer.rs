@@ -12,10 +12,10 @@ use super::{
     commit,
     config::{PostgresStep, Settings},
     connect::{COMMITTER, Connected},
-    control, direct, fence,
+    control, direct,
+    fence::Owners,
     handle::{Method, PostgresHandle, Staging},
-    identity::{self, Displaced},
-    ledger,
+    identity, ledger,
     markers::{self, Pruner},
     pool::Pool,
     seen::SeenCommits,
@@ -79,7 +79,8 @@ impl PostgresCommitter {
     pub(super) async fn lease(&self) -> Result<Lease<'_>, SinkError> {
         let mut state = self.state.lock().await;
         let connected = self.pool.take(&self.settings, COMMITTER).await?;
-        if std::mem::replace(&mut state.connection, connected.id) != connected.id {
+        if state.connection != connected.id {
+            state.connection = connected.id;
             state.seen.reconnected();
         }
         Ok(Lease { state, pool: &self.pool, connected })
@@ -116,7 +117,8 @@ impl SinkCommitter for PostgresCommitter {
         }
         let mut lease = self.lease().await?;
         for earlier in lease.seen().unconfirmed(&txn.client) {
-            markers::verify_seen(lease.session(), settings, &txn.client, earlier).await?;
+            let earlier = TxnContext::new(txn.client.clone(), earlier, txn.epoch);
+            markers::verify_seen(lease.session(), settings, &earlier).await?;
         }
         lease.seen().confirm(&txn.client);
         let committed = match handle.method {
@@ -199,7 +201,7 @@ impl SinkCommitter for PostgresCommitter {
         }
         let mut lease = self.lease().await?;
         let marker = markers::verify(lease.session(), settings, txn).await?;
-        let displaced = Displaced::since(&lease.connected, settings, txn).await?;
+        let displaced = identity::displaced_since(&lease.connected, settings, txn).await?;
         lease.seen().found(&txn.client, marker);
         lease.release();
         // A job drops the handle when an operator accepts a loss.
@@ -211,7 +213,7 @@ impl SinkCommitter for PostgresCommitter {
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
         let lease = self.lease().await?;
         self.settings.step(PostgresStep::Fence);
-        fence::fence(lease.session(), &self.settings, client, epoch).await?;
+        Owners::of(lease.session(), &self.settings, client).fence(epoch).await?;
         identity::renew(&lease.connected, &self.settings, client).await?;
         lease.release();
         Ok(())

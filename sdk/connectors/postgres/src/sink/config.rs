@@ -9,12 +9,19 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use ratified_runtime::{
-    ClientName,
+    ClientName, SinkError,
     author::{Place, UnknownFields},
 };
 
-use super::{handle::Staging, names::SinkId, table::Table};
+use super::{
+    displaced::Displaced,
+    handle::Staging,
+    keyed::{Contention, Dropped},
+    names::SinkId,
+    table::Table,
+};
 use crate::database::{Database, qualified};
 
 /// The default size of the row buffer: 256 KiB.
@@ -55,10 +62,18 @@ pub enum PostgresStep {
     Fence,
 }
 
-#[cfg(feature = "cdc")]
-type Mirrored = crate::sink::mirror::Mirrored;
-#[cfg(not(feature = "cdc"))]
-type Mirrored = std::convert::Infallible;
+/// The steps in which a mirror differs from a sink of fixed tables, in the code that they share.
+#[async_trait]
+pub(super) trait MirrorHooks: Send + Sync {
+    /// The value of `sink` in the mirror's own [notes](super::notes).
+    fn notes_key(&self, settings: &Settings) -> String;
+
+    /// Fails if the database is not fit to be the mirror's target.
+    async fn check_target(&self, settings: &Settings) -> Result<(), SinkError>;
+
+    /// Keeps only the tables whose replacement has lost rows.
+    async fn keep_losses(&self, displaced: &mut Vec<Displaced>, settings: &Settings) -> Result<(), SinkError>;
+}
 
 type Watch = Arc<dyn Fn(PostgresStep) + Send + Sync>;
 
@@ -75,8 +90,9 @@ pub(super) struct Settings {
     pub(super) is_direct: bool,
     /// Empty for a mirror, whose records name their tables.
     pub(super) tables: Vec<Table>,
-    /// The publication of a mirror.
-    pub(super) mirrored: Option<Mirrored>,
+    /// The publication of a mirror. Code outside the mirror uses [`mirror`](Self::mirror) instead.
+    #[cfg(feature = "cdc")]
+    pub(super) mirrored: Option<super::mirror::Mirrored>,
     /// A recreated table stops the job. Users may remove dead letters in any way.
     pub(super) guards_tables: bool,
     pub(super) schema: String,
@@ -86,27 +102,29 @@ pub(super) struct Settings {
     /// `None` unless the program has set it.
     pub(super) keep_markers_for: Option<Duration>,
     pub(super) has_deletes: bool,
-    /// What [stalled](crate::sink::stall) transactions have added to their timeout since the last commit.
+    /// What [stalled](super::stall) transactions have added to their timeout since the last commit.
     pub(super) stall_extension_ms: Arc<AtomicU32>,
     pub(super) keep_deleted_for: Duration,
-    /// `None` until the program or [`choose`](crate::sink::keyed::remembering::choose) has set it.
+    /// `None` until the program or [`choose`](super::keyed::remembering::choose) has set it.
     pub(super) remembers_deletes: Option<bool>,
     /// Without a named job, the writer learns this from its first transaction.
     pub(super) job: Option<ClientName>,
     /// The writer only checks the tables, before the job takes over.
     pub(super) is_check: bool,
-    pub(super) dropped: Arc<crate::sink::keyed::dropped::Dropped>,
+    pub(super) dropped: Arc<Dropped>,
     pub(super) allows_skipped_rows: bool,
     pub(super) trusts_column_types: bool,
     pub(super) coerces_values: bool,
     pub(super) unknown_fields: UnknownFields,
     /// By table and column, a hash of the first row whose value was rejected.
     pub(super) excused_rows: Arc<Mutex<BTreeMap<(String, String), u64>>>,
+    /// Warns that the server cannot prepare transactions.
     pub(super) fallback_warning: Arc<Once>,
+    /// Validating rows with a COPY filter has failed, so later trials insert them instead.
     pub(super) has_screen_failed: Arc<AtomicBool>,
     /// The table and the unique index of the last duplicate key.
     pub(super) violated_key: Arc<Mutex<Option<(String, String)>>>,
-    pub(super) contention: Arc<crate::sink::keyed::turns::Contention>,
+    pub(super) contention: Arc<Contention>,
     pub(super) watch: Option<Watch>,
 }
 
@@ -119,6 +137,7 @@ impl Settings {
             has_chosen_staging: false,
             is_direct: false,
             tables,
+            #[cfg(feature = "cdc")]
             mirrored: None,
             guards_tables: true,
             schema: DEFAULT_SCHEMA.to_owned(),
@@ -148,6 +167,14 @@ impl Settings {
 
     pub(super) fn direct(self, is_direct: bool) -> Self {
         Self { is_direct, ..self }
+    }
+
+    pub(super) fn mirror(&self) -> Option<&dyn MirrorHooks> {
+        #[cfg(feature = "cdc")]
+        if let Some(mirrored) = &self.mirrored {
+            return Some(mirrored);
+        }
+        None
     }
 
     pub(super) fn is_mirror(&self) -> bool {

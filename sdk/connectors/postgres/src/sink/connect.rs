@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::future::BoxFuture;
 use ratified_runtime::SinkError;
 use tokio::sync::OnceCell;
-use tokio_postgres::{Error, Row, types::Oid};
+use tokio_postgres::types::Oid;
 
 use super::{config::Settings, handle::Staging};
-use crate::database::{Database, Failure, Session, detect_dead_client};
+use crate::database::{Database, Failure, Session, detect_dead_client, value_at};
 
 /// The name in `pg_stat_activity` of a connection that a committer has opened. In a transaction that writes rows, every
 /// connection has its owner's name instead.
@@ -41,30 +41,8 @@ pub(super) struct Connected {
     can_prepare: bool,
     /// The part of the prelude that depends on the server.
     server_prelude: String,
+    /// Set by [`dedicate`](Self::dedicate).
     dedicated: OnceCell<()>,
-}
-
-struct State {
-    database: Oid,
-    is_standby: bool,
-    can_prepare: bool,
-    may_read_system: bool,
-    /// PostgreSQL 17 and later.
-    has_transaction_timeout: bool,
-    started_us: i64,
-}
-
-impl State {
-    fn of(row: &Row) -> Result<Self, Error> {
-        Ok(Self {
-            database: row.try_get(0)?,
-            is_standby: row.try_get(1)?,
-            can_prepare: row.try_get(2)?,
-            may_read_system: row.try_get(3)?,
-            has_transaction_timeout: row.try_get(4)?,
-            started_us: row.try_get(5)?,
-        })
-    }
 }
 
 /// Connects to a primary, wherever it stands among the URL's hosts, and checks that it supports the staging that the
@@ -84,7 +62,7 @@ pub(super) fn connect<'a>(settings: &'a Settings, application: &'a str) -> BoxFu
     })
 }
 
-/// The start of a prelude.
+/// The start of the prelude: the statements that begin each transaction.
 fn begin(session: &Session, settings: &Settings, application: &str) -> String {
     let timeout = session.timeout_ms();
     // A writer's COPY lasts from one checkpoint to the next, so it has no statement timeout. Lock waits still have one.
@@ -106,35 +84,27 @@ async fn reach(database: &Database, settings: &Settings, application: &str) -> R
 
     let mut session = Session::connect(database, application).await?;
     session.extend_prelude(&begin(&session, settings, application));
-    let read = |error| Failure::new(DOING, error);
-    let state =
-        State::of(&session.query_one(DOING, &format!("SELECT {STATE}, {STARTED}"), &[]).await?).map_err(read)?;
-    if state.is_standby {
+    let row = session.query_one(DOING, &format!("SELECT {STATE}, {STARTED}"), &[]).await?;
+    let database: Oid = value_at(&row, 0, DOING)?;
+    let is_standby: bool = value_at(&row, 1, DOING)?;
+    let can_prepare: bool = value_at(&row, 2, DOING)?;
+    let may_read_system: bool = value_at(&row, 3, DOING)?;
+    // PostgreSQL 17 and later.
+    let has_transaction_timeout: bool = value_at(&row, 4, DOING)?;
+    let started_us: i64 = value_at(&row, 5, DOING)?;
+    if is_standby {
         return Ok(None);
     }
     // A pooler can hide a failover. The division then fails, and the new connection repeats its checks.
     let server_prelude = format!(
-        "{}SELECT set_config('synchronous_commit', {DURABLE}, true), 1 / ({STARTED} = {})::int",
-        if state.has_transaction_timeout { "SET LOCAL transaction_timeout = 0; " } else { "" },
-        state.started_us
+        "{}SELECT set_config('synchronous_commit', {DURABLE}, true), 1 / ({STARTED} = {started_us})::int",
+        if has_transaction_timeout { "SET LOCAL transaction_timeout = 0; " } else { "" }
     );
     session.extend_prelude(&server_prelude);
-    let mut system = 0;
-    if state.may_read_system {
-        system = session.query_one(DOING, SYSTEM, &[]).await?.try_get(0).map_err(read)?;
-    }
-    let State { database, can_prepare, started_us, .. } = state;
+    let system = if may_read_system { session.query_value(DOING, SYSTEM, &[]).await? } else { 0 };
     let id = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-    Ok(Some(Connected {
-        session,
-        id,
-        database,
-        system,
-        started_us,
-        can_prepare,
-        server_prelude,
-        dedicated: OnceCell::new(),
-    }))
+    let dedicated = OnceCell::new();
+    Ok(Some(Connected { session, id, database, system, started_us, can_prepare, server_prelude, dedicated }))
 }
 
 impl Connected {

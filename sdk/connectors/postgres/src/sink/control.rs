@@ -4,11 +4,12 @@
 //! the comment `ratified format N`; no such comment means format 1. Earlier releases reject any added column, so
 //! additions belong in new tables, or in [notes](super::notes), while those may share the schema.
 
-use super::{config::Settings, targets};
-use crate::database::{Failure, Session, TypedValues, identifier, literal};
 use futures_util::future::BoxFuture;
 use ratified_runtime::SinkError;
 use tokio_postgres::{Row, error::SqlState};
+
+use super::{config::Settings, definition};
+use crate::database::{Failure, Session, TypedValues, identifier, literal, value_at};
 
 const TABLES: [&str; 4] = ["marker", "owner", "staged", "staged_id"];
 /// The key of the advisory lock that serializes the creation of tables by concurrent opens. It is "ratified" in ASCII.
@@ -111,22 +112,22 @@ async fn exist(session: &Session, settings: &Settings) -> Result<bool, SinkError
 
 /// A database without the target tables is probably the wrong one, and must not get control tables.
 async fn check_destination(session: &Session, settings: &Settings) -> Result<(), SinkError> {
-    #[cfg(feature = "cdc")]
-    if let Some(mirrored) = &settings.mirrored {
-        super::mirror::check_target(settings, mirrored).await?;
+    if let Some(mirror) = settings.mirror() {
+        mirror.check_target(settings).await?;
     }
     for table in &settings.tables {
-        targets::find(session, table).await?;
+        definition::find(session, table).await?;
     }
     Ok(())
 }
 
 async fn create(session: &Session, settings: &Settings) -> Result<(), SinkError> {
-    let (schema, doing) = (&settings.schema, format!("create the control tables in schema {:?}", settings.schema));
+    let schema = &settings.schema;
+    let doing = format!("create the control tables in schema {schema:?}");
     let query = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1), quote_ident(current_user)";
     let row = session.query_one(&doing, query, &[schema]).await.map_err(Failure::into_determinate)?;
-    let read = |error| Failure::new(&doing, error);
-    let (has_schema, role): (bool, String) = (row.try_get(0).map_err(read)?, row.try_get(1).map_err(read)?);
+    let has_schema: bool = value_at(&row, 0, &doing)?;
+    let role: String = value_at(&row, 1, &doing)?;
     // CREATE SCHEMA IF NOT EXISTS needs a privilege on the database even if the schema exists.
     let tables = if has_schema { tables_in(schema) } else { control_tables(schema) };
     // One string of statements is one transaction; the lock ends with it.
@@ -203,49 +204,53 @@ async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> 
     let schema = identifier(&settings.schema);
     let query = "SELECT has_schema_privilege($1, 'USAGE'), quote_ident(current_user)";
     let row = session.query_one(doing, query, &[&settings.schema]).await.map_err(Failure::into_determinate)?;
-    let read = |error| SinkError::from(Failure::new(doing, error));
-    let role: String = row.try_get(1).map_err(read)?;
-    // One remedy has all grants.
+    let may_use_schema: bool = value_at(&row, 0, doing)?;
+    let role: String = value_at(&row, 1, doing)?;
+    // The error names the first missing permission, and its remedy has all grants.
     let mut problem = None;
     let mut grants = Vec::new();
-    if !row.try_get::<_, bool>(0).map_err(read)? {
+    if !may_use_schema {
         problem = Some(format!("the role may not use schema {schema}"));
         grants.push(format!("GRANT USAGE ON SCHEMA {schema} TO {role}"));
     }
-    for own in &OWN {
-        let Own { table, privileges, columns } = own;
+    for Own { table, privileges, columns } in &OWN {
         let names: Vec<_> = columns.split(", ").filter_map(|column| column.split(' ').next()).collect();
         let row = session.query_one(doing, OWN_TABLE, &[&settings.schema, table, privileges, &names]).await;
         let row = row.map_err(Failure::into_determinate)?;
-        let is_table = row.try_get(0);
-        let is_logged = row.try_get(1);
-        let is_secured = row.try_get(2);
-        let (has, lacks): (Option<String>, Option<String>) =
-            (row.try_get(3).map_err(read)?, row.try_get(4).map_err(read)?);
-        let has = has.unwrap_or_default();
-        let format: Option<String> = row.try_get(5).map_err(read)?;
         let name = settings.own(table);
-        let why = if let Some(format) = format.filter(|format| format != "1") {
-            format!("has format {format}, but this release supports only format 1; upgrade this job")
-        } else if has == *columns && !is_table.as_ref().is_ok_and(|is_table| *is_table) {
-            "is not a table with a primary key; if a restore is running, start the job once it has finished".to_owned()
-        } else if !is_table.map_err(read)? || has != *columns {
-            format!(
-                "has an unexpected definition: it has {has}, not {columns}, or no primary key; configure another \
-                 schema for the sink"
-            )
-        } else if !is_logged.map_err(read)? {
-            format!("is unlogged: a server crash would lose the proof of commits: ALTER TABLE {name} SET LOGGED")
-        } else if is_secured.map_err(read)? {
-            format!("has row security for this role: ALTER TABLE {name} DISABLE ROW LEVEL SECURITY")
-        } else {
-            if let Some(lacks) = lacks {
-                problem.get_or_insert_with(|| format!("control table {name} lacks a permission"));
-                grants.push(format!("GRANT {lacks} ON {name} TO {role}"));
-            }
-            continue;
-        };
-        return Err(SinkError::rejected(format!("control table {name} {why}")));
+        if let Some(why) = defect(&row, &name, columns).map_err(|error| Failure::new(doing, error))? {
+            return Err(SinkError::rejected(format!("control table {name} {why}")));
+        }
+        if let Some(lacks) = value_at::<Option<&str>>(&row, 4, doing)? {
+            problem.get_or_insert_with(|| format!("control table {name} lacks a permission"));
+            grants.push(format!("GRANT {lacks} ON {name} TO {role}"));
+        }
     }
-    problem.map_or(Ok(()), |problem| Err(SinkError::rejected(format!("{problem}: {}", grants.join("; ")))))
+    let Some(problem) = problem else { return Ok(()) };
+    Err(SinkError::rejected(format!("{problem}: {}", grants.join("; "))))
+}
+
+/// Why the table that a row of [`OWN_TABLE`] describes cannot be used. It should have these columns.
+fn defect(row: &Row, name: &str, columns: &str) -> Result<Option<String>, tokio_postgres::Error> {
+    let has_primary_key: bool = row.try_get(0)?;
+    let is_logged: bool = row.try_get(1)?;
+    let has_row_security: bool = row.try_get(2)?;
+    let found = row.try_get::<_, Option<&str>>(3)?.unwrap_or_default();
+    let format = row.try_get::<_, Option<&str>>(5)?.unwrap_or("1");
+    Ok(Some(if format != "1" {
+        format!("has format {format}, but this release supports only format 1; upgrade this job")
+    } else if found != columns {
+        format!(
+            "has an unexpected definition: it has {found}, not {columns}, or no primary key; configure another schema \
+             for the sink"
+        )
+    } else if !has_primary_key {
+        "is not a table with a primary key; if a restore is running, start the job once it has finished".to_owned()
+    } else if !is_logged {
+        format!("is unlogged: a server crash would lose the proof of commits: ALTER TABLE {name} SET LOGGED")
+    } else if has_row_security {
+        format!("has row security for this role: ALTER TABLE {name} DISABLE ROW LEVEL SECURITY")
+    } else {
+        return Ok(None);
+    }))
 }

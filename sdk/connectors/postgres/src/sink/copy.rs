@@ -6,7 +6,6 @@ use std::{
     pin::Pin,
     sync::{Mutex, PoisonError},
     task::Poll,
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -15,8 +14,7 @@ use futures_util::{
     future::{BoxFuture, MaybeDone, join, maybe_done},
     stream::FuturesOrdered,
 };
-use ratified_runtime::{SinkError, TxnContext, TxnId};
-use tokio::time::{Instant, sleep};
+use ratified_runtime::{SinkError, TxnContext};
 use tokio_postgres::{
     CopyInSink, Error, Statement,
     types::{Oid, ToSql, Type},
@@ -25,25 +23,23 @@ use tokio_postgres::{
 use super::{
     binary::Array,
     columns::list,
-    commit,
     config::Settings,
     connect::Connected,
-    direct, fence,
-    handle::{Method, Staging},
-    ledger, record,
+    direct,
+    fence::{self, Owners},
+    handle::Method,
+    record,
     targets::Target,
 };
-use crate::database::{Failure, Session, identifier};
+use crate::database::{Failure, Session, identifier, value_at};
 
-/// How long one call of `begin` waits for the previous commit.
-const COMMIT_WAIT: Duration = Duration::from_secs(2);
-const COMMIT_POLL: Duration = Duration::from_millis(5);
 /// The most statements that await a response.
 const PIPELINE_DEPTH: usize = 256;
 
 /// A statement that was sent, and whose response has not been awaited.
 pub(super) struct Sent(Mutex<MaybeDone<BoxFuture<'static, Result<u64, Error>>>>);
 
+/// The connection of one transaction.
 pub(super) struct Line {
     pub(super) connected: Connected,
     statements: BTreeMap<String, Statement>,
@@ -61,29 +57,6 @@ impl Line {
         &self.connected.session
     }
 
-    /// The runtime has normally waited already, but a wrapping sink may hide from it that this is necessary.
-    pub(super) async fn await_commit(
-        &self,
-        settings: &Settings,
-        txn: &TxnContext,
-        last: Option<TxnId>,
-    ) -> Result<(), SinkError> {
-        let Some(last) = last.filter(|_| !settings.is_direct) else { return Ok(()) };
-        let last = TxnContext::new(txn.client.clone(), last, txn.epoch);
-        let deadline = Instant::now() + COMMIT_WAIT;
-        while Instant::now() < deadline {
-            let is_pending = match settings.staging {
-                Staging::Prepared => commit::is_prepared(&self.connected, settings, &last).await,
-                Staging::Ledger => ledger::is_staged(self.session(), settings, &last).await,
-            };
-            if !is_pending.map_err(Failure::into_determinate)? {
-                return Ok(());
-            }
-            sleep(COMMIT_POLL).await;
-        }
-        Err(SinkError::determinate(format!("the previous transaction {} is not visible yet", last.txn_id)))
-    }
-
     /// Begins a database transaction, unless another owner has replaced this one. Sends its requests when it is first
     /// polled.
     pub(super) async fn begin(&self, settings: &Settings, txn: &TxnContext) -> Result<Method, SinkError> {
@@ -98,7 +71,7 @@ impl Line {
         if let Some(record) = &txn.record {
             return Ok(Method::Direct { origin: record::hold(&self.connected, settings, txn, record).await? });
         }
-        let owned = fence::check_owner(self.session(), settings, &txn.client, txn.epoch);
+        let owned = Owners::of(self.session(), settings, &txn.client).check(txn.epoch);
         if !settings.is_direct {
             return owned.await.map(|()| Method::Staged(settings.staging));
         }
@@ -168,7 +141,7 @@ impl Line {
         let (locked, row) =
             join(prepare(session, &mut self.statements, &insert), session.query_one(&doing, &query, &[])).await;
         locked?;
-        let oids: Vec<Oid> = row?.try_get(0).map_err(|error| Failure::new(&doing, error))?;
+        let oids: Vec<Oid> = value_at(&row?, 0, &doing)?;
         Ok(oids.into_iter().map(Type::from_oid).collect())
     }
 

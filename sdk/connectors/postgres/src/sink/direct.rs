@@ -10,14 +10,14 @@ use super::{
     fence,
     identity::FilledTables,
     markers, record,
+    table::Table,
 };
 use crate::database::{Failure, Session, literal};
 
 /// Identifies the marker table. A physical replica has the same origin, and a restored dump has another.
 pub(super) async fn origin(connected: &Connected, settings: &Settings) -> Result<String, Failure> {
-    let doing = "identify the marker table";
-    let row = connected.session.query_one(doing, &format!("SELECT {}", origin_sql(connected, settings)), &[]).await?;
-    row.try_get(0).map_err(|error| Failure::new(doing, error))
+    let query = format!("SELECT {}", origin_sql(connected, settings));
+    connected.session.query_value("identify the marker table", &query, &[]).await
 }
 
 pub(super) fn origin_sql(connected: &Connected, settings: &Settings) -> String {
@@ -30,7 +30,7 @@ pub(super) fn origin_sql(connected: &Connected, settings: &Settings) -> String {
 
 /// Whether row security applies to a target table. COPY does not support it, but a ledger does.
 pub(super) async fn has_row_security(session: &Session, settings: &Settings) -> Result<bool, Failure> {
-    let names: Vec<_> = settings.tables.iter().map(super::Table::quoted).collect();
+    let names: Vec<_> = settings.tables.iter().map(Table::quoted).collect();
     let query = "SELECT FROM unnest($1) AS name WHERE row_security_active(to_regclass(name)) LIMIT 1";
     Ok(session.query_opt("check the target tables for row security", query, &[&names]).await?.is_some())
 }
@@ -48,12 +48,14 @@ pub(super) async fn mark<E: From<Failure>>(
     settings.step(PostgresStep::Prepare);
     let (checked, marked, recorded) = join3(
         connected.session.run("check deferred constraints", "SET CONSTRAINTS ALL IMMEDIATE"),
-        markers::write_if_missing(&connected.session, settings, txn),
+        markers::try_write(&connected.session, settings, txn),
         OptionFuture::from(filled.map(|filled| filled.record(connected, settings, txn))),
     )
     .await;
     checked.map_err(classify)?;
-    Ok(marked.and(recorded.unwrap_or(Ok(())))?)
+    marked?;
+    recorded.transpose()?;
+    Ok(())
 }
 
 /// Commits the marked transaction.
@@ -73,17 +75,8 @@ pub(super) fn not_marked(txn: &TxnContext) -> SinkError {
 
 /// Finds the marker of a transaction that the job has decided.
 pub(super) async fn confirm(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<Committed, SinkError> {
-    if markers::is_there(session, settings, txn).await? {
-        return Ok(Committed::Already);
-    }
-    Err(SinkError::lost(format!(
-        "commit {} of {} is missing from {} in {}: the database was restored, has failed over to a standby that \
-         lagged, or is another one",
-        txn.txn_id,
-        txn.client,
-        settings.own("marker"),
-        settings.database.address()
-    )))
+    let is_there = markers::is_there(session, settings, txn).await?;
+    if is_there { Ok(Committed::Already) } else { Err(markers::missing_commit(settings, txn)) }
 }
 
 /// Ends the transaction if it is still open, and returns its outcome.
@@ -111,7 +104,7 @@ pub(super) async fn settle(
     fence::await_own(session, settings, txn).await?;
     fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
     // The unique key waits for a transaction that holds this marker. A SELECT would miss it.
-    if !markers::write_if_missing(session, settings, txn).await? {
+    if !markers::try_write(session, settings, txn).await? {
         // A session that was ended while it waited for a synchronous standby leaves its commit unreplicated.
         markers::touch(session, settings, txn).await?;
         session.end("confirm the commit", "COMMIT").await?;

@@ -40,9 +40,11 @@ const FUNCTIONS: &str = "SELECT string_agg(DISTINCT p.oid::regprocedure::text, '
 pub(super) async fn check(session: &Session, table: &Table, staging: Staging) -> Result<(), SinkError> {
     let name = table.quoted();
     let doing = format!("check table {name}");
-    let read = |error| SinkError::from(Failure::new(&doing, error));
+    let read = |error| Failure::new(&doing, error);
     for row in session.query(&doing, TABLE, &[&name]).await.map_err(Failure::into_determinate)? {
-        reject_if_unfit(&name, "", unfit_table(&row, staging).map_err(read)?)?;
+        if let Some(why) = unfit_table(&row, staging).map_err(read)? {
+            return Err(SinkError::rejected(format!("table {name} {why}")));
+        }
     }
     if table.columns.is_empty() || table.mode == Mode::Delete {
         return Ok(());
@@ -50,70 +52,63 @@ pub(super) async fn check(session: &Session, table: &Table, staging: Staging) ->
     let rows = session.query(&doing, COLUMNS, &[&name, &table.columns()]).await.map_err(Failure::into_determinate)?;
     for row in rows {
         let column: String = row.try_get(0).map_err(read)?;
-        reject_if_unfit(&name, &format!("column {column:?} of "), unfit_column(&row).map_err(read)?)?;
+        if let Some(why) = unfit_column(&row).map_err(read)? {
+            return Err(SinkError::rejected(format!("column {column:?} of table {name} {why}")));
+        }
     }
     let row = session.query_one(&doing, FUNCTIONS, &[&name, &table.columns()]).await;
     let functions: Option<String> = row.map_err(Failure::into_determinate)?.try_get(0).map_err(read)?;
-    let why = |functions| {
-        format!(
-            "has a default, generated column, check or index that calls a function this role cannot execute: GRANT \
-             EXECUTE ON FUNCTION {functions} to it"
-        )
-    };
-    reject_if_unfit(&name, "", functions.map(why))
+    let Some(functions) = functions else { return Ok(()) };
+    Err(SinkError::rejected(format!(
+        "table {name} has a default, generated column, check or index that calls a function this role cannot execute: \
+         GRANT EXECUTE ON FUNCTION {functions} to it"
+    )))
 }
 
-fn reject_if_unfit(table: &str, column: &str, why: Option<String>) -> Result<(), SinkError> {
-    why.map_or(Ok(()), |why| Err(SinkError::rejected(format!("{column}table {table} {why}"))))
-}
-
+/// Why the table in a row of [`TABLE`] is unfit.
 fn unfit_table(row: &Row, staging: Staging) -> Result<Option<String>, Error> {
-    let (kind, row_security): (String, bool) = (row.try_get(0)?, row.try_get(1)?);
-    let (rules, partitions): (Option<String>, Option<String>) = (row.try_get(2)?, row.try_get(3)?);
-    let kind = match kind.as_str() {
-        "r" | "p" => None,
-        "v" | "m" => Some("a view"),
-        "f" => Some("a foreign table"),
-        _ => Some("not a table"),
-    };
-    if let Some(kind) = kind {
-        return Ok(Some(format!("is {kind}: the sink writes only to local tables; name the underlying table")));
-    }
-    if let Some(partitions) = partitions {
-        return Ok(Some(format!(
-            "has partitions that are foreign, unlogged or temporary, which cannot commit durably: detach {partitions}"
-        )));
-    }
-    Ok(match (staging, row_security, rules) {
-        (Staging::Prepared, true, _) => Some(
-            "has row security for this role, which COPY does not support: ALTER ROLE ... BYPASSRLS, or use \
-             Staging::Ledger"
-                .to_owned(),
-        ),
-        (Staging::Ledger, _, Some(rules)) => Some(format!(
+    const NOT_LOCAL: &str = "the sink writes only to local tables; name the underlying table";
+    let kind: &str = row.try_get(0)?;
+    let has_row_security: bool = row.try_get(1)?;
+    let insert_rules: Option<&str> = row.try_get(2)?;
+    let unsafe_partitions: Option<&str> = row.try_get(3)?;
+    Ok(Some(if matches!(kind, "v" | "m") {
+        format!("is a view: {NOT_LOCAL}")
+    } else if kind == "f" {
+        format!("is a foreign table: {NOT_LOCAL}")
+    } else if !matches!(kind, "r" | "p") {
+        format!("is not a table: {NOT_LOCAL}")
+    } else if let Some(names) = unsafe_partitions {
+        format!("has partitions that are foreign, unlogged or temporary, which cannot commit durably: detach {names}")
+    } else if staging == Staging::Prepared && has_row_security {
+        "has row security for this role, which COPY does not support: ALTER ROLE ... BYPASSRLS, or use Staging::Ledger"
+            .to_owned()
+    } else if let (Staging::Ledger, Some(rules)) = (staging, insert_rules) {
+        format!(
             "has rules for INSERT, which would rewrite the insert of staged rows: drop {rules}, or use \
              Staging::Prepared"
-        )),
-        _ => None,
-    })
+        )
+    } else {
+        return Ok(None);
+    }))
 }
 
+/// Why the column in a row of [`COLUMNS`] is unfit.
 fn unfit_column(row: &Row) -> Result<Option<String>, Error> {
-    let (is_filled, is_generated, may_insert): (bool, bool, bool) = (row.try_get(1)?, row.try_get(2)?, row.try_get(3)?);
-    let (must_be_filled, sequences): (bool, Option<String>) = (row.try_get(4)?, row.try_get(5)?);
-    Ok(match (is_filled, sequences) {
-        (true, _) if is_generated => {
-            Some("is generated by the database: remove it from the sink's column list".to_owned())
-        }
-        (true, _) if !may_insert => {
-            Some("may not be filled by this role: GRANT INSERT on the table, or on that column, to it".to_owned())
-        }
-        (false, _) if must_be_filled => Some(
-            "may not be NULL, has no default and is not filled: fill it, or ALTER TABLE ... SET DEFAULT".to_owned(),
-        ),
-        (false, Some(sequences)) => {
-            Some(format!("takes its default from {sequences}: GRANT USAGE ON SEQUENCE {sequences} to this role"))
-        }
-        _ => None,
-    })
+    let is_filled: bool = row.try_get(1)?;
+    let is_generated: bool = row.try_get(2)?;
+    let may_insert: bool = row.try_get(3)?;
+    let must_be_filled: bool = row.try_get(4)?;
+    let forbidden_sequences: Option<&str> = row.try_get(5)?;
+    Ok(Some(if is_filled && is_generated {
+        "is generated by the database: remove it from the sink's column list".to_owned()
+    } else if is_filled && !may_insert {
+        "may not be filled by this role: GRANT INSERT on the table, or on that column, to it".to_owned()
+    } else if !is_filled && must_be_filled {
+        "may not be NULL, has no default and is not filled: fill it, or ALTER TABLE ... SET DEFAULT".to_owned()
+    } else if !is_filled && let Some(sequences) = forbidden_sequences {
+        format!("takes its default from {sequences}: GRANT USAGE ON SEQUENCE {sequences} to this role")
+    } else {
+        return Ok(None);
+    }))
 }

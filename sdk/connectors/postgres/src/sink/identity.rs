@@ -10,8 +10,9 @@
 use std::collections::BTreeSet;
 
 use ratified_runtime::{Cause, ClientName, SinkError, TxnContext, spi::CauseExt as _};
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
+pub(super) use super::displaced::Displaced;
 use super::{
     config::Settings,
     connect::Connected,
@@ -19,7 +20,7 @@ use super::{
     notes::{Kind, NOT_STAGED},
     targets::Target,
 };
-use crate::database::{Failure, Session, TypedValues, literal};
+use crate::database::{Failure, Session, TypedValues, literal, value_at};
 
 /// The quoted names of the tables that a writer's client has written rows to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,7 +33,7 @@ impl FilledTables {
         let sql = "SELECT ARRAY(SELECT name FROM unnest($1) AS name JOIN pg_class ON oid = to_regclass(name) \
              WHERE CASE relkind WHEN 'p' THEN true ELSE pg_relation_size(to_regclass(name)) > 0 END)";
         let row = session.query_typed_one(doing, sql, &[(&tables, Type::TEXT_ARRAY)]).await;
-        let names = row.and_then(|row| row.try_get::<_, Vec<String>>(0).map_err(|error| Failure::new(doing, error)));
+        let names = row.and_then(|row| value_at::<Vec<String>>(&row, 0, doing));
         Ok(Self(names.map_err(Failure::into_determinate)?.into_iter().collect()))
     }
 
@@ -113,7 +114,7 @@ impl IntactTables {
         );
         let prefix = Kind::Tables.named(settings.sink.as_str(), "");
         let row = session.query_typed_one(Self::DOING, &sql, &[(&prefix, Type::TEXT)]).await?;
-        row.try_get(0).map(Self).map_err(|error| Failure::new(Self::DOING, error))
+        value_at(&row, 0, Self::DOING).map(Self)
     }
 
     /// Removes the tables that the open transaction has since dropped or renamed from the records. A migration without
@@ -154,66 +155,33 @@ fn last_record(settings: &Settings) -> String {
     )
 }
 
-/// A recorded table that its name no longer refers to.
-#[derive(Debug)]
-pub(super) struct Displaced {
-    pub(super) schema: String,
-    pub(super) name: String,
-    /// Its present schema and name, unless it was dropped.
-    pub(super) renamed_to: Option<(String, String)>,
-    /// The schema in which the search path now finds its name first. The table itself is unchanged.
-    hidden_by: Option<String>,
-}
-
-impl Displaced {
-    fn of(row: &Row) -> Result<Self, tokio_postgres::Error> {
-        let renamed_to = row.try_get::<_, Option<String>>(2)?.zip(row.try_get(3)?);
-        Ok(Self { schema: row.try_get(0)?, name: row.try_get(1)?, renamed_to, hidden_by: row.try_get(4)? })
-    }
-
-    pub(super) async fn since(
-        connected: &Connected,
-        settings: &Settings,
-        txn: &TxnContext,
-    ) -> Result<Vec<Self>, Failure> {
-        // The subquery looks each table up by index, however many the database has.
-        let sql = format!(
-            "WITH stored AS MATERIALIZED (SELECT parts::jsonb AS note {}) SELECT t.schema, t.name, nspname::text, \
-             relname::text, (SELECT n.nspname::text FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
-             WHERE is_in_place AND c.oid = to_regclass(quote_ident(t.name))) FROM stored, jsonb_to_recordset(note -> \
-             'tables') AS t (schema text, name text, oid oid) LEFT JOIN LATERAL (SELECT nspname, relname FROM pg_class \
-             AS c JOIN pg_namespace AS n ON n.oid = relnamespace WHERE c.oid = t.oid LIMIT 1) AS present ON true, \
-             LATERAL (SELECT (nspname::text, relname::text) IS NOT DISTINCT FROM (t.schema, t.name)) AS kept \
-             (is_in_place) WHERE note ->> 'origin' = {} AND (NOT is_in_place OR t.name = ANY ($3) AND \
-             to_regclass(quote_ident(t.name))::oid <> t.oid)",
-            last_record(settings),
-            origin(connected, settings)
-        );
-        let doing = "check the target tables";
-        let sink = Kind::Tables.of(settings, &txn.client);
-        let id = txn.txn_id.as_uuid();
-        let unqualified = settings.tables.iter().filter(|table| table.schema.is_none());
-        let unqualified: Vec<&str> = unqualified.map(|table| table.name.as_str()).collect();
-        let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&id, Type::UUID), (&unqualified, Type::TEXT_ARRAY)];
-        let rows = connected.session.query_typed(doing, &sql, values).await;
-        or_empty(rows)?.iter().map(|row| Self::of(row).map_err(|error| Failure::new(doing, error))).collect()
-    }
-
-    fn describe(&self) -> String {
-        let Self { schema, name, renamed_to, hidden_by } = self;
-        match (hidden_by, renamed_to) {
-            (Some(first), _) => format!("table {schema}.{name} was hidden by {first}.{name} in the search path"),
-            (_, Some((to_schema, to_name))) => format!("table {schema}.{name} was renamed to {to_schema}.{to_name}"),
-            (None, None) => format!("table {schema}.{name} was dropped or recreated"),
-        }
-    }
-
-    /// Whether rows that were meant for this table would now go to another.
-    fn diverts_rows(&self, settings: &Settings) -> bool {
-        let named = settings.tables.iter().filter(|table| table.name == self.name);
-        let schemas: Vec<Option<&str>> = named.map(|table| table.schema.as_deref()).collect();
-        if schemas.contains(&Some(&self.schema)) { self.hidden_by.is_none() } else { schemas.contains(&None) }
-    }
+/// The tables in the record of this transaction that their names no longer refer to.
+pub(super) async fn displaced_since(
+    connected: &Connected,
+    settings: &Settings,
+    txn: &TxnContext,
+) -> Result<Vec<Displaced>, Failure> {
+    // The subquery looks each table up by index, however many the database has.
+    let sql = format!(
+        "WITH stored AS MATERIALIZED (SELECT parts::jsonb AS note {}) SELECT t.schema, t.name, nspname::text, \
+         relname::text, (SELECT n.nspname::text FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
+         WHERE is_in_place AND c.oid = to_regclass(quote_ident(t.name))) FROM stored, jsonb_to_recordset(note -> \
+         'tables') AS t (schema text, name text, oid oid) LEFT JOIN LATERAL (SELECT nspname, relname FROM pg_class \
+         AS c JOIN pg_namespace AS n ON n.oid = relnamespace WHERE c.oid = t.oid LIMIT 1) AS present ON true, \
+         LATERAL (SELECT (nspname::text, relname::text) IS NOT DISTINCT FROM (t.schema, t.name)) AS kept \
+         (is_in_place) WHERE note ->> 'origin' = {} AND (NOT is_in_place OR t.name = ANY ($3) AND \
+         to_regclass(quote_ident(t.name))::oid <> t.oid)",
+        last_record(settings),
+        origin(connected, settings)
+    );
+    let doing = "check the target tables";
+    let sink = Kind::Tables.of(settings, &txn.client);
+    let id = txn.txn_id.as_uuid();
+    let unqualified = settings.tables.iter().filter(|table| table.schema.is_none());
+    let unqualified: Vec<&str> = unqualified.map(|table| table.name.as_str()).collect();
+    let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&id, Type::UUID), (&unqualified, Type::TEXT_ARRAY)];
+    let rows = connected.session.query_typed(doing, &sql, values).await;
+    or_empty(rows)?.iter().map(|row| Displaced::of(row).map_err(|error| Failure::new(doing, error))).collect()
 }
 
 /// Fails if the program still writes to one of these names.
@@ -222,11 +190,9 @@ pub(super) async fn check(
     settings: &Settings,
     txn: &TxnContext,
 ) -> Result<(), SinkError> {
-    match &settings.mirrored {
-        _ if displaced.is_empty() => {}
-        #[cfg(feature = "cdc")]
-        Some(mirrored) => super::mirror::keep_losses(&mut displaced, settings, mirrored).await?,
-        _ => displaced.retain(|old| old.diverts_rows(settings)),
+    match settings.mirror() {
+        Some(mirror) if !displaced.is_empty() => mirror.keep_losses(&mut displaced, settings).await?,
+        _ => displaced.retain(|old| old.diverts_rows(&settings.tables)),
     }
     if displaced.is_empty() {
         return Ok(());
@@ -256,9 +222,8 @@ pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnConte
 
 pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
     let sql = format!("DELETE FROM {} WHERE sink = $1", settings.own("staged"));
-    #[cfg(feature = "cdc")]
-    if let Some(mirrored) = &settings.mirrored {
-        or_empty(session.execute("remove the mirror's records", &sql, &[&mirrored.key(settings)]).await)?;
+    if let Some(mirror) = settings.mirror() {
+        or_empty(session.execute("remove the mirror's records", &sql, &[&mirror.notes_key(settings)]).await)?;
     }
     or_empty(session.execute("remove the job's choices", &sql, &[&Kind::Deletes.of(settings, client)]).await)?;
     or_empty(session.execute("remove the table records", &sql, &[&Kind::Tables.of(settings, client)]).await).map(drop)

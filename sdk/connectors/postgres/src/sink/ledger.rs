@@ -13,7 +13,7 @@ use super::{
     fence, markers,
     targets::Target,
 };
-use crate::database::{Failure, Session};
+use crate::database::{Failure, Session, Values, value_at};
 
 /// Rows of one table, within a range of row numbers that may also hold rows of other tables.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub(super) struct Span {
 impl Span {
     pub(super) fn extend(&mut self, seq: Range<u64>) {
         self.rows += seq.end - seq.start;
-        self.seq = Some(self.seq.as_ref().map_or(seq.start, |known| known.start)..seq.end);
+        self.seq.get_or_insert(seq.clone()).end = seq.end;
     }
 }
 
@@ -49,14 +49,8 @@ pub(super) struct Part {
 
 impl Part {
     pub(super) fn new(target: &Target, Span { seq, rows }: Span) -> Self {
-        Self {
-            stage: target.stage.clone(),
-            target: target.table.clone(),
-            columns: target.columns.clone(),
-            rows,
-            seq,
-            version: None,
-        }
+        let Target { stage, table, columns, .. } = target;
+        Self { stage: stage.clone(), target: table.clone(), columns: columns.clone(), rows, seq, version: None }
     }
 
     /// The FROM and WHERE clauses that select its rows, given their `ratified_id` as `$1`.
@@ -77,10 +71,9 @@ impl Part {
 
 /// Returns a new id for the staged rows of a transaction.
 pub(super) async fn draw_id(session: &Session, settings: &Settings) -> Result<i64, Failure> {
-    let doing = "allocate a staging id";
-    let sequence = settings.own("staged_id");
-    let row = session.query_one(doing, "SELECT nextval($1::text::regclass)", &[&sequence]).await?;
-    row.try_get(0).map_err(|error| Failure::new(doing, error))
+    session
+        .query_value("allocate a staging id", "SELECT nextval($1::text::regclass)", &[&settings.own("staged_id")])
+        .await
 }
 
 /// Writes the note, in the same database transaction that stages the rows.
@@ -104,18 +97,19 @@ pub(super) async fn note_staged(
 /// Whether something is staged under this id.
 pub(super) async fn is_staged(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT 1 FROM {} WHERE sink = $1 AND client = $2 AND txn_id = $3", settings.own("staged"));
-    let sink = settings.sink.as_str();
-    let client = txn.client.as_str();
-    let txn_id = txn.txn_id.as_uuid();
-    Ok(or_empty(session.query_opt("find the staged transaction", &query, &[&sink, &client, &txn_id]).await)?.is_some())
+    let key: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid()];
+    Ok(or_empty(session.query_opt("find the staged transaction", &query, key).await)?.is_some())
 }
 
 /// Atomically moves the staged rows to their targets and writes the commit marker, or finds that the marker exists.
 pub(super) async fn commit(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<Committed, SinkError> {
     settings.step(PostgresStep::Commit);
     fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
-    let is_new = markers::write_if_missing(session, settings, txn).await;
-    if !is_new.map_err(|failure| if control::is_missing(&failure) { lost(settings, txn) } else { failure.into() })? {
+    let is_new = match markers::try_write(session, settings, txn).await {
+        Err(failure) if control::is_missing(&failure) => return Err(lost(settings, txn)),
+        written => written?,
+    };
+    if !is_new {
         session.end("end", "ROLLBACK").await?;
         return Ok(Committed::Already);
     }
@@ -168,7 +162,7 @@ pub(super) async fn list(session: &Session, settings: &Settings, client: &Client
     rows.iter().map(|row| markers::id_of(row, doing, &settings.own("staged"))).collect()
 }
 
-/// Deletes and returns the note, so that no other committer can move the same rows.
+/// Deletes the note and returns its id and parts, so that no other committer can move the same rows.
 async fn take_note(
     session: &Session,
     settings: &Settings,
@@ -177,23 +171,18 @@ async fn take_note(
     let table = settings.own("staged");
     let doing = "claim the staged transaction";
     let delete = format!("DELETE FROM {table} WHERE sink = $1 AND client = $2 AND txn_id = $3 RETURNING id, parts");
-    let sink = settings.sink.as_str();
-    let client = txn.client.as_str();
-    let txn_id = txn.txn_id.as_uuid();
-    let Some(row) = session.query_opt(doing, &delete, &[&sink, &client, &txn_id]).await? else { return Ok(None) };
-    let read = |error| SinkError::from(Failure::new(doing, error));
-    let parts: String = row.try_get(1).map_err(read)?;
+    let key: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid()];
+    let Some(row) = session.query_opt(doing, &delete, key).await? else { return Ok(None) };
+    let parts: &str = value_at(&row, 1, doing)?;
     let unreadable = |error| SinkError::rejected(format!("{table} cannot be read by this version: {error}"));
-    Ok(Some((row.try_get(0).map_err(read)?, serde_json::from_str(&parts).map_err(unreadable)?)))
+    Ok(Some((value_at(&row, 0, doing)?, serde_json::from_str(parts).map_err(unreadable)?)))
 }
 
 /// Inserts staged rows into their target, and leaves them staged. Returns how many a trigger skipped.
 pub(super) async fn insert_rows(session: &Session, settings: &Settings, id: i64, part: &Part) -> Result<u64, Failure> {
     let doing = format!("check staged rows against {}", part.target);
-    session
-        .execute(&doing, &part.insert(&part.selection(settings)), &[&id])
-        .await
-        .map(|inserted| part.rows.saturating_sub(inserted))
+    let inserted = session.execute(&doing, &part.insert(&part.selection(settings)), &[&id]).await?;
+    Ok(part.rows.saturating_sub(inserted))
 }
 
 pub(super) async fn remove_rows(session: &Session, settings: &Settings, id: i64, part: &Part) -> Result<(), Failure> {
@@ -206,11 +195,7 @@ async fn move_rows(session: &Session, settings: &Settings, id: i64, part: &Part)
     let insert = part.insert("FROM moved");
     let statement =
         format!("WITH moved AS (DELETE {staged} RETURNING *), put AS ({insert}) SELECT count(*) FROM moved");
-    count(session, &format!("move staged rows to {}", part.target), &statement, id).await
-}
-
-async fn count(session: &Session, doing: &str, query: &str, id: i64) -> Result<i64, Failure> {
-    session.query_one(doing, query, &[&id]).await?.try_get(0).map_err(|error| Failure::new(doing, error))
+    session.query_value(&format!("move staged rows to {}", part.target), &statement, &[&id]).await
 }
 
 /// Every staged row must have been moved, or set aside by an operator, who negates its `ratified_id`.
@@ -227,7 +212,7 @@ async fn check_complete(
         return Ok(());
     }
     let query = format!("SELECT count(*) {}", part.selection(settings));
-    let set_aside = count(session, "count the rows that were set aside", &query, -id).await?;
+    let set_aside: i64 = session.query_value("count the rows that were set aside", &query, &[&-id]).await?;
     if u64::try_from(moved + set_aside) == Ok(rows) {
         tracing::warn!(set_aside, %stage, "committing without the staged rows that were set aside");
         return Ok(());

@@ -1,21 +1,33 @@
 //! A writer's connections from one transaction to the next.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use ratified_runtime::{
     ErrorScope, SinkError, TxnContext, TxnId,
     spi::{Certainty, CommitRecord},
 };
+use tokio::time::{Instant, sleep};
 
 use super::{
+    commit,
     config::Settings,
     connect::{Connected, WRITER},
     copy::Line,
     direct, fence,
+    handle::Staging,
+    ledger,
     markers::Pruner,
     pool::Pool,
     stall::StallWatch,
 };
+use crate::database::Failure;
+
+/// How long one call of `begin` waits for the previous commit.
+const COMMIT_WAIT: Duration = Duration::from_secs(2);
+const COMMIT_POLL: Duration = Duration::from_millis(5);
 
 pub(super) struct Lines {
     settings: Arc<Settings>,
@@ -50,9 +62,26 @@ impl Lines {
         Ok(Line::new(connected))
     }
 
-    /// Waits until the writer's last staged transaction is visible.
+    /// Waits until the writer's last staged transaction is visible. The runtime has normally waited already, but a
+    /// wrapping sink may hide from it that this is necessary.
     pub(super) async fn await_commit(&self, line: &Line, txn: &TxnContext) -> Result<(), SinkError> {
-        line.await_commit(&self.settings, txn, self.last_staged).await
+        let settings = &self.settings;
+        let last = match self.last_staged {
+            Some(last) if !settings.is_direct => TxnContext::new(txn.client.clone(), last, txn.epoch),
+            _ => return Ok(()),
+        };
+        let deadline = Instant::now() + COMMIT_WAIT;
+        while Instant::now() < deadline {
+            let is_pending = match settings.staging {
+                Staging::Prepared => commit::is_prepared(&line.connected, settings, &last).await,
+                Staging::Ledger => ledger::is_staged(line.session(), settings, &last).await,
+            };
+            if !is_pending.map_err(Failure::into_determinate)? {
+                return Ok(());
+            }
+            sleep(COMMIT_POLL).await;
+        }
+        Err(SinkError::determinate(format!("the previous transaction {} is not visible yet", last.txn_id)))
     }
 
     /// The error of a transaction that could not begin. A temporary one lets the caller repeat its call.

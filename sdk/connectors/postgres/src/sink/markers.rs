@@ -1,4 +1,4 @@
-//! Markers: the rows that prove a commit. See the [crate](crate).
+//! Markers: the rows that prove a commit. Each is written in the same database transaction as the commit's rows.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use ratified_runtime::{
     ClientName, CommitOrder, SinkError, TxnContext, TxnId,
     author::{MAX_VISIBLE, escaped},
 };
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
     names::IN_OWNERS_TRANSACTION,
     notes::{Kind, NOT_STAGED},
 };
-use crate::database::{Failure, Session, TypedValues};
+use crate::database::{Failure, Session, Values, value_at};
 
 const FIND_COMMIT: &str = "find the last commit marker";
 
@@ -36,11 +36,7 @@ pub(super) async fn write(session: &Session, settings: &Settings, txn: &TxnConte
 
 /// Like [`write`], but returns false if the marker exists. Waits for another database transaction that writes the same
 /// marker.
-pub(super) async fn write_if_missing(
-    session: &Session,
-    settings: &Settings,
-    txn: &TxnContext,
-) -> Result<bool, Failure> {
+pub(super) async fn try_write(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     insert(session, settings, txn, " ON CONFLICT DO NOTHING").await
 }
 
@@ -51,31 +47,23 @@ async fn insert(session: &Session, settings: &Settings, txn: &TxnContext, confli
          WHERE {IN_OWNERS_TRANSACTION}{conflict} RETURNING 1"
     );
     let checkpoint = txn.checkpoint.map(|checkpoint| checkpoint.to_string());
-    let sink = settings.sink.as_str();
-    let client = txn.client.as_str();
-    let txn_id = txn.txn_id.as_uuid();
-    let values: TypedValues<'_> =
-        &[(&sink, Type::TEXT), (&client, Type::TEXT), (&txn_id, Type::UUID), (&checkpoint, Type::TEXT)];
-    Ok(!session.query_typed("write the marker", &insert, values).await?.is_empty())
+    let values: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid(), &checkpoint];
+    Ok(session.query_opt("write the marker", &insert, values).await?.is_some())
 }
 
 /// Whether the transaction is committed, as far as this database knows.
 pub(super) async fn is_there(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT 1 FROM {} WHERE sink = $1 AND client = $2 AND txn_id = $3", settings.own("marker"));
-    let sink = settings.sink.as_str();
-    let client = txn.client.as_str();
-    let txn_id = txn.txn_id.as_uuid();
-    Ok(or_empty(session.query_opt("look for the marker", &query, &[&sink, &client, &txn_id]).await)?.is_some())
+    let key: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid()];
+    Ok(or_empty(session.query_opt("look for the marker", &query, key).await)?.is_some())
 }
 
 /// Rewrites a marker unchanged, so that the commit of the open transaction flushes and replicates all earlier WAL.
 pub(super) async fn touch(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
     let table = settings.own("marker");
     let update = format!("UPDATE {table} SET seen_at = seen_at WHERE sink = $1 AND client = $2 AND txn_id = $3");
-    let sink = settings.sink.as_str();
-    let client = txn.client.as_str();
-    let txn_id = txn.txn_id.as_uuid();
-    session.execute("confirm the marker", &update, &[&sink, &client, &txn_id]).await.map(drop)
+    let key: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid()];
+    session.execute("confirm the marker", &update, key).await.map(drop)
 }
 
 /// Whether pruning has reached this transaction, so that a missing marker does not prove an abort.
@@ -91,44 +79,33 @@ pub(super) async fn verify(session: &Session, settings: &Settings, txn: &TxnCont
     let table = settings.own("marker");
     let query =
         format!("SELECT txn_id FROM {table} WHERE sink = $1 AND client = $2 AND txn_id >= $3 ORDER BY txn_id LIMIT 1");
-    id_of(&proof(session, settings, &txn.client, txn.txn_id, &query).await?, FIND_COMMIT, &table)
+    id_of(&proof(session, settings, txn, &query).await?, FIND_COMMIT, &table)
 }
 
 /// Like [`verify`], for a marker that was seen. A newer one may have been committed earlier, so it is proof only if
 /// pruning has passed this one.
-pub(super) async fn verify_seen(
-    session: &Session,
-    settings: &Settings,
-    client: &ClientName,
-    txn_id: TxnId,
-) -> Result<(), SinkError> {
+pub(super) async fn verify_seen(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
     let markers = format!("FROM {} WHERE sink = $1 AND client = $2", settings.own("marker"));
     let query = format!(
         "SELECT WHERE EXISTS (SELECT {markers} AND txn_id = $3) OR (SELECT txn_id {markers} ORDER BY txn_id LIMIT 1) > \
          $3"
     );
-    proof(session, settings, client, txn_id, &query).await.map(drop)
+    proof(session, settings, txn, &query).await.map(drop)
 }
 
-async fn proof(
-    session: &Session,
-    settings: &Settings,
-    client: &ClientName,
-    txn_id: TxnId,
-    query: &str,
-) -> Result<Row, SinkError> {
-    let sink = settings.sink.as_str();
-    let name = client.as_str();
-    let id = txn_id.as_uuid();
-    let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&name, Type::TEXT), (&id, Type::UUID)];
-    or_empty(session.query_typed(FIND_COMMIT, query, values).await)?.pop().ok_or_else(|| {
-        SinkError::lost(format!(
-            "commit {txn_id} of {client} is missing from {} in {}: the database was restored, has failed over to a \
-             standby that lagged, or is another one",
-            settings.own("marker"),
-            settings.database.address()
-        ))
-    })
+/// The row of a query for a marker, which must exist.
+async fn proof(session: &Session, settings: &Settings, txn: &TxnContext, query: &str) -> Result<Row, SinkError> {
+    let key: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid()];
+    or_empty(session.query_opt(FIND_COMMIT, query, key).await)?.ok_or_else(|| missing_commit(settings, txn))
+}
+
+pub(super) fn missing_commit(settings: &Settings, TxnContext { txn_id, client, .. }: &TxnContext) -> SinkError {
+    SinkError::lost(format!(
+        "commit {txn_id} of {client} is missing from {} in {}: the database was restored, has failed over to a standby \
+         that lagged, or is another one",
+        settings.own("marker"),
+        settings.database.address()
+    ))
 }
 
 pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
@@ -158,7 +135,7 @@ pub(super) async fn list(session: &Session, settings: &Settings, client: &Client
 
 /// The id in the first column of a row of one of the sink's own tables.
 pub(super) fn id_of(row: &Row, doing: &str, table: &str) -> Result<TxnId, SinkError> {
-    let uuid: Uuid = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+    let uuid: Uuid = value_at(row, 0, doing)?;
     TxnId::try_from(uuid).map_err(|error| SinkError::rejected(format!("{table} has {uuid}: {error}")))
 }
 
@@ -177,9 +154,10 @@ impl Pruner {
         if !is_due {
             return;
         }
-        let is_in_order =
-            |(client, _): &(ClientName, Uuid)| *client == txn.client && txn.commit_order != CommitOrder::Concurrent;
-        let after = self.removed.take_if(|removed| is_in_order(removed)).map_or(Uuid::nil(), |(_, id)| id);
+        let after = match self.removed.take() {
+            Some((client, newest)) if client == txn.client && txn.commit_order != CommitOrder::Concurrent => newest,
+            _ => Uuid::nil(),
+        };
         let markers = prune(session, settings, txn, after).await;
         self.removed = markers.as_ref().ok().map(|newest| (txn.client.clone(), *newest));
         if let Err(error) = markers.and(identity::prune(session, settings, txn).await) {
@@ -224,5 +202,5 @@ async fn prune(session: &Session, settings: &Settings, txn: &TxnContext, after: 
     let behind = i64::from(kept) - 1;
     let newest =
         session.query_opt(doing, &remove, &[&sink, &client, &seconds, &behind, &MAX_REMOVED, &note, &after]).await?;
-    newest.map_or(Ok(after), |row| row.try_get(0).map_err(|error| Failure::new(doing, error)))
+    newest.map_or(Ok(after), |row| value_at(&row, 0, doing))
 }

@@ -14,6 +14,7 @@ mod control;
 mod copy;
 mod definition;
 mod direct;
+mod displaced;
 mod encode;
 mod fence;
 mod fitness;
@@ -52,6 +53,7 @@ use ratified_runtime::{
     spi::{CapabilitiesExt as _, Decider, SinkRecordHooks},
 };
 
+pub(crate) use self::control::DDL_LOCK;
 #[cfg(feature = "cdc")]
 pub use self::mirror::{Comparison, Cutover, Definition, MirrorSink, MirrorWriter, Verification};
 pub use self::{
@@ -67,7 +69,6 @@ pub use self::{
     writer::PostgresWriter,
 };
 use self::{config::Settings, encode::Mapping};
-pub(crate) use self::{control::DDL_LOCK, pool::SharedPool};
 
 /// The server idles during each checkpoint, but a larger one takes longer to repeat after a rejection.
 const CHECKPOINT_ROWS: u64 = 200_000;
@@ -191,6 +192,10 @@ impl<R: Send + 'static> PostgresSink<R> {
         if self.direct_writer().await?.is_none() { self.check_staging().await } else { Ok(()) }
     }
 
+    async fn check_staging(self) -> Result<(), SinkError> {
+        self.writer().await.map(drop)
+    }
+
     fn for_check(&self, client: ClientName) -> Self {
         let job = self.settings.job.clone().or(Some(client));
         let settings = Arc::new(Settings { job, is_check: true, ..(*self.settings).clone() });
@@ -204,10 +209,6 @@ impl<R: Send + 'static> PostgresSink<R> {
         };
         writer.check_type(sample).await
     }
-
-    async fn check_staging(self) -> Result<(), SinkError> {
-        self.writer().await.map(drop)
-    }
 }
 
 #[async_trait]
@@ -219,27 +220,28 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
 
     fn capabilities(&self) -> Capabilities {
         let is_direct = !self.settings.has_chosen_staging;
-        let sink = self.clone();
-        let staging = self.clone();
-        let settings = self.settings.clone();
-        let keyed = self.settings.clone();
-        let typed = self.clone();
+        // Each callback outlives this call, and so needs its own copy.
+        let for_start = self.clone();
+        let for_staging = self.clone();
+        let for_rows = self.settings.clone();
+        let for_keyed_rows = self.settings.clone();
+        let for_type = self.clone();
         let for_text = self.settings.clone();
-        let renamed = self.settings.clone();
-        let described = self.settings.clone();
-        let has_rows = move || services::has_rows(settings.clone(), false);
+        let for_rename = self.settings.clone();
+        let for_status = self.settings.clone();
+        let has_rows = move || services::has_rows(for_rows.clone(), false);
         let overwrites = self.settings.tables.iter().any(Table::changes_rows);
         let mut capabilities = Capabilities::default()
-            .start_check(move |client| sink.for_check(client).check_start())
-            .staging_check(move |client| staging.for_check(client).check_staging())
-            .record_check(move |client, sample| typed.for_check(client).check_type(sample))
-            .on_rename(move |from, to| keyed::remembering::carry(renamed.clone(), from, to))
-            .recorded_choices(move |client| keyed::remembering::describe(described.clone(), client))
+            .start_check(move |client| for_start.for_check(client).check_start())
+            .staging_check(move |client| for_staging.for_check(client).check_staging())
+            .record_check(move |client, sample| for_type.for_check(client).check_type(sample))
+            .on_rename(move |from, to| keyed::remembering::carry(for_rename.clone(), from, to))
+            .recorded_choices(move |client| keyed::remembering::describe(for_status.clone(), client))
             .has_output(has_rows.clone())
             .needs_position(has_rows)
             .idempotent(self.settings.tables.iter().all(Table::is_keyed))
             .text_columns(move || services::text_columns(for_text.clone()))
-            .has_keyed_output(move || services::has_rows(keyed.clone(), true))
+            .has_keyed_output(move || services::has_rows(for_keyed_rows.clone(), true))
             .record_content(self.mapping.content)
             .overwrites(move || std::future::ready(Ok(overwrites)))
             .place(self.settings.database.place(self.settings.sink.as_str()))
@@ -276,6 +278,22 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
 
 impl<R: Send + 'static> SinkRecordHooks<R> for PostgresSink<R> {
     fn record_size(&self, record: &R) -> Option<RecordSize> {
-        self.mapping.batches.map(|(_, size)| size(record))
+        self.mapping.batches.as_ref().map(|batches| (batches.size)(record))
+    }
+}
+
+#[cfg(feature = "cdc")]
+#[async_trait]
+impl config::MirrorHooks for mirror::Mirrored {
+    fn notes_key(&self, settings: &Settings) -> String {
+        self.key(settings)
+    }
+
+    async fn check_target(&self, settings: &Settings) -> Result<(), SinkError> {
+        mirror::check_target(settings, self).await
+    }
+
+    async fn keep_losses(&self, tables: &mut Vec<displaced::Displaced>, settings: &Settings) -> Result<(), SinkError> {
+        mirror::keep_losses(tables, settings, self).await
     }
 }

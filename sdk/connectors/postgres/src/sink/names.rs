@@ -5,7 +5,7 @@ use std::fmt;
 use ratified_runtime::{ClientName, Epoch, TxnId};
 use sha2::{Digest as _, Sha256};
 
-use crate::database::PostgresError;
+use crate::database::{PostgresError, require};
 
 /// The longest name of a sink, in characters.
 pub const MAX_SINK_NAME_CHARS: usize = 24;
@@ -26,7 +26,7 @@ const HASH_CHARS: usize = 32;
 pub(super) struct SinkId(String);
 
 impl SinkId {
-    /// Returns the default name.
+    /// The default name.
     pub(super) fn main() -> Self {
         Self("main".to_owned())
     }
@@ -34,12 +34,8 @@ impl SinkId {
     pub(super) fn parse(name: &str) -> Result<Self, PostgresError> {
         let legal = |b: u8| b.is_ascii_alphanumeric() || b == b'_' || b == b'-';
         let is_valid = (1..=MAX_SINK_NAME_CHARS).contains(&name.len()) && name.bytes().all(legal);
-        if is_valid {
-            Ok(Self(name.to_owned()))
-        } else {
-            let bounds = "1..=24 characters of A-Z a-z 0-9 _ -";
-            Err(PostgresError::OutOfBounds { key: "the name of a sink", bounds })
-        }
+        require(is_valid, "the name of a sink", "1..=24 characters of A-Z a-z 0-9 _ -")?;
+        Ok(Self(name.to_owned()))
     }
 
     pub(super) fn as_str(&self) -> &str {
@@ -61,13 +57,9 @@ impl Gid {
 
     /// Returns the transaction id in an identifier, if the identifier belongs to this sink and client.
     pub(super) fn parse(text: &str, sink: &SinkId, database: u32, client: &ClientName) -> Option<TxnId> {
-        let mut parts = text.strip_prefix(PREFIX)?.splitn(4, ':');
-        let of_sink = parts.next()?;
-        let of_database = parts.next()?;
-        let txn_id = parts.next()?.parse().ok()?;
+        let txn_id = text.split(':').nth(3)?.parse().ok()?;
         // A transaction has exactly one spelling, so compare the whole identifier.
-        let is_ours = of_sink == sink.0 && of_database == database.to_string();
-        (is_ours && Self::new(sink, database, client, txn_id).0 == text).then_some(txn_id)
+        (Self::new(sink, database, client, txn_id).0 == text).then_some(txn_id)
     }
 
     pub(super) fn as_str(&self) -> &str {
@@ -91,7 +83,7 @@ fn shortened(client: &ClientName) -> String {
 }
 
 /// The first 128 bits of the SHA-256 of these texts, as hexadecimal digits.
-pub(super) fn hash(texts: &[&str]) -> String {
+fn hash(texts: &[&str]) -> String {
     let mut hasher = Sha256::new();
     for text in texts {
         // The length prefix keeps different lists of texts from hashing the same bytes.
@@ -101,6 +93,11 @@ pub(super) fn hash(texts: &[&str]) -> String {
     let mut hash = hex::encode(hasher.finalize());
     hash.truncate(HASH_CHARS);
     hash
+}
+
+/// The name of a control table that belongs to a target: the prefix, and 16 digits of the [`hash`].
+pub(super) fn hashed_table(prefix: &str, texts: &[&str]) -> String {
+    format!("{prefix}_{:.16}", hash(texts))
 }
 
 /// The application name of the sessions that write for one owner of a client:

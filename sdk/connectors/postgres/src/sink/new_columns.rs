@@ -83,12 +83,10 @@ impl NewFields {
     pub(super) async fn add_all(tables: Vec<(usize, Self)>, settings: &Settings) -> SinkError {
         let mut added = Vec::new();
         for (index, fields) in tables {
+            let names = list(fields.fields.iter().map(|(name, _)| format!("{name:?}")));
             match fields.alter(settings, index).await {
+                Ok(table) => added.push(format!("table {table} has new columns for the fields {names}")),
                 Err(error) => return error,
-                Ok(table) => added.push(format!(
-                    "table {table} has new columns for the fields {}",
-                    list(fields.fields.iter().map(|(name, _)| format!("{name:?}")))
-                )),
             }
         }
         SinkError::indeterminate(format!("{}; the checkpoint must be written again", added.join(", and ")))

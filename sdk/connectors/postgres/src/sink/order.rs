@@ -13,18 +13,20 @@ pub(super) struct Dependencies {
 
 impl Dependencies {
     pub(super) fn new<T>(tables: &[T], follows: impl Fn(&T, &T) -> bool) -> Self {
-        let of = |(index, table)| {
+        let mut after: Vec<Vec<usize>> = Vec::new();
+        for (index, table) in tables.iter().enumerate() {
             let others = tables.iter().enumerate().filter(|(at, other)| *at != index && follows(table, other));
-            others.map(|(at, _)| at).collect()
-        };
-        let after: Vec<Vec<usize>> = tables.iter().enumerate().map(of).collect();
+            after.push(others.map(|(at, _)| at).collect());
+        }
         let mut left = after.iter().enumerate().collect::<Vec<_>>();
         let mut sorted = Vec::new();
         let mut placed = HashSet::new();
         while !left.is_empty() {
             let ready = left.iter().position(|(_, parents)| parents.iter().all(|parent| placed.contains(parent)));
-            sorted.push(left.remove(ready.unwrap_or(0)).0);
-            placed.extend(sorted.last().copied());
+            // In a cycle no table is ready, and the first one is taken.
+            let (table, _) = left.remove(ready.unwrap_or(0));
+            sorted.push(table);
+            placed.insert(table);
         }
         Self { after, sorted }
     }
@@ -33,6 +35,7 @@ impl Dependencies {
 /// Runs of rows, each for one table, in the order in which they are to be inserted.
 #[derive(Debug, Default)]
 pub(super) struct Runs<T> {
+    /// The table of each run, and its rows if it has any.
     runs: Vec<(usize, Option<T>)>,
     /// For each table, its last run.
     last: Vec<usize>,
@@ -41,6 +44,7 @@ pub(super) struct Runs<T> {
 impl<T: Default> Runs<T> {
     /// The run that takes the next row of a table; `None` if there is no such table.
     pub(super) fn next_row(&mut self, table: usize, dependencies: &Dependencies) -> Option<&mut T> {
+        // Each table starts with one empty run, parents first. Tables that were added since then come last.
         if self.runs.is_empty() {
             let sorted = &dependencies.sorted;
             self.runs = sorted.iter().map(|table| (*table, None)).collect();
@@ -50,6 +54,7 @@ impl<T: Default> Runs<T> {
             self.last.push(self.runs.len());
             self.runs.push((added, None));
         }
+        // The row needs a new run if its last one precedes rows that it may depend on.
         let mut own = *self.last.get(table)?;
         let mut parents = dependencies.after.get(table)?.iter().filter_map(|parent| self.last.get(*parent));
         if parents.any(|run| *run > own && self.runs.get(*run).is_some_and(|(_, rows)| rows.is_some())) {
@@ -89,7 +94,10 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
         #[test]
-        fn no_row_overtakes_one_it_may_depend_on(edges in vec((0..4usize, 0..4usize), 0..6), rows in vec(0..4usize, 0..30)) {
+        fn no_row_overtakes_one_it_may_depend_on(
+            edges in vec((0..4usize, 0..4usize), 0..6),
+            rows in vec(0..4usize, 0..30),
+        ) {
             let order: Vec<_> = runs(&edges, &rows).into_iter().flat_map(|(_, rows)| rows).collect();
             prop_assert_eq!(order.len(), rows.len());
             for (at, row) in order.iter().enumerate() {

@@ -2,7 +2,7 @@
 //! turns, so a running job usually has one connection.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -23,10 +23,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Finds the pool of a database. The connections close with the last writer or committer.
-#[derive(Clone, Default)]
-pub(crate) struct SharedPool(Arc<Mutex<Weak<Pool>>>);
-
 struct Idle {
     connected: Connected,
     since: Instant,
@@ -38,10 +34,11 @@ struct Idle {
 pub(super) struct Pool(Mutex<Vec<Idle>>);
 
 impl Pool {
+    /// Finds the pool of a database. The connections close with the last writer or committer.
     pub(super) fn of(database: &Database) -> Arc<Self> {
-        let mut shared = lock(&database.sink_pool.0);
-        let pool = shared.upgrade().unwrap_or_default();
-        *shared = Arc::downgrade(&pool);
+        let mut shared = lock(&database.sink_pool);
+        let pool: Arc<Self> = shared.as_ref().and_then(|pool| pool.upgrade()?.downcast().ok()).unwrap_or_default();
+        *shared = Some(Arc::<Self>::downgrade(&pool));
         pool
     }
 

@@ -1,4 +1,5 @@
-//! Checks and replaces a client's [`CommitRecord`] inside the transaction that carries its rows.
+//! Checks and replaces a client's [`CommitRecord`] inside the transaction that carries its rows. The record consists of
+//! the [claims](super::claims) that name the client's owner and its last commit.
 
 use futures_util::future::join;
 use ratified_runtime::{SinkError, TxnContext, spi::CommitRecord};
@@ -7,26 +8,12 @@ use tokio_postgres::{Row, error::SqlState, types::Type};
 use super::{
     config::Settings,
     connect::Connected,
-    control, direct, fence,
-    identity::{self, Displaced},
+    control, direct, fence, identity,
     notes::{Kind, NOT_STAGED},
 };
-use crate::database::{Failure, Session, TypedValues, literal};
+use crate::database::{Failure, Session, TypedValues, literal, value_at};
 
 const DOING: &str = "check the commit record";
-
-/// What a transaction finds once it holds the record.
-struct Held {
-    keys: Vec<String>,
-    has_predecessor: bool,
-    origin: String,
-}
-
-impl Held {
-    fn of(row: &Row) -> Result<Self, tokio_postgres::Error> {
-        Ok(Self { keys: row.try_get(0)?, has_predecessor: row.try_get(1)?, origin: row.try_get(2)? })
-    }
-}
 
 /// Locks and checks the record in the open transaction, and returns the [origin](direct::origin). Sends its requests
 /// when it is first polled.
@@ -38,25 +25,28 @@ pub(super) async fn hold(
 ) -> Result<String, SinkError> {
     // The read is a statement of its own, so that its snapshot is taken after the lock.
     let locking = fence::lock_owner(&connected.session, settings, txn);
-    let (locked, held) = join(locking, read(connected, settings, txn, record)).await;
-    let held = locked.and(held).map_err(|failure| match failure {
+    let (locked, row) = join(locking, read(connected, settings, txn, record)).await;
+    let row = locked.and(row).map_err(|failure| match failure {
         _ if failure.is(&SqlState::DIVISION_BY_ZERO) => CommitRecord::conflict("this process has lost its claim"),
         _ if control::is_missing(&failure) => CommitRecord::conflict(failure.to_string()),
         _ => failure.into(),
     })?;
-    record.check(&held.keys)?;
-    if !held.has_predecessor {
+    let keys: Vec<String> = value_at(&row, 0, DOING)?;
+    let has_predecessor: bool = value_at(&row, 1, DOING)?;
+    record.check(&keys)?;
+    if !has_predecessor {
         return Err(CommitRecord::conflict("the marker of the previous commit is missing"));
     }
-    Ok(held.origin)
+    Ok(value_at(&row, 2, DOING)?)
 }
 
+/// Selects the record's keys, whether the previous commit has its marker, and the origin.
 async fn read(
     connected: &Connected,
     settings: &Settings,
     txn: &TxnContext,
     record: &CommitRecord,
-) -> Result<Held, Failure> {
+) -> Result<Row, Failure> {
     // The ranges skip the dead rows of earlier commits. Without the claim, the division aborts the transaction at the
     // server. That releases the lock even if this process freezes, and stops the statements that are pipelined behind.
     let keys = format!("FROM {} WHERE sink = $1 AND client", settings.own("staged"));
@@ -81,8 +71,7 @@ async fn read(
         (&txn.client.as_str(), Type::TEXT),
         (&record.predecessor().map(|txn_id| txn_id.as_uuid()), Type::UUID),
     ];
-    let row = connected.session.query_typed_one(DOING, &sql, values).await?;
-    Held::of(&row).map_err(|error| Failure::new(DOING, error))
+    connected.session.query_typed_one(DOING, &sql, values).await
 }
 
 /// Fails if a table with rows was recreated since the previous commit. Sends its request when it is first polled.
@@ -93,7 +82,7 @@ pub(super) async fn check_tables(
 ) -> Result<(), SinkError> {
     let Some(previous) = txn.record.as_ref().and_then(|record| record.predecessor()) else { return Ok(()) };
     let previous = TxnContext::new(txn.client.clone(), previous, txn.epoch);
-    identity::check(Displaced::since(connected, settings, &previous).await?, settings, &previous).await
+    identity::check(identity::displaced_since(connected, settings, &previous).await?, settings, &previous).await
 }
 
 /// Applies the record's changes, if the transaction has one.

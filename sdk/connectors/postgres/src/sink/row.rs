@@ -83,8 +83,11 @@ impl<'a> CopyRow<'a> {
 
     /// Validates the finished row.
     pub(super) fn end(self, columns: usize) -> Result<(), RowError> {
-        let width = (self.filled != columns).then_some(RowError::Width { filled: self.filled, columns });
-        self.error.or(width).map_or(Ok(()), Err)
+        match self.error {
+            Some(error) => Err(error),
+            None if self.filled != columns => Err(RowError::Width { filled: self.filled, columns }),
+            None => Ok(()),
+        }
     }
 
     fn separate(&mut self) {
@@ -156,33 +159,9 @@ mod tests {
 
     #[test]
     fn a_row_with_too_few_or_too_many_values_or_a_nul_is_rejected() {
-        assert_eq!(
-            row(
-                |row| {
-                    row.value(1);
-                },
-                2
-            )
-            .unwrap_err(),
-            "a row fills 1 columns, not 2"
-        );
-        assert_eq!(
-            row(
-                |row| {
-                    row.value(1).null();
-                },
-                1
-            )
-            .unwrap_err(),
-            "a row fills 2 columns, not 1"
-        );
-        let error = row(
-            |row| {
-                row.text("a\0b");
-            },
-            1,
-        )
-        .unwrap_err();
+        assert_eq!(row(|row| _ = row.value(1), 2).unwrap_err(), "a row fills 1 columns, not 2");
+        assert_eq!(row(|row| _ = row.value(1).null(), 1).unwrap_err(), "a row fills 2 columns, not 1");
+        let error = row(|row| _ = row.text("a\0b"), 1).unwrap_err();
         assert_eq!(error, "a text has a NUL character, which PostgreSQL cannot hold");
     }
 }

@@ -36,8 +36,8 @@ impl SeenCommits {
 
     /// The commits to look for before the client's next one is published.
     pub(super) fn unconfirmed(&self, client: &ClientName) -> Vec<TxnId> {
-        let seen = self.0.get(client).filter(|seen| !seen.is_confirmed);
-        let mut ids: Vec<_> = seen.into_iter().flat_map(|seen| [seen.latest, seen.greatest]).flatten().collect();
+        let Some(seen) = self.0.get(client).filter(|seen| !seen.is_confirmed) else { return Vec::new() };
+        let mut ids: Vec<_> = [seen.latest, seen.greatest].into_iter().flatten().collect();
         ids.dedup();
         ids
     }

@@ -8,7 +8,7 @@ use ratified_runtime::{
     direct::Marker,
     spi::{CapabilitiesExt as _, sql_tables::marker_queries},
 };
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
 use super::{
     config::Settings,
@@ -18,7 +18,7 @@ use super::{
     state::PostgresStateStore,
     table::Table,
 };
-use crate::database::Failure;
+use crate::database::{Failure, value_at};
 
 pub(super) fn add(capabilities: Capabilities, settings: Arc<Settings>) -> Capabilities {
     let for_state = settings.clone();
@@ -38,7 +38,7 @@ async fn commit_owners(settings: Arc<Settings>, commits: Vec<TxnId>) -> Result<V
     let sql = format!("SELECT txn_id::text, client FROM {} WHERE txn_id = ANY ($1)", settings.own("marker"));
     let mut owners = Vec::new();
     for row in or_empty(session.query_typed(DOING, &sql, &[(&ids, Type::UUID_ARRAY)]).await)? {
-        let text = |column: usize| row.try_get::<_, &str>(column).map_err(|error| Failure::new(DOING, error));
+        let text = |column: usize| value_at::<&str>(&row, column, DOING);
         if let (Ok(commit), Ok(client)) = (text(0)?.parse(), text(1)?.parse()) {
             owners.push((commit, client));
         }
@@ -58,7 +58,7 @@ async fn records_of_sqlx(settings: Arc<Settings>, client: ClientName) -> Result<
     }
     pool.put(connected);
     let Some(row) = rows.first() else { return Ok(Vec::new()) };
-    Marker::records_in(client.as_str(), row.try_get(0).map_err(|error| Failure::new(DOING, error))?)
+    Marker::records_in(client.as_str(), value_at(row, 0, DOING)?)
 }
 
 /// A server that was restored from a backup of another has the same system identifier, but not the same start time.
@@ -67,8 +67,8 @@ async fn system_id(settings: Arc<Settings>) -> Result<Option<String>, SinkError>
     Ok(Some(format!("PostgreSQL {system} {database} {started_us}")))
 }
 
-/// Whether a table with a key for its writes, or one without, has rows. For a role that may not read it, its size
-/// decides.
+/// Whether any of the keyed tables has rows, or else any of the appended ones. If the role may not read a table, its
+/// size decides.
 pub(super) async fn has_rows(settings: Arc<Settings>, is_keyed: bool) -> Result<bool, SinkError> {
     const SIZE: &str = "SELECT has_table_privilege(t, 'SELECT') AND NOT row_security_active(t), pg_relation_size(t) > \
         0 OR EXISTS (SELECT FROM pg_partition_tree(t) WHERE pg_relation_size(relid) > 0) OR EXISTS (SELECT FROM \
@@ -76,15 +76,14 @@ pub(super) async fn has_rows(settings: Arc<Settings>, is_keyed: bool) -> Result<
     let Connected { session, .. } = connect(&settings, COMMITTER).await?;
     for name in settings.tables.iter().filter(|table| table.is_keyed() == is_keyed).map(Table::quoted) {
         let doing = format!("check whether table {name} is empty");
-        let read =
-            |row: &Row, column: usize| row.try_get::<_, bool>(column).map_err(|error| Failure::new(&doing, error));
         let found = session.query_opt(&doing, SIZE, &[&name]).await.map_err(Failure::into_determinate)?;
         let Some(row) = found else { continue };
-        let has_rows = if read(&row, 0)? {
+        let may_read: bool = value_at(&row, 0, &doing)?;
+        let has_rows: bool = if may_read {
             let exists = format!("SELECT EXISTS (SELECT FROM {name})");
-            read(&session.query_one(&doing, &exists, &[]).await.map_err(Failure::into_determinate)?, 0)?
+            session.query_value(&doing, &exists, &[]).await.map_err(Failure::into_determinate)?
         } else {
-            read(&row, 1)?
+            value_at(&row, 1, &doing)?
         };
         if has_rows {
             return Ok(true);
@@ -102,5 +101,5 @@ pub(super) async fn text_columns(settings: Arc<Settings>) -> Result<Vec<String>,
     let connected = pool.take(&settings, COMMITTER).await?;
     let rows = connected.session.query_typed(DOING, QUERY, &[(&tables, Type::TEXT_ARRAY)]).await?;
     pool.put(connected);
-    rows.iter().map(|row| Ok(row.try_get(0).map_err(|error| Failure::new(DOING, error))?)).collect()
+    rows.iter().map(|row| Ok(value_at(row, 0, DOING)?)).collect()
 }

@@ -7,21 +7,17 @@ use super::{
     config::Settings,
     control::{self, DDL_LOCK},
     definition::Found,
-    names::hash,
+    names::hashed_table,
 };
-use crate::database::{Failure, Session, identifier, literal};
-
-/// How many digits of a hash name a table for staged rows.
-const STAGE_HASH_CHARS: usize = 16;
+use crate::database::{Failure, Session, identifier, literal, value_at};
 
 /// Returns the staging table for this target, and creates it if needed. Its name is a hash of the target's columns,
 /// types and checks. A target that has changed thus gets a new one, and rows staged in the old one stay readable.
 pub(super) async fn ensure_stage(session: &Session, settings: &Settings, found: &Found) -> Result<String, SinkError> {
-    let hashed = hash(&[&found.table, &found.likeness]);
-    let stage = format!("staged_{}", hashed.get(..STAGE_HASH_CHARS).unwrap_or(&hashed));
+    let stage = hashed_table("staged", &[&found.table, &found.likeness]);
     let quoted = settings.own(&stage);
     let doing = format!("create a staging table for {}", found.table);
-    if may_stage(session, settings, found, &stage).await? {
+    if check_stage(session, settings, found, &stage).await? {
         return Ok(stage);
     }
     let drops: String = found.others.iter().map(|column| format!("DROP COLUMN {column} CASCADE, ")).collect();
@@ -48,32 +44,35 @@ const STAGE: &str = "SELECT s.oid IS NOT NULL, s.relpersistence IS DISTINCT FROM
     pg_class s ON s.relnamespace = n.oid AND s.relname = $2";
 
 /// Returns whether the staging table exists. Fails if the role may not use it or, if it is missing, may not create it.
-async fn may_stage(session: &Session, settings: &Settings, found: &Found, stage: &str) -> Result<bool, SinkError> {
+async fn check_stage(session: &Session, settings: &Settings, found: &Found, stage: &str) -> Result<bool, SinkError> {
     let numbers = settings.own("staged_id");
     let doing = "find the staging table";
     let target = &found.table;
     let quoted = settings.own(stage);
     let row = session.query_one(doing, STAGE, &[&settings.schema, &stage, target, &numbers]).await;
     let row = row.map_err(Failure::into_determinate)?;
-    let is =
-        |column: usize| row.try_get::<_, bool>(column).map_err(|error| SinkError::from(Failure::new(doing, error)));
-    let lacks: Option<String> = row.try_get(2).map_err(|error| Failure::new(doing, error))?;
-    let why = match lacks {
-        _ if !is(5)? => format!("it needs the sequence {numbers}: GRANT USAGE ON SEQUENCE {numbers} to this role"),
-        _ if is(0)? && !is(1)? => {
-            format!("{quoted} is unlogged: a crash of the server empties it; ALTER TABLE ... SET LOGGED")
-        }
-        Some(lacks) if is(0)? => format!("{quoted} belongs to another role: GRANT {lacks} on it to this role"),
-        _ if is(0)? => return Ok(true),
-        _ if is(6)? => {
-            format!("{target} has a column ratified_id or ratified_seq, which staging tables reserve: rename it")
-        }
-        _ if !is(3)? => {
-            let schema = identifier(&settings.schema);
-            format!("the role cannot create tables in {schema}: GRANT CREATE ON SCHEMA {schema} to it")
-        }
-        _ if !is(4)? => format!("a table like {target} must be created: GRANT SELECT on {target} to this role"),
-        _ => return Ok(false),
+    let exists: bool = value_at(&row, 0, doing)?;
+    let is_logged: bool = value_at(&row, 1, doing)?;
+    let missing_privileges: Option<&str> = value_at(&row, 2, doing)?;
+    let may_create: bool = value_at(&row, 3, doing)?;
+    let may_read_target: bool = value_at(&row, 4, doing)?;
+    let may_use_sequence: bool = value_at(&row, 5, doing)?;
+    let has_reserved_column: bool = value_at(&row, 6, doing)?;
+    let why = if !may_use_sequence {
+        format!("it needs the sequence {numbers}: GRANT USAGE ON SEQUENCE {numbers} to this role")
+    } else if exists && !is_logged {
+        format!("{quoted} is unlogged: a crash of the server empties it; ALTER TABLE ... SET LOGGED")
+    } else if exists {
+        let Some(lacks) = missing_privileges else { return Ok(true) };
+        format!("{quoted} belongs to another role: GRANT {lacks} on it to this role")
+    } else if has_reserved_column {
+        format!("{target} has a column ratified_id or ratified_seq, which staging tables reserve: rename it")
+    } else if !may_create {
+        format!("the role cannot create tables in {0}: GRANT CREATE ON SCHEMA {0} to it", identifier(&settings.schema))
+    } else if !may_read_target {
+        format!("a table like {target} must be created: GRANT SELECT on {target} to this role")
+    } else {
+        return Ok(false);
     };
     Err(SinkError::rejected(format!("Staging::Ledger stages rows for {target} in a table of its own: {why}")))
 }

@@ -80,7 +80,9 @@ impl PostgresStateStore {
         );
         session.begin("SET LOCAL application_name = 'ratified-state'").await?;
         session.query_typed(doing, &self.removal(), &[(&name, Type::TEXT)]).await?;
-        for (number, part) in (0..).zip(bytes.chunks(PART_BYTES).chain(bytes.is_empty().then_some(bytes))) {
+        // An empty object needs a row too.
+        let parts = if bytes.is_empty() { vec![bytes] } else { bytes.chunks(PART_BYTES).collect() };
+        for (number, part) in (0..).zip(parts) {
             let values: TypedValues<'_> =
                 &[(&name, Type::TEXT), (&Uuid::from_u128(number), Type::UUID), (&part, Type::BYTEA)];
             session.query_typed(doing, &insert, values).await?;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use crate::database::{PostgresError, checked_name, identifier, qualified};
+use crate::database::{PostgresError, checked_name, identifier, qualified, require};
 
 /// PostgreSQL's limit on the columns of a table.
 pub const MAX_COLUMNS: usize = 1600;
@@ -113,25 +113,22 @@ impl Table {
     /// Validates the name and the key.
     pub(super) fn check(&self) -> Result<(), PostgresError> {
         checked_name("table", &self.name)?;
-        self.schema.iter().try_for_each(|schema| checked_name("schema", schema).map(drop))?;
-        if !self.columns.is_empty() && self.key_indexes().len() < self.key.len() {
-            return Err(PostgresError::OutOfBounds { key: "each key column", bounds: "listed in Table::new" });
+        if let Some(schema) = &self.schema {
+            checked_name("schema", schema)?;
         }
+        // Without a list of columns, the records' fields name them later.
+        let is_listed = |column: &String| self.columns.is_empty() || self.columns.contains(column);
+        require(self.key.iter().all(is_listed), "each key column", "listed in Table::new")?;
         if let Some(version) = &self.version {
-            let is_listed = self.columns.is_empty() || self.version_index().is_some();
-            if self.mode != Mode::Upsert || self.key.contains(version) || !is_listed {
-                let bounds = "a column of the records outside the key, and combined with upsert";
-                return Err(PostgresError::OutOfBounds { key: "version_column", bounds });
-            }
+            let is_valid = self.mode == Mode::Upsert && !self.key.contains(version) && is_listed(version);
+            require(is_valid, "version_column", "a column of the records outside the key, and combined with upsert")?;
         }
         if self.is_keyed() { self.check_names(&self.key, "columns of a key") } else { Ok(()) }
     }
 
     fn check_names(&self, columns: &[String], key: &'static str) -> Result<(), PostgresError> {
         columns.iter().try_for_each(|column| checked_name("column", column).map(drop))?;
-        if !(1..=MAX_COLUMNS).contains(&columns.len()) {
-            return Err(PostgresError::OutOfBounds { key, bounds: "1..=1600" });
-        }
+        require((1..=MAX_COLUMNS).contains(&columns.len()), key, "1..=1600")?;
         let mut seen = BTreeSet::new();
         match columns.iter().find(|column| !seen.insert(*column)) {
             Some(column) => Err(PostgresError::Duplicate { table: self.name.clone(), column: column.clone() }),

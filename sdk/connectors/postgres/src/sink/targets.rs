@@ -1,7 +1,10 @@
 //! The target tables as the catalog describes them. They are read before anything is written, and again after a change.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::BoxFuture;
 use ratified_runtime::SinkError;
+use tokio_postgres::types::Oid;
 
 pub(super) use super::definition::find;
 use super::{
@@ -17,7 +20,8 @@ use super::{
 };
 use crate::database::{Failure, Session};
 
-/// Where the rows of a table are sent.
+/// A table together with one way to write to it. A table has further targets for its deletes, and for each set of
+/// columns that records fill.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
     /// Its place in the sink's list of tables.
@@ -95,29 +99,21 @@ impl Targets {
                 fitness::check(session, table, settings.staging).await?;
                 let needs_stage = settings.staging == Staging::Ledger && !table.columns.is_empty();
                 let stage = if needs_stage { ensure_stage(session, settings, &found).await? } else { String::new() };
+                let name = found.table;
                 let behaviour = Behaviour::read(session, table).await.map_err(Failure::into_determinate)?;
                 let keyed = if table.is_keyed() {
-                    Some(Keyed::plan(session, settings, table, &found.table, &behaviour).await?)
+                    Some(Keyed::plan(session, settings, table, &name, &behaviour).await?)
                 } else {
                     None
                 };
                 let insert = if settings.is_direct && keyed.is_none() && !behaviour.has_insert_rules {
-                    plan_insert(table, &found.table, &Column::read_all(session, table).await?)
+                    plan_insert(table, &name, &Column::read_all(session, table).await?)
                 } else {
                     None
                 };
                 let columns = table.column_list();
                 let filled = table.columns().to_vec();
-                self.tables.push(Target {
-                    index,
-                    table: found.table,
-                    columns,
-                    filled,
-                    stage,
-                    behaviour,
-                    keyed,
-                    insert,
-                });
+                self.tables.push(Target { index, table: name, columns, filled, stage, behaviour, keyed, insert });
             }
             self.order = Dependencies::new(&self.tables, Target::follows);
             Ok(())
@@ -139,6 +135,14 @@ impl Targets {
         Ok(!awaited.is_empty() && keyed::deleted::any_exists_at_commit(session, settings, &awaited).await?)
     }
 
+    /// The OIDs of the keyed tables, sorted so that all writers lock them in the same order.
+    pub(super) fn keyed_tables(&self) -> Vec<Oid> {
+        let keyed = self.tables.iter().filter(|target| target.keyed.is_some());
+        let tables: BTreeSet<Oid> = keyed.filter_map(|target| target.behaviour.family.first().copied()).collect();
+        tables.into_iter().collect()
+    }
+
+    /// Whether all rows can be validated by a [COPY filter](Behaviour::screen).
     pub(super) fn can_screen(&self) -> bool {
         // A target without columns stands for a table whose records have not been seen yet.
         let mut written = self.tables.iter().filter(|target| !target.filled.is_empty() || target.keyed.is_some());
@@ -156,7 +160,7 @@ fn plan_insert(table: &Table, name: &str, columns: &[Column]) -> Option<String> 
         column.casts_like_copy.then_some(column.cast_type.as_str())
     };
     let types: Vec<_> = table.columns.iter().map(cast_type).collect::<Option<_>>()?;
-    Some(keyed::insert(table, name, &keyed::batch(types)))
+    Some(keyed::insert(table, name, &keyed::values(0..types.len()), &keyed::batch(types)))
 }
 
 pub(super) fn no_such_table(index: usize, count: usize) -> SinkError {

@@ -27,7 +27,7 @@ use super::{
     new_columns::NewFields,
     pool::Pool,
     targets::Targets,
-    transaction::{Attempt, Checked, Transaction},
+    transaction::{Attempt, Checked, Transaction, Tried},
 };
 use crate::database::Failure;
 
@@ -76,7 +76,10 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         }
         self.settings.step(PostgresStep::Begin);
         let mut handle = PostgresHandle::new(self.settings.sink.as_str(), Method::Direct { origin: String::new() });
-        let open = if txn.record.is_some() { None } else { Some(self.start(txn, &mut handle).await?) };
+        let mut open = None;
+        if txn.record.is_none() {
+            open = Some(self.start(txn, &mut handle).await.map_err(|error| self.lines.not_begun(txn, error))?);
+        }
         self.current.begin(txn, open);
         Ok(handle)
     }
@@ -181,7 +184,8 @@ impl<R: Send + 'static> WriterRecordHooks for PostgresWriter<R> {
         let open = self.current.take_open(txn)?;
         let mut open = self.started(open, txn, handle).await?;
         let tried = open.try_write(&mut self.encoder, records).await;
-        Ok(self.store_stage(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
+        let tried = self.store_stage(Stage::Open(Some(open)), tried)?;
+        Ok(self.count_accepted(tried))
     }
 
     async fn try_write_except(
@@ -194,12 +198,15 @@ impl<R: Send + 'static> WriterRecordHooks for PostgresWriter<R> {
         let open = self.current.take_open(txn)?;
         let mut open = self.started(open, txn, handle).await?;
         let tried = open.try_write_except(&mut self.encoder, records, rejected).await;
-        Ok(self.store_stage(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
+        let tried = self.store_stage(Stage::Open(Some(open)), tried)?;
+        Ok(self.count_accepted(tried))
     }
 
     async fn undo_write(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
         let mut open = self.current.take_open(txn)?;
-        open.iter_mut().for_each(|open| open.undo_write());
+        if let Some(open) = &mut open {
+            open.undo_write();
+        }
         self.current.put(Ok(Stage::Open(open)))
     }
 }
@@ -291,17 +298,8 @@ impl<R: Send + 'static> PostgresWriter<R> {
         Ok(())
     }
 
-    /// Begins the database transaction.
+    /// Begins the database transaction, after reading the tables again if they have changed.
     async fn start(&mut self, txn: &TxnContext, handle: &mut PostgresHandle) -> Result<Box<Transaction>, SinkError> {
-        let started = self.try_start(txn, handle).await;
-        started.map_err(|error| self.lines.not_begun(txn, error))
-    }
-
-    async fn try_start(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut PostgresHandle,
-    ) -> Result<Box<Transaction>, SinkError> {
         let line = self.lines.take(txn).await?;
         let misses_deletes = self.targets.misses_deletes(line.session(), &self.settings).await;
         let mut is_outdated = misses_deletes.map_err(Failure::into_determinate)?;
@@ -338,12 +336,15 @@ impl<R: Send + 'static> PostgresWriter<R> {
     ) -> Result<Box<Transaction>, SinkError> {
         match open {
             Some(open) => Ok(open),
-            None => self.start(txn, handle).await.or_else(|error| self.still_deferred(error)),
+            None => self.start(txn, handle).await.or_else(|error| self.still_deferred(txn, error)),
         }
     }
 
-    fn still_deferred<T>(&mut self, error: SinkError) -> Result<T, SinkError> {
-        self.current.put(Ok(Stage::Open(None))).and(Err(error))
+    /// Reports that the database transaction could not begin. The next call tries again.
+    fn still_deferred<T>(&mut self, txn: &TxnContext, error: SinkError) -> Result<T, SinkError> {
+        let error = self.lines.not_begun(txn, error);
+        self.current.put(Ok(Stage::Open(None)))?;
+        Err(error)
     }
 
     /// Returns `false` if the records need the ordinary path.
@@ -353,30 +354,24 @@ impl<R: Send + 'static> PostgresWriter<R> {
         handle: &mut PostgresHandle,
         records: &mut [R],
     ) -> Result<bool, SinkError> {
-        let error = match self.lines.take(txn).await {
-            Err(error) => error,
-            Ok(line) => {
-                let mut open = self.transaction(line, txn);
-                match open.write_small(txn, &mut self.encoder, records, self.checked.as_ref()).await {
-                    Ok(Attempt::Written { method, bytes, checked }) => {
-                        self.checked = Some(checked);
-                        handle.method = method;
-                        self.staged_bytes += bytes as u64;
-                        return self.store_stage(Stage::Open(Some(open)), Ok(true));
-                    }
-                    Ok(attempt @ (Attempt::Declined | Attempt::Unsupported)) => {
-                        self.writes_small = matches!(attempt, Attempt::Declined);
-                        self.targets = open.targets;
-                        self.lines.release(open.line);
-                        return Ok(false);
-                    }
-                    Ok(Attempt::NotBegun(error)) => error,
-                    Err(fault) => return self.store_stage(Stage::Open(None), Err(fault)),
-                }
+        let line = self.lines.take(txn).await.or_else(|error| self.still_deferred(txn, error))?;
+        let mut open = self.transaction(line, txn);
+        match open.write_small(txn, &mut self.encoder, records, self.checked.as_ref()).await {
+            Ok(Attempt::Written { method, bytes, checked }) => {
+                self.checked = Some(checked);
+                handle.method = method;
+                self.staged_bytes += bytes as u64;
+                self.store_stage(Stage::Open(Some(open)), Ok(true))
             }
-        };
-        let error = self.lines.not_begun(txn, error);
-        self.still_deferred(error)
+            Ok(attempt @ (Attempt::Declined | Attempt::Unsupported)) => {
+                self.writes_small = matches!(attempt, Attempt::Declined);
+                self.targets = open.targets;
+                self.lines.release(open.line);
+                Ok(false)
+            }
+            Ok(Attempt::NotBegun(error)) => self.still_deferred(txn, error),
+            Err(fault) => self.store_stage(Stage::Open(None), Err(fault)),
+        }
     }
 
     /// Fails the transaction, whose rows lack these fields.
@@ -387,6 +382,15 @@ impl<R: Send + 'static> PostgresWriter<R> {
         self.current.put(Err(error))
     }
 
+    fn count_accepted(&mut self, tried: Tried) -> Result<(), SinkError> {
+        match tried {
+            Tried::Accepted { bytes } => self.staged_bytes += bytes as u64,
+            Tried::Rejected(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Makes `stage` the state of the transaction if the call has succeeded, and otherwise its error.
     fn store_stage<T>(&mut self, stage: Stage<Open, u64>, result: Result<T, Fault>) -> Result<T, SinkError> {
         let result = result.map_err(ends_the_transaction);
         self.current.put(result.as_ref().map(|_| stage).map_err(Clone::clone))?;

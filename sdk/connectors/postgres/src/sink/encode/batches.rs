@@ -6,18 +6,15 @@ use ratified_object_store::{
 };
 use ratified_runtime::{RecordSize, author::UnknownFields};
 
-use super::{Format, Mapping, fields::Fields, value::Problem};
+use super::{Batches, Format, Mapping, fields::Fields, value::Problem};
 use crate::sink::columns::Kind;
 
 impl Mapping<RecordBatch> {
     pub(in crate::sink) fn of_batches() -> Self {
         let size = |batch: &RecordBatch| RecordSize::new(batch.num_rows() as u64, data_bytes(batch));
         Self {
-            format: Format::ByName(fill),
-            route: None,
-            is_delete: None,
-            batches: Some((RecordBatch::num_rows, size)),
-            content: |_| None,
+            batches: Some(Batches { rows: RecordBatch::num_rows, size }),
+            ..Self::new(Format::ByName(fill), |_| None)
         }
     }
 }

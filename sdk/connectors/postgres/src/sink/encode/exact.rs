@@ -35,7 +35,8 @@ impl Coercion {
     pub(super) fn change_of_integer(self, text: &str) -> Option<String> {
         let Self::Float(bits) = self else { return self.change(text) };
         let magnitude: u128 = text.trim_start_matches('-').parse().ok()?;
-        (magnitude.checked_ilog2()? - magnitude.trailing_zeros() >= bits).then(|| "round it".to_owned())
+        let significant_bits = magnitude.checked_ilog2()? + 1 - magnitude.trailing_zeros();
+        (significant_bits > bits).then(|| "round it".to_owned())
     }
 
     /// What the server would do to this text. Text that it cannot parse is left for the server to reject.
@@ -60,16 +61,19 @@ fn decimal_places(text: &str) -> Option<i64> {
     }
     let last = mantissa.bytes().rposition(|byte| matches!(byte, b'1'..=b'9'))? as i64;
     let point = mantissa.find('.').unwrap_or(mantissa.len()) as i64;
-    (last - point + i64::from(last < point)).checked_sub(exponent.parse().ok()?)
+    // The tenths are place 1, and the units place 0.
+    let place = if last < point { last - point + 1 } else { last - point };
+    place.checked_sub(exponent.parse().ok()?)
 }
 
 /// The time of day in a text, and the numeric offset that follows it.
 fn split_clock(text: &str) -> Option<(&str, &str)> {
-    let hours = text.get(..text.find(':')?)?.trim_end_matches(|c: char| c.is_ascii_digit()).len();
-    let rest = text.get(hours..)?;
+    let hours_at = text.get(..text.find(':')?)?.trim_end_matches(|c: char| c.is_ascii_digit()).len();
+    let rest = text.get(hours_at..)?;
     let (clock, rest) =
         rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != ':' && c != '.').unwrap_or(rest.len()));
-    Some((clock, rest.trim_start().strip_prefix(['+', '-']).and_then(|offset| offset.split(' ').next()).unwrap_or("")))
+    let after_sign = rest.trim_start().strip_prefix(['+', '-']).unwrap_or_default();
+    Some((clock, after_sign.split(' ').next()?))
 }
 
 fn has_nonzero_digit(text: &str) -> bool {

@@ -67,8 +67,7 @@ impl Fields {
         self.order.push(index);
         // An untyped record has no other way to say NULL.
         let is_null_missing = self.is_untyped && is_nullable_json(column) && is_type::<T, serde_json::Value>();
-        let cell = Cell::new(&mut self.row, column.kind, column.delimiter).checking(column.coercion);
-        let written = cell.with_null_missing(is_null_missing).write(value);
+        let written = Cell::of_column(&mut self.row, column, is_null_missing).write(value);
         written.map_err(|problem| in_field(problem, column, is_type::<T, serde_json::Value>()))
     }
 
@@ -112,6 +111,7 @@ fn is_nullable_json(column: &Column) -> bool {
     column.kind == Kind::Json && (!column.is_not_null || column.delimiter.is_some())
 }
 
+/// The column of this name, and its index. The index `guess` is tried first.
 #[inline]
 fn find<'a>(columns: &'a [Column], guess: Option<&usize>, name: &[u8]) -> Option<(usize, &'a Column)> {
     let is_named = |(_, column): &(usize, &Column)| column.name.as_bytes() == name;
@@ -206,7 +206,7 @@ impl SerializeMap for &mut Fields {
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, name: &T) -> Result<(), Problem> {
         let end = self.row.len();
-        Cell::new(&mut self.row, Kind::Text, None).write(name)?;
+        Cell::of_text(&mut self.row).write(name)?;
         self.is_untyped = std::any::type_name::<T>() != "str";
         self.name.clear();
         text::unescape(self.row.drain(end..).as_slice(), &mut self.name);

@@ -53,16 +53,17 @@ impl Layouts {
         let Some(table) = tables.get(table).filter(|_| !fields.order.is_empty()) else {
             return Err(Problem::Invalid("the record has no fields".to_owned()));
         };
-        let (mode, cells): (_, Vec<_>) = if fields.is_delete {
+        let mode = if fields.is_delete { Mode::Delete } else { table.mode };
+        let cells: Vec<_> = if fields.is_delete {
             let find = |name: &String| positions.iter().find(|(column, _)| column.name == *name);
-            (Mode::Delete, fields.key.iter().filter_map(find).collect())
+            fields.key.iter().filter_map(find).collect()
         } else {
             let unseen: Vec<_> = fields.order.iter().filter(|column| !self.seen.contains(column)).collect();
             self.seen.extend(unseen);
             // In an insert, NULL is the same as omitting a column without a default, and needs no separate target.
+            let may_be_null = |column: &Column| mode != Mode::Upsert && !column.has_default;
             let seen = self.seen.iter().filter_map(|column| positions.get(*column));
-            let may_be_null = |column: &Column| table.mode != Mode::Upsert && !column.has_default;
-            (table.mode, seen.filter(|(column, field)| field.is_some() || may_be_null(column)).collect())
+            seen.filter(|(column, field)| field.is_some() || may_be_null(column)).collect()
         };
         let names = cells.iter().map(|(column, _)| &column.name);
         let is_same_table = |known: &&Table| known.name == table.name && known.schema == table.schema;
@@ -80,8 +81,10 @@ impl Layouts {
                 tables.len() - 1
             }
         };
+        // An index past the end of the row gives NULL.
         let projection: Vec<_> = cells.iter().map(|(_, field)| field.unwrap_or(usize::MAX)).collect();
-        let projection = projection.iter().copied().ne(0..fields.order.len()).then_some(projection);
+        let is_in_place = projection.iter().copied().eq(0..fields.order.len());
+        let projection = if is_in_place { None } else { Some(projection) };
         Ok(Layout { order: fields.order.clone(), is_delete: fields.is_delete, target, projection })
     }
 }

@@ -31,14 +31,19 @@ const NO_KEY: &str = "delete_when matches it, but the table has no key; set one 
 
 type Predicate<R> = Arc<dyn Fn(&R) -> bool + Send + Sync>;
 type Route<R> = Box<dyn Fn(&R) -> &str + Send + Sync>;
+/// Takes the index of a row of the record.
+type FillByName<R> = fn(&R, usize, &mut Fields) -> Result<(), Problem>;
 type Fill<R> = fn(&R, &mut CopyRow<'_>) -> Result<(), Cause>;
-/// The rows of a record, and its size.
-type Batches<R> = (fn(&R) -> usize, fn(&R) -> RecordSize);
+
+/// Measures a record that consists of several rows.
+pub(super) struct Batches<R> {
+    rows: fn(&R) -> usize,
+    pub(super) size: fn(&R) -> RecordSize,
+}
 
 enum Format<R> {
-    ByPosition(fn(&R) -> usize, Fill<R>),
-    /// Takes the index of a row of the record.
-    ByName(fn(&R, usize, &mut Fields) -> Result<(), Problem>),
+    ByPosition { table: fn(&R) -> usize, fill: Fill<R> },
+    ByName(FillByName<R>),
 }
 
 /// The part of a sink's configuration that depends on the record type.
@@ -59,19 +64,13 @@ impl<R: PgRecord> Mapping<R> {
             let mut row = Vec::new();
             record.fill(&mut CopyRow::new(&mut row)).ok().map(|()| row)
         };
-        Self { format: Format::ByPosition(R::table, R::fill), route: None, is_delete: None, batches: None, content }
+        Self::new(Format::ByPosition { table: R::table, fill: R::fill }, content)
     }
 }
 
 impl<R: Serialize> Mapping<R> {
     pub(super) fn by_name() -> Self {
-        Self {
-            format: Format::ByName(|record, _, fields| record.serialize(fields)),
-            route: None,
-            is_delete: None,
-            batches: None,
-            content: json_content,
-        }
+        Self::new(Format::ByName(|record, _, fields| record.serialize(fields)), json_content)
     }
 
     pub(super) fn routed(route: Route<R>) -> Self {
@@ -80,6 +79,10 @@ impl<R: Serialize> Mapping<R> {
 }
 
 impl<R> Mapping<R> {
+    fn new(format: Format<R>, content: fn(&R) -> Option<Vec<u8>>) -> Self {
+        Self { format, route: None, is_delete: None, batches: None, content }
+    }
+
     pub(super) fn is_by_name(&self) -> bool {
         matches!(self.format, Format::ByName(_))
     }
@@ -117,17 +120,17 @@ impl<R: 'static> Encoder<R> {
         let mut tables = settings.tables.clone();
         let mut deletes = Vec::new();
         for table in &settings.tables {
-            let has_deletes = mapping.is_delete.is_some() && table.is_keyed();
-            deletes.push(has_deletes.then_some(tables.len()));
-            tables.extend(has_deletes.then(|| Table {
-                mode: Mode::Delete,
-                columns: table.delete_columns(),
-                ..table.clone()
-            }));
+            if mapping.is_delete.is_some() && table.is_keyed() {
+                deletes.push(Some(tables.len()));
+                tables.push(Table { mode: Mode::Delete, columns: table.delete_columns(), ..table.clone() });
+            } else {
+                deletes.push(None);
+            }
         }
         let mut targets = Targets::find(session, settings, &tables).await?;
         let mut parked = Vec::new();
-        for (index, table) in settings.tables.iter().enumerate().filter(|_| mapping.is_by_name()) {
+        let tables_by_name = if mapping.is_by_name() { settings.tables.as_slice() } else { &[] };
+        for (index, table) in tables_by_name.iter().enumerate() {
             let mut columns = Column::read_all(session, table).await?;
             if settings.coerces_values {
                 columns.iter_mut().for_each(|column| column.coercion = exact::Coercion::None);
@@ -165,7 +168,8 @@ impl<R: 'static> Encoder<R> {
     pub(super) fn take_new_fields(&mut self) -> Option<Vec<(usize, NewFields)>> {
         let states = self.parked.iter_mut().chain([&mut self.current]);
         let taken = states.map(|state| (state.index, std::mem::take(&mut state.fields.new_fields)));
-        Some(taken.filter(|(_, fields)| !fields.is_empty()).collect::<Vec<_>>()).filter(|taken| !taken.is_empty())
+        let taken: Vec<_> = taken.filter(|(_, fields)| !fields.is_empty()).collect();
+        if taken.is_empty() { None } else { Some(taken) }
     }
 
     /// The last encoded row, without line end.
@@ -175,7 +179,7 @@ impl<R: 'static> Encoder<R> {
 
     #[inline]
     pub(super) fn rows(&self, record: &R) -> usize {
-        self.mapping.batches.map_or(1, |(rows, _)| rows(record))
+        self.mapping.batches.as_ref().map_or(1, |batches| (batches.rows)(record))
     }
 
     /// Encodes one of a record's rows, and returns the index of its target.
@@ -187,21 +191,14 @@ impl<R: 'static> Encoder<R> {
         }
         self.current.fields.start(is_delete);
         let target = match self.mapping.format {
-            Format::ByPosition(table, fill) => {
+            Format::ByPosition { table, fill } => {
                 let table = table(record);
                 self.fill(table, |row| fill(record, row))?;
                 if is_delete { self.keep_key(table)? } else { table }
             }
-            Format::ByName(serialize) => serialize(record, row, &mut self.current.fields)
-                .inspect_err(|_| self.current.fields.new_fields.forget_record())
-                .and_then(|()| match (record as &dyn Any).downcast_ref::<DeadLetter>() {
-                    Some(letter) => self.current.fields.add_job(letter.job()),
-                    None => Ok(()),
-                })
-                .and_then(|()| {
-                    self.current.layouts.arrange(self.current.index, &mut self.current.fields, &mut self.tables)
-                })
-                .map_err(|problem| self.fault(self.current.index, problem))?,
+            Format::ByName(fill) => {
+                self.fill_by_name(fill, record, row).map_err(|problem| self.fault(self.current.index, problem))?
+            }
         };
         if is_delete && text::cells(self.row()).any(|cell| cell == text::NULL) {
             return Err(self.fault(target, Problem::Invalid("the key or version of a delete is NULL".to_owned())));
@@ -209,15 +206,24 @@ impl<R: 'static> Encoder<R> {
         Ok(placeholder::keep_unchanged(&mut self.current.fields.row, target, &mut self.tables))
     }
 
+    /// Returns the target for the fields that the record has.
+    #[inline]
+    fn fill_by_name(&mut self, fill: FillByName<R>, record: &R, row: usize) -> Result<usize, Problem> {
+        let TableState { index, fields, layouts } = &mut self.current;
+        fill(record, row, fields).inspect_err(|_| fields.new_fields.forget_record())?;
+        if let Some(letter) = (record as &dyn Any).downcast_ref::<DeadLetter>() {
+            fields.add_job(letter.job())?;
+        }
+        layouts.arrange(*index, fields, &mut self.tables)
+    }
+
     /// Makes the record's table the current one.
     fn route(&mut self, record: &R, is_delete: bool) -> Result<(), Fault> {
         let Some(name) = self.mapping.route.as_ref().map(|route| route(record)) else { return Ok(()) };
-        let index = self.names.iter().position(|known| known == name).ok_or_else(|| {
-            let known = &self.names;
-            SinkError::invalid_record(format!(
-                "the record is routed to table {name:?}, but the sink only has {known:?}"
-            ))
-        })?;
+        let Some(index) = self.names.iter().position(|known| known == name) else {
+            let why = format!("the record is routed to table {name:?}, but the sink only has {:?}", self.names);
+            return Err(SinkError::invalid_record(why).into());
+        };
         if index != self.current.index {
             let next = self.parked.get_mut(index).map(std::mem::take).unwrap_or_default();
             let previous = std::mem::replace(&mut self.current, next);

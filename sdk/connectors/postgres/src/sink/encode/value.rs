@@ -22,7 +22,10 @@ use serde::{
 };
 
 use super::exact::Coercion;
-use crate::sink::{columns::Kind, text};
+use crate::sink::{
+    columns::{Column, Kind},
+    text,
+};
 
 const JULIAN_DAY_OF_1970: u64 = 2_440_588;
 
@@ -71,12 +74,14 @@ macro_rules! unexpected {
 }
 pub(super) use unexpected;
 
+/// The place of one value in a row, or of one element in an array.
 pub(super) struct Cell<'a> {
     out: &'a mut Vec<u8>,
     kind: Kind,
     /// Set if the column is an array.
     delimiter: Option<u8>,
     is_element: bool,
+    /// The values that it would change are rejected.
     coercion: Coercion,
     /// `serde_json::Value::Null` is NULL in a JSON column, and not the document `null`.
     is_null_missing: bool,
@@ -84,19 +89,15 @@ pub(super) struct Cell<'a> {
 
 impl<'a> Cell<'a> {
     #[inline]
-    pub(super) fn new(out: &'a mut Vec<u8>, kind: Kind, delimiter: Option<u8>) -> Self {
-        Self { out, kind, delimiter, is_element: false, coercion: Coercion::None, is_null_missing: false }
-    }
-
-    /// Rejects the values that this coercion would change.
-    #[inline]
-    pub(super) fn checking(self, coercion: Coercion) -> Self {
-        Self { coercion, ..self }
+    pub(super) fn of_column(out: &'a mut Vec<u8>, column: &Column, is_null_missing: bool) -> Self {
+        let Column { kind, delimiter, coercion, .. } = *column;
+        Self { out, kind, delimiter, is_element: false, coercion, is_null_missing }
     }
 
     #[inline]
-    pub(super) fn with_null_missing(self, is_null_missing: bool) -> Self {
-        Self { is_null_missing, ..self }
+    pub(super) fn of_text(out: &'a mut Vec<u8>) -> Self {
+        let coercion = Coercion::None;
+        Self { out, kind: Kind::Text, delimiter: None, is_element: false, coercion, is_null_missing: false }
     }
 
     #[inline]
@@ -106,9 +107,9 @@ impl<'a> Cell<'a> {
 
     #[inline]
     fn reject(&self, text: &str, change: Option<String>) -> Result<(), Problem> {
-        let Some(change) = change.filter(|_| self.delimiter.is_some() == self.is_element) else {
-            return Ok(());
-        };
+        // A whole array that is given as a string is left to the server.
+        let is_scalar = self.delimiter.is_none() || self.is_element;
+        let Some(change) = change.filter(|_| is_scalar) else { return Ok(()) };
         Err(Problem::Invalid(format!(
             "the column cannot hold {text:.100}, and would {change}; change the value or the column, or set \
              coerce_values(true)"
@@ -135,7 +136,8 @@ impl<'a> Cell<'a> {
             return number.serialize(self);
         }
         let mut json = Vec::new();
-        let is_json = json_line(value, &mut json);
+        let serialized = json_line(value, &mut json);
+        // Removes the line end.
         json.pop();
         let is_string =
             is_type::<T, String>() || is_type::<T, str>() || is_type::<T, Cow<'_, str>>() || is_type::<T, SharedText>();
@@ -145,7 +147,7 @@ impl<'a> Cell<'a> {
             Kind::Json if is_str_pointer::<T>() && parse(&json, found).is_ok_and(|text: String| holds_json(&text)) => {
                 self.text(parse::<String>(&json, found)?.as_bytes())
             }
-            Kind::Json => is_json.map_err(Problem::custom).and_then(|()| self.text(&json)),
+            Kind::Json => serialized.map_err(Problem::custom).and_then(|()| self.text(&json)),
             Kind::Bytes => self.serialize_bytes(&parse::<Vec<u8>>(&json, found)?),
             Kind::Interval if json.starts_with(b"{") => {
                 let time: Duration = parse(&json, found)?;
@@ -270,10 +272,12 @@ impl<'a> Serializer for &'a mut Cell<'_> {
     type SerializeStructVariant = Never;
 
     numbers!(float: serialize_f32(f32), serialize_f64(f64));
-    numbers!(integer: serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64), serialize_i128(i128));
-    numbers!(integer: serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64), serialize_u128(u128));
+    numbers!(integer: serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64));
+    numbers!(integer: serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64));
+    numbers!(integer: serialize_i128(i128), serialize_u128(u128));
     unexpected!("a map" => Never: serialize_map(Option<usize>));
-    unexpected!("a struct" => Never: serialize_struct(&'static str, usize), serialize_tuple_struct(&'static str, usize));
+    unexpected!("a struct" => Never: serialize_struct(&'static str, usize),
+        serialize_tuple_struct(&'static str, usize));
     unexpected!(VARIANT => Never: serialize_tuple_variant(&'static str, u32, &'static str, usize),
         serialize_struct_variant(&'static str, u32, &'static str, usize));
 
@@ -344,14 +348,7 @@ impl<'a> Serializer for &'a mut Cell<'_> {
             return Err(Problem::Unexpected("a sequence"));
         }
         self.out.push(b'{');
-        Ok(Array {
-            element: Cell {
-                is_element: true,
-                is_null_missing: self.is_null_missing,
-                ..Cell::new(self.out, self.kind, self.delimiter).checking(self.coercion)
-            },
-            separator: None,
-        })
+        Ok(Array { element: Cell { out: self.out, is_element: true, ..*self }, separator: None })
     }
 
     fn serialize_tuple(self, length: usize) -> Result<Array<'a>, Problem> {
@@ -370,7 +367,10 @@ impl SerializeSeq for Array<'_> {
     type Error = Problem;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Problem> {
-        self.element.out.extend(std::mem::replace(&mut self.separator, self.element.delimiter));
+        if let Some(separator) = self.separator {
+            self.element.out.push(separator);
+        }
+        self.separator = self.element.delimiter;
         self.element.write(value).map_err(|problem| match problem {
             Problem::Unexpected(_) => Problem::Unexpected("a sequence of another element type"),
             other => other,

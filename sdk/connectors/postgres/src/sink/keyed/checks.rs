@@ -3,7 +3,7 @@
 use ratified_runtime::SinkError;
 
 use crate::{
-    database::{Failure, Session},
+    database::{Failure, Session, value_at},
     sink::{
         columns::Column,
         config::Settings,
@@ -30,7 +30,7 @@ pub(in crate::sink) async fn check_hazards(
     let row =
         session.query_opt(&doing, query, &[&name, &table.key, &table.columns, &events, &is_mirror, &may_skip]).await;
     let Some(row) = row.map_err(Failure::into_determinate)? else { return Ok(()) };
-    Err(unsafe_table(table, row.try_get(0).map_err(|error| Failure::new(&doing, error))?))
+    Err(unsafe_table(table, value_at(&row, 0, &doing)?))
 }
 
 pub(super) fn check_column(table: &Table, column: &Column) -> Result<(), SinkError> {

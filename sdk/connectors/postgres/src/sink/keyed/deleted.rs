@@ -39,7 +39,14 @@ pub(super) struct Deleted<'a> {
     retention: Duration,
 }
 
-/// Gives the control table's first columns these names and types.
+pub(super) enum Ensured<'a> {
+    Exists(Deleted<'a>),
+    /// The bare name of a table that the role may not create. A sink without deletes needs it only for those of other
+    /// writers, and so runs without it until one of them has created it.
+    Awaited(String),
+}
+
+/// A PL/pgSQL block that gives the control table's first columns these names and types.
 fn follow(name: &str, columns: &[&Column]) -> String {
     let wanted = (1..)
         .zip(columns)
@@ -71,20 +78,8 @@ fn announce(settings: &Settings, name: &str, view: &str) -> String {
     )
 }
 
-async fn run_creation(
-    session: &Session,
-    settings: &Settings,
-    doing: &str,
-    role: &str,
-    block: &str,
-) -> Result<(), SinkError> {
-    session.run(doing, &format!("DO {}", literal(block))).await.map_err(|failure| {
-        if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
-            return failure.into_determinate();
-        }
-        let grant = format!("GRANT CREATE ON SCHEMA {} TO {role};", identifier(&settings.schema));
-        SinkError::rejected(format!("{failure}. Set remember_deletes(false), or run this as an administrator: {grant}"))
-    })
+async fn run_block(session: &Session, doing: &str, block: &str) -> Result<(), Failure> {
+    session.run(doing, &format!("DO {}", literal(block))).await
 }
 
 /// Like [`any_exists`]. If the answer is no, it stays so until the open transaction has committed.
@@ -108,16 +103,14 @@ async fn any_exists(session: &Session, settings: &Settings, names: &[&str]) -> R
 impl<'a> Deleted<'a> {
     /// Finds or creates the control table of `target`, and follows changes of its columns. A recreated target gets a
     /// new one.
-    ///
-    /// A sink without deletes needs the table only for those of other writers. If its role may not create the table,
-    /// the inner error is the bare name to watch for.
     pub(super) async fn ensure(
         session: &Session,
         settings: &Settings,
-        (table, target): (&Table, &str),
+        table: &Table,
+        target: &str,
         key: &'a [&'a Column],
         version: &'a Column,
-    ) -> Result<Result<Self, String>, SinkError> {
+    ) -> Result<Ensured<'a>, SinkError> {
         let doing = format!("create the table of the deleted keys of {target}");
         control::ensure(session, settings).await?;
         let lookup = Lookup::run(session, settings, table).await.map_err(Failure::into_determinate)?;
@@ -125,7 +118,6 @@ impl<'a> Deleted<'a> {
         let mut columns: Vec<_> = key.iter().copied().chain([version]).collect();
         columns.sort_by_key(|column| lookup.columns().iter().position(|name| *name == column.name));
         let bare = lookup.name();
-        let role = &lookup.role;
         let name = settings.own(&bare);
         // Base types, since a domain may forbid the NULL version of a lock.
         let typed = list(columns.iter().map(|column| format!("{0}::{1} AS {0}", column.quoted(), column.base_type)));
@@ -142,19 +134,27 @@ impl<'a> Deleted<'a> {
             literal(&lookup.comment()),
             control::hand_over(&settings.schema, &[&bare])
         );
-        run_creation(session, settings, &doing, role, &create).await?;
+        let with_remedy = |failure: Failure| {
+            if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
+                return failure.into_determinate();
+            }
+            let grant = format!("GRANT CREATE ON SCHEMA {} TO {};", identifier(&settings.schema), lookup.role);
+            SinkError::rejected(format!(
+                "{failure}. Set remember_deletes(false), or run this as an administrator: {grant}"
+            ))
+        };
+        run_block(session, &doing, &create).await.map_err(with_remedy)?;
         if !any_exists(session, settings, &[&bare]).await.map_err(Failure::into_determinate)? {
-            return Ok(Err(bare));
+            return Ok(Ensured::Awaited(bare));
         }
         lookup.link(session, settings).await.map_err(Failure::into_determinate)?;
-        let follow = format!("DO {}", literal(&follow(&name, &columns)));
-        session.run(&doing, &follow).await.map_err(Failure::into_determinate)?;
+        run_block(session, &doing, &follow(&name, &columns)).await.map_err(Failure::into_determinate)?;
         let view = bare.replacen("deleted_", "deleting_", 1);
         if has_deletes {
-            run_creation(session, settings, &doing, role, &announce(settings, &name, &view)).await?;
+            run_block(session, &doing, &announce(settings, &name, &view)).await.map_err(with_remedy)?;
         }
         let needs_locks = if has_deletes { "true".to_owned() } else { view_exists(settings, &view) };
-        Ok(Ok(Self { name, key, version, needs_locks, retention: settings.keep_deleted_for }))
+        Ok(Ensured::Exists(Self { name, key, version, needs_locks, retention: settings.keep_deleted_for }))
     }
 
     /// Locks the keys of a [batch](super::batch), notes its deletes, and removes expired keys.
@@ -163,13 +163,18 @@ impl<'a> Deleted<'a> {
         let version = self.version.quoted();
         let key = list(self.key.iter().map(|column| column.quoted()));
         let sent = values(table.key_indexes());
-        let (value, seconds, order, condition) = match table.version_index().filter(|_| table.mode == Mode::Delete) {
-            Some(at) => {
-                let is_newer = format!("(d.{version} > excluded.{version}) IS NOT TRUE");
-                (format!("c{at}"), self.retention.as_secs(), format!(", c{at} DESC"), is_newer)
-            }
-            None => ("NULL".to_owned(), LOCK_ROW_SECONDS, String::new(), "false".to_owned()),
-        };
+        // An upsert only locks its keys: it adds short-lived rows without a version, and changes none that exist.
+        let mut value = "NULL".to_owned();
+        let mut seconds = LOCK_ROW_SECONDS;
+        let mut order = String::new();
+        let mut condition = "false".to_owned();
+        // A delete stores the highest version of each key.
+        if let (Mode::Delete, Some(at)) = (table.mode, table.version_index()) {
+            value = format!("c{at}");
+            seconds = self.retention.as_secs();
+            order = format!(", c{at} DESC");
+            condition = format!("(d.{version} > excluded.{version}) IS NOT TRUE");
+        }
         format!(
             "WITH expired AS (DELETE FROM {name} WHERE ctid = ANY (ARRAY(SELECT ctid FROM {name} WHERE {EXPIRY} < \
              now() ORDER BY {EXPIRY} LIMIT 2 * (SELECT count(*) FROM {rows}) FOR UPDATE SKIP LOCKED))) INSERT INTO \

@@ -7,14 +7,13 @@ use serde::{Deserialize, Serialize};
 use tokio_postgres::Row;
 
 use crate::{
-    database::{Failure, Session, literal, qualified},
-    sink::{config::Settings, names::hash, notes, table::Table},
+    database::{Failure, Session, literal, qualified, value_at},
+    sink::{config::Settings, names::hashed_table, notes, table::Table},
 };
 
 const DOING: &str = "find the table of deleted keys";
 /// The `sink` of the links. Their `client` is the table's name.
 const LINKS: &str = "deleted:";
-const HASH_CHARS: usize = 16;
 const COMMENT: &str = "deleted keys of ";
 /// 0.4.0 wrote this comment, and no link.
 const UNLINKED_COMMENT: &str = "keys that ratified has deleted from ";
@@ -102,17 +101,11 @@ impl Lookup {
             settings.own("staged")
         );
         let candidates = session.query(DOING, &query, &[&settings.schema]).await?;
-        Self::of(&row, &candidates).map(Some).map_err(|error| Failure::new(DOING, error))
-    }
-
-    fn of(row: &Row, candidates: &[Row]) -> Result<Self, tokio_postgres::Error> {
-        let name = qualified(Some(row.try_get(0)?), row.try_get(1)?);
-        Ok(Self {
-            target: Target { name, identity: row.try_get(2)?, columns: row.try_get(3)? },
-            role: row.try_get(4)?,
-            has_rows: row.try_get(5)?,
-            candidates: candidates.iter().map(Candidate::of).collect::<Result<_, _>>()?,
-        })
+        let candidates = candidates.iter().map(Candidate::of).collect::<Result<_, _>>();
+        let candidates = candidates.map_err(|error| Failure::new(DOING, error))?;
+        let name = qualified(Some(value_at(&row, 0, DOING)?), value_at(&row, 1, DOING)?);
+        let target = Target { name, identity: value_at(&row, 2, DOING)?, columns: value_at(&row, 3, DOING)? };
+        Ok(Some(Self { target, candidates, role: value_at(&row, 4, DOING)?, has_rows: value_at(&row, 5, DOING)? }))
     }
 
     /// The key and the version, in the table's order.
@@ -130,7 +123,7 @@ impl Lookup {
             return found.name.clone();
         }
         // After a restore, the table of another target can have this target's name.
-        let mut name = self.own_name();
+        let mut name = name_of(&self.target.identity);
         while self.candidates.iter().any(|other| other.name == name) {
             name = name_of(&name);
         }
@@ -141,22 +134,21 @@ impl Lookup {
         self.existing().is_some_and(|found| found.comment.starts_with(UNLINKED_COMMENT))
     }
 
-    fn own_name(&self) -> String {
-        name_of(&self.target.identity)
-    }
-
     fn existing(&self) -> Option<&Candidate> {
         let Self { target, candidates, .. } = self;
-        let own_name = self.own_name();
+        let own_name = name_of(&target.identity);
         let is_named = |one: &Candidate| one.is_linked(|linked| linked.has_names_of(target));
         let is_described = |one: &Candidate| {
             [COMMENT, UNLINKED_COMMENT].iter().any(|start| one.comment.strip_prefix(start) == Some(&target.name))
         };
         // An empty target is more likely recreated than restored.
         let may_be_restored = self.has_rows && !candidates.iter().any(is_named);
+        // The first rule that any table meets decides.
         let rules: [&dyn Fn(&Candidate) -> bool; 5] = [
+            // A link holds by OID, and after a restore by name.
             &|one| !one.is_restored() && one.is_linked(|linked| linked.identity == target.identity),
             &|one| one.is_restored() && is_named(one),
+            // A table without a link is known by its name, its comment or both.
             &|one| one.link.is_none() && one.name == own_name && is_described(one),
             &|one| one.link.is_none() && may_be_restored && is_described(one) && one.columns == target.columns,
             &|one| one.link.is_none() && one.name == own_name,
@@ -184,8 +176,7 @@ impl Lookup {
 }
 
 fn name_of(identity: &str) -> String {
-    let hashed = hash(&[identity]);
-    format!("deleted_{}", hashed.get(..HASH_CHARS).unwrap_or(&hashed))
+    hashed_table("deleted", &[identity])
 }
 
 #[cfg(test)]
@@ -198,13 +189,8 @@ mod tests {
 
     fn unlinked(of: &Target) -> Candidate {
         let comment = format!("{UNLINKED_COMMENT}{}", of.name);
-        Candidate {
-            name: name_of(&of.identity),
-            origin: "now".into(),
-            comment,
-            columns: of.columns.clone(),
-            link: None,
-        }
+        let name = name_of(&of.identity);
+        Candidate { name, origin: "now".into(), comment, columns: of.columns.clone(), link: None }
     }
 
     fn linked(of: &Target, origin: &str) -> Candidate {

@@ -22,10 +22,8 @@ impl Dropped {
             return;
         }
         let name = "ratified_postgres_dropped_upserts_total";
-        metrics::describe_counter!(
-            name,
-            "Upserts that were dropped because their key was deleted with a higher version."
-        );
+        let help = "Upserts that were dropped because their key was deleted with a higher version.";
+        metrics::describe_counter!(name, help);
         metrics::counter!(name).increment(count);
         let mut total = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         total.count = total.count.saturating_add(count);

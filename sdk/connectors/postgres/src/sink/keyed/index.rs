@@ -1,26 +1,28 @@
 //! The unique index that identifies a row by its key.
 
 use ratified_runtime::SinkError;
-use tokio_postgres::{Error, Row};
 
+use super::checks::unsafe_table;
 use crate::{
-    database::{Failure, Session, identifier},
+    database::{Failure, Session, identifier, row_struct},
     sink::{
         columns::{Column, list},
         table::Table,
     },
 };
 
-/// A unique or exclusion index.
-#[derive(Debug)]
-pub(in crate::sink) struct Index {
-    name: String,
-    pub(in crate::sink) is_immediate: bool,
-    columns: Vec<String>,
-    /// The equality operator of each column. An extension's operator may be outside the search path.
-    operators: Vec<String>,
-    /// Why the index cannot identify rows.
-    defect: Option<String>,
+row_struct! {
+    /// A unique or exclusion index.
+    #[derive(Debug)]
+    pub(in crate::sink) struct Index {
+        name: String,
+        pub(in crate::sink) is_immediate: bool,
+        columns: Vec<String>,
+        /// The equality operator of each column. An extension's operator may be outside the search path.
+        operators: Vec<String>,
+        /// Why the index cannot identify rows.
+        defect: Option<String>,
+    }
 }
 
 impl Index {
@@ -31,16 +33,6 @@ impl Index {
         Ok(indexes.map_err(|error| Failure::new(&doing, error))?)
     }
 
-    fn from_row(row: &Row) -> Result<Self, Error> {
-        Ok(Self {
-            name: row.try_get("name")?,
-            is_immediate: row.try_get("is_immediate")?,
-            columns: row.try_get("columns")?,
-            operators: row.try_get("operators")?,
-            defect: row.try_get("defect")?,
-        })
-    }
-
     /// The index on exactly the table's key.
     pub(in crate::sink) fn of_key<'a>(indexes: &'a [Self], table: &Table) -> Result<&'a Self, SinkError> {
         let key = &table.key;
@@ -49,19 +41,17 @@ impl Index {
         // ON CONFLICT fails if any index on its columns is deferrable.
         if let Some(Self { name, .. }) = indexes.iter().filter(is_on_key).find(|index| !index.is_immediate) {
             let why = format!("its key constraint {name:?} is deferrable; recreate it as NOT DEFERRABLE");
-            return Err(super::checks::unsafe_table(table, &why));
+            return Err(unsafe_table(table, &why));
         }
-        indexes.iter().filter(is_on_key).find(|index| index.defect.is_none()).ok_or_else(|| {
-            let defect = |index: &Self| {
-                format!("; index {:?} {}", index.name, index.defect.as_deref().unwrap_or("has other columns"))
-            };
-            let defects = indexes.iter().map(defect).collect::<String>();
-            let key = list(key.iter().map(|name| identifier(name)));
-            let why = format!(
-                "it has no unique index on exactly ({key}){defects}. Run CREATE UNIQUE INDEX ON {table} ({key})"
-            );
-            super::checks::unsafe_table(table, &why)
-        })
+        if let Some(index) = indexes.iter().filter(is_on_key).find(|index| index.defect.is_none()) {
+            return Ok(index);
+        }
+        let key = list(key.iter().map(|name| identifier(name)));
+        let mut why = format!("it has no unique index on exactly ({key})");
+        for Self { name, defect, .. } in indexes {
+            why += &format!("; index {name:?} {}", defect.as_deref().unwrap_or("has other columns"));
+        }
+        Err(unsafe_table(table, &format!("{why}. Run CREATE UNIQUE INDEX ON {table} ({key})")))
     }
 
     /// Whether it has this name, identifies rows, and covers only columns among these.

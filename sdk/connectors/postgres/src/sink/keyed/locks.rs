@@ -4,7 +4,7 @@ use ratified_runtime::{SinkError, TxnContext};
 use tokio_postgres::{error::SqlState, types::Oid};
 
 use crate::{
-    database::{Failure, Session},
+    database::{Failure, Session, value_at},
     sink::{
         config::Settings,
         connect::{COMMITTER, connect},
@@ -26,8 +26,7 @@ pub(in crate::sink) async fn name_blockers(settings: &Settings, table: &str, fai
         return None;
     }
     let session = connect(settings, COMMITTER).await.ok()?.session;
-    let row = session.query_one("list locks", WRITERS, &[&table]).await.ok()?;
-    let holders: String = row.try_get(0).ok()?;
+    let holders: String = session.query_value("list locks", WRITERS, &[&table]).await.ok()?;
     Some(SinkError::indeterminate(format!(
         "{failure}; locks in table {table} are held by {holders}. End that transaction, and write each key from one \
          job only"
@@ -39,16 +38,16 @@ const ANNOUNCED: &str = "SELECT objid::regclass::text FROM pg_locks JOIN pg_stat
      WHERE locktype = 'advisory' AND classid = hashtext($1)::oid AND objid = ANY($2) AND datname = current_database() \
      AND application_name <> current_setting('application_name') LIMIT 1";
 
-/// The tables that a sink writes, and those that its rows depend on.
-fn own_and_related(targets: &Targets) -> (Vec<Oid>, Vec<Oid>) {
-    let mut own = Vec::new();
+/// The tables whose rows the sink's own rows depend on.
+fn related(targets: &Targets) -> Vec<Oid> {
     let mut related = Vec::new();
     for target in &targets.tables {
-        own.extend(target.behaviour.family.first());
         related.extend(&target.behaviour.related);
-        related.extend(target.behaviour.family.iter().filter(|_| target.keyed.is_some()));
+        if target.keyed.is_some() {
+            related.extend(&target.behaviour.family);
+        }
     }
-    (own, related)
+    related
 }
 
 fn transaction_key(txn: &TxnContext) -> String {
@@ -57,10 +56,10 @@ fn transaction_key(txn: &TxnContext) -> String {
 
 /// Shows the sink's tables to the job's other sinks, in advisory locks under the transaction id that they share.
 pub(in crate::sink) async fn announce(session: &Session, targets: &Targets, txn: &TxnContext) -> Result<(), Failure> {
-    let (own, related) = own_and_related(targets);
-    if related.is_empty() {
+    if related(targets).is_empty() {
         return Ok(());
     }
+    let own: Vec<&Oid> = targets.tables.iter().filter_map(|target| target.behaviour.family.first()).collect();
     session.execute("announce the target tables", ANNOUNCE, &[&transaction_key(txn), &own]).await.map(drop)
 }
 
@@ -71,7 +70,7 @@ pub(in crate::sink) async fn check_other_members(
     targets: &Targets,
     txn: &TxnContext,
 ) -> Result<(), SinkError> {
-    let (_, related) = own_and_related(targets);
+    let related = related(targets);
     if related.is_empty() {
         return Ok(());
     }
@@ -79,7 +78,7 @@ pub(in crate::sink) async fn check_other_members(
     announce(session, targets, txn).await?;
     let row = session.query_opt(doing, ANNOUNCED, &[&transaction_key(txn), &related]).await?;
     let Some(row) = row else { return Ok(()) };
-    let other: String = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+    let other: String = value_at(&row, 0, doing)?;
     Err(SinkError::unusable(format!(
         "another sink of this job writes to table {other}, which shares keys or a foreign key with this sink. Sinks \
          cannot see each other's rows; list related tables in one PostgresSink::builder"

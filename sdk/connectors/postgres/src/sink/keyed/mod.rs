@@ -4,7 +4,7 @@ mod audit;
 mod checks;
 pub(super) mod deleted;
 mod deleted_tables;
-pub(super) mod dropped;
+mod dropped;
 mod index;
 pub(super) mod locks;
 pub(super) mod remembering;
@@ -22,14 +22,15 @@ use ratified_runtime::SinkError;
 pub(super) use self::{
     audit::Audit,
     checks::check_hazards,
+    dropped::Dropped,
     index::Index,
     sql::{batch, insert, values},
     turns::Contention,
 };
 use self::{
     checks::{check_column, unsafe_table},
-    deleted::Deleted,
-    sql::{insert_values, key_first, typed_batch},
+    deleted::{Deleted, Ensured},
+    sql::{Parts, key_first, typed_batch},
 };
 use super::{
     binary::{Array, Wire},
@@ -41,33 +42,12 @@ use super::{
 };
 use crate::database::Session;
 
-/// The row that an upsert proposes. The server checks its constraints before it looks for the key, so a kept column
-/// needs its stored value.
-fn proposed(table: &Table, name: &str, filled: &[&Column], same_key: &str) -> String {
-    list(filled.iter().enumerate().map(|(at, column)| {
-        if !table.kept.contains(&column.name) {
-            return format!("c{at}");
-        }
-        let stored = format!("SELECT t.{} FROM {name} t WHERE {same_key}", column.quoted());
-        format!("(SELECT ({stored}) FROM (SELECT {}) u)", key_first(table))
-    }))
-}
-
-/// A query for the rows that an upsert will insert.
-fn unmatched(table: &Table, parts: &audit::Parts<'_>) -> String {
-    let audit::Parts { name, rows, same_key, is_deleted, .. } = parts;
-    format!(
-        "SELECT FROM (SELECT {} FROM {rows}) u WHERE NOT EXISTS (SELECT FROM {name} t WHERE {same_key}) AND NOT \
-         {is_deleted}",
-        key_first(table)
-    )
-}
-
 /// How many rows one statement may take, if the result must equal that of one statement per row.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 enum Batching {
     /// A constraint is checked at the end of each statement, and would see later rows.
     OneRow,
+    #[default]
     AllRows,
     /// ON CONFLICT cannot update a row twice.
     DistinctKeys {
@@ -79,7 +59,7 @@ enum Batching {
 }
 
 /// The statements of one keyed target.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Keyed {
     statement: String,
     /// The same for parameters in their columns' binary formats.
@@ -120,111 +100,103 @@ impl Keyed {
         let rows = batch(types());
         let same_key = index.matches(&key);
         let has_versions = table.version_index().is_some();
+        let mut deleted = None;
+        let mut awaited = None;
         // Records may add their targets inside a transaction, whose rollback would drop a table that it has created.
-        let deleted = match version
-            .filter(|_| settings.remembers_deletes == Some(true) && (has_versions || table.columns.is_empty()))
+        // So the table of deleted keys is created before records have named any columns.
+        if let Some(version) = version
+            && settings.remembers_deletes == Some(true)
+            && (has_versions || table.columns.is_empty())
         {
-            Some(version) => Some(Deleted::ensure(session, settings, (table, name), &key, version).await?),
-            None => None,
-        };
-        let awaited = deleted.as_ref().and_then(|deleted| deleted.as_ref().err().cloned());
-        let deleted = deleted.and_then(Result::ok).filter(|_| has_versions);
-        let is_deleted = deleted.as_ref().map(|deleted| deleted.supersedes(&same_key));
+            match Deleted::ensure(session, settings, table, name, &key, version).await? {
+                Ensured::Exists(keys) => deleted = has_versions.then_some(keys),
+                Ensured::Awaited(name) => awaited = Some(name),
+            }
+        }
+        let is_deleted = &deleted.as_ref().map_or("false".to_owned(), |deleted| deleted.supersedes(&same_key));
+        let parts = Parts { table, name, rows: &rows, same_key: &same_key, filled: &filled, version, is_deleted };
         let mut keyed = if table.mode == Mode::Delete {
-            let is_older = version.map(|column| format!(" AND t.{} <= u.c{}", column.quoted(), key.len()));
             let statement =
-                format!("DELETE FROM {name} t USING {rows} WHERE {same_key}{}", is_older.unwrap_or_default());
-            Self::new(statement, Batching::AllRows)
+                format!("DELETE FROM {name} t USING {rows} WHERE {same_key}{}", parts.and_stored_version("<="));
+            Self { statement, ..Self::default() }
         } else {
             let observes_each_row = indexes.len() > 1 || behaviour.has_triggers || behaviour.has_foreign_keys;
-            let can_skip = !observes_each_row && !key.iter().any(|column| column.has_loose_collation);
-            let current = is_deleted.as_ref().map_or_else(
-                || rows.clone(),
-                |is_deleted| {
-                    let key_first = key_first(table);
-                    format!("(SELECT * FROM {rows} WHERE (SELECT NOT {is_deleted} FROM (SELECT {key_first}) u)) u")
-                },
-            );
-            Self::insert(table, name, &filled, (&current, &same_key), can_skip)
+            let can_merge = !observes_each_row && !key.iter().any(|column| column.has_loose_collation);
+            let key_first = key_first(table);
+            let undeleted =
+                format!("(SELECT * FROM {rows} WHERE (SELECT NOT {is_deleted} FROM (SELECT {key_first}) u)) u");
+            Self::insert(&parts, if deleted.is_some() { &undeleted } else { &rows }, can_merge)
         };
-        let wires: Option<Vec<_>> = filled.iter().map(|column| Wire::of_name(&column.base_type)).collect();
-        keyed.typed = wires.map(|wires| (keyed.statement.replacen(&rows, &typed_batch(types(), &wires), 1), wires));
-        let statement = &keyed.statement;
-        let is_deleted = is_deleted.as_deref().unwrap_or("false");
-        let parts =
-            audit::Parts { name, statement, rows: &rows, same_key: &same_key, filled: &filled, version, is_deleted };
-        keyed.audit = Audit::plan(table, behaviour, &parts);
-        keyed.dropped = deleted
-            .as_ref()
-            .filter(|_| table.mode == Mode::Upsert)
-            .map(|deleted| deleted.dropped(table, &rows, &same_key));
-        keyed.guard = deleted.map(|deleted| deleted.guard(table, &rows));
-        keyed.unmatched = (!table.kept.is_empty()).then(|| unmatched(table, &parts));
         keyed.awaited = awaited;
+        if let Some(wires) = filled.iter().map(|column| Wire::of_name(&column.base_type)).collect::<Option<Vec<_>>>() {
+            keyed.typed = Some((keyed.statement.replacen(&rows, &typed_batch(types(), &wires), 1), wires));
+        }
+        if behaviour.may_skip {
+            keyed.audit = Some(Audit::plan(&parts, &keyed.statement, behaviour));
+        }
+        if let Some(deleted) = deleted {
+            keyed.guard = Some(deleted.guard(table, &rows));
+            keyed.dropped = (table.mode == Mode::Upsert).then(|| deleted.dropped(table, &rows, &same_key));
+        }
+        if !table.kept.is_empty() {
+            keyed.unmatched = Some(format!("{} AND NOT {is_deleted}", parts.select("NOT EXISTS", "")));
+        }
         if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
             keyed.batching = Batching::OneRow;
         }
         Ok(keyed)
     }
 
-    fn new(statement: String, batching: Batching) -> Self {
-        Self {
-            statement,
-            typed: None,
-            batching,
-            audit: None,
-            guard: None,
-            dropped: None,
-            unmatched: None,
-            awaited: None,
-        }
-    }
-
-    fn insert(table: &Table, name: &str, filled: &[&Column], (rows, same_key): (&str, &str), can_skip: bool) -> Self {
-        let (key, mut others): (Vec<&Column>, Vec<_>) =
+    /// Plans an upsert, or an insert that ignores existing keys. If `can_merge`, only each key's last row is written.
+    fn insert(parts: &Parts<'_>, rows: &str, can_merge: bool) -> Self {
+        let Parts { table, name, filled, .. } = parts;
+        let (key, mut updated): (Vec<&Column>, Vec<_>) =
             filled.iter().partition(|column| table.key.contains(&column.name));
-        others.retain(|column| !table.kept.contains(&column.name));
-        let proposed = proposed(table, name, filled, same_key);
+        updated.retain(|column| !table.kept.contains(&column.name));
+        let proposed = parts.proposed();
         let key = list(key.iter().map(|column| column.quoted()));
         let insert = |from: &str, action: &str| {
-            format!("{} ON CONFLICT ({key}) DO {action}", insert_values(table, name, &proposed, from))
+            format!("{} ON CONFLICT ({key}) DO {action}", sql::insert(table, name, &proposed, from))
         };
-        if table.mode == Mode::InsertOrIgnore || others.is_empty() {
-            return Self::new(insert(rows, "NOTHING"), Batching::AllRows);
+        if table.mode == Mode::InsertOrIgnore || updated.is_empty() {
+            return Self { statement: insert(rows, "NOTHING"), ..Self::default() };
         }
-        let mut update =
-            format!("UPDATE SET {}", list(others.iter().map(|other| format!("{0} = excluded.{0}", other.quoted()))));
-        let mut compared = table.key_indexes();
-        let mut last = format!("max(n) OVER (PARTITION BY {})", values(compared.clone()));
-        if let Some((at, column)) = table.version_index().and_then(|at| Some((at, filled.get(at)?))) {
-            update += &format!(" WHERE t.{0} <= excluded.{0}", column.quoted());
-            last =
-                format!("first_value(n) OVER (PARTITION BY {} ORDER BY c{at} DESC, n DESC)", values(compared.clone()));
+        let assignments = list(updated.iter().map(|column| format!("{0} = excluded.{0}", column.quoted())));
+        let mut update = format!("UPDATE SET {assignments}");
+        let sent_key = values(table.key_indexes());
+        // The number of the row that wins among those of its key.
+        let mut last = format!("max(n) OVER (PARTITION BY {sent_key})");
+        if let (Some(at), Some(version)) = (table.version_index(), parts.version) {
+            update += &format!(" WHERE t.{0} <= excluded.{0}", version.quoted());
+            last = format!("first_value(n) OVER (PARTITION BY {sent_key} ORDER BY c{at} DESC, n DESC)");
         }
         let ranked = format!("(SELECT *, {last} AS last FROM {rows}) r");
         // DO NOTHING still checks types, NOT NULL and CHECK, so an invalid row is rejected whatever follows it.
-        let last_wins = can_skip.then(|| {
-            [
-                insert(&format!("{ranked} WHERE n <> last"), "NOTHING"),
-                insert(&format!("{ranked} WHERE n = last"), &update),
-            ]
-        });
+        let validate_others = insert(&format!("{ranked} WHERE n <> last"), "NOTHING");
+        let write_last = insert(&format!("{ranked} WHERE n = last"), &update);
+        let last_wins = can_merge.then_some([validate_others, write_last]);
+        let mut compared = table.key_indexes();
         compared.retain(|at| filled.get(*at).is_some_and(|column| column.has_plain_spelling));
-        Self::new(insert(rows, &update), Batching::DistinctKeys { compared, last_wins })
+        let batching = Batching::DistinctKeys { compared, last_wins };
+        Self { statement: insert(rows, &update), batching, ..Self::default() }
     }
 
     /// One of the [`statements`](Self::statements) with its parameters, in binary formats if its rows allow that.
     pub(super) fn bind<'a>(&'a self, statement: &'a str, rows: &[u8]) -> (&'a str, Vec<Array>) {
-        let typed = self.typed.as_ref().filter(|_| statement == self.statement);
-        let bound = typed
-            .and_then(|(typed, wires)| Some((typed.as_str(), Array::of_rows(rows, wires.iter().copied().map(Some))?)));
-        bound.unwrap_or_else(|| (statement, Array::of_texts(rows)))
+        if let Some((typed, wires)) = &self.typed
+            && statement == self.statement
+            && let Some(arrays) = Array::of_rows(rows, wires.iter().copied().map(Some))
+        {
+            return (typed, arrays);
+        }
+        (statement, Array::of_texts(rows))
     }
 
     /// The statements that apply these rows, each with its part of them.
     pub(super) fn statements(&self, rows: Bytes) -> Vec<(&str, Bytes)> {
         let pieces = match &self.batching {
             Batching::AllRows => vec![rows],
+            // With no column to compare, every row is a repeat.
             Batching::OneRow => split_at_repeats(&rows, &[]),
             Batching::DistinctKeys { compared, last_wins } => {
                 let pieces = split_at_repeats(&rows, compared);
@@ -249,6 +221,7 @@ fn split_at_repeats(rows: &Bytes, compared: &[usize]) -> Vec<Bytes> {
         let mut value = Vec::new();
         for cell in compared.iter().filter_map(|at| text::cells(line).nth(*at)) {
             text::unescape(cell, &mut value);
+            // Equal values may differ in case, punctuation and leading zeros.
             let significant = value.drain(..).filter(|byte| byte.is_ascii_alphanumeric() || !byte.is_ascii());
             significant.skip_while(|byte| *byte == b'0').for_each(|byte| hasher.write_u8(byte.to_ascii_lowercase()));
             hasher.write_u8(0);

@@ -12,10 +12,7 @@ use std::{
 use tokio::time::Instant;
 use tokio_postgres::{error::SqlState, types::Oid};
 
-use crate::{
-    database::{Failure, Session},
-    sink::targets::Targets,
-};
+use crate::database::{Failure, Session};
 
 const DOING: &str = "wait for other writers of the same keys";
 const EXCLUSIVE_FOR: Duration = Duration::from_secs(10 * 60);
@@ -41,35 +38,27 @@ impl Contention {
     pub(in crate::sink) async fn take_turn(
         &self,
         session: &Session,
-        targets: &Targets,
+        tables: &[Oid],
     ) -> Result<Option<Instant>, Failure> {
         if !self.is_recent() {
             let missed =
                 format!("SELECT FROM unnest($1::oid[]) t WHERE NOT {}", lock("pg_try_advisory_xact_lock_shared"));
-            if session.execute(DOING, &missed, &[&keyed_tables(targets)]).await? == 0 {
+            if session.execute(DOING, &missed, &[&tables]).await? == 0 {
                 return Ok(None);
             }
         }
-        self.await_turn(session, targets).await?;
+        self.await_turn(session, tables).await?;
         Ok(Some(Instant::now() + TURN))
     }
 
     /// Locks the tables in one statement, for a transaction that commits at once.
-    pub(in crate::sink) async fn await_turn(&self, session: &Session, targets: &Targets) -> Result<(), Failure> {
+    pub(in crate::sink) async fn await_turn(&self, session: &Session, tables: &[Oid]) -> Result<(), Failure> {
         let function = if self.is_recent() { "pg_advisory_xact_lock" } else { "pg_advisory_xact_lock_shared" };
         let each = format!("SELECT {} FROM unnest($1::oid[]) t", lock(function));
-        session.execute(DOING, &each, &[&keyed_tables(targets)]).await.map(drop)
+        session.execute(DOING, &each, &[&tables]).await.map(drop)
     }
 }
 
 fn lock(function: &str) -> String {
     format!("{function}(hashtext('ratified turn'), t::int)")
-}
-
-fn keyed_tables(targets: &Targets) -> Vec<Oid> {
-    let keyed = targets.tables.iter().filter(|target| target.keyed.is_some());
-    let mut tables: Vec<Oid> = keyed.filter_map(|target| target.behaviour.family.first().copied()).collect();
-    tables.sort_unstable();
-    tables.dedup();
-    tables
 }

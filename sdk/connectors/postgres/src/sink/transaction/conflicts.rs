@@ -1,8 +1,8 @@
 //! Stages a batch with duplicate keys in one pass, instead of failing and repeating a COPY for each of them.
 //!
-//! One query for each piece of the batch finds the keys that exist. The other rows are copied while the next piece is
-//! encoded. Each suspect is then inserted alone, and counts as rejected only if the server reports that key as
-//! violated. After any other outcome the batch is rolled back, and takes the ordinary [trial](super::trial).
+//! One query for each piece of the batch finds the keys that exist. Their rows are suspects. The other rows are
+//! copied while the next piece is encoded. Each suspect is then inserted alone, and counts as rejected only if the
+//! server reports that key as violated. Otherwise the batch is rolled back, and takes the [trial](super::trial).
 
 use std::{
     collections::HashSet,
@@ -14,9 +14,9 @@ use bytes::Bytes;
 use ratified_runtime::{ErrorScope, SinkError};
 use tokio_postgres::types::{ToSql, Type};
 
-use super::{Transaction, copying::MIN_BINARY_ROWS};
+use super::{Transaction, Tried, copying::MIN_BINARY_ROWS, trial::Placed};
 use crate::{
-    database::{Failure, Session},
+    database::{Failure, Session, value_at},
     sink::{
         binary::{Array, Wire},
         blame::Fault,
@@ -67,17 +67,14 @@ impl Probe {
         if let [column] = key.as_slice()
             && Wire::of_name(&column.base_type).is_some_and(|wire| wire != Wire::Text)
         {
+            // Keys often grow, and one above the highest needs no lookup.
             let name = column.quoted();
             let highest = format!("SELECT {name} FROM {from} WHERE {name} IS NOT NULL ORDER BY {name} DESC LIMIT 1");
             exists = format!("CASE WHEN c0 > ({highest}) THEN false ELSE {exists} END");
         }
         let rows = keyed::batch(key.iter().map(|column| column.cast_type.as_str()));
-        Ok(Some(Self {
-            table: target.index,
-            index: name,
-            is_key,
-            query: format!("SELECT n FROM {rows} WHERE {exists}"),
-        }))
+        let query = format!("SELECT n FROM {rows} WHERE {exists}");
+        Ok(Some(Self { table: target.index, index: name, is_key, query }))
     }
 
     /// For each row, whether an earlier one of these has the same text in its key.
@@ -106,8 +103,10 @@ impl Probe {
         let doing = "look for existing keys";
         let values: Vec<(&(dyn ToSql + Sync), Type)> = keys.iter().map(|key| (key as _, Type::TEXT_ARRAY)).collect();
         for row in session.query_typed(doing, &self.query, &values).await? {
-            let number: i64 = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
-            is_suspect.get_mut(number as usize - 1).into_iter().for_each(|is_suspect| *is_suspect = true);
+            let number: i64 = value_at(&row, 0, doing)?;
+            if let Some(is_suspect) = is_suspect.get_mut(number as usize - 1) {
+                *is_suspect = true;
+            }
         }
         Ok(())
     }
@@ -130,7 +129,7 @@ impl Transaction {
         encoder: &mut Encoder<R>,
         records: &mut [R],
         rejected: &mut Vec<(usize, SinkError)>,
-    ) -> Result<Result<usize, SinkError>, Fault> {
+    ) -> Result<Tried, Fault> {
         let Some((table, index)) = self.violated_key(encoder, records) else {
             return self.try_write(encoder, records).await;
         };
@@ -151,7 +150,7 @@ impl Transaction {
             Ok(Some(sifted)) => {
                 self.accept_batch(table, records.len() - sifted.rejected.len());
                 *rejected = sifted.rejected;
-                Ok(Ok(sifted.bytes))
+                Ok(Tried::Accepted { bytes: sifted.bytes })
             }
             Err(fault) if !matches!(fault.error, SinkError::Rejected(_)) => Err(fault),
             _ => {
@@ -201,8 +200,11 @@ impl Transaction {
         let mut sifted = Sifted::default();
         for (number, piece) in records.chunks_mut(PIECE_RECORDS).enumerate() {
             let placed = self.buffer_batch(encoder, piece).await?;
-            let is_uniform = placed.into_iter().eq((0..piece.len()).map(|record| (table, record)));
-            let Some((_, rows)) = self.buffers.take().pop().filter(|_| is_uniform) else { return Ok(None) };
+            // Each record must be one row of this target.
+            if !placed.into_iter().eq((0..piece.len()).map(|record| Placed { table, record })) {
+                return Ok(None);
+            }
+            let Some((_, rows)) = self.buffers.take().pop() else { return Ok(None) };
             let Some(keys) = probe.keys(&rows.bytes) else { return Ok(None) };
             let mut is_suspect = probe.repeats(&rows.bytes);
             self.finish_copy().await?;
@@ -234,12 +236,14 @@ impl Transaction {
                 count += 1;
             }
             if *is_own_suspect || count == SENT_ROWS || row + 1 == is_suspect.len() {
-                let run = rows.slice(std::mem::replace(&mut unsent, next..next));
                 if count > 0 {
+                    let run = rows.slice(unsent);
                     sifted.bytes += run.len();
                     self.note_accepted(target, &run);
-                    self.send(target.index, run, std::mem::take(&mut count)).await?;
+                    self.send(target.index, run, count).await?;
                 }
+                unsent = next..next;
+                count = 0;
             }
         }
         Ok(())

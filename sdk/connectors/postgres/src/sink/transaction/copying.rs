@@ -37,11 +37,11 @@ impl Transaction {
             self.find_wires(target).await?;
         }
         let tuples = self.tuples(table, &bytes);
-        let current = self.copying.filter(|copying| copying.table == table);
-        let is_new = current.is_none_or(|copying| copying.is_binary != tuples.is_some());
+        let is_binary = tuples.is_some();
+        let is_new = self.copying.is_none_or(|copying| copying.table != table || copying.is_binary != is_binary);
         if is_new {
             self.finish_copy().await?;
-            self.copying = Some(Copying { table, first: self.rows, is_binary: tuples.is_some() });
+            self.copying = Some(Copying { table, first: self.rows, is_binary });
         }
         let first = self.rows;
         self.rows += count as u64;
@@ -70,7 +70,9 @@ impl Transaction {
     pub(super) fn tuples(&mut self, table: usize, rows: &[u8]) -> Option<Bytes> {
         let wires = self.wires.get_mut(&table)?;
         let tuples = binary::tuples(rows, wires.as_ref()?);
-        wires.take_if(|_| tuples.is_none());
+        if tuples.is_none() {
+            *wires = None;
+        }
         tuples
     }
 

@@ -8,7 +8,12 @@ use super::{
 };
 use crate::{
     database::Failure,
-    sink::{blame::Fault, config::PostgresStep, keyed::locks, targets::Target},
+    sink::{
+        blame::{Classify, Fault},
+        config::PostgresStep,
+        keyed::locks,
+        targets::Target,
+    },
 };
 
 /// The response to a smaller statement is awaited at once.
@@ -16,11 +21,7 @@ const MIN_PIPELINED_BYTES: usize = 16 * 1024;
 
 impl Transaction {
     /// Runs the statements for these rows of keyed targets.
-    pub(super) async fn apply(
-        &mut self,
-        runs: Vec<(&Target, Bytes)>,
-        classify: impl FnOnce(Failure, &Target) -> Fault,
-    ) -> Result<(), Fault> {
+    pub(super) async fn apply(&mut self, runs: Vec<(&Target, Bytes)>, classify: Classify) -> Result<(), Fault> {
         self.finish_applying().await?;
         let mut statements = Statements::default();
         for (target, rows) in runs {
@@ -40,23 +41,20 @@ impl Transaction {
 
     /// Like [`apply`](Self::apply), but may leave one large statement in flight.
     pub(super) async fn start_applying(&mut self, runs: Vec<(&Target, Bytes)>) -> Result<(), Fault> {
-        let classify = |failure, target: &Target| Fault::of(failure, [target]);
         let (target, keyed, rows) = match runs.as_slice() {
             [] => return Ok(()),
-            [(target @ Target { keyed: Some(keyed), .. }, rows)]
-                if rows.len() >= MIN_PIPELINED_BYTES
-                    && keyed.guard.is_none()
-                    && keyed.unmatched.is_none()
-                    && audit(target, &self.settings).is_none() =>
-            {
-                (*target, keyed, rows)
-            }
-            _ => return self.apply(runs, classify).await,
+            [(target @ Target { keyed: Some(keyed), .. }, rows)] => (*target, keyed, rows),
+            _ => return self.apply(runs, Fault::of_target).await,
         };
+        let needs_queries =
+            keyed.guard.is_some() || keyed.unmatched.is_some() || audit(target, &self.settings).is_some();
+        if needs_queries || rows.len() < MIN_PIPELINED_BYTES {
+            return self.apply(runs, Fault::of_target).await;
+        }
         let statements = keyed.statements(rows.clone());
         // Each statement in flight costs a round trip here.
         if statements.len() > 2 {
-            return self.apply(runs, classify).await;
+            return self.apply(runs, Fault::of_target).await;
         }
         self.settings.step(PostgresStep::Copy);
         self.keyed_statements += statements.len();
@@ -70,7 +68,7 @@ impl Transaction {
             self.finish_applying().await?;
             match sent {
                 Ok(sent) => self.sent = Some((target.index, sent)),
-                Err(failure) => return Err(self.blame(failure, Some(target), classify).await),
+                Err(failure) => return Err(self.blame(failure, Some(target), Fault::of_target).await),
             }
         }
         Ok(())
@@ -79,18 +77,14 @@ impl Transaction {
     pub(super) async fn finish_applying(&mut self) -> Result<(), Fault> {
         let Some((table, sent)) = self.sent.take() else { return Ok(()) };
         let Err(failure) = self.line.finish_statement(sent).await else { return Ok(()) };
-        Err(self.blame(failure, self.targets.tables.get(table), |failure, target| Fault::of(failure, [target])).await)
+        Err(self.blame(failure, self.targets.tables.get(table), Fault::of_target).await)
     }
 
-    pub(super) async fn blame(
-        &self,
-        failure: Failure,
-        target: Option<&Target>,
-        classify: impl FnOnce(Failure, &Target) -> Fault,
-    ) -> Fault {
+    /// Names the other transactions if a lock has timed out, and otherwise classifies the failure.
+    pub(super) async fn blame(&self, failure: Failure, target: Option<&Target>, classify: Classify) -> Fault {
         self.settings.contention.note(&failure);
         let Some(target) = target else { return failure.into() };
         let blocked = locks::name_blockers(&self.settings, &target.table, &failure).await;
-        blocked.map_or_else(|| classify(failure, target), Fault::from)
+        blocked.map_or_else(|| classify(failure, target, &self.settings), Fault::from)
     }
 }

@@ -15,8 +15,11 @@ use ratified_runtime::{ClientName, CommitOrder, SinkError, TxnContext};
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
-pub(super) use self::small::{Attempt, Checked};
 use self::{conflicts::Sifting, copying::Copying, trial::Trial};
+pub(super) use self::{
+    small::{Attempt, Checked},
+    trial::Tried,
+};
 use super::{
     binary::Wire,
     blame::Fault,
@@ -114,7 +117,7 @@ impl Transaction {
                 locks::check_other_members(line.session(), targets, txn).await?;
             }
             if settings.is_keyed() {
-                self.deadline = settings.contention.take_turn(line.session(), targets).await?;
+                self.deadline = settings.contention.take_turn(line.session(), &targets.keyed_tables()).await?;
             }
             if settings.staging == Staging::Ledger {
                 self.stage_id = Some(ledger::draw_id(line.session(), settings).await?);
@@ -200,7 +203,7 @@ impl Transaction {
                     self.rows += rows.count as u64;
                     keyed.push((target, rows.bytes.into()));
                 } else {
-                    self.apply(std::mem::take(&mut keyed), |failure, target| Fault::of(failure, [target])).await?;
+                    self.apply(std::mem::take(&mut keyed), Fault::of_target).await?;
                     self.send(table, rows.bytes.into(), rows.count).await?;
                 }
             }
@@ -249,7 +252,8 @@ impl Transaction {
         // In this order, no table can be recreated after the check and then recorded as the original.
         let (marked, checked) = join(marking, checking).await;
         marked?;
-        Ok(checked.unwrap_or(Ok(()))?)
+        checked.transpose()?;
+        Ok(())
     }
 
     async fn check_types(&self) -> Result<(), SinkError> {
@@ -280,8 +284,8 @@ impl Transaction {
         if ledger::is_staged(session, &self.settings, txn).await? {
             return Ok(());
         }
-        Err(SinkError::unusable(format!("{} was rolled back instead of staged; check the server log", txn.txn_id))
-            .into())
+        let why = format!("{} was rolled back instead of staged; check the server log", txn.txn_id);
+        Err(SinkError::unusable(why).into())
     }
 
     /// Inserts the staged rows into their targets and rolls that back, to find violations before the decision.
@@ -298,6 +302,7 @@ impl Transaction {
         let session = self.line.session();
         let doing = "check the staged rows";
         session.run(doing, "SAVEPOINT rehearsal").await?;
+        // The moves that an error may be about. A deferred constraint can belong to any of them.
         let mut suspects = moves;
         let mut skips = Vec::new();
         let inserted = async {
@@ -314,9 +319,9 @@ impl Transaction {
             return Err(Fault::of(failure, suspects.iter().map(|(target, _)| *target)));
         }
         if is_exact {
-            skips
-                .into_iter()
-                .try_for_each(|(target, skipped)| Fault::check_skipped(skipped, target, &self.settings))?;
+            for (target, skipped) in skips {
+                Fault::check_skipped(skipped, target, &self.settings)?;
+            }
         }
         Ok(session.run(doing, "ROLLBACK TO rehearsal; RELEASE rehearsal").await?)
     }

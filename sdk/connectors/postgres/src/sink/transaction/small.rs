@@ -116,7 +116,8 @@ impl Transaction {
         Box::pin(async move {
             let Self { line, settings, targets, .. } = self;
             settings.step(PostgresStep::Copy);
-            let turn = settings.is_keyed().then(|| settings.contention.await_turn(line.session(), targets));
+            let keyed_tables = targets.keyed_tables();
+            let turn = settings.is_keyed().then(|| settings.contention.await_turn(line.session(), &keyed_tables));
             let start = join3(
                 line.begin(settings, txn),
                 locks::announce(line.session(), targets, txn),
@@ -127,31 +128,33 @@ impl Transaction {
             // The rows lock their tables, so the definitions that are read after them are those that they were written
             // to.
             let definitions = Fingerprint::read(line.session(), settings);
-            let ((begun, announced, turn), counts, fingerprint, marked) =
+            let ((begun, announced, turn), responses, fingerprint, marked) =
                 join4(start, rows, definitions, self.mark(txn, checks_tables)).await;
 
-            let method = match begun.and_then(|method| Ok(announced.and(turn.transpose()).map(|_| method)?)) {
-                Ok(method) => method,
-                Err(error) => return Ok(Attempt::NotBegun(error)),
+            let method = match (begun, announced.and(turn.transpose())) {
+                (Ok(method), Ok(_)) => method,
+                (Err(error), _) => return Ok(Attempt::NotBegun(error)),
+                (_, Err(failure)) => return Ok(Attempt::NotBegun(failure.into())),
             };
-            let counts = counts.into_iter().enumerate().map(|(index, count)| count.map_err(|failure| (index, failure)));
-            let counts = match counts.collect::<Result<Vec<u64>, _>>() {
-                Ok(counts) => counts,
-                Err((index, failure)) if failure.certainty().is_some() => {
-                    return Err(self.blame(failure, statements.target(index), |failure, _| failure.into()).await);
+            let mut counts = Vec::with_capacity(responses.len());
+            for (index, response) in responses.into_iter().enumerate() {
+                match response {
+                    Ok(count) => counts.push(count),
+                    Err(failure) if failure.certainty().is_some() => {
+                        return Err(self
+                            .blame(failure, statements.target(index), |failure, _, _| failure.into())
+                            .await);
+                    }
+                    Err(failure) if is_about_the_statement(&failure) => return Ok(Attempt::Unsupported),
+                    Err(_) => return Ok(Attempt::Declined),
                 }
-                Err((_, failure)) if is_about_the_statement(&failure) => return Ok(Attempt::Unsupported),
-                Err(_) => return Ok(Attempt::Declined),
-            };
-            let is_usual = fingerprint? == targets.fingerprint
-                && marked.is_ok()
-                && statements.check_counts(&counts, settings).is_ok();
-            Ok(if is_usual {
-                statements.report_dropped(&counts, settings);
-                Attempt::Written { method, bytes, checked: self.checked(txn.txn_id) }
-            } else {
-                Attempt::Declined
-            })
+            }
+            let is_altered = fingerprint? != targets.fingerprint;
+            if is_altered || marked.is_err() || statements.check_counts(&counts, settings).is_err() {
+                return Ok(Attempt::Declined);
+            }
+            statements.report_dropped(&counts, settings);
+            Ok(Attempt::Written { method, bytes, checked: self.checked(txn.txn_id) })
         })
     }
 }

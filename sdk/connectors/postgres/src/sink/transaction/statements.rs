@@ -19,6 +19,7 @@ pub(super) struct Statements<'a> {
     pub(super) list: Vec<(&'a str, Bytes)>,
     /// The number of those that change rows.
     pub(super) changes: usize,
+    /// The target of each statement.
     targets: Vec<&'a Target>,
     audited: Vec<Audited<'a>>,
     /// The indexes of the queries for dropped upserts.
@@ -59,15 +60,17 @@ impl<'a> Statements<'a> {
     }
 
     fn push(&mut self, target: &'a Target, statement: &'a str, rows: Bytes, audit: Option<&'a Audit>) {
-        let index = self.list.len();
-        self.audited.extend(audit.map(|audit| Audited {
-            index,
-            sent: text::lines(&rows).count() as u64,
-            audit,
-            target,
-        }));
-        self.list.push((audit.map_or(statement, |audit| audit.statement(statement)), rows.clone()));
-        self.list.extend(audit.and_then(Audit::query).map(|query| (query, rows)));
+        if let Some(audit) = audit {
+            let sent = text::lines(&rows).count() as u64;
+            self.audited.push(Audited { index: self.list.len(), sent, audit, target });
+            self.list.push((audit.statement(statement), rows.clone()));
+            if let Some(query) = audit.query() {
+                self.list.push((query, rows));
+            }
+        } else {
+            self.list.push((statement, rows));
+        }
+        // This also covers the queries that were added since the last statement.
         self.targets.resize(self.list.len(), target);
         self.changes += 1;
     }
@@ -88,9 +91,8 @@ impl<'a> Statements<'a> {
     /// Takes the row count of each statement. Fails if a row or one of its values was not stored.
     pub(super) fn check_counts(&self, counts: &[u64], settings: &Settings) -> Result<(), Fault> {
         let count = |index: usize| counts.get(index).copied().unwrap_or(0);
-        if let Some(target) =
-            self.unmatched.iter().find(|index| count(**index) > 0).and_then(|index| self.target(*index))
-        {
+        let unmatched = self.unmatched.iter().find(|index| count(**index) > 0);
+        if let Some(target) = unmatched.and_then(|index| self.target(*index)) {
             let why = format!(
                 "Debezium's placeholder stands for a value of a row that table {} does not have; a snapshot of the \
                  source table restores that row",

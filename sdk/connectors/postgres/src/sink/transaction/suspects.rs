@@ -10,7 +10,7 @@ use std::{
 use ratified_runtime::{ClientName, SinkError};
 
 use crate::{
-    database::{Failure, Session, identifier},
+    database::{Failure, Session, identifier, value_at},
     sink::{
         config::Settings,
         targets::{Target, Targets},
@@ -61,8 +61,8 @@ impl Suspects {
     }
 
     fn is_proven(&self, target: &Target, column: &str) -> bool {
-        let proven = self.proven.get(&target.index).into_iter().flatten();
-        proven.zip(&target.filled).any(|(is_proven, name)| *is_proven && name == column)
+        let Some(proven) = self.proven.get(&target.index) else { return false };
+        proven.iter().zip(&target.filled).any(|(is_proven, name)| *is_proven && name == column)
     }
 
     pub(super) async fn check(
@@ -105,7 +105,7 @@ async fn was_proven_earlier(
     );
     let row = session.query_opt(&doing, &query, &[&settings.sink.as_str(), &client.as_str(), &table, &column]).await?;
     let Some(row) = row else { return Ok(false) };
-    let may_read: bool = row.try_get(0).map_err(|error| Failure::new(&doing, error))?;
+    let may_read: bool = value_at(&row, 0, &doing)?;
     let query = format!(
         "SELECT FROM pg_stats WHERE attname = $2 AND null_frac < 1 AND (schemaname, tablename) = (SELECT nspname, \
          relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)) UNION ALL \

@@ -32,6 +32,23 @@ use crate::{
     },
 };
 
+/// The server's verdict on a batch.
+pub(in crate::sink) enum Tried {
+    Accepted {
+        bytes: usize,
+    },
+    /// None of the rows was staged, and the transaction can continue.
+    Rejected(SinkError),
+}
+
+/// The target of a buffered row, and the index of its record.
+#[derive(PartialEq)]
+pub(super) struct Placed {
+    pub(super) table: usize,
+    pub(super) record: usize,
+}
+
+/// Consecutive rows of one target.
 struct Run {
     table: usize,
     count: usize,
@@ -76,18 +93,18 @@ impl Trial {
 }
 
 impl Transaction {
-    /// Returns the size of the rows, or why none of them was staged.
+    /// Writes the records under a savepoint.
     pub(in crate::sink) async fn try_write<R: 'static>(
         &mut self,
         encoder: &mut Encoder<R>,
         records: &mut [R],
-    ) -> Result<Result<usize, SinkError>, Fault> {
+    ) -> Result<Tried, Fault> {
         if let ([record], Some(Trial { invalid: Some((table, row, error)), .. })) = (&*records, &self.trial)
             && encoder.rows(record) == 1
             && encoder.encode(record, 0).is_ok_and(|target| target == *table)
             && encoder.row() == row
         {
-            return Ok(Err(error.clone().at_record(0)));
+            return Ok(Tried::Rejected(error.clone().at_record(0)));
         }
         self.begin_batch().await?;
         let tried = self.insert_batch(encoder, records).await;
@@ -100,12 +117,13 @@ impl Transaction {
         match tried {
             Ok(runs) => {
                 trial.last = Some(runs);
-                Ok(Ok(bytes))
+                Ok(Tried::Accepted { bytes })
             }
             Err(fault) if fault.error.scope() != ErrorScope::Sink => {
                 trial.doubts.extend(fault.doubted_tables.iter().map(|table| (*table, fault.error.clone())));
                 // A job would retry a missing reference after later inputs, and so overwrite their changes.
-                Ok(Err(if self.settings.is_keyed() { fault.error.with_scope(ErrorScope::Record) } else { fault.error }))
+                let is_final = self.settings.is_keyed();
+                Ok(Tried::Rejected(if is_final { fault.error.with_scope(ErrorScope::Record) } else { fault.error }))
             }
             Err(fault) => Err(fault),
         }
@@ -115,9 +133,8 @@ impl Transaction {
     pub(super) async fn begin_batch(&mut self) -> Result<(), Fault> {
         self.is_marked = false;
         self.drain().await?;
-        if let Some(statements) =
-            self.trial.as_mut().map_or(Some("SAVEPOINT trial; SAVEPOINT batch"), Trial::next_batch)
-        {
+        let statements = self.trial.as_mut().map_or(Some("SAVEPOINT trial; SAVEPOINT batch"), Trial::next_batch);
+        if let Some(statements) = statements {
             self.line.queue(statements.to_owned());
         }
         Ok(())
@@ -127,7 +144,7 @@ impl Transaction {
     pub(super) fn accept_batch(&mut self, table: usize, count: usize) {
         let trial = self.trial.get_or_insert_default();
         trial.is_screening = Some(false);
-        trial.last = Some((count > 0).then(|| Run { table, count, bytes: Bytes::new() }).into_iter().collect());
+        trial.last = Some(if count > 0 { vec![Run { table, count, bytes: Bytes::new() }] } else { Vec::new() });
     }
 
     pub(super) fn note_accepted(&mut self, target: &Target, rows: &[u8]) {
@@ -145,13 +162,12 @@ impl Transaction {
         }
     }
 
-    /// Buffers the records, and returns the target and the record of each row.
     pub(super) async fn buffer_batch<R: 'static>(
         &mut self,
         encoder: &mut Encoder<R>,
         records: &mut [R],
-    ) -> Result<Vec<(usize, usize)>, Fault> {
-        let mut tables = Vec::with_capacity(records.len());
+    ) -> Result<Vec<Placed>, Fault> {
+        let mut placed = Vec::with_capacity(records.len());
         for (index, record) in records.iter_mut().enumerate() {
             for row in 0..encoder.rows(record) {
                 let table = encoder.encode(record, row);
@@ -160,10 +176,10 @@ impl Transaction {
                     self.add_targets(&encoder.tables).await?;
                 }
                 self.buffer(table, encoder.row()).map_err(|error| error.at_record(index))?;
-                tables.push((table, index));
+                placed.push(Placed { table, record: index });
             }
         }
-        Ok(tables)
+        Ok(placed)
     }
 
     /// Notes the column that the fault names, if any.
@@ -180,12 +196,13 @@ impl Transaction {
         records: &mut [R],
     ) -> Result<Vec<Run>, Fault> {
         let is_first = self.trial.is_none();
-        let tables = self.buffer_batch(encoder, records).await?;
+        let placed = self.buffer_batch(encoder, records).await?;
         let targets = self.targets.clone();
         let mut runs = Vec::<Run>::new();
-        // The first batch's savepoint is still queued.
+        // Types cannot be looked up under a savepoint, but that of the first batch is still queued.
         if is_first
-            && let Some((table, _)) = tables.get(MIN_BINARY_ROWS).filter(|_| self.stage_id.is_none())
+            && self.stage_id.is_none()
+            && let Some(Placed { table, .. }) = placed.get(MIN_BINARY_ROWS)
             && let target @ Target { keyed: None, .. } = targets.get(*table)?
         {
             self.find_wires(target).await?;
@@ -195,35 +212,40 @@ impl Transaction {
         for (table, rows) in self.buffers.take() {
             let target = targets.get(table)?;
             let bytes = Bytes::from(rows.bytes);
-            let tried = match target.behaviour.screen().filter(|_| is_screening && can_screen) {
-                Some(filter) => self.screen_run(target, bytes.clone(), filter).await,
-                None => self.try_run(target, bytes.clone(), rows.count).await,
+            let tried = match target.behaviour.screen() {
+                Some(filter) if is_screening && can_screen => self.screen_run(target, bytes.clone(), filter).await,
+                _ => self.try_run(target, bytes.clone(), rows.count).await,
             };
             if let Err(fault) = tried {
-                if let Some(index) = &fault.violated_key {
-                    let mut last = self.settings.violated_key.lock().unwrap_or_else(PoisonError::into_inner);
-                    *last = Some((target.table.clone(), index.clone()));
-                }
+                let fault = self.note_rejected(target, &bytes, fault);
+                // The fault counts rows within this run, which follows the target's earlier runs.
                 let earlier: usize = runs.iter().filter(|run| run.table == table).map(|run| run.count).sum();
-                let mut of_table = tables.iter().filter(|(other, _)| *other == table);
-                let row = fault.row.and_then(|row| text::lines(&bytes).nth(row));
-                self.trial.get_or_insert_default().invalid =
-                    row.filter(|_| fault.is_repeatable).map(|row| (table, row.to_vec(), fault.error.clone()));
-                let fault = self.suspect(table, row.unwrap_or_default(), fault);
+                let mut of_table = placed.iter().filter(|row| row.table == table);
                 return Err(match fault.row.and_then(|row| of_table.nth(earlier.saturating_add(row))) {
-                    Some((_, index)) => fault.at_record(*index),
+                    Some(row) => fault.at_record(row.record),
                     None => fault,
                 });
             }
             self.note_accepted(target, &bytes);
-            runs.push(Run {
-                table,
-                count: rows.count,
-                bytes: if self.stage_id.is_some() || is_screening { bytes } else { Bytes::new() },
-            });
+            let sends_again = self.stage_id.is_some() || is_screening;
+            runs.push(Run { table, count: rows.count, bytes: if sends_again { bytes } else { Bytes::new() } });
         }
         self.check_deferred(&runs).await?;
         Ok(runs)
+    }
+
+    /// Remembers what the failure of these rows shows, so that later batches need fewer attempts.
+    fn note_rejected(&mut self, target: &Target, rows: &[u8], fault: Fault) -> Fault {
+        if let Some(index) = &fault.violated_key {
+            let mut last = self.settings.violated_key.lock().unwrap_or_else(PoisonError::into_inner);
+            *last = Some((target.table.clone(), index.clone()));
+        }
+        let row = fault.row.and_then(|row| text::lines(rows).nth(row));
+        self.trial.get_or_insert_default().invalid = match row {
+            Some(row) if fault.is_repeatable => Some((target.index, row.to_vec(), fault.error.clone())),
+            _ => None,
+        };
+        self.suspect(target.index, row.unwrap_or_default(), fault)
     }
 
     async fn screen_run(&mut self, target: &Target, bytes: Bytes, filter: &str) -> Result<(), Fault> {
@@ -252,18 +274,17 @@ impl Transaction {
     ) -> BoxFuture<'a, Result<(), Fault>> {
         Box::pin(async move {
             let settings = self.settings.clone();
-            let classify = |failure, target: &Target| Fault::of_row(failure, target, &settings);
+            let classify = |failure| Fault::of_row(failure, target, &settings);
             if target.keyed.is_none() {
-                let skipped =
-                    self.insert_run(target, bytes, count).await.map_err(|failure| classify(failure, target))?;
+                let skipped = self.insert_run(target, bytes, count).await.map_err(classify)?;
                 return Fault::check_skipped(skipped, target, &settings);
             }
-            let Err(fault) = self.apply(vec![(target, bytes.clone())], classify).await else { return Ok(()) };
+            let Err(fault) = self.apply(vec![(target, bytes.clone())], Fault::of_row).await else { return Ok(()) };
             if matches!(fault.error, SinkError::Rejected(_)) {
                 // This COPY stores nothing, but names the row and column of a value that cannot be parsed.
                 self.line.queue("ROLLBACK TO batch".to_owned());
                 let sent = self.line.send(&format!("{} WHERE false", target.copy()), bytes).await;
-                sent.and(self.line.finish().await).map_err(|failure| classify(failure, target))?;
+                sent.and(self.line.finish().await).map_err(classify)?;
             }
             Err(fault)
         })
@@ -272,21 +293,25 @@ impl Transaction {
     /// Returns the number of rows that a trigger skipped.
     async fn insert_run(&mut self, target: &Target, bytes: Bytes, count: usize) -> Result<u64, Failure> {
         self.settings.step(PostgresStep::Copy);
-        let Some(id) = self.stage_id.filter(|_| target.behaviour.has_row_security) else {
-            let stored = match (count >= MIN_BINARY_ROWS).then(|| self.tuples(target.index, &bytes)).flatten() {
-                Some(tuples) => {
-                    self.send_binary(target, tuples, true).await?;
-                    self.finish_binary().await?
-                }
-                None => {
-                    self.line.send(&target.copy(), bytes).await?;
-                    self.line.finish().await?
-                }
-            };
-            return Ok((count as u64).saturating_sub(stored));
+        if let Some(id) = self.stage_id
+            && target.behaviour.has_row_security
+        {
+            return self.insert_staged(target, &bytes, count, id).await;
+        }
+        let tuples = if count >= MIN_BINARY_ROWS { self.tuples(target.index, &bytes) } else { None };
+        let stored = if let Some(tuples) = tuples {
+            self.send_binary(target, tuples, true).await?;
+            self.finish_binary().await?
+        } else {
+            self.line.send(&target.copy(), bytes).await?;
+            self.line.finish().await?
         };
-        // COPY does not support row security, so the rows pass through the staging table.
-        self.line.send(&target.copy_to_stage(&self.settings), numbered(&bytes, id, self.rows)).await?;
+        Ok((count as u64).saturating_sub(stored))
+    }
+
+    /// COPY does not support row security, so the rows pass through the staging table.
+    async fn insert_staged(&mut self, target: &Target, bytes: &[u8], count: usize, id: i64) -> Result<u64, Failure> {
+        self.line.send(&target.copy_to_stage(&self.settings), numbered(bytes, id, self.rows)).await?;
         self.line.finish().await?;
         let mut span = Span::default();
         span.extend(self.rows..self.rows + count as u64);
@@ -322,14 +347,16 @@ impl Transaction {
     pub(super) fn end_trial(&mut self) -> BoxFuture<'_, Result<(), Fault>> {
         Box::pin(async move {
             let Some(mut trial) = self.trial.take() else { return Ok(()) };
-            let settle = trial.next_batch();
-            let doing = "release the savepoints";
+            let end_of_batch = trial.next_batch();
             trial.check_doubts()?;
             let is_ledger = self.stage_id.is_some();
             let sends_again = is_ledger || trial.is_screening == Some(true);
-            let end = settle.filter(|_| !sends_again).unwrap_or("ROLLBACK TO trial");
+            let end = match end_of_batch {
+                Some(statements) if !sends_again => statements,
+                _ => "ROLLBACK TO trial",
+            };
             self.line.run_queued().await?;
-            self.line.session().run(doing, &format!("{end}; RELEASE trial")).await?;
+            self.line.session().run("release the savepoints", &format!("{end}; RELEASE trial")).await?;
             trial.suspects.check(self.line.session(), &self.settings, &self.targets, &self.client).await?;
             if !sends_again {
                 self.rows += trial.accepted.iter().map(|run| run.count as u64).sum::<u64>();
