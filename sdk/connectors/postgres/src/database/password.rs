@@ -14,12 +14,10 @@ use ratified_runtime::Cause;
 use tokio::task::spawn_blocking;
 use tokio_postgres::Config;
 
-pub(super) type Callback = Box<dyn Fn() -> BoxFuture<'static, Result<String, Cause>> + Send + Sync>;
-
 pub(super) enum Origin {
     /// A file in libpq's format.
     File(PathBuf),
-    Callback(Callback),
+    Callback(Box<dyn Fn() -> BoxFuture<'static, Result<String, Cause>> + Send + Sync>),
 }
 
 /// A password that is fetched for each connection.

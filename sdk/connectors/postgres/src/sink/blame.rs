@@ -1,25 +1,15 @@
 //! Whether a row or its table is to blame for an error. A bad row can become a dead letter; a bad table stops the job.
 
 use ratified_runtime::{ErrorScope, SinkError, spi::Certainty};
-use tokio_postgres::error::DbError;
+use tokio_postgres::error::{DbError, SqlState};
 
 use super::{config::Settings, targets::Target};
 use crate::{database::Failure, hypertable};
 
-// The SQLSTATE codes and classes that errors of rows have, from Appendix A of the PostgreSQL manual.
+// Classes of SQLSTATE codes, from Appendix A of the PostgreSQL manual.
 const DATA_CLASS: &str = "22";
-const SEQUENCE_EXHAUSTED: &str = "2200H";
 const CONSTRAINT_CLASS: &str = "23";
-const RESTRICT: &str = "23001";
-const NOT_NULL: &str = "23502";
-const FOREIGN_KEY: &str = "23503";
-const UNIQUE: &str = "23505";
-const CHECK: &str = "23514";
-const SYNTAX: &str = "42601";
-const LIMIT_EXCEEDED: &str = "54000";
-const TOO_COMPLEX: &str = "54001";
 const PLPGSQL_CLASS: &str = "P0";
-const RAISED: &str = "P0001";
 
 /// Turns the failure of a statement on this target into a fault.
 pub(super) type Classify = fn(Failure, &Target, &Settings) -> Fault;
@@ -92,10 +82,12 @@ impl Fault {
     pub(super) fn of_row(failure: Failure, target: &Target, settings: &Settings) -> Self {
         let Some(error) = rejection(&failure) else { return failure.into() };
         let (line, rest) = copy_line(error).unwrap_or_default();
-        let code = error.code().code();
-        let column = match code {
-            NOT_NULL if settings.maps_by_name() => target.filled.iter().find(|name| error.column() == Some(name)),
-            _ if code.starts_with(CONSTRAINT_CLASS) => None,
+        let code = error.code();
+        let column = match *code {
+            SqlState::NOT_NULL_VIOLATION if settings.maps_by_name() => {
+                target.filled.iter().find(|name| error.column() == Some(name))
+            }
+            _ if code.code().starts_with(CONSTRAINT_CLASS) => None,
             _ => target.filled.iter().find(|name| rest.starts_with(&format!(", column {name}: "))),
         };
         // The line counts within the batch, but readers would take it for a line of the input.
@@ -103,8 +95,9 @@ impl Fault {
         for name in target.behaviour.names.iter().chain([&target.stage]) {
             message = message.replace(&format!("COPY {name}, line {line}"), &format!("table {}", target.table));
         }
-        let is_of_the_values = column.is_some() || code == CHECK;
-        let violated_key = if code == UNIQUE { constraint(error).map(str::to_owned) } else { None };
+        let is_of_the_values = column.is_some() || *code == SqlState::CHECK_VIOLATION;
+        let violated_key =
+            if *code == SqlState::UNIQUE_VIOLATION { constraint(error).map(str::to_owned) } else { None };
         let fault = Self::of(failure, [target]);
         let is_repeatable = is_of_the_values && fault.doubted_tables.is_empty() && !target.behaviour.has_triggers;
         let error = SinkError::rejected(message).with_scope(fault.error.scope());
@@ -137,42 +130,42 @@ fn rejection(failure: &Failure) -> Option<&DbError> {
 
 /// `None` if the error alone does not show whether the row or the table is wrong.
 fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
-    let code = error.code().code();
-    let is_about_data = code.starts_with(DATA_CLASS) || code.starts_with(CONSTRAINT_CLASS);
+    let code = error.code();
+    let is_about_data = code.code().starts_with(DATA_CLASS) || code.code().starts_with(CONSTRAINT_CLASS);
     let named = targets.iter().filter(|target| is_about(error, target));
     // A table has further targets for deletes and for partial rows.
     let owner = named.max_by_key(|target| target.filled.len());
     let is_in_value = copy_line(error).is_some_and(|(_, rest)| rest.starts_with(", column "));
     let runs_code = targets.iter().any(|target| target.behaviour.has_triggers || target.behaviour.has_defaults);
     let is_keyed = targets.iter().any(|target| target.keyed.is_some());
-    match (code, owner) {
-        _ if error.routine() == Some("exec_stmt_raise") && (is_about_data || is_validation(error, targets)) => {
-            Some(ErrorScope::Record)
-        }
+    let is_raised = error.routine() == Some("exec_stmt_raise");
+    let is_in_function = error.where_().is_some_and(|context| context.contains("PL/pgSQL"));
+    let is_too_large = *code == SqlState::PROGRAM_LIMIT_EXCEEDED;
+    let may_be_of_a_child =
+        chunk(error).is_some() || targets.iter().any(|target| !target.behaviour.children.is_empty());
+    let is_of_another_table = owner.is_none() && error.table().is_some() && !may_be_of_a_child;
+    match *code {
+        _ if is_raised && (is_about_data || is_validation(error, targets)) => Some(ErrorScope::Record),
         // An update or delete of a row that another table refers to.
-        (FOREIGN_KEY | RESTRICT, _)
-            if is_keyed && !error.where_().is_some_and(|context| context.contains("PL/pgSQL")) =>
-        {
+        SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION if is_keyed && !is_in_function => {
             Some(ErrorScope::Record)
         }
-        (SEQUENCE_EXHAUSTED, _) => Some(ErrorScope::Sink),
+        SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED => Some(ErrorScope::Sink),
         // A missing partition is a check violation without a constraint.
-        (CHECK, _) if error.constraint().is_none() => Some(ErrorScope::Sink),
-        (_, Some(target)) if is_about_data || code == LIMIT_EXCEEDED => scope_of_constraint(error, target),
+        SqlState::CHECK_VIOLATION if error.constraint().is_none() => Some(ErrorScope::Sink),
+        _ if owner.is_some() && (is_about_data || is_too_large) => scope_of_constraint(error, owner?),
         // A trigger failed to write to another table, such as an audit log whose sequence trails its rows.
-        (NOT_NULL | UNIQUE, None)
-            if error.table().is_some()
-                && chunk(error).is_none()
-                && targets.iter().all(|target| target.behaviour.children.is_empty()) =>
-        {
-            Some(ErrorScope::Sink)
-        }
+        SqlState::NOT_NULL_VIOLATION | SqlState::UNIQUE_VIOLATION if is_of_another_table => Some(ErrorScope::Sink),
         // Some types report bad input as a syntax error or an exceeded limit.
-        (SYNTAX | LIMIT_EXCEEDED | TOO_COMPLEX, _) if is_in_value => Some(ErrorScope::Record),
+        SqlState::SYNTAX_ERROR | SqlState::PROGRAM_LIMIT_EXCEEDED | SqlState::STATEMENT_TOO_COMPLEX if is_in_value => {
+            Some(ErrorScope::Record)
+        }
         // A failed cast does not name its column. A trial repeats it through COPY, which does.
-        _ if is_keyed && error.where_().is_none() && (is_about_data || code == SYNTAX) => Some(ErrorScope::Record),
+        _ if is_keyed && error.where_().is_none() && (is_about_data || *code == SqlState::SYNTAX_ERROR) => {
+            Some(ErrorScope::Record)
+        }
         _ if is_about_data && (is_in_value || !runs_code) => Some(ErrorScope::Record),
-        _ if is_about_data || code.starts_with(PLPGSQL_CLASS) || code == LIMIT_EXCEEDED => None,
+        _ if is_about_data || is_too_large || code.code().starts_with(PLPGSQL_CLASS) => None,
         _ => Some(ErrorScope::Sink),
     }
 }
@@ -200,18 +193,20 @@ fn constraint(error: &DbError) -> Option<&str> {
 /// Whether a plain `RAISE` came from a trigger's own test of the row, rather than from a function that it calls.
 fn is_validation(error: &DbError, targets: &[&Target]) -> bool {
     let is_direct = error.where_().is_some_and(|context| context.matches("PL/pgSQL").count() == 1);
-    error.code().code() == RAISED && is_direct && matches!(targets, [target] if target.behaviour.raises_on_content)
+    *error.code() == SqlState::RAISE_EXCEPTION
+        && is_direct
+        && matches!(targets, [target] if target.behaviour.raises_on_content)
 }
 
 fn scope_of_constraint(error: &DbError, target: &Target) -> Option<ErrorScope> {
     let is_among = |name: &str, names: &[String]| names.iter().any(|other| other == name);
     let is_unrelated = constraint(error).is_some_and(|name| is_among(name, &target.behaviour.unrelated_constraints));
-    match error.code().code() {
+    match *error.code() {
         // A trigger or a generation expression may derive the column from the record.
         _ if error.column().is_some_and(|column| !is_among(column, &target.filled)) => None,
         _ if is_unrelated && target.behaviour.has_triggers => None,
         _ if is_unrelated => Some(ErrorScope::Sink),
-        FOREIGN_KEY => Some(ErrorScope::Reference),
+        SqlState::FOREIGN_KEY_VIOLATION => Some(ErrorScope::Reference),
         _ => Some(ErrorScope::Record),
     }
 }

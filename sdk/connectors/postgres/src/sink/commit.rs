@@ -86,14 +86,13 @@ pub(super) async fn is_prepared(connected: &Connected, settings: &Settings, txn:
 
 /// Rolls back the transaction if it is prepared.
 pub(super) async fn abort(connected: &Connected, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
-    let session = &connected.session;
-    let gid = Gid::new(&settings.sink, connected.database, &txn.client, txn.txn_id);
     if !is_prepared(connected, settings, txn).await? {
         return Ok(());
     }
+    let gid = Gid::new(&settings.sink, connected.database, &txn.client, txn.txn_id);
     connected.dedicate(settings).await?;
     let statement = format!("ROLLBACK PREPARED {}", literal(gid.as_str()));
-    match session.end("roll back the prepared transaction", &statement).await {
+    match connected.session.end("roll back the prepared transaction", &statement).await {
         // Another committer was faster.
         Err(failure) if failure.is(&SqlState::UNDEFINED_OBJECT) => Ok(()),
         ended => Ok(ended?),

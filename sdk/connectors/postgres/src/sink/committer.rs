@@ -87,14 +87,13 @@ impl PostgresCommitter {
     }
 
     fn check_name(&self, txn: &TxnContext, handle: &PostgresHandle) -> Result<(), SinkError> {
-        let theirs = &handle.sink;
         let ours = self.settings.sink.as_str();
-        if theirs == ours {
+        if handle.sink == ours {
             return Ok(());
         }
         Err(SinkError::rejected(format!(
-            "{} was staged by the sink {theirs}, not {ours}; use the old name until it is committed",
-            txn.txn_id
+            "{} was staged by the sink {}, not {ours}; use the old name until it is committed",
+            txn.txn_id, handle.sink
         )))
     }
 }

@@ -179,7 +179,8 @@ impl Line {
 
     /// Runs the queued statements, if no COPY has done so.
     pub(super) async fn run_queued(&mut self) -> Result<(), Failure> {
-        run_if_any(&self.connected.session, self.queued.take()).await
+        let Some(statements) = self.queued.take() else { return Ok(()) };
+        self.session().run(&statements, &statements).await
     }
 
     /// Sends rows to the COPY in progress, or else to a new one with this statement.
@@ -205,8 +206,9 @@ impl Line {
             let statement = prepare(session, &mut self.statements, copy).await?;
             session.within(copy, session.client().copy_in(&statement)).await.map(Box::pin)
         };
+        let Some(queued) = self.queued.take() else { return started.await };
         // The driver sends requests in the order in which they are first polled.
-        let (ran, started) = join(run_if_any(session, self.queued.take()), started).await;
+        let (ran, started) = join(session.run(&queued, &queued), started).await;
         ran.and(started)
     }
 
@@ -225,11 +227,4 @@ async fn prepare(session: &Session, cache: &mut BTreeMap<String, Statement>, sql
     }
     let statement = session.within(sql, session.client().prepare(sql)).await?;
     Ok(cache.entry(sql.to_owned()).or_insert(statement).clone())
-}
-
-async fn run_if_any(session: &Session, statements: Option<String>) -> Result<(), Failure> {
-    match statements {
-        Some(statements) => session.run(&statements, &statements).await,
-        None => Ok(()),
-    }
 }

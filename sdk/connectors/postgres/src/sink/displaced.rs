@@ -1,4 +1,5 @@
-//! A target table that was dropped, renamed or hidden after it had received rows. [`identity`](super::identity) finds it.
+//! A target table that was dropped, renamed or hidden after it had received rows. [`identity`](super::identity) finds
+//! it.
 
 use tokio_postgres::Row;
 

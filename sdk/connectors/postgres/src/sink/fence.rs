@@ -138,8 +138,8 @@ impl<'a> Owners<'a> {
              WHERE datname = current_database() AND starts_with(application_name, $1)";
         // Terminate the process only if it still runs that session. CASE is needed because the planner may reorder
         // conditions.
-        let terminate = "SELECT CASE WHEN EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND application_name = $2) \
-             THEN pg_terminate_backend($1) END";
+        let terminate = "SELECT CASE WHEN EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND application_name = \
+            $2) THEN pg_terminate_backend($1) END";
         let mut older = 0;
         for row in session.query(doing, query, &[&prefix]).await? {
             let pid: i32 = value_at(&row, 0, doing)?;

@@ -87,10 +87,8 @@ pub(super) async fn note_staged(
     let insert =
         format!("INSERT INTO {} (sink, client, txn_id, id, parts) VALUES ($1, $2, $3, $4, $5)", settings.own("staged"));
     let parts = serde_json::to_string(parts).map_err(|error| SinkError::Rejected(Cause::new(error)))?;
-    let sink = settings.sink.as_str();
-    let client = txn.client.as_str();
-    let txn_id = txn.txn_id.as_uuid();
-    session.execute("record the staged transaction", &insert, &[&sink, &client, &txn_id, &id, &parts]).await?;
+    let values: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid(), &id, &parts];
+    session.execute("record the staged transaction", &insert, values).await?;
     Ok(())
 }
 
@@ -157,8 +155,7 @@ pub(super) async fn abort(session: &Session, settings: &Settings, txn: &TxnConte
 pub(super) async fn list(session: &Session, settings: &Settings, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
     let query = format!("SELECT txn_id FROM {} WHERE sink = $1 AND client = $2", settings.own("staged"));
     let doing = "list staged transactions";
-    let sink = settings.sink.as_str();
-    let rows = or_empty(session.query(doing, &query, &[&sink, &client.as_str()]).await)?;
+    let rows = or_empty(session.query(doing, &query, &[&settings.sink.as_str(), &client.as_str()]).await)?;
     rows.iter().map(|row| markers::id_of(row, doing, &settings.own("staged"))).collect()
 }
 

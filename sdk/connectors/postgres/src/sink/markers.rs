@@ -70,8 +70,7 @@ pub(super) async fn touch(session: &Session, settings: &Settings, txn: &TxnConte
 pub(super) async fn may_be_pruned(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT FROM {} WHERE sink = $1 AND txn_id >= $2 LIMIT 1", settings.own("staged"));
     let note = Kind::Pruned.of(settings, &txn.client);
-    let txn_id = txn.txn_id.as_uuid();
-    Ok(session.query_opt("find the pruned markers", &query, &[&note, &txn_id]).await?.is_some())
+    Ok(session.query_opt("find the pruned markers", &query, &[&note, &txn.txn_id.as_uuid()]).await?.is_some())
 }
 
 /// Returns the marker that proves this commit. A newer one is proof too, because only it allows this one to be pruned.
@@ -121,16 +120,13 @@ pub(super) async fn forget(session: &Session, settings: &Settings, client: &Clie
 
 /// The newest transactions of a client that are committed, in ascending order.
 pub(super) async fn list(session: &Session, settings: &Settings, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-    let query = format!(
-        "SELECT txn_id FROM {} WHERE sink = $1 AND client = $2 ORDER BY txn_id DESC LIMIT $3",
-        settings.own("marker")
-    );
+    let table = settings.own("marker");
+    let query = format!("SELECT txn_id FROM {table} WHERE sink = $1 AND client = $2 ORDER BY txn_id DESC LIMIT $3");
     let doing = "list the markers";
-    let sink = settings.sink.as_str();
     let most = i64::try_from(MAX_VISIBLE).unwrap_or(i64::MAX);
-    let rows = session.query(doing, &query, &[&sink, &client.as_str(), &most]).await;
+    let rows = session.query(doing, &query, &[&settings.sink.as_str(), &client.as_str(), &most]).await;
     let rows = or_empty(rows).map_err(Failure::into_determinate)?;
-    rows.iter().rev().map(|row| id_of(row, doing, &settings.own("marker"))).collect()
+    rows.iter().rev().map(|row| id_of(row, doing, &table)).collect()
 }
 
 /// The id in the first column of a row of one of the sink's own tables.

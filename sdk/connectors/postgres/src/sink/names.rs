@@ -202,7 +202,8 @@ mod tests {
             name in "[A-Za-z0-9_-]{1,24}",
             database: u32,
         ) {
-            let (client, name): (ClientName, _) = (client.parse().unwrap(), sink(&name));
+            let client: ClientName = client.parse().unwrap();
+            let name = sink(&name);
             let gid = Gid::new(&name, database, &client, ID.parse().unwrap());
             prop_assert!(gid.as_str().len() <= MAX_GID_BYTES);
             prop_assert_eq!(Gid::parse(gid.as_str(), &name, database, &client), Some(ID.parse().unwrap()));

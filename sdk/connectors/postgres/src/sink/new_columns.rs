@@ -7,6 +7,7 @@
 use ratified_runtime::{SinkError, spi::Shape};
 
 use super::{
+    blame::ends_the_transaction,
     columns::{Column, list},
     config::Settings,
     connect::{COMMITTER, connect},
@@ -94,6 +95,8 @@ impl NewFields {
 
     async fn alter(&self, settings: &Settings, index: usize) -> Result<String, SinkError> {
         let table = settings.tables.get(index).ok_or_else(|| SinkError::unusable("the sink has no table"))?;
+        // The rows are already rolled back, so repeating only the current call cannot help.
+        let must_abort = |error: SinkError| ends_the_transaction(error.into());
         let session = connect(settings, COMMITTER).await.map_err(must_abort)?.session;
         let existing = Column::read_all(&session, table).await.map_err(must_abort)?;
         // `IF NOT EXISTS` alone would take the lock even after another worker has added the column.
@@ -111,11 +114,6 @@ impl NewFields {
         }
         Ok(table.quoted())
     }
-}
-
-/// The rows are already rolled back, so repeating only the current call cannot help.
-fn must_abort(error: SinkError) -> SinkError {
-    super::blame::ends_the_transaction(error.into())
 }
 
 fn sql_type(shape: &Shape) -> &'static str {

@@ -3,7 +3,7 @@
 
 use futures_util::future::join;
 use ratified_runtime::{SinkError, TxnContext, spi::CommitRecord};
-use tokio_postgres::{Row, error::SqlState, types::Type};
+use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{
     config::Settings,
@@ -23,30 +23,7 @@ pub(super) async fn hold(
     txn: &TxnContext,
     record: &CommitRecord,
 ) -> Result<String, SinkError> {
-    // The read is a statement of its own, so that its snapshot is taken after the lock.
-    let locking = fence::lock_owner(&connected.session, settings, txn);
-    let (locked, row) = join(locking, read(connected, settings, txn, record)).await;
-    let row = locked.and(row).map_err(|failure| match failure {
-        _ if failure.is(&SqlState::DIVISION_BY_ZERO) => CommitRecord::conflict("this process has lost its claim"),
-        _ if control::is_missing(&failure) => CommitRecord::conflict(failure.to_string()),
-        _ => failure.into(),
-    })?;
-    let keys: Vec<String> = value_at(&row, 0, DOING)?;
-    let has_predecessor: bool = value_at(&row, 1, DOING)?;
-    record.check(&keys)?;
-    if !has_predecessor {
-        return Err(CommitRecord::conflict("the marker of the previous commit is missing"));
-    }
-    Ok(value_at(&row, 2, DOING)?)
-}
-
-/// Selects the record's keys, whether the previous commit has its marker, and the origin.
-async fn read(
-    connected: &Connected,
-    settings: &Settings,
-    txn: &TxnContext,
-    record: &CommitRecord,
-) -> Result<Row, Failure> {
+    // Selects the record's keys, whether the previous commit has its marker, and the origin.
     // The ranges skip the dead rows of earlier commits. Without the claim, the division aborts the transaction at the
     // server. That releases the lock even if this process freezes, and stops the statements that are pipelined behind.
     let keys = format!("FROM {} WHERE sink = $1 AND client", settings.own("staged"));
@@ -71,7 +48,21 @@ async fn read(
         (&txn.client.as_str(), Type::TEXT),
         (&record.predecessor().map(|txn_id| txn_id.as_uuid()), Type::UUID),
     ];
-    connected.session.query_typed_one(DOING, &sql, values).await
+    // The read is a statement of its own, so that its snapshot is taken after the lock.
+    let locking = fence::lock_owner(&connected.session, settings, txn);
+    let (locked, row) = join(locking, connected.session.query_typed_one(DOING, &sql, values)).await;
+    let row = locked.and(row).map_err(|failure| match failure {
+        _ if failure.is(&SqlState::DIVISION_BY_ZERO) => CommitRecord::conflict("this process has lost its claim"),
+        _ if control::is_missing(&failure) => CommitRecord::conflict(failure.to_string()),
+        _ => failure.into(),
+    })?;
+    let keys: Vec<String> = value_at(&row, 0, DOING)?;
+    let has_predecessor: bool = value_at(&row, 1, DOING)?;
+    record.check(&keys)?;
+    if !has_predecessor {
+        return Err(CommitRecord::conflict("the marker of the previous commit is missing"));
+    }
+    Ok(value_at(&row, 2, DOING)?)
 }
 
 /// Fails if a table with rows was recreated since the previous commit. Sends its request when it is first polled.

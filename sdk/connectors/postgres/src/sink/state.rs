@@ -15,7 +15,7 @@ use super::{
     notes::NOT_STAGED,
     pool::Pool,
 };
-use crate::database::{Database, Failure, PostgresError, Session, TypedValues, checked_name};
+use crate::database::{Database, PostgresError, TypedValues, checked_name};
 
 /// The value of `sink`. An object's name is in `client`, and the number of each part in `txn_id`.
 const KIND: &str = "'state:'";
@@ -61,16 +61,11 @@ impl PostgresStateStore {
         Ok(rows)
     }
 
-    async fn write(&self, name: &str, bytes: &[u8]) -> Result<(), SinkError> {
+    async fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), SinkError> {
         let _permit = self.connections.acquire().await;
         let connected = self.pool.take(&self.settings, COMMITTER).await?;
-        self.has_tables.get_or_try_init(|| control::ensure(&connected.session, &self.settings)).await?;
-        self.replace(&connected.session, name, bytes).await?;
-        self.pool.put(connected);
-        Ok(())
-    }
-
-    async fn replace(&self, session: &Session, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+        let session = &connected.session;
+        self.has_tables.get_or_try_init(|| control::ensure(session, &self.settings)).await?;
         let doing = "store the job's state";
         // Two writers of one name have the same content.
         let insert = format!(
@@ -87,7 +82,9 @@ impl PostgresStateStore {
                 &[(&name, Type::TEXT), (&Uuid::from_u128(number), Type::UUID), (&part, Type::BYTEA)];
             session.query_typed(doing, &insert, values).await?;
         }
-        session.end(doing, "COMMIT").await
+        session.end(doing, "COMMIT").await?;
+        self.pool.put(connected);
+        Ok(())
     }
 
     fn removal(&self) -> String {
@@ -98,7 +95,7 @@ impl PostgresStateStore {
 #[async_trait]
 impl StateStore for PostgresStateStore {
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause> {
-        self.write(name, &bytes).await.map_err(Cause::new)
+        self.replace(name, &bytes).await.map_err(Cause::new)
     }
 
     async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Cause> {

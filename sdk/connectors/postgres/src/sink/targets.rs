@@ -120,6 +120,10 @@ impl Targets {
         })
     }
 
+    pub(super) fn missing(&self, index: usize) -> SinkError {
+        no_such_table(index, self.tables.len())
+    }
+
     pub(super) fn get(&self, index: usize) -> Result<&Target, SinkError> {
         self.tables.get(index).ok_or_else(|| self.missing(index))
     }
@@ -147,10 +151,6 @@ impl Targets {
         // A target without columns stands for a table whose records have not been seen yet.
         let mut written = self.tables.iter().filter(|target| !target.filled.is_empty() || target.keyed.is_some());
         written.all(|target| target.keyed.is_none() && target.behaviour.screen().is_some())
-    }
-
-    pub(super) fn missing(&self, index: usize) -> SinkError {
-        no_such_table(index, self.tables.len())
     }
 }
 

@@ -65,11 +65,6 @@ impl Audit {
         }
     }
 
-    /// The statement to run for this one.
-    pub(in crate::sink) fn statement<'a>(&'a self, planned: &'a str) -> &'a str {
-        if let Self::Instead(statement) = self { statement } else { planned }
-    }
-
     pub(in crate::sink) fn query(&self) -> Option<&str> {
         match self {
             Self::AllWritten | Self::Instead(_) => None,

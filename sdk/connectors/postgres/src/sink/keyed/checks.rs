@@ -3,7 +3,7 @@
 use ratified_runtime::SinkError;
 
 use crate::{
-    database::{Failure, Session, value_at},
+    database::{Failure, Session, Values, value_at},
     sink::{
         columns::Column,
         config::Settings,
@@ -23,12 +23,9 @@ pub(in crate::sink) async fn check_hazards(
     events: &[&str],
 ) -> Result<(), SinkError> {
     let doing = format!("check table {table}");
-    let query = include_str!("hazards.sql");
-    let name = table.quoted();
-    let is_mirror = settings.is_mirror();
-    let may_skip = settings.allows_skipped_rows;
-    let row =
-        session.query_opt(&doing, query, &[&name, &table.key, &table.columns, &events, &is_mirror, &may_skip]).await;
+    let values: Values<'_> =
+        &[&table.quoted(), &table.key, &table.columns, &events, &settings.is_mirror(), &settings.allows_skipped_rows];
+    let row = session.query_opt(&doing, include_str!("hazards.sql"), values).await;
     let Some(row) = row.map_err(Failure::into_determinate)? else { return Ok(()) };
     Err(unsafe_table(table, value_at(&row, 0, &doing)?))
 }

@@ -94,10 +94,6 @@ impl Probe {
         text::lines(rows).map(is_repeat).collect()
     }
 
-    fn keys(&self, rows: &[u8]) -> Option<Vec<Array>> {
-        Array::of_rows(rows, self.is_key.iter().map(|is_key| is_key.then_some(Wire::Text)))
-    }
-
     /// Marks the rows whose keys the table has.
     async fn run(&self, session: &Session, keys: Vec<Array>, is_suspect: &mut [bool]) -> Result<(), Failure> {
         let doing = "look for existing keys";
@@ -205,7 +201,8 @@ impl Transaction {
                 return Ok(None);
             }
             let Some((_, rows)) = self.buffers.take().pop() else { return Ok(None) };
-            let Some(keys) = probe.keys(&rows.bytes) else { return Ok(None) };
+            let key_wires = probe.is_key.iter().map(|is_key| is_key.then_some(Wire::Text));
+            let Some(keys) = Array::of_rows(&rows.bytes, key_wires) else { return Ok(None) };
             let mut is_suspect = probe.repeats(&rows.bytes);
             self.finish_copy().await?;
             probe.run(self.line.session(), keys, &mut is_suspect).await?;

@@ -63,7 +63,8 @@ impl<'a> Statements<'a> {
         if let Some(audit) = audit {
             let sent = text::lines(&rows).count() as u64;
             self.audited.push(Audited { index: self.list.len(), sent, audit, target });
-            self.list.push((audit.statement(statement), rows.clone()));
+            let statement = if let Audit::Instead(replacement) = audit { replacement } else { statement };
+            self.list.push((statement, rows.clone()));
             if let Some(query) = audit.query() {
                 self.list.push((query, rows));
             }
