@@ -7,6 +7,7 @@
 use ratified_runtime::{SinkError, spi::Shape};
 
 use super::{
+    blame::ends_the_transaction,
     columns::{Column, list},
     config::Settings,
     connect::{COMMITTER, connect},
@@ -83,12 +84,10 @@ impl NewFields {
     pub(super) async fn add_all(tables: Vec<(usize, Self)>, settings: &Settings) -> SinkError {
         let mut added = Vec::new();
         for (index, fields) in tables {
+            let names = list(fields.fields.iter().map(|(name, _)| format!("{name:?}")));
             match fields.alter(settings, index).await {
+                Ok(table) => added.push(format!("table {table} has new columns for the fields {names}")),
                 Err(error) => return error,
-                Ok(table) => added.push(format!(
-                    "table {table} has new columns for the fields {}",
-                    list(fields.fields.iter().map(|(name, _)| format!("{name:?}")))
-                )),
             }
         }
         SinkError::indeterminate(format!("{}; the checkpoint must be written again", added.join(", and ")))
@@ -96,6 +95,8 @@ impl NewFields {
 
     async fn alter(&self, settings: &Settings, index: usize) -> Result<String, SinkError> {
         let table = settings.tables.get(index).ok_or_else(|| SinkError::unusable("the sink has no table"))?;
+        // The rows are already rolled back, so repeating only the current call cannot help.
+        let must_abort = |error: SinkError| ends_the_transaction(error.into());
         let session = connect(settings, COMMITTER).await.map_err(must_abort)?.session;
         let existing = Column::read_all(&session, table).await.map_err(must_abort)?;
         // `IF NOT EXISTS` alone would take the lock even after another worker has added the column.
@@ -113,11 +114,6 @@ impl NewFields {
         }
         Ok(table.quoted())
     }
-}
-
-/// The rows are already rolled back, so repeating only the current call cannot help.
-fn must_abort(error: SinkError) -> SinkError {
-    super::writer::ends_the_transaction(error.into())
 }
 
 fn sql_type(shape: &Shape) -> &'static str {
