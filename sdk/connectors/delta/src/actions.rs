@@ -67,6 +67,8 @@ pub(crate) fn add_files(files: &[DataFile], statistics: &StructType) -> KernelRe
     reader.build(lines.as_bytes())?.map(|batch| Ok(Box::new(ArrowEngineData::new(batch?)) as _)).collect()
 }
 
+pub(crate) const ENGINE_INFO: &str = concat!("ratified/", env!("CARGO_PKG_VERSION"));
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,7 +14,7 @@ use ratified_lake::format::NewColumn;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use crate::{ENGINE_INFO, create::struct_type, protocol::for_writing, sql::constraint_properties};
+use crate::{actions::ENGINE_INFO, create::struct_type, protocol::for_writing, sql::constraint_properties};
 
 /// Each column with the path of its parent.
 pub(crate) type Additions = Vec<(ColumnName, StructField)>;

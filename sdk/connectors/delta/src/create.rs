@@ -7,7 +7,7 @@ use arrow_schema::{DataType, Fields, Schema};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::{ENGINE_INFO, actions::unix_millis, layout::can_partition_by};
+use crate::actions::{ENGINE_INFO, unix_millis};
 
 pub(crate) fn first_commit(schema: &Schema, partition_by: &[String]) -> Result<String, String> {
     let mut seen = HashSet::new();
@@ -116,6 +116,11 @@ fn delta_type(arrow: &DataType, is_optional: bool) -> Result<Value, String> {
         }
         other => return Err(format!("Delta has no type for {other}; use another type")),
     })
+}
+
+pub(crate) fn can_partition_by(data_type: &DataType) -> bool {
+    let values = value_type(data_type);
+    values.is_primitive() || values.is_string() || *values == DataType::Boolean
 }
 
 #[cfg(test)]

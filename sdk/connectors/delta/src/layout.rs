@@ -21,7 +21,7 @@ use ratified_runtime::{SinkError, spi::VersionUpTo};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    create::value_type,
+    create::can_partition_by,
     evolution::StoredLayout,
     paths,
     sql::{Constraints, default_value},
@@ -142,11 +142,6 @@ impl Layout for DeltaLayout {
     fn statistics(&self, rows: u64, columns: &[ColumnStatistics]) -> Result<Value, SinkError> {
         Ok(statistics::encode(self.file_schema.fields(), rows, columns))
     }
-}
-
-pub(crate) fn can_partition_by(data_type: &DataType) -> bool {
-    let values = value_type(data_type);
-    values.is_primitive() || values.is_string() || *values == DataType::Boolean
 }
 
 fn partition_value(value: &Scalar) -> Result<Option<String>, String> {

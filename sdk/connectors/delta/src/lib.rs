@@ -30,9 +30,7 @@ mod table;
 
 pub use ratified_lake::{LakeSink, arrow, format::TableFormat};
 
-pub use self::table::DeltaTable;
+pub use crate::table::DeltaTable;
 
 /// Appends serde records or Arrow batches to a [`DeltaTable`].
 pub type DeltaSink<R> = LakeSink<DeltaTable, R>;
-
-const ENGINE_INFO: &str = concat!("ratified/", env!("CARGO_PKG_VERSION"));

@@ -26,7 +26,8 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use crate::{
-    ENGINE_INFO, actions, alter,
+    actions::{self, ENGINE_INFO},
+    alter,
     engine::{Kernel, unsupported, without_backtrace},
     evolution::StoredLayout,
     layout::DeltaLayout,

@@ -41,9 +41,9 @@ use tokio::sync::Mutex;
 use crate::{
     memory::Memory,
     pins,
-    settings::Target,
     staging::Staging,
     stored::{ClaimCopies, Receipt},
+    target::Target,
     view::{Inspected, View},
 };
 

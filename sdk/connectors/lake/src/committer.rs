@@ -35,7 +35,7 @@
 //!
 //! Opening a committer and listing write nothing. The first claim or writer creates a missing table.
 
-use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
+use std::{collections::HashMap, fmt, sync::Arc};
 
 use async_trait::async_trait;
 use ratified_runtime::{
@@ -47,16 +47,16 @@ use tokio::sync::Mutex;
 
 use crate::{
     claims::LakeClaims,
+    conflicts::{MAX_ROUNDS, back_off},
     format::{Append, Attempt},
     hooks::Step,
     overwritten, pins,
-    settings::{Target, loss},
     staging::{Proof, Staging},
     stored::{ClaimCopies, Content, LakeHandle, Note, Receipt},
+    target::{Target, loss},
     view::{Inspected, View},
 };
 
-pub(crate) const MAX_ROUNDS: u32 = 16;
 const PRUNE_EVERY: u64 = 256;
 
 /// The committer of a [`LakeSink`](crate::LakeSink).
@@ -379,10 +379,6 @@ impl SinkCommitter for LakeCommitter {
         };
         vec![Claims::new(place, LakeClaims::new(self.target.clone(), client.clone())).checked_by_commit()]
     }
-}
-
-pub(crate) async fn back_off(round: u32) {
-    tokio::time::sleep(Duration::from_millis(rand::random_range(0..=10 << round.min(7)))).await;
 }
 
 async fn is_waived(view: &View, txn: TxnId) -> Result<bool, SinkError> {

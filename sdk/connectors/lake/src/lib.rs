@@ -29,6 +29,7 @@
 mod claims;
 mod columns;
 mod committer;
+mod conflicts;
 mod convert;
 mod copies;
 mod encoder;
@@ -47,6 +48,7 @@ mod state;
 mod statistics;
 mod storage;
 mod stored;
+mod target;
 mod unknown;
 mod vended;
 mod view;

@@ -1,18 +1,17 @@
 //! What a sink remembers of each client, to save requests. Without it, every call reads the same from the store.
 
 use std::{
-    collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, PoisonError},
-    time::Instant,
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 use ratified_runtime::{ClientName, TxnId, author::Claims};
 
-use crate::{
-    settings::MAX_TABLE_AGE,
-    stored::{Note, Receipt},
-};
+use crate::stored::{Note, Receipt};
 
+/// After an idle period, the schema and the credentials from a catalog may be out of date.
+pub(crate) const MAX_TABLE_AGE: Duration = Duration::from_secs(5);
 /// Another process may commit what an engine has prepared here.
 const MAX_PREPARED: usize = 16;
 
@@ -128,6 +127,25 @@ impl Memory {
     /// The state that was just compared with the receipts.
     pub(crate) fn intact(&self) -> Option<Receipt> {
         self.intact.clone().filter(|(at, _)| at.elapsed() < MAX_TABLE_AGE).map(|(_, state)| state)
+    }
+}
+
+/// What this process has done to the state store since it last pinned it.
+#[derive(Default)]
+pub(crate) struct Changes(Mutex<Unpinned>);
+
+#[derive(Default)]
+pub(crate) struct Unpinned {
+    /// Cleared by a new object. A removal can wait for the next one.
+    pub(crate) is_pinned: bool,
+    pub(crate) deleted: BTreeSet<String>,
+    /// The catalog has rejected a pin.
+    pub(crate) is_unsupported: bool,
+}
+
+impl Changes {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Unpinned> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,9 +10,9 @@ use crate::{
     encoder::Encoder,
     format::Layout,
     partitions::{Partitions, Rows},
-    settings::Target,
     staging::Staging,
     stored::{Content, Note},
+    target::Target,
     worker::Worker,
 };
 

@@ -7,38 +7,16 @@
 //!   its own.
 //! * The objects of the state store are pinned before a decision that may refer to them.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
-
 use ratified_runtime::{ClientName, SinkError, TxnId, spi::commit_of_decision};
 
 use crate::{
-    committer::{MAX_ROUNDS, back_off},
+    conflicts::{MAX_ROUNDS, back_off},
     format::{Attempt, Pins, Table},
-    settings::{Settings, Target},
+    memory::Changes,
+    settings::Settings,
     staging::{self, head_key},
+    target::Target,
 };
-
-/// What this process has done to the state store since it last pinned it.
-#[derive(Default)]
-pub(crate) struct Changes(Mutex<Unpinned>);
-
-#[derive(Default)]
-pub(crate) struct Unpinned {
-    /// Cleared by a new object. A removal can wait for the next one.
-    pub(crate) is_pinned: bool,
-    pub(crate) deleted: BTreeSet<String>,
-    /// The catalog has rejected a pin.
-    is_unsupported: bool,
-}
-
-impl Changes {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Unpinned> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// `None` if no cleaner of the table reaches the staging directory.
 pub(crate) fn of<'a>(table: &'a dyn Table, settings: &Settings) -> Option<&'a dyn Pins> {

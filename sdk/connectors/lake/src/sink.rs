@@ -16,7 +16,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     LakeCommitter, LakeHandle, LakeWriter, claims::LakeClaims, convert::Converter, format::TableFormat,
-    partitions::memory_size, settings::Target, state::LakeState,
+    partitions::memory_size, state::LakeState, target::Target,
 };
 
 /// Uncompressed, which typically fills a few files.

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use object_store::path::Path;
 use ratified_runtime::{Cause, job::StateStore};
 
-use crate::{format::Table, pins, settings::Target, staging, storage::Storage};
+use crate::{format::Table, pins, staging, storage::Storage, target::Target};
 
 pub(crate) struct LakeState(pub(crate) Target);
 

@@ -6,9 +6,9 @@ use ratified_runtime::{ClientName, SinkError, TxnId, author::Version};
 
 use crate::{
     format::Table,
-    settings::Target,
     staging::{Proof, Staging},
     stored::Receipt,
+    target::Target,
 };
 
 pub(crate) struct View {

@@ -25,17 +25,19 @@ use ratified_runtime::{
 
 use crate::{
     columns::{only_adds_columns, reassigned_name},
-    committer::{MAX_ROUNDS, back_off},
+    conflicts::{MAX_ROUNDS, back_off},
     convert::Converter,
     encoder::Encoder,
     format::{Attempt, Layout, Table},
     listed,
+    memory::MAX_TABLE_AGE,
     open::Open,
     partitions::{Partitions, Rows},
     quoted,
-    settings::{MAX_TABLE_AGE, MIN_MEMORY_BYTES, Target},
+    settings::MIN_MEMORY_BYTES,
     staging::{Staging, head_key},
     stored::{Content, LakeHandle},
+    target::Target,
     unknown::with_column,
     worker::Worker,
 };

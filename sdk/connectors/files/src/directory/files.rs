@@ -8,8 +8,9 @@ use std::{
 };
 
 use super::{
-    bucket::Objects,
-    finished::{Finished, Found, identity, incomplete, tag},
+    bucket::objects::Objects,
+    finished::{Finished, Survey},
+    found::{Found, identity, incomplete, tag},
     listing::Selection,
     position::{Current, DirectoryPosition, Entry, State, hash},
     rewrite::{Content, OnRewrite},
@@ -32,18 +33,6 @@ pub(crate) struct Files<T> {
     format: Format<T>,
     /// Set if the files are objects in a bucket.
     pub(crate) objects: Option<Objects>,
-}
-
-/// The differences between a listing and the files that were read.
-#[derive(Default)]
-pub(super) struct Survey {
-    pub(super) changed: Vec<Found>,
-    pub(super) absent: Vec<Entry>,
-    /// Unchanged files whose last record is incomplete.
-    pub(super) incomplete: Vec<String>,
-    /// Some unchanged file needs another visit once it has settled.
-    pub(super) is_settling: bool,
-    pub(super) total_bytes: u64,
 }
 
 impl<T: Send + 'static> Files<T> {

@@ -1,23 +1,13 @@
 //! The files that were read, by name and by an identity that survives a rename.
 
-use std::{
-    collections::{BTreeSet, HashMap, HashSet},
-    fs::Metadata,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::{
-    BucketObject,
-    listing::Relative,
-    position::{Entry, State, Traits, hash},
+    found::{Found, identity},
+    position::{Entry, State, hash},
     sample::Sample,
 };
-use crate::{
-    FilePosition,
-    bytes::{watched::Stamp, writers::has_writer},
-    rotation::{names as rotated, names::Kinship},
-};
+use crate::FilePosition;
 
 pub(super) struct Finished {
     by_name: HashMap<u128, Entry>,
@@ -100,139 +90,19 @@ impl Finished {
     }
 }
 
-/// A file as a listing shows it.
-#[derive(Debug, Clone)]
-pub(super) struct Found {
-    pub(super) name: String,
-    /// The size on disk.
-    pub(super) size: u64,
-    pub(super) stamp: u64,
-    /// Without the first record, which a listing does not read.
-    pub(super) traits: Traits,
-    pub(super) created: Option<SystemTime>,
-    /// It was modified recently or is open for writing, so its end may be incomplete.
-    pub(super) is_fresh: bool,
-    /// Other files are read only if they are rotated parts of selected ones.
-    pub(super) is_selected: bool,
-    pub(super) relative: Relative,
-    /// Set for an object in a bucket.
-    pub(super) etag: Option<Arc<str>>,
-}
-
-impl Found {
-    pub(super) fn new(name: String, metadata: &Metadata, settle_time: Duration, is_selected: bool) -> Self {
-        let stamp = Stamp::of(metadata);
-        let traits = Traits {
-            inode: tag(stamp.inode().to_le_bytes()),
-            modified: nanos(metadata.modified().ok()),
-            ..Traits::default()
-        };
-        let size = metadata.len();
-        let created = metadata.created().ok();
-        let is_fresh = stamp.age() < settle_time || has_writer(metadata);
-        Self {
-            name,
-            size,
-            stamp: self::stamp(metadata),
-            traits,
-            created,
-            is_fresh,
-            is_selected,
-            relative: None,
-            etag: None,
-        }
-    }
-
-    pub(super) fn of_object(name: String, object: &BucketObject) -> Self {
-        let size = object.size;
-        let modified = nanos(Some(object.modified));
-        // A listing and a download may differ in the quotes of an ETag, and in the precision of a time.
-        let version = object.etag.as_ref().map(|etag| etag.trim_matches('"').to_owned());
-        let version = version.unwrap_or_else(|| (modified / 1_000_000_000).to_string());
-        Self {
-            name,
-            size,
-            stamp: hash(format!("{size} {version}")) as u64,
-            traits: Traits { modified, ..Traits::default() },
-            created: None,
-            is_fresh: false,
-            is_selected: true,
-            relative: None,
-            etag: object.etag.as_deref().map(Arc::from),
-        }
-    }
-
-    /// The logs of which this may be an older generation.
-    pub(super) fn kin(&self) -> Vec<(String, Kinship)> {
-        self.relative.iter().map(|log| (**log).clone()).chain(rotated::kin(&self.name)).collect()
-    }
-
-    pub(super) fn kinship(&self, log: u128) -> Kinship {
-        self.kin().into_iter().find(|(name, _)| hash(name) == log).map_or(Kinship::Unrelated, |(_, kinship)| kinship)
-    }
-
-    pub(super) fn is_named_generation(&self) -> bool {
-        self.kin().iter().any(|(_, kinship)| *kinship == Kinship::Named)
-    }
-
-    /// Whether this is the file that had this identity and these traits. Without creation times, an identity changes
-    /// with every write, so the inode must do.
-    pub(super) fn is(&self, known: u32, traits: Traits) -> bool {
-        identity(self.stamp) == known || (self.created.is_none() && [0, self.traits.inode].contains(&traits.inode))
-    }
-
-    /// Whether this may be a current log of which nothing was read. No checksum would reveal that it was copied and
-    /// truncated.
-    pub(super) fn is_unread_log(&self, entry: &Entry) -> bool {
-        entry.end.offset == 0 && self.is_selected && rotated::origins(&self.name).next().is_none()
-    }
-
-    /// An entry that makes the next visit read this file from `end`.
-    pub(super) fn entry(&self, end: FilePosition, first: u32) -> Entry {
-        let stamp = removed(identity(self.stamp));
-        let traits = Traits { first, ..self.traits };
-        Entry { name: hash(&self.name), stamp, end, traits, state: State::Read }
-    }
-}
-
 /// The name under which an entry is kept once another file has taken its own.
 pub(super) fn former_name(name: u128, stamp: u64) -> u128 {
     hash([name, stamp.into()].map(u128::to_le_bytes).concat())
 }
 
-/// A short hash that is never 0, which stands for unknown.
-pub(super) fn tag(bytes: impl AsRef<[u8]>) -> u32 {
-    (hash(bytes) as u32).max(1)
-}
-
-fn nanos(time: Option<SystemTime>) -> u64 {
-    time.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok()).unwrap_or_default().as_nanos() as u64
-}
-
-/// The upper half is the file's identity, and the lower half changes with every write.
-pub(super) fn stamp(metadata: &Metadata) -> u64 {
-    let stamp = Stamp::of(metadata);
-    // Inode numbers are reused as soon as a file is removed.
-    let created = nanos(metadata.created().or_else(|_| metadata.modified()).ok());
-    let identity = hash([stamp.inode(), created].map(u64::to_le_bytes).concat()) as u32;
-    removed(identity) | u64::from(hash(stamp.to_bytes()) as u32)
-}
-
-pub(super) fn identity(stamp: u64) -> u32 {
-    (stamp >> 32) as u32
-}
-
-/// The stamp of a file that needs another visit wherever it is found.
-pub(super) fn removed(identity: u32) -> u64 {
-    u64::from(identity) << 32
-}
-
-/// The stamp of a file that needs another visit once the limit of a JSON document changes.
-pub(super) fn over_limit(stamp: u64, limit: usize) -> u64 {
-    stamp ^ u64::from(tag((limit as u64).to_le_bytes()))
-}
-
-/// The stamp of a file that needs another visit once it has settled.
-pub(super) fn incomplete(stamp: u64) -> u64 {
-    stamp ^ u64::from(u32::MAX)
+/// The differences between a listing and the files that were read.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) changed: Vec<Found>,
+    pub(super) absent: Vec<Entry>,
+    /// Unchanged files whose last record is incomplete.
+    pub(super) incomplete: Vec<String>,
+    /// Some unchanged file needs another visit once it has settled.
+    pub(super) is_settling: bool,
+    pub(super) total_bytes: u64,
 }

@@ -7,7 +7,8 @@ use ratified_runtime::RecordSize;
 use super::{
     DirectoryPosition,
     files::{Files, first_record},
-    finished::{Finished, identity},
+    finished::Finished,
+    found::identity,
     index::Index,
     position::{Current, Entry, State, Traits, hash},
     settings::Settings,

@@ -15,15 +15,18 @@ use std::{
 };
 
 use ratified_runtime::{
+    Cause,
     author::sync_dir,
     spi::{OwnFiles, VersionUpTo, check_local, create_private_dir, is_durable},
 };
 
 use super::{
+    listing::Selection,
     pages::StoredPages,
-    position::{Entry, Page, StoredPage, hash},
+    position::{DirectoryPosition, Entry, Page, StoredPage, hash},
+    settings::Settings,
 };
-use crate::FileSourceError;
+use crate::{FileSourceError, records::thread::FileThread};
 
 /// Keeps a position below 12 KiB.
 const PAGE_FILES: usize = 96;
@@ -41,7 +44,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    pub(super) fn of(settings: &super::settings::Settings, selection: &super::listing::Selection) -> Self {
+    pub(super) fn of(settings: &Settings, selection: &Selection) -> Self {
         Self {
             dir: settings.index_dir.clone().unwrap_or_else(|| Self::beside(selection)),
             stored: settings.pages.clone(),
@@ -50,12 +53,12 @@ impl Index {
     }
 
     /// The default directory.
-    pub(crate) fn beside(selection: &super::listing::Selection) -> PathBuf {
+    pub(crate) fn beside(selection: &Selection) -> PathBuf {
         selection.root.join(".ratified")
     }
 
     /// Fails if a job without a state directory would lose the index with its host.
-    pub(super) fn check_durable(&self, settings: &super::settings::Settings) -> Result<(), FileSourceError> {
+    pub(super) fn check_durable(&self, settings: &Settings) -> Result<(), FileSourceError> {
         let OwnFiles { index, earlier_index, .. } = &settings.own;
         let lacks_dir = settings.bucket.is_some() && settings.index_dir.is_none();
         let storage = index.as_ref().or(earlier_index.as_ref().filter(|_| lacks_dir));
@@ -184,5 +187,32 @@ impl Index {
         file.as_file().sync_all()?;
         file.persist(self.path(id))?;
         dir.ancestors().take(missing.max(1) + 1).try_for_each(sync_dir).map_err(io::Error::other)
+    }
+}
+
+impl Settings {
+    pub(crate) async fn fetch_pages(&self, position: &DirectoryPosition) -> Result<(), Cause> {
+        let Some(newest) = position.finished.previous else { return Ok(()) };
+        match (&self.pages, &self.earlier_pages) {
+            (Some(pages), _) => pages.fetch(newest).await,
+            (None, Some(earlier)) if !self.has_index(position).await => {
+                // The missing page is the more useful error.
+                earlier.fetch(newest).await.or_else(|error| if error.is_temporary() { Err(error) } else { Ok(()) })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn has_index(&self, position: &DirectoryPosition) -> bool {
+        let settings = self.clone();
+        let latest = position.finished.clone();
+        let load = move || Index::of(&settings, &Selection::of(&settings)?).load(&latest).map(drop);
+        FileThread::default().run(load).await.is_ok()
+    }
+
+    /// `reader` is the position of the open reader. Its next seek fetches any other pages again.
+    pub(crate) async fn save_pages(&self, reader: Option<&DirectoryPosition>) -> Result<(), Cause> {
+        let Some(pages) = &self.pages else { return Ok(()) };
+        pages.save(reader.and_then(|position| position.finished.previous)).await
     }
 }

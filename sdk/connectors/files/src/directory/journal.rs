@@ -3,7 +3,10 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::position::{Current, Entry};
+use super::{
+    found::Found,
+    position::{Current, Entry},
+};
 use crate::{FilePosition, FileSourceError};
 
 /// One pass over the unread part of a file.
@@ -82,5 +85,19 @@ impl Journal {
         while self.first < number && self.steps.pop_front().is_some() {
             self.first += 1;
         }
+    }
+}
+
+/// A visit that has not read anything yet.
+pub(super) fn visit_of(file: &Found, start: Current) -> Visit {
+    Visit {
+        reached: start.at,
+        start,
+        stamp: file.stamp,
+        etag: file.etag.clone(),
+        size: file.size,
+        is_fresh: file.is_fresh,
+        outcome: None,
+        failure: None,
     }
 }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    fmt,
     fs::{self, Metadata},
     io,
     path::{Path, PathBuf},
@@ -12,6 +11,7 @@ use std::{
 use glob::{MatchOptions, Pattern};
 use ratified_runtime::spi::OwnFiles;
 
+use super::{found::Relative, settings::Filter};
 use crate::{
     FileSourceError,
     error::{check_not_url, failed},
@@ -36,22 +36,9 @@ pub(crate) struct Selection {
     only: Option<Arc<BTreeSet<String>>>,
 }
 
-/// See [`DirectorySource::filter`](crate::DirectorySource::filter).
-#[derive(Clone)]
-pub(crate) struct Filter(pub(crate) Arc<dyn Fn(&str) -> bool + Send + Sync>);
-
-impl fmt::Debug for Filter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Filter")
-    }
-}
-
-/// The log of which a file in another directory may be a generation.
-pub(super) type Relative = Option<Box<(String, Kinship)>>;
-
 impl Selection {
     /// An existing path is taken literally. In any other, the pattern starts at the first component with a wildcard.
-    pub(crate) fn of(settings: &super::settings::Settings) -> Result<Self, FileSourceError> {
+    pub(crate) fn of(settings: &crate::directory::settings::Settings) -> Result<Self, FileSourceError> {
         let path = settings.path.as_path();
         let is_literal =
             |dir: &&Path| dir.is_dir() || !(dir.exists() || dir.to_string_lossy().contains(['*', '?', '[']));

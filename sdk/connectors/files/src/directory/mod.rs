@@ -3,9 +3,11 @@
 pub(crate) mod bucket;
 pub(crate) mod files;
 pub(crate) mod finished;
+pub(crate) mod found;
 pub(crate) mod import;
 pub(crate) mod index;
 pub(crate) mod journal;
+pub(crate) mod lag;
 pub(crate) mod listing;
 pub(crate) mod opening;
 pub(crate) mod pages;

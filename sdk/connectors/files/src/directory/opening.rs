@@ -1,33 +1,21 @@
 //! Opens the file of a visit, also after it has been rotated. Blocks.
 
 use super::{
+    bucket::objects::Objects,
     files::{Files, first_record},
-    finished::{Finished, Found, identity, removed},
-    journal::Visit,
+    finished::Finished,
+    found::{Found, identity, is_compressed, removed},
+    journal::{Visit, visit_of},
     position::{Current, Traits, hash},
-    rewrite::OnRewrite,
+    rewrite::{OnRewrite, Verdict},
     sample::Sample,
-    successors::is_compressed,
 };
 use crate::{
     FileSourceError,
+    position::FilePosition,
     records::decode::Decoder,
     rotation::{generations::MAX_SEARCHES, names as rotated, names::Kinship},
 };
-
-/// A visit that has not read anything yet.
-pub(super) fn visit_of(file: &Found, start: Current) -> Visit {
-    Visit {
-        reached: start.at,
-        start,
-        stamp: file.stamp,
-        etag: file.etag.clone(),
-        size: file.size,
-        is_fresh: file.is_fresh,
-        outcome: None,
-        failure: None,
-    }
-}
 
 /// The unread part of a listed file.
 pub(super) fn unread(file: &Found, finished: &Finished) -> Current {
@@ -44,7 +32,7 @@ impl<T: Send + 'static> Files<T> {
         finished: &Finished,
     ) -> Result<Option<(Visit, Decoder<T>)>, FileSourceError> {
         if let Some(objects) = &self.objects {
-            return objects.begin(self, listed, finished);
+            return self.begin_object(objects, listed, finished);
         }
         let now = || {
             Ok::<_, FileSourceError>(
@@ -84,6 +72,50 @@ impl<T: Send + 'static> Files<T> {
         Ok(now()?.map(|_| (visit_of(&file, start), decoder)))
     }
 
+    /// Starts to read a listed object. `None` if it was removed since. If it was replaced, the next listing shows a
+    /// change, which the checksums then explain.
+    fn begin_object(
+        &self,
+        objects: &Objects,
+        listed: &Found,
+        finished: &Finished,
+    ) -> Result<Option<(Visit, Decoder<T>)>, FileSourceError> {
+        let Some(download) = objects.download_listed(listed)? else { return Ok(None) };
+        let mut at = FilePosition::default();
+        // The job may have read a directory that was synced from this folder. Only files have an inode.
+        let relative = objects.relative(&listed.name);
+        let synced = || finished.last(&relative).filter(|file| file.traits.inode != 0).map(|file| (&*relative, file));
+        if let Some((name, old)) = finished.last(&listed.name).map(|old| (listed.name.as_str(), old)).or_else(synced) {
+            let mut content = self.content(listed, self.outline(listed, name)?, &old)?;
+            if content.starts_as_read {
+                // Blank lines may follow the last record.
+                content.length = self.text_length(listed, &old.end).unwrap_or(content.length);
+            }
+            let path = self.path(&listed.name);
+            let lines = old.end.lines;
+            match self.settings.on_rewrite.classify_object(&old, content) {
+                Verdict::Continue => at = old.end,
+                Verdict::Ambiguous => return Err(FileSourceError::Redelivered { path, lines }),
+                Verdict::Overwritten => return Err(FileSourceError::Replaced { path, lines }),
+                Verdict::New | Verdict::Wait => self.settings.report_reread(&path, lines),
+            }
+        }
+        let mut decoder = self.open(&listed.name, false, at.offset == 0)?;
+        let first = first_record(&listed.name, decoder.input());
+        let traits = Traits { first, sample: Sample::of(decoder.input()), ..listed.traits };
+        if at.offset > 0 {
+            decoder.resume(&at)?;
+        }
+        let start = Current { name: listed.name.clone(), at, length: decoder.input().length(), identity: None, traits };
+        self.check_not_copied(listed, &start, finished)?;
+        Ok(Some((Visit { stamp: listed.stamp, ..visit_of(&download.found, start) }, decoder)))
+    }
+
+    fn text_length(&self, object: &Found, last_record: &FilePosition) -> Option<u64> {
+        let mut input = self.input(&object.name, false).ok()?;
+        input.seek(last_record).ok().map(|()| input.text_length(last_record))
+    }
+
     /// A visit that only reports why a file cannot be read.
     pub(super) fn failed_visit(&self, file: &Found, finished: &Finished, error: &FileSourceError) -> Visit {
         let start = unread(file, finished);
@@ -101,7 +133,10 @@ impl<T: Send + 'static> Files<T> {
     /// Opens a partly read file at `current`, under whichever name it has now. `None` if its content is gone.
     pub(super) fn find(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>, FileSourceError> {
         if let Some(objects) = &self.objects {
-            return objects.find(self, current, visit);
+            let Some(download) = objects.download_or_later(&current.name, visit.etag.as_deref())? else {
+                return Ok(None);
+            };
+            return self.reopen(&download.found, current, visit);
         }
         (0..MAX_SEARCHES).find_map(|_| self.search(current, visit).transpose()).transpose()
     }

@@ -10,11 +10,12 @@ use std::{
 use ratified_runtime::author::escaped;
 
 use super::{
-    files::{Files, Survey},
-    finished::{Finished, Found, former_name, identity},
+    files::Files,
+    finished::{Finished, Survey, former_name},
+    found::{Found, identity, is_compressed},
     position::{Entry, State, hash},
     rewrite::{OnRewrite, Verdict},
-    successors::{Arrivals, Departed, is_compressed},
+    successors::{Arrivals, Departed},
 };
 use crate::{
     FilePosition, FileSourceError,

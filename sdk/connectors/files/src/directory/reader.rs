@@ -12,14 +12,14 @@ use ratified_runtime::{
 };
 
 use super::{
-    bucket::Objects,
+    bucket::objects::Objects,
     files::Files,
-    finished::{Finished, Found, incomplete, removed},
+    finished::Finished,
+    found::{Found, incomplete, removed},
     index::Index,
     journal::{Journal, Step, Visit},
-    opening::unread,
     plan::Planner,
-    position::{Current, DirectoryPosition, Entry, State, Traits, hash},
+    position::{Current, DirectoryPosition, Entry, State, hash},
     rewrite::OnRewrite,
     settings::Settings,
 };
@@ -38,12 +38,12 @@ const MAX_NAMED_FILES: usize = 10;
 const REMOVED_UNREAD: &str = "a file was removed or renamed before it was read";
 
 pub(crate) struct DirectoryReader<T> {
-    files: Files<T>,
-    index: Index,
+    pub(super) files: Files<T>,
+    pub(super) index: Index,
     pub(crate) position: DirectoryPosition,
-    journal: Journal,
+    pub(super) journal: Journal,
     /// The finished files as of the end of the journal.
-    finished: Finished,
+    pub(super) finished: Finished,
     planner: Planner,
     /// The files to visit, the first one last.
     pub(super) queue: Vec<Found>,
@@ -51,7 +51,7 @@ pub(crate) struct DirectoryReader<T> {
     waiting: Vec<String>,
     is_settling: bool,
     next_listing: Instant,
-    decoder: Option<Decoder<T>>,
+    pub(super) decoder: Option<Decoder<T>>,
     /// A batch of the current file has failed, so its records before the error are read one by one.
     is_stepping: bool,
     total_bytes: u64,
@@ -195,16 +195,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         Read::End
     }
 
-    /// Lists until no file moves meanwhile.
-    pub(super) fn list_settled(&mut self) -> Result<(), FileSourceError> {
-        while self.list()? && self.queue.is_empty() {
-            self.apply_entries()?;
-        }
-        self.apply_entries()
-    }
-
     /// Queues the new and changed files. Returns whether there is anything to do.
-    fn list(&mut self) -> Result<bool, FileSourceError> {
+    pub(super) fn list(&mut self) -> Result<bool, FileSourceError> {
         let plan = self.planner.plan(&self.files, &self.finished)?;
         let has_work = plan.is_stale || !plan.queue.is_empty() || !plan.entries.is_empty();
         if !plan.entries.is_empty() {
@@ -224,103 +216,15 @@ impl<T: Send + 'static> DirectoryReader<T> {
         Ok(has_work)
     }
 
-    /// Reads the current and the queued files without keeping their records. Stops at a file that fails, and returns
-    /// it.
-    pub(super) fn pass_queue(&mut self) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
-        loop {
-            let next = self.queue.last().map(|file| unread(file, &self.finished));
-            let (start, mut result) = match self.next_file() {
-                Ok(Some(current)) => (current, Ok(())),
-                Ok(None) if self.queue.is_empty() => return Ok(None),
-                Ok(None) => continue,
-                Err(error) => {
-                    return next
-                        .filter(|_| error.is_of_one_file())
-                        .map(|file| Some((file, error.clone())))
-                        .ok_or(error);
-                }
-            };
-            let visits = self.position.visits;
-            let mut current = Some(start.clone());
-            while let Some(file) = current.filter(|_| result.is_ok() && self.position.visits == visits) {
-                result = self.advance(file, 4096).map(drop);
-                current = self.position.current.clone();
-            }
-            if let Err(error) = result {
-                return Ok(Some((start, error)));
-            }
-        }
-    }
-
     pub(super) fn is_bucket(&self) -> bool {
         self.files.objects.is_some()
-    }
-
-    /// Takes the objects with these modification times as read, without a download. Returns their number, and that of
-    /// the others.
-    pub(super) fn pass_listed(&mut self, is_passed: impl Fn(u64) -> bool) -> Result<(usize, usize), FileSourceError> {
-        let is_whole = |current: &Current| current.at.offset >= current.length;
-        let current = self.position.current.clone();
-        let mut passed = 0;
-        if let Some(Current { name, at, traits, .. }) = &current {
-            self.pass(Entry { name: hash(name), stamp: 0, end: *at, traits: *traits, state: State::Read })?;
-        }
-        let listed = self.files.survey(&self.finished, false)?.changed;
-        let others = listed.iter().filter(|object| !is_passed(object.traits.modified)).count();
-        for object in listed.iter().filter(|object| is_passed(object.traits.modified)) {
-            let (end, first) =
-                self.finished.last(&object.name).map(|old| (old.end, old.traits.first)).unwrap_or_default();
-            let traits = Traits { first, ..object.traits };
-            self.pass(Entry { name: hash(&object.name), stamp: object.stamp, end, traits, state: State::Read })?;
-            passed += usize::from(current.as_ref().is_none_or(|current| current.name != object.name));
-        }
-        self.position.current = None;
-        Ok((passed + usize::from(current.is_some_and(|current| !is_whole(&current))), others))
-    }
-
-    fn pass(&mut self, entry: Entry) -> Result<(), FileSourceError> {
-        self.finished.insert(entry);
-        self.index.add(&mut self.position.finished, entry)?;
-        self.position.visits += 1;
-        self.journal = Journal::starting_at(self.position.visits);
-        self.decoder = None;
-        Ok(())
-    }
-
-    /// Whether the rest of the current file is gone.
-    pub(super) fn has_lost_current(&mut self) -> bool {
-        let current = self.position.current.clone();
-        current.is_some_and(|current| matches!(self.advance(current, 1), Err(FileSourceError::Removed { .. })))
-    }
-
-    /// Takes a file as read in its present state. Once it changes, it is read again from `file.at`. A line that was
-    /// continued after it had been read is passed instead.
-    pub(super) fn set_aside(
-        &mut self,
-        file: &Current,
-        is_lost: bool,
-        error: Option<&FileSourceError>,
-    ) -> Result<(), FileSourceError> {
-        self.apply_entries()?;
-        let mut stamp = file.identity.map_or(0, removed);
-        let mut traits = file.traits;
-        let line_end = self.files.end_of_grown_line(&file.name, &file.at);
-        if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost && line_end.is_none()) {
-            let settings = &self.files.settings;
-            stamp = error.map_or(present.stamp, |error| settings.stamp_after(error, present.stamp, file.at.lines));
-            // The next delivery under this name is compared with the records that were read.
-            let read = self.finished.last(&file.name).map_or(file.traits, |old| old.traits);
-            traits = Traits { first: read.first, sample: read.sample, ..present.traits };
-        }
-        self.position.current.take_if(|current| current.name == file.name);
-        self.pass(Entry { name: hash(&file.name), stamp, end: line_end.unwrap_or(file.at), traits, state: State::Read })
     }
 
     fn visit(&self) -> Option<&Visit> {
         self.journal.visit(self.position.visits)
     }
 
-    fn apply_entries(&mut self) -> Result<(), FileSourceError> {
+    pub(super) fn apply_entries(&mut self) -> Result<(), FileSourceError> {
         while let Some(Step::Entries(entries)) = self.journal.get(self.position.visits) {
             entries.iter().try_for_each(|entry| self.index.add(&mut self.position.finished, *entry))?;
             self.position.visits += 1;
@@ -329,7 +233,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
     }
 
     /// Continues or repeats a visit, or starts the next. `None` also if the next file has moved since it was listed.
-    fn next_file(&mut self) -> Result<Option<Current>, FileSourceError> {
+    pub(super) fn next_file(&mut self) -> Result<Option<Current>, FileSourceError> {
         self.apply_entries()?;
         if let Some(objects) = self.files.objects.as_ref().filter(|_| self.decoder.is_none()) {
             objects.prefetch(self.journal.visits_from(self.position.visits), &self.queue);
@@ -368,7 +272,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
     }
 
     /// Reads a batch, or finishes the visit.
-    fn advance(&mut self, mut current: Current, max: usize) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+    pub(super) fn advance(&mut self, mut current: Current, max: usize) -> Result<Vec<FileRecord<T>>, FileSourceError> {
         loop {
             let error = match self.read_file(&mut current, if self.is_stepping { 1 } else { max }) {
                 Ok(records) if records.is_empty() => return self.finish(current),

@@ -1,30 +1,21 @@
 //! Moves a directory's position for an operator, and measures its lag. Blocks.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
-    job::{Relocate, Relocation, SourceProgress},
-    spi::LagProbe,
+    job::{Relocate, Relocation},
 };
 
 use super::{
-    DirectoryPosition,
-    finished::{self, Found},
-    index::Index,
-    listing::Selection,
-    position::{Current, State, hash},
+    found::removed,
+    journal::Journal,
+    opening::unread,
+    position::{Current, DirectoryPosition, Entry, State, Traits, hash},
     reader::DirectoryReader,
     settings::Settings,
 };
-use crate::{
-    FileSourceError,
-    records::{decode::Format, thread::FileThread},
-};
-
-/// The lag of a bucket comes from the reader's listing, unless the reader is this late with the next.
-const LISTING_GRACE: Duration = Duration::from_secs(60);
+use crate::{FileSourceError, records::decode::Format};
 
 /// Whether a read failed because of one file's content or permissions.
 pub(crate) fn is_bad_file(error: &Cause) -> bool {
@@ -121,57 +112,100 @@ fn pass_all<T: Send + 'static>(
     Ok(counts.first().copied().unwrap_or_default())
 }
 
-pub(crate) struct DirectoryLag(pub(crate) Settings);
-
-#[async_trait]
-impl LagProbe<DirectoryPosition> for DirectoryLag {
-    async fn lag(&self, committed: Option<&DirectoryPosition>) -> Result<SourceProgress, Cause> {
-        let settings = self.0.clone();
-        let position = committed.cloned().unwrap_or_default();
-        if settings.pages.is_some() {
-            settings.fetch_pages(&position).await?;
+impl<T: Send + 'static> DirectoryReader<T> {
+    /// Lists until no file moves meanwhile.
+    fn list_settled(&mut self) -> Result<(), FileSourceError> {
+        while self.list()? && self.queue.is_empty() {
+            self.apply_entries()?;
         }
-        let bytes = FileThread::default().run(move || unread_bytes(&settings, &position)).await?;
-        Ok(SourceProgress::default().lag_bytes(bytes))
+        self.apply_entries()
     }
-}
 
-fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64, FileSourceError> {
-    let selection = Selection::of(settings)?;
-    let entries = Index::of(settings, &selection).load(&position.finished)?;
-    let mut bytes = 0;
-    if let Some(client) = &settings.bucket {
-        let unread = |object: &Found| match position.current.as_ref().filter(|current| current.name == object.name) {
-            Some(current) => current.unread_share(object.size),
-            None if entries
-                .get(&hash(&object.name))
-                .is_some_and(|entry| settings.is_unchanged(entry, object.stamp)) =>
-            {
-                0
+    /// Reads the current and the queued files without keeping their records. Stops at a file that fails, and returns
+    /// it.
+    fn pass_queue(&mut self) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
+        loop {
+            let next = self.queue.last().map(|file| unread(file, &self.finished));
+            let (start, mut result) = match self.next_file() {
+                Ok(Some(current)) => (current, Ok(())),
+                Ok(None) if self.queue.is_empty() => return Ok(None),
+                Ok(None) => continue,
+                Err(error) => {
+                    return next
+                        .filter(|_| error.is_of_one_file())
+                        .map(|file| Some((file, error.clone())))
+                        .ok_or(error);
+                }
+            };
+            let visits = self.position.visits;
+            let mut current = Some(start.clone());
+            while let Some(file) = current.filter(|_| result.is_ok() && self.position.visits == visits) {
+                result = self.advance(file, 4096).map(drop);
+                current = self.position.current.clone();
             }
-            None => object.size,
-        };
-        return Ok(client.listing(settings, LISTING_GRACE)?.objects.iter().map(unread).sum());
+            if let Err(error) = result {
+                return Ok(Some((start, error)));
+            }
+        }
     }
-    selection.list(
-        &settings.own,
-        |_| false,
-        |name, metadata, _, _| {
-            let entry = entries.get(&hash(&name)).filter(|entry| entry.state != State::Gone);
-            let current = position.current.as_ref().filter(|current| current.name == name);
-            if current.is_some() || entry.is_none_or(|entry| !settings.is_unchanged(entry, finished::stamp(metadata))) {
-                let read = current.map(|current| current.at).or(entry.map(|entry| entry.end)).unwrap_or_default();
-                // The offsets of a binary file count rows.
-                let read = match current.filter(|_| settings.tail.rows.is_some()) {
-                    Some(current) => {
-                        u128::from(metadata.len()) * u128::from(read.offset) / u128::from(current.length.max(1))
-                    }
-                    None if settings.tail.rows.is_some() => 0,
-                    None => read.offset.into(),
-                };
-                bytes += metadata.len().saturating_sub(read as u64);
-            }
-        },
-    )?;
-    Ok(bytes)
+
+    /// Takes the objects with these modification times as read, without a download. Returns their number, and that of
+    /// the others.
+    fn pass_listed(&mut self, is_passed: impl Fn(u64) -> bool) -> Result<(usize, usize), FileSourceError> {
+        let is_whole = |current: &Current| current.at.offset >= current.length;
+        let current = self.position.current.clone();
+        let mut passed = 0;
+        if let Some(Current { name, at, traits, .. }) = &current {
+            self.pass(Entry { name: hash(name), stamp: 0, end: *at, traits: *traits, state: State::Read })?;
+        }
+        let listed = self.files.survey(&self.finished, false)?.changed;
+        let others = listed.iter().filter(|object| !is_passed(object.traits.modified)).count();
+        for object in listed.iter().filter(|object| is_passed(object.traits.modified)) {
+            let (end, first) =
+                self.finished.last(&object.name).map(|old| (old.end, old.traits.first)).unwrap_or_default();
+            let traits = Traits { first, ..object.traits };
+            self.pass(Entry { name: hash(&object.name), stamp: object.stamp, end, traits, state: State::Read })?;
+            passed += usize::from(current.as_ref().is_none_or(|current| current.name != object.name));
+        }
+        self.position.current = None;
+        Ok((passed + usize::from(current.is_some_and(|current| !is_whole(&current))), others))
+    }
+
+    fn pass(&mut self, entry: Entry) -> Result<(), FileSourceError> {
+        self.finished.insert(entry);
+        self.index.add(&mut self.position.finished, entry)?;
+        self.position.visits += 1;
+        self.journal = Journal::starting_at(self.position.visits);
+        self.decoder = None;
+        Ok(())
+    }
+
+    /// Whether the rest of the current file is gone.
+    fn has_lost_current(&mut self) -> bool {
+        let current = self.position.current.clone();
+        current.is_some_and(|current| matches!(self.advance(current, 1), Err(FileSourceError::Removed { .. })))
+    }
+
+    /// Takes a file as read in its present state. Once it changes, it is read again from `file.at`. A line that was
+    /// continued after it had been read is passed instead.
+    fn set_aside(
+        &mut self,
+        file: &Current,
+        is_lost: bool,
+        error: Option<&FileSourceError>,
+    ) -> Result<(), FileSourceError> {
+        self.apply_entries()?;
+        let mut stamp = file.identity.map_or(0, removed);
+        let mut traits = file.traits;
+        let line_end = self.files.end_of_grown_line(&file.name, &file.at);
+        if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost && line_end.is_none()) {
+            let settings = &self.files.settings;
+            stamp = error.map_or(present.stamp, |error| settings.stamp_after(error, present.stamp, file.at.lines));
+            // The next delivery under this name is compared with the records that were read.
+            let read = self.finished.last(&file.name).map_or(file.traits, |old| old.traits);
+            traits = Traits { first: read.first, sample: read.sample, ..present.traits };
+        }
+        self.position.current.take_if(|current| current.name == file.name);
+        self.pass(Entry { name: hash(&file.name), stamp, end: line_end.unwrap_or(file.at), traits, state: State::Read })
+    }
 }

@@ -8,7 +8,8 @@ use ratified_runtime::spi::Replay;
 use super::{
     DirectoryPosition, OnRewrite,
     files::Files,
-    finished::{Finished, Found},
+    finished::Finished,
+    found::Found,
     index::Index,
     position::{Entry, State, hash},
     settings::Settings,

@@ -1,7 +1,7 @@
 //! Decides what it means when a name holds another file or other content than was read.
 
 use super::{
-    finished::{Found, identity},
+    found::{Found, identity},
     position::Entry,
 };
 

@@ -2,25 +2,22 @@
 
 use std::{
     collections::BTreeSet,
+    fmt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use ratified_runtime::{
-    Cause,
-    spi::{Notices, OwnFiles},
-};
+use ratified_runtime::spi::{Notices, OwnFiles};
 
 use super::{
     bucket::client::Client,
-    finished, index,
-    listing::{self, Filter},
+    found::over_limit,
     pages::StoredPages,
-    position::{self, DirectoryPosition},
+    position::{self},
     rewrite::OnRewrite,
 };
-use crate::{bytes::tail::Tail, error::FileSourceError, records::thread::FileThread};
+use crate::{bytes::tail::Tail, error::FileSourceError};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
@@ -54,7 +51,7 @@ impl Settings {
 
     /// Whether a file that has this stamp now needs no visit.
     pub(crate) fn is_unchanged(&self, known: &position::Entry, stamp: u64) -> bool {
-        known.stamp == stamp || self.tail.objects.is_some_and(|limit| known.stamp == finished::over_limit(stamp, limit))
+        known.stamp == stamp || self.tail.objects.is_some_and(|limit| known.stamp == over_limit(stamp, limit))
     }
 
     /// The stamp of a file that is set aside after so many lines.
@@ -62,7 +59,7 @@ impl Settings {
         // `ReadAgain` would repeat the records before the document.
         let may_resume = lines == 0 || self.on_rewrite != OnRewrite::ReadAgain;
         match error {
-            FileSourceError::DocumentTooLong { limit, .. } if may_resume => finished::over_limit(stamp, *limit),
+            FileSourceError::DocumentTooLong { limit, .. } if may_resume => over_limit(stamp, *limit),
             _ => stamp,
         }
     }
@@ -76,34 +73,19 @@ impl Settings {
             ));
         }
     }
-
-    pub(crate) async fn fetch_pages(&self, position: &DirectoryPosition) -> Result<(), Cause> {
-        let Some(newest) = position.finished.previous else { return Ok(()) };
-        match (&self.pages, &self.earlier_pages) {
-            (Some(pages), _) => pages.fetch(newest).await,
-            (None, Some(earlier)) if !self.has_index(position).await => {
-                // The missing page is the more useful error.
-                earlier.fetch(newest).await.or_else(|error| if error.is_temporary() { Err(error) } else { Ok(()) })
-            }
-            _ => Ok(()),
-        }
-    }
-
-    async fn has_index(&self, position: &DirectoryPosition) -> bool {
-        let settings = self.clone();
-        let latest = position.finished.clone();
-        let load = move || index::Index::of(&settings, &listing::Selection::of(&settings)?).load(&latest).map(drop);
-        FileThread::default().run(load).await.is_ok()
-    }
-
-    /// `reader` is the position of the open reader. Its next seek fetches any other pages again.
-    pub(crate) async fn save_pages(&self, reader: Option<&DirectoryPosition>) -> Result<(), Cause> {
-        let Some(pages) = &self.pages else { return Ok(()) };
-        pages.save(reader.and_then(|position| position.finished.previous)).await
-    }
 }
 
 /// An upload may stall for this long in the middle of a line.
 pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// See [`DirectorySource::filter`](crate::DirectorySource::filter).
+#[derive(Clone)]
+pub(crate) struct Filter(pub(crate) Arc<dyn Fn(&str) -> bool + Send + Sync>);
+
+impl fmt::Debug for Filter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Filter")
+    }
+}

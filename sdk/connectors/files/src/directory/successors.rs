@@ -4,7 +4,8 @@ use std::collections::{HashMap, HashSet};
 
 use super::{
     files::{Files, record_tag},
-    finished::{Finished, Found, identity},
+    finished::Finished,
+    found::{Found, identity, is_compressed},
     position::{Entry, hash},
 };
 use crate::{
@@ -207,8 +208,4 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         }
         Ok(false)
     }
-}
-
-pub(super) fn is_compressed(file: &Found) -> bool {
-    rotated::uncompressed(&file.name).is_some()
 }

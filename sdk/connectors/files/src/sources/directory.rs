@@ -32,13 +32,14 @@ use crate::{
         bucket::{Bucket, client::Client},
         files::Files,
         import, index,
-        listing::{self, Filter},
+        lag::DirectoryLag,
+        listing,
         pages::StoredPages,
         position::DirectoryPosition,
         reader::DirectoryReader,
         relocate, replay,
         rewrite::OnRewrite,
-        settings::Settings,
+        settings::{Filter, Settings},
     },
     error::FileSourceError,
     records::{
@@ -434,7 +435,7 @@ impl<T: Send + 'static> SourceHooks<DirectoryPosition> for DirectorySource<T> {
     }
 
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<DirectoryPosition>>> {
-        Some(Arc::new(relocate::DirectoryLag(self.settings.clone())))
+        Some(Arc::new(DirectoryLag(self.settings.clone())))
     }
 
     async fn can_replay(&mut self, from: Option<&DirectoryPosition>, to: &DirectoryPosition) -> Result<Replay, Cause> {

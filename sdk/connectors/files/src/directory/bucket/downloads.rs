@@ -5,7 +5,7 @@ use std::{sync::Arc, time::SystemTime};
 use ratified_runtime::Cause;
 
 use super::{Bucket, client::Request};
-use crate::{bytes::scratch::Scratch, directory::finished::Found};
+use crate::{bytes::scratch::Scratch, directory::found::Found};
 
 /// Each takes a connection and a file descriptor.
 const MAX_AHEAD: usize = 32;
@@ -13,8 +13,8 @@ const MAX_AHEAD: usize = 32;
 const MAX_AHEAD_BYTES: u64 = 64 << 20;
 
 #[derive(Clone)]
-pub(super) struct Download {
-    pub(super) found: Found,
+pub(in super::super) struct Download {
+    pub(in super::super) found: Found,
     pub(super) file: Arc<Scratch>,
 }
 

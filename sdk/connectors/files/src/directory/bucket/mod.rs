@@ -7,12 +7,12 @@
 pub(crate) mod client;
 mod downloads;
 mod keys;
+pub(crate) mod listing;
+pub(crate) mod objects;
 mod tables;
-mod visits;
 
 use std::{fs::File, time::SystemTime};
 
-pub(super) use self::{client::Client, visits::Objects};
 use async_trait::async_trait;
 use ratified_runtime::Cause;
 

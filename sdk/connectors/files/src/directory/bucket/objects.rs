@@ -11,26 +11,21 @@ use std::{
 use ratified_runtime::Cause;
 
 use super::{
-    Client,
-    client::{Request, failed},
+    client::{Client, Request, failed},
     downloads::{Download, Downloads, Wanted},
     keys::{plain_name, split_url},
 };
 use crate::{
-    FilePosition, FileSourceError,
+    FileSourceError,
     bytes::{input::Input, tail::Tail},
     directory::{
-        files::{Files, Survey, first_record},
-        finished::{Finished, Found},
+        finished::{Finished, Survey},
+        found::Found,
         journal::Visit,
-        opening::visit_of,
-        position::{Current, State, Traits},
-        rewrite::Verdict,
-        sample::Sample,
+        position::State,
         settings::Settings,
     },
     error,
-    records::decode::Decoder,
 };
 
 const UNAVAILABLE: &str = "the store lists this object, but it cannot be downloaded. Its key may start or end with a \
@@ -95,7 +90,11 @@ impl Objects {
         Ok(false)
     }
 
-    fn download_or_later(&self, name: &str, etag: Option<&str>) -> Result<Option<Download>, FileSourceError> {
+    pub(in super::super) fn download_or_later(
+        &self,
+        name: &str,
+        etag: Option<&str>,
+    ) -> Result<Option<Download>, FileSourceError> {
         match self.download(name, etag)? {
             None if etag.is_some() => self.download(name, None),
             download => Ok(download),
@@ -124,7 +123,7 @@ impl Objects {
     }
 
     /// `None` if the object was removed. One that stays listed although it cannot be downloaded is a bad file.
-    fn download_listed(&self, object: &Found) -> Result<Option<Download>, FileSourceError> {
+    pub(in super::super) fn download_listed(&self, object: &Found) -> Result<Option<Download>, FileSourceError> {
         if let Some(download) = self.download_or_later(&object.name, object.etag.as_deref())? {
             return Ok(Some(download));
         }
@@ -158,59 +157,4 @@ impl Objects {
     pub(in super::super) fn rest(&self) {
         self.downloads().clear();
     }
-
-    /// Starts to read a listed object. `None` if it was removed since. If it was replaced, the next listing shows a
-    /// change, which the checksums then explain.
-    pub(in super::super) fn begin<T: Send + 'static>(
-        &self,
-        files: &Files<T>,
-        listed: &Found,
-        finished: &Finished,
-    ) -> Result<Option<(Visit, Decoder<T>)>, FileSourceError> {
-        let Some(Download { found, .. }) = self.download_listed(listed)? else { return Ok(None) };
-        let mut at = FilePosition::default();
-        // The job may have read a directory that was synced from this folder. Only files have an inode.
-        let relative = self.relative(&listed.name);
-        let synced = || finished.last(&relative).filter(|file| file.traits.inode != 0).map(|file| (&*relative, file));
-        if let Some((name, old)) = finished.last(&listed.name).map(|old| (listed.name.as_str(), old)).or_else(synced) {
-            let mut content = files.content(listed, files.outline(listed, name)?, &old)?;
-            if content.starts_as_read {
-                // Blank lines may follow the last record.
-                content.length = text_length(files, listed, &old.end).unwrap_or(content.length);
-            }
-            let path = files.path(&listed.name);
-            let lines = old.end.lines;
-            match files.settings.on_rewrite.classify_object(&old, content) {
-                Verdict::Continue => at = old.end,
-                Verdict::Ambiguous => return Err(FileSourceError::Redelivered { path, lines }),
-                Verdict::Overwritten => return Err(FileSourceError::Replaced { path, lines }),
-                Verdict::New | Verdict::Wait => files.settings.report_reread(&path, lines),
-            }
-        }
-        let mut decoder = files.open(&listed.name, false, at.offset == 0)?;
-        let first = first_record(&listed.name, decoder.input());
-        let traits = Traits { first, sample: Sample::of(decoder.input()), ..listed.traits };
-        if at.offset > 0 {
-            decoder.resume(&at)?;
-        }
-        let start = Current { name: listed.name.clone(), at, length: decoder.input().length(), identity: None, traits };
-        files.check_not_copied(listed, &start, finished)?;
-        Ok(Some((Visit { stamp: listed.stamp, ..visit_of(&found, start) }, decoder)))
-    }
-
-    /// Opens a partly read object at `current`. `None` if its content is gone.
-    pub(in super::super) fn find<T: Send + 'static>(
-        &self,
-        files: &Files<T>,
-        current: &Current,
-        visit: &mut Visit,
-    ) -> Result<Option<Decoder<T>>, FileSourceError> {
-        let download = self.download_or_later(&current.name, visit.etag.as_deref())?;
-        download.map_or(Ok(None), |download| files.reopen(&download.found, current, visit))
-    }
-}
-
-fn text_length<T: Send + 'static>(files: &Files<T>, object: &Found, last_record: &FilePosition) -> Option<u64> {
-    let mut input = files.input(&object.name, false).ok()?;
-    input.seek(last_record).ok().map(|()| input.text_length(last_record))
 }
