@@ -1,4 +1,5 @@
-//! The log actions of a commit: two `txn` actions for the head, and an `add` action per file.
+//! The log actions of a commit: an `add` action per file, and two `txn` actions for the *head*, which is the id of the
+//! client's latest transaction. A `txn` action holds only one signed 64-bit version, so the id takes two.
 
 use std::{
     fmt::Write as _,
@@ -24,10 +25,12 @@ pub(crate) fn application_ids(key: &str) -> [String; 2] {
 /// Splits the 122 variable bits of a UUIDv7 into two non-negative application versions.
 pub(crate) fn split(txn: TxnId) -> [i64; 2] {
     let id = txn.as_uuid().as_u128();
+    // A UUIDv7 has 48 bits of time, 4 of version, 12 variable ones, 2 of variant and 62 variable ones.
     let bits = (id >> 80) << 74 | low_bits(id >> 64, 12) << 62 | low_bits(id, 62);
     [bits >> 61, low_bits(bits, 61)].map(|half| half as i64)
 }
 
+/// The inverse of [`split`]. `None` if a half is out of range.
 pub(crate) fn join(halves: [i64; 2]) -> Option<TxnId> {
     let [high, low] = halves.map(|half| u128::try_from(half).ok().filter(|half| half >> 61 == 0));
     let bits = high? << 61 | low?;
@@ -58,10 +61,8 @@ pub(crate) fn add_files(files: &[DataFile], statistics: &StructType) -> KernelRe
     let now = unix_millis(SystemTime::now());
     for DataFile { path, partition, bytes, statistics, .. } in files {
         let path = json!(crate::paths::uri(path));
-        let _ = writeln!(
-            lines,
-            r#"{{"path":{path},"partitionValues":{partition},"size":{bytes},"modificationTime":{now},"stats":{statistics}}}"#
-        );
+        let _ = write!(lines, r#"{{"path":{path},"partitionValues":{partition},"size":{bytes},"#);
+        let _ = writeln!(lines, r#""modificationTime":{now},"stats":{statistics}}}"#);
     }
     let reader = ReaderBuilder::new(Arc::new(schema)).with_batch_size(files.len().clamp(1, 256));
     reader.build(lines.as_bytes())?.map(|batch| Ok(Box::new(ArrowEngineData::new(batch?)) as _)).collect()

@@ -46,12 +46,8 @@ pub(crate) fn first_commit(schema: &Schema, partition_by: &[String]) -> Result<S
         "configuration": {},
         "createdTime": now,
     });
-    Ok(format!(
-        "{}\n{}\n{}\n",
-        json!({"commitInfo": info}),
-        json!({"protocol": protocol}),
-        json!({"metaData": metadata})
-    ))
+    let actions = [json!({"commitInfo": info}), json!({"protocol": protocol}), json!({"metaData": metadata})];
+    Ok(actions.map(|action| format!("{action}\n")).concat())
 }
 
 pub(crate) fn value_type(data_type: &DataType) -> &DataType {

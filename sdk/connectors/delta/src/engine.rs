@@ -28,7 +28,7 @@ const READ_AHEAD_FILES: NonZero<usize> = NonZero::new(4).unwrap();
 pub(crate) struct Kernel {
     pub(crate) storage: Storage,
     engine: DefaultEngine<TokioMultiThreadExecutor>,
-    /// A head is usually in the newest log file.
+    /// For reading a client's latest transaction, which is usually in the newest log file.
     pub(crate) without_read_ahead: DefaultEngine<TokioMultiThreadExecutor>,
 }
 
@@ -66,20 +66,19 @@ fn classify(action: &'static str, table: &Url, error: KernelError) -> SinkError 
     use delta_kernel::{arrow::error::ArrowError, parquet::errors::ParquetError};
 
     let of_store = store_error(action, table);
+    let of_source = |store, source| store_error(action, table)(object_store::Error::Generic { store, source });
     match without_backtrace(error) {
         KernelError::ObjectStore(error) => of_store(error),
-        KernelError::IOError(error) => {
-            of_store(object_store::Error::Generic { store: "LocalFileSystem", source: error.into() })
-        }
+        KernelError::IOError(error) => of_source("LocalFileSystem", error.into()),
         // Readers wrap the store's errors, and log cleanup can delete a file that was just listed.
         error @ (KernelError::FileNotFound(_)
         | KernelError::Reqwest(_)
         | KernelError::Parquet(ParquetError::External(_))
         | KernelError::Arrow(ArrowError::ExternalError(_) | ArrowError::IoError(..))) => {
-            of_store(object_store::Error::Generic { store: "Delta log", source: error.into() })
+            of_source("Delta log", error.into())
         }
         KernelError::Arrow(ArrowError::ParquetError(text)) if text.starts_with("External") => {
-            of_store(object_store::Error::Generic { store: "Delta log", source: text.into() })
+            of_source("Delta log", text.into())
         }
         KernelError::Unsupported(what) => unsupported(table, &what),
         // A commit only requires that its own version is free. It leaves a gap if the log went back after the table was

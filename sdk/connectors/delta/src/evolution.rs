@@ -6,7 +6,7 @@ use ratified_runtime::spi::VersionUpTo;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The part of a note that describes the table at the time of staging.
+/// The table at the time of staging. It is stored in the *note*, which lists a transaction's staged files.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredLayout {
     /// In version 2, the note's paths may contain `%`, which the log must escape.
@@ -56,7 +56,7 @@ impl StoredLayout {
                 return Err(format!("column {:?} is now required", path(field)));
             }
             if let Some(before) = before {
-                self.check_type(staged, (&before["type"], &field["type"]), field, &path(field))?;
+                self.check_type(staged, &before["type"], &field["type"], field, &path(field))?;
             }
         }
         // Only column mapping distinguishes a dropped column from a renamed one.
@@ -67,8 +67,8 @@ impl StoredLayout {
         }
     }
 
-    fn check_type(&self, staged: &Self, (old, new): (&Value, &Value), field: &Value, path: &str) -> Result<(), String> {
-        let child = |key: &str| self.check_type(staged, (&old[key], &new[key]), field, path);
+    fn check_type(&self, staged: &Self, old: &Value, new: &Value, field: &Value, path: &str) -> Result<(), String> {
+        let child = |key: &str| self.check_type(staged, &old[key], &new[key], field, path);
         if ["containsNull", "valueContainsNull"].iter().any(|key| old[key] == true && new[key] == false) {
             return Err(format!("the elements of column {path:?} are now required"));
         }
@@ -94,7 +94,10 @@ mod tests {
 
     use super::*;
 
-    const GOLDEN: &str = r#"{"version":1,"schema":{},"partition_columns":["p"],"column_mapping":true,"partition_columns_in_files":false}"#;
+    const GOLDEN: &str = concat!(
+        r#"{"version":1,"schema":{},"partition_columns":["p"],"#,
+        r#""column_mapping":true,"partition_columns_in_files":false}"#
+    );
 
     fn layout(name: &str, data_type: &str, nullable: bool, metadata: Value) -> StoredLayout {
         let field = json!({"name": name, "type": data_type, "nullable": nullable, "metadata": metadata});

@@ -29,10 +29,12 @@ use crate::{
 };
 
 pub(crate) struct DeltaLayout {
+    /// The columns under the names that queries and records use.
     logical: SchemaRef,
     /// The same columns, under their names in files and in the log.
     physical: Schema,
     file_schema: SchemaRef,
+    /// Indexes into both schemas, like `partition_columns`.
     file_columns: Vec<usize>,
     partition_columns: Vec<usize>,
     file_bytes: Option<u64>,
@@ -56,15 +58,17 @@ impl DeltaLayout {
         if let Some(field) = fields.find(|field| !can_partition_by(field.data_type())) {
             return Err(format!("partition column {:?} of type {}", field.name(), field.data_type()));
         }
-        let in_files =
-            [TableFeature::MaterializePartitionColumns, TableFeature::IcebergCompatV2, TableFeature::IcebergCompatV3]
-                .iter()
-                .any(|feature| table.is_feature_enabled(feature));
+        // The values of partition columns are only in the log, unless one of these features is on.
+        let features =
+            [TableFeature::MaterializePartitionColumns, TableFeature::IcebergCompatV2, TableFeature::IcebergCompatV3];
+        let in_files = features.iter().any(|feature| table.is_feature_enabled(feature));
         let mut file_columns: Vec<_> = (0..logical.fields().len()).filter(|i| !partition_columns.contains(i)).collect();
         if file_columns.is_empty() {
             return Err("a schema without data columns".to_owned());
         }
-        file_columns.extend(partition_columns.iter().filter(|_| in_files));
+        if in_files {
+            file_columns.extend(&partition_columns);
+        }
         let mut names: Vec<_> = partition_columns.iter().map(|index| physical.field(*index).name().clone()).collect();
         names.sort();
         Ok(Self {

@@ -1,4 +1,7 @@
 //! One version of a table, and the attempt to append to it.
+//!
+//! The *head* of a key is the id of the latest transaction that this client of the sink has committed. Reading it can
+//! mean reading a whole log checkpoint, so each version passes the heads that it knows on to the next.
 
 use std::{
     collections::HashMap,
@@ -42,6 +45,7 @@ pub(crate) struct DeltaSnapshot {
     pub(crate) snapshot: SnapshotRef,
     heads: Mutex<Heads>,
     appended: OnceLock<Appended>,
+    /// Shared by all versions that were loaded by continuing one log.
     lineage: u64,
 }
 
@@ -89,20 +93,22 @@ impl DeltaSnapshot {
             let engine = &kernel.without_read_ahead;
             Ok((snapshot.get_app_id_version(&high, engine)?, snapshot.get_app_id_version(&low, engine)?))
         };
-        let (high, low) = match self.kernel.run("read", read).await? {
+        let head = match self.kernel.run("read", read).await? {
             (None, None) => return Ok(None),
-            halves => halves,
+            (Some(high), Some(low)) => actions::join([high, low]),
+            _ => None,
         };
-        let head = high.zip(low).and_then(|halves| actions::join(halves.into()));
-        head.map(Some).ok_or_else(|| {
-            let url = self.storage().url();
-            SinkError::unusable(format!("another writer changed the application ids {key}.* of {url}; restore them"))
-        })
+        let url = self.storage().url();
+        let damaged = || format!("another writer changed the application ids {key}.* of {url}; restore them");
+        head.map(Some).ok_or_else(|| SinkError::unusable(damaged()))
     }
 
     fn writable_layout(&self) -> Result<DeltaLayout, SinkError> {
-        let layout = unsupported_feature(&self.snapshot).map_or_else(|| DeltaLayout::new(&self.snapshot), Err);
-        layout.map_err(|what| unsupported(self.storage().url(), &what))
+        let url = self.storage().url();
+        match unsupported_feature(&self.snapshot) {
+            Some(feature) => Err(unsupported(url, &feature)),
+            None => DeltaLayout::new(&self.snapshot).map_err(|feature| unsupported(url, &feature)),
+        }
     }
 }
 
@@ -140,15 +146,16 @@ impl Table for DeltaSnapshot {
 
     async fn recent_appends(&self, key: &str) -> Result<Option<RecentAppends>, SinkError> {
         // Version 0 creates the table.
-        let files = || recent::files(&self.snapshot).filter(|(version, _)| *version > 0);
+        let files: Vec<_> = recent::files(&self.snapshot).filter(|(version, _)| *version > 0).collect();
         // An overwritten commit that is not the head needs a later version.
-        let Some((first_version, _)) = files().next().filter(|_| files().count() > 1) else { return Ok(None) };
-        let slices = files().map(|(_, file)| (file.location.clone(), None)).collect();
+        let &[(first_version, _), _, ..] = files.as_slice() else { return Ok(None) };
+        let slices = files.iter().map(|(_, file)| (file.location.clone(), None)).collect();
         let key = key.to_owned();
         let read = move |engine: &dyn Engine| -> KernelResult<Vec<_>> {
             engine.storage_handler().read_files(slices)?.map(|file| Ok(recent::head_in(&file?, &key))).collect()
         };
         let heads = self.kernel.run("read", read).await?;
+        // If every version is this client's, no other writer has overwritten one.
         if heads.iter().all(Option::is_some) {
             return Ok(None);
         }
@@ -213,6 +220,7 @@ impl Table for DeltaSnapshot {
         };
         let snapshot = self.snapshot.clone();
         let additions = alter::additions(columns).map_err(reject)?;
+        // The inner error is the kernel's rejection of the new schema, and the outer one is a failed commit.
         let alter = move |engine: &dyn Engine| match alter::transaction(&snapshot, additions, engine) {
             Ok(transaction) => attempt(transaction, engine).map(|(attempt, _)| Ok(attempt)),
             Err(error) => Ok(Err(without_backtrace(error).to_string())),

@@ -92,6 +92,13 @@ struct Cache {
     latest: Mutex<Option<Arc<DeltaSnapshot>>>,
 }
 
+enum Loaded {
+    /// The log continues the last version that was loaded, so what is known about that one still holds.
+    Continued(SnapshotRef),
+    /// `None` if there is no table.
+    FromScratch(Option<SnapshotRef>),
+}
+
 impl DeltaTable {
     /// The table in a directory, or at a `file://` or `s3://` URL. S3 is configured by the `AWS_*` environment
     /// variables.
@@ -112,11 +119,9 @@ impl DeltaTable {
             if storage.url().path().contains("%25") {
                 return Err(invalid("contains `%`, which Delta readers decode inconsistently"));
             }
-            if storage
-                .url()
-                .to_file_path()
-                .is_ok_and(|path| path.ancestors().any(|path| path.components().as_path().is_file()))
-            {
+            // `components` drops the final slash, with which no path is a file.
+            let is_file = |path: &Path| path.components().as_path().is_file();
+            if storage.url().to_file_path().is_ok_and(|path| path.ancestors().any(is_file)) {
                 return Err(invalid("is a file or inside one"));
             }
             Kernel::new(storage).map(Arc::new)
@@ -155,14 +160,18 @@ impl TableFormat for DeltaTable {
         let url = kernel.storage.url().clone();
         let previous = latest.as_ref().map(|latest| latest.snapshot.clone());
         let load = move |engine: &dyn Engine| match previous.and_then(|previous| update(engine, previous)) {
-            Some(updated) => Ok(Some((updated, true))),
-            None => Ok(read(engine, &url)?.map(|snapshot| (snapshot, false))),
+            Some(updated) => Ok(Loaded::Continued(updated)),
+            None => read(engine, &url).map(Loaded::FromScratch),
         };
         let loaded = kernel.run("read", load).await?;
-        *latest = loaded.map(|(snapshot, continues)| match latest.take().filter(|_| continues) {
-            Some(same) if Arc::ptr_eq(&same.snapshot, &snapshot) => same,
-            earlier => Arc::new(DeltaSnapshot::new(kernel, snapshot, earlier.as_deref())),
-        });
+        let new = |snapshot, earlier| Arc::new(DeltaSnapshot::new(kernel, snapshot, earlier));
+        *latest = match loaded {
+            Loaded::FromScratch(snapshot) => snapshot.map(|snapshot| new(snapshot, None)),
+            Loaded::Continued(snapshot) => match &*latest {
+                Some(same) if Arc::ptr_eq(&same.snapshot, &snapshot) => Some(same.clone()),
+                earlier => Some(new(snapshot, earlier.as_deref())),
+            },
+        };
         Ok(latest.clone().map(|latest| latest as _))
     }
 
@@ -220,9 +229,8 @@ fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
     }
     let is_new = |file: &FileMeta| {
         let name = file.location.path().rsplit('/').next().unwrap_or_default();
-        let Some((Ok(number), kind)) = name.split_once('.').map(|(number, kind)| (number.parse::<u64>(), kind)) else {
-            return false;
-        };
+        let Some((number, kind)) = name.split_once('.') else { return false };
+        let Ok(number) = number.parse::<u64>() else { return false };
         number > version || (kind.starts_with("checkpoint") && log.checkpoint_version < Some(number))
     };
     if listed.iter().any(is_new) { Snapshot::builder_from(previous).build(engine).ok() } else { Some(previous) }

@@ -92,7 +92,9 @@ impl Memory {
     }
 
     pub(crate) fn deleted(&mut self, key: &str) {
-        self.claims.as_mut().map(|claims| claims.remove(key));
+        if let Some(claims) = &mut self.claims {
+            claims.remove(key);
+        }
     }
 
     pub(crate) fn claims(&self) -> Option<&BTreeMap<String, Known>> {
@@ -130,7 +132,7 @@ impl Memory {
     }
 }
 
-/// What this process has done to the state store since it last pinned it.
+/// What this process has done to the state store since it last [pinned](crate::pins) it.
 #[derive(Default)]
 pub(crate) struct Changes(Mutex<Unpinned>);
 

@@ -36,9 +36,18 @@ pub(crate) struct Open {
 
 impl Open {
     pub(crate) fn new(txn: TxnContext, target: Target, staging: Staging, encoder: Encoder, worker: Worker) -> Self {
-        let (partitions, pending, pending_bytes, undo_length, closed_files) = Default::default();
-        let encoder = Box::pin(future::ok(encoder));
-        Self { txn, target, staging, partitions, pending, pending_bytes, undo_length, encoder, worker, closed_files }
+        Self {
+            txn,
+            target,
+            staging,
+            partitions: Partitions::default(),
+            pending: Vec::new(),
+            pending_bytes: 0,
+            undo_length: 0,
+            encoder: Box::pin(future::ok(encoder)),
+            worker,
+            closed_files: 0,
+        }
     }
 
     /// Closes the files so far, and writes later ones in a layout that only has more columns.

@@ -135,7 +135,9 @@ async fn pin_objects(target: &Target, table: &dyn Table, pins: &dyn Pins) -> Res
     if attempt == Some(Attempt::Applied) {
         target.unpinned.lock().deleted.retain(|name| !deleted.contains(name));
     }
-    retry.0.take_if(|_| attempt != Some(Attempt::Conflict));
+    if attempt != Some(Attempt::Conflict) {
+        retry.0 = None;
+    }
     Ok(attempt)
 }
 

@@ -1,4 +1,4 @@
-//! A sink's settings, and the table that its writers and committers share.
+//! A sink's settings, and their validation.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -10,7 +10,7 @@ use object_store::path::Path;
 use parquet::basic::Compression;
 use ratified_runtime::{Cause, SinkError, author::UnknownFields};
 
-use crate::{columns::Declared, format::TableFormat, hooks::Hooks, storage::Storage};
+use crate::{columns::Declared, hooks::Hooks, storage::Storage};
 
 pub(crate) const DEFAULT_NAME: &str = "default";
 pub(crate) const DEFAULT_FILE_BYTES: u64 = 128 << 20;

@@ -72,33 +72,14 @@ impl Storage {
         };
         let url = parse_location(location).map_err(invalid)?;
         let root = Path::from_url_path(url.path()).map_err(|error| invalid(error.to_string()))?;
-        match (url.scheme(), url.host_str()) {
-            ("file", None) => {
-                let local = Arc::new(LocalFileSystem::new().with_fsync(true));
-                Ok(Self {
-                    store: local.clone(),
-                    local: Some(local),
-                    root,
-                    url,
-                    options: Arc::default(),
-                    bulk: Arc::default(),
-                    is_vended: false,
-                })
-            }
-            ("s3" | "s3a", Some(bucket)) => {
-                let store = Arc::new(s3(bucket, options)?);
-                Ok(Self {
-                    store,
-                    local: None,
-                    root,
-                    url,
-                    options: options.into(),
-                    bulk: Arc::default(),
-                    is_vended: false,
-                })
-            }
-            _ => Err(invalid(format!("{url} is not supported"))),
-        }
+        let mut local = None;
+        let store: Arc<dyn ObjectStore> = match (url.scheme(), url.host_str()) {
+            ("file", None) => local.insert(Arc::new(LocalFileSystem::new().with_fsync(true))).clone(),
+            ("s3" | "s3a", Some(bucket)) => Arc::new(s3(bucket, options)?),
+            _ => return Err(invalid(format!("{url} is not supported"))),
+        };
+        let options = if local.is_some() { Arc::default() } else { options.into() };
+        Ok(Self { store, local, root, url, options, bulk: Arc::default(), is_vended: false })
     }
 
     /// Declares that the options hold temporary credentials, which each load of the table renews.

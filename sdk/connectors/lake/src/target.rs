@@ -37,8 +37,16 @@ pub(crate) struct Target {
 
 impl Target {
     pub(crate) fn new(format: Arc<dyn TableFormat>) -> Self {
-        let (settings, opened_id, prepared, last_load, commit_lock, memories, unpinned) = Default::default();
-        Self { format, settings, opened_id, prepared, last_load, commit_lock, memories, unpinned }
+        Self {
+            format,
+            settings: Settings::default(),
+            opened_id: Arc::default(),
+            prepared: Arc::default(),
+            last_load: Arc::default(),
+            commit_lock: Arc::default(),
+            memories: Arc::default(),
+            unpinned: Arc::default(),
+        }
     }
 
     /// Sinks with different names can share a table.
@@ -109,7 +117,8 @@ impl Target {
         let fields = layout.partition_keys(&RecordBatch::new_empty(layout.schema()))?.len();
         if !partition_by.is_empty() && fields != partition_by.len() {
             let table = self.format.place();
-            tracing::warn!(%table, ?partition_by, "partition_by is ignored: the table exists with {fields} partition fields");
+            tracing::warn!(%table, ?partition_by, "partition_by is ignored: the table exists with {fields} \
+                partition fields");
         }
         Ok(())
     }

@@ -121,7 +121,8 @@ impl Unknown {
                 Found::Values(shape) => type_of(shape),
                 Found::Column(field) => Some(field.data_type().clone()).filter(|kind| !kind.is_null()),
             };
-            let (Some(name), Some(kind), None) = (steps.last(), kind, declared.field_at(path)) else { continue };
+            let Some(name) = steps.last() else { continue };
+            let Some(kind) = kind.filter(|_| declared.field_at(path).is_none()) else { continue };
             let added = Schema::new(vec![Field::new(name, kind, true)]);
             for field in added.flattened_fields() {
                 if field.name().chars().nth(MAX_NAME_CHARS).is_some() {

@@ -1,21 +1,26 @@
-//! Resolves an expression's columns and checks its types. An error says what cannot be evaluated.
+//! Compiles the SQL of a CHECK constraint to a [`Node`]: resolves its columns and checks its types. An error says what
+//! cannot be evaluated.
 
 use std::cmp::Ordering;
 
-use arrow_schema::{DataType, Fields};
+use arrow_schema::{DataType, Field, Fields};
 use sqlparser::ast::{BinaryOperator, Expr, Ident, InTarget, UnaryOperator};
 
 use super::{
-    literal::{call, coerce, constant},
+    literal::{arguments_of, coerce, constant},
     node::{Kind, MICROS_PER_DAY, Node, Scalar},
 };
 
+const LENGTH_FUNCTIONS: &[&str] = &["length", "len", "char_length", "character_length"];
+
 pub(super) fn condition(expression: &Expr, columns: &Fields) -> Result<Node, String> {
-    Compiler(columns).of_kind(expression, Kind::Boolean)
+    Compiler { columns }.of_kind(expression, Kind::Boolean)
 }
 
 #[derive(Clone, Copy)]
-struct Compiler<'a>(&'a Fields);
+struct Compiler<'a> {
+    columns: &'a Fields,
+}
 
 impl<'a> Compiler<'a> {
     fn of_kind(self, expression: &Expr, wanted: Kind) -> Result<Node, String> {
@@ -31,11 +36,7 @@ impl<'a> Compiler<'a> {
         }
         match expression {
             Expr::Nested(inner) => self.value(inner),
-            Expr::Function(function)
-                if let Some((name, arguments)) = call(function)
-                    && let ("length" | "len" | "char_length" | "character_length", [text]) =
-                        (&*name, &arguments[..]) =>
-            {
+            Expr::Function(function) if let Some([text]) = arguments_of(function, LENGTH_FUNCTIONS) => {
                 Ok((Node::Length(self.of_kind(text, Kind::Text)?.into()), Kind::Number))
             }
             _ => self.predicate(expression).map(|node| (node, Kind::Boolean)),
@@ -102,31 +103,33 @@ impl<'a> Compiler<'a> {
     /// `None` if the expression is not a reference to a column.
     fn column(self, expression: &Expr) -> Result<Option<(Vec<usize>, &'a DataType)>, String> {
         let Some(names) = column_names(expression) else { return Ok(None) };
-        let mut fields = Some(self.0);
-        let mut path = Vec::new();
-        let mut found = None;
-        for name in &names {
-            let is_named = |field: &str| field.to_lowercase() == name.value.to_lowercase();
-            found = fields.and_then(|fields| fields.iter().enumerate().find(|(_, field)| is_named(field.name())));
-            let Some((index, field)) = found else { break };
-            path.push(index);
-            fields = if let DataType::Struct(children) = field.data_type() { Some(children) } else { None };
-        }
+        let found = find_column(self.columns, &names);
         // Double quotes enclose a string in Spark. `deltalake` uses them for a column, but only if its name needs them.
-        let is_plain = |name: &str| name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-        match (found, &names[..]) {
-            (found, [name])
-                if name.quote_style == Some('"') && found.is_none_or(|(_, field)| *field.name() != name.value) =>
-            {
-                Ok(None)
+        if let [name] = &names[..]
+            && name.quote_style == Some('"')
+        {
+            if found.as_ref().is_none_or(|(_, field)| *field.name() != name.value) {
+                return Ok(None);
             }
-            (Some(_), [name]) if name.quote_style == Some('"') && is_plain(&name.value) => {
-                Err(format!("`{expression}` may be a string or a column"))
+            if name.value.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_') {
+                return Err(format!("`{expression}` may be a string or a column"));
             }
-            (Some((_, field)), _) => Ok(Some((path, field.data_type()))),
-            (None, _) => Err(format!("`{expression}` is not a column")),
         }
+        let (path, field) = found.ok_or_else(|| format!("`{expression}` is not a column"))?;
+        Ok(Some((path, field.data_type())))
     }
+}
+
+/// The indexes that lead through structs to the field with this path, ignoring case.
+fn find_column<'a>(fields: &'a Fields, names: &[Ident]) -> Option<(Vec<usize>, &'a Field)> {
+    let (name, rest) = names.split_first()?;
+    let name = name.value.to_lowercase();
+    let (index, field) = fields.iter().enumerate().find(|(_, field)| field.name().to_lowercase() == name)?;
+    if rest.is_empty() {
+        return Some((vec![index], field));
+    }
+    let DataType::Struct(children) = field.data_type() else { return None };
+    find_column(children, rest).map(|(path, leaf)| ([vec![index], path].concat(), leaf))
 }
 
 /// Whether some engines change the constant by casting it to the column's type.
@@ -140,10 +143,11 @@ fn may_be_narrowed(value: &Scalar<'static>, column: &DataType) -> bool {
     }
 }
 
+/// Fails unless the value has this kind, or is a constant that converts to it.
 fn expect(compiled: (Node, Kind), wanted: Kind, expression: &Expr) -> Result<Node, String> {
     match compiled {
         (Node::Constant(value), _) => coerce(value, wanted).map(Node::Constant),
-        (node, kind) => Some(node).filter(|_| kind == wanted && kind != Kind::Other),
+        (node, kind) => (kind == wanted && kind != Kind::Other).then_some(node),
     }
     .ok_or_else(|| format!("`{expression}` has an unexpected type"))
 }
@@ -153,8 +157,7 @@ fn column_names(expression: &Expr) -> Option<Vec<Ident>> {
         Expr::Identifier(name) => Some(vec![name.clone()]),
         Expr::CompoundIdentifier(names) => Some(names.clone()),
         Expr::Function(function) => {
-            let (name, arguments) = call(function)?;
-            let ("get_field", [parent, child]) = (&*name, &arguments[..]) else { return None };
+            let [parent, child] = arguments_of(function, &["get_field"])?;
             let Scalar::Text(child) = constant(child)? else { return None };
             Some([column_names(parent)?, vec![Ident::new(child)]].concat())
         }

@@ -1,4 +1,4 @@
-//! Reads SQL constants.
+//! Reads the constants in CHECK constraints and column defaults.
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
 use sqlparser::ast::{
@@ -22,31 +22,29 @@ pub(super) fn constant(expression: &Expr) -> Option<Scalar<'static>> {
         },
         Expr::TypedString(typed) => cast(plain(&typed.value.value)?, &typed.data_type),
         Expr::Cast { expr, data_type, format: None, .. } => cast(constant(expr)?, data_type),
-        Expr::Function(function) => match call(function)? {
-            (name, arguments)
-                if name == "arrow_cast"
-                    && let [value, kind] = arguments[..] =>
-            {
-                match constant(kind)? {
-                    Scalar::Text(kind) if kind == "Date32" => cast(constant(value)?, &DataType::Date),
-                    Scalar::Text(kind) if kind.starts_with("Timestamp") => coerce(constant(value)?, Kind::Time),
-                    _ => None,
-                }
+        Expr::Function(function) => {
+            let [value, kind] = arguments_of(function, &["arrow_cast"])?;
+            match constant(kind)? {
+                Scalar::Text(kind) if kind == "Date32" => cast(constant(value)?, &DataType::Date),
+                Scalar::Text(kind) if kind.starts_with("Timestamp") => coerce(constant(value)?, Kind::Time),
+                _ => None,
             }
-            _ => None,
-        },
+        }
         _ => None,
     }
 }
 
-/// The lowercase name and the arguments of an ordinary function call.
-pub(super) fn call(function: &Function) -> Option<(String, Vec<&Expr>)> {
+/// The arguments, if this is an ordinary call with `N` of them to a function with one of these lowercase names.
+pub(super) fn arguments_of<'a, const N: usize>(function: &'a Function, names: &[&str]) -> Option<[&'a Expr; N]> {
     let FunctionArguments::List(list) = &function.args else { return None };
+    if !names.contains(&function.name.to_string().to_ascii_lowercase().as_str()) {
+        return None;
+    }
     let arguments = list.args.iter().map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expression)) => Some(expression),
         _ => None,
     });
-    Some((function.name.to_string().to_ascii_lowercase(), arguments.collect::<Option<_>>()?))
+    arguments.collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
 /// Converts a string to the kind of value that it is compared with.

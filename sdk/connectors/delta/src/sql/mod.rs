@@ -23,31 +23,41 @@ const PROPERTY: &str = "delta.constraints.";
 const MAX_SQL_BYTES: usize = 64 << 10;
 
 /// A table's CHECK constraints.
-pub(crate) struct Constraints(BTreeMap<String, (String, Node)>);
+pub(crate) struct Constraints(Vec<Constraint>);
+
+struct Constraint {
+    property: String,
+    sql: String,
+    condition: Node,
+}
 
 impl Constraints {
     /// The error names the first constraint that cannot be evaluated.
     pub(crate) fn new(properties: &HashMap<String, String>, columns: &Fields) -> Result<Self, String> {
-        let compile = |(name, sql): (String, String)| {
-            let node = parse(&sql).and_then(|expression| compile::condition(&expression, columns));
-            let node = node.map_err(|why| format!("checkConstraints ({name} = {sql:?}, in which {why})"))?;
-            Ok((name, (sql, node)))
-        };
-        constraint_properties(properties).into_iter().map(compile).collect::<Result<_, String>>().map(Self)
+        let mut constraints = Vec::new();
+        for (property, sql) in constraint_properties(properties) {
+            let compiled = parse(&sql).and_then(|expression| compile::condition(&expression, columns));
+            let condition =
+                compiled.map_err(|why| format!("checkConstraints ({property} = {sql:?}, in which {why})"))?;
+            constraints.push(Constraint { property, sql, condition });
+        }
+        Ok(Self(constraints))
     }
 
     /// Each constraint's text, by its property.
     pub(crate) fn texts(&self) -> BTreeMap<String, String> {
-        self.0.iter().map(|(name, (sql, _))| (name.clone(), sql.clone())).collect()
+        self.0.iter().map(|constraint| (constraint.property.clone(), constraint.sql.clone())).collect()
     }
 
     /// Unlike in standard SQL, a null result violates a constraint.
     pub(crate) fn check(&self, batch: &RecordBatch) -> Result<(), SinkError> {
-        for row in (0..batch.num_rows()).filter(|_| !self.0.is_empty()) {
-            let is_violated = |node: &Node| node.evaluate(batch.columns(), row) != Scalar::Boolean(true);
-            if let Some((name, (sql, _))) = self.0.iter().find(|(_, (_, node))| is_violated(node)) {
-                let why = format!("the row violates {name}, CHECK ({sql}); correct the record or the constraint");
-                return Err(SinkError::invalid_record(why).at_record(row));
+        for row in 0..batch.num_rows() {
+            for Constraint { property, sql, condition } in &self.0 {
+                if condition.evaluate(batch.columns(), row) != Scalar::Boolean(true) {
+                    let why =
+                        format!("the row violates {property}, CHECK ({sql}); correct the record or the constraint");
+                    return Err(SinkError::invalid_record(why).at_record(row));
+                }
             }
         }
         Ok(())

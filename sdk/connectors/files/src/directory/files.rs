@@ -8,8 +8,9 @@ use std::{
 };
 
 use super::{
+    Result,
     bucket::objects::Objects,
-    finished::{Finished, Survey},
+    finished::{Diff, Finished},
     found::{Found, identity, incomplete, tag},
     listing::Selection,
     position::{Current, DirectoryPosition, Entry, State, hash},
@@ -35,8 +36,25 @@ pub(crate) struct Files<T> {
     pub(crate) objects: Option<Objects>,
 }
 
+/// Whether a file is a copy of the start of another.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Likeness {
+    Copy,
+    Different,
+    /// One of them changed during the comparison, as at the end of a compression.
+    Unknown,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Outline {
+    /// The length of the file's text.
+    pub(super) length: u64,
+    /// The tag of its [first record](first_record).
+    pub(super) first: u32,
+}
+
 impl<T: Send + 'static> Files<T> {
-    pub(crate) fn new(settings: Settings, format: Format<T>) -> Result<Self, FileSourceError> {
+    pub(crate) fn new(settings: Settings, format: Format<T>) -> Result<Self> {
         let selection = Selection::of(&settings)?;
         let objects = settings.bucket.clone().map(|client| Objects::new(client, &selection.root, settings.clone()));
         Ok(Self { selection, settings, format, objects })
@@ -47,31 +65,40 @@ impl<T: Send + 'static> Files<T> {
     }
 
     /// Lists the selected files and those that were read. With `is_wide`, also their neighbours.
-    pub(super) fn survey(&self, finished: &Finished, is_wide: bool) -> Result<Survey, FileSourceError> {
+    pub(super) fn diff(&self, finished: &Finished, is_wide: bool) -> Result<Diff> {
         if let Some(objects) = &self.objects {
-            return Ok(objects.survey(finished)?.0);
+            return Ok(objects.diff(finished)?.0);
         }
-        let mut survey = Survey::default();
+        let mut diff = Diff::default();
         let mut seen = HashSet::new();
         let is_wanted = |name: &str| is_wide || finished.get(name).is_some();
         self.selection.list(&self.settings.own, is_wanted, |name, metadata, is_selected, relative| {
             let known = finished.get(&name);
             let found = Found { relative, ..Found::new(name, metadata, self.settings.settle_time(), is_selected) };
             seen.extend(known.map(|known| known.name));
-            survey.total_bytes += if is_selected || known.is_some() { found.size } else { 0 };
+            diff.total_bytes += if is_selected || known.is_some() { found.size } else { 0 };
             let is_settling = known.is_some_and(|known| known.stamp == incomplete(found.stamp) && found.is_fresh);
-            survey.is_settling |= is_settling;
-            match known.filter(|known| is_settling || self.settings.is_unchanged(known, found.stamp)) {
-                Some(known) => survey.incomplete.extend((known.state == State::Incomplete).then_some(found.name)),
-                None => survey.changed.push(found),
+            diff.is_settling |= is_settling;
+            match known {
+                Some(known) if is_settling || self.settings.is_unchanged(&known, found.stamp) => {
+                    if known.state == State::Incomplete {
+                        diff.incomplete.push(found.name);
+                    }
+                }
+                _ => diff.changed.push(found),
             }
         })?;
-        survey.absent = match self.settings.only {
+        diff.absent = match self.settings.only {
             None => finished.absent(&seen),
-            Some(_) => self.former_forms(&survey.changed, finished),
+            Some(_) => self.former_forms(&diff.changed, finished),
         };
-        survey.absent.sort_unstable_by_key(|entry| (entry.traits.modified, entry.name));
-        Ok(survey)
+        diff.absent.sort_unstable_by_key(|entry| (entry.traits.modified, entry.name));
+        Ok(diff)
+    }
+
+    /// Like [`diff`](Self::diff), as if no file had been read.
+    pub(super) fn list(&self, is_wide: bool) -> Result<Vec<Found>> {
+        Ok(self.diff(&Finished::default(), is_wide)?.changed)
     }
 
     /// The finished files that are gone, and that these may be the compressed, unpacked or rotated forms of.
@@ -85,7 +112,7 @@ impl<T: Send + 'static> Files<T> {
     }
 
     /// `None` if there is no such file.
-    pub(super) fn stat(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
+    pub(super) fn stat(&self, name: &str) -> Result<Option<Found>> {
         if let Some(objects) = &self.objects {
             return objects.listed(name);
         }
@@ -99,7 +126,7 @@ impl<T: Send + 'static> Files<T> {
         }
     }
 
-    pub(crate) fn input(&self, name: &str, is_fresh: bool) -> Result<Input, FileSourceError> {
+    pub(crate) fn input(&self, name: &str, is_fresh: bool) -> Result<Input> {
         // A job that is given one binary file must not end as if it had loaded it.
         let is_due = || self.settings.tail.rows.is_some() && !self.settings.tail.follow && self.settings.path.is_file();
         let is_fresh = is_fresh && !is_due();
@@ -114,7 +141,7 @@ impl<T: Send + 'static> Files<T> {
     }
 
     /// Opens a file before its first record. A file of which nothing has been read must have the expected encoding.
-    pub(super) fn open(&self, name: &str, is_fresh: bool, is_unread: bool) -> Result<Decoder<T>, FileSourceError> {
+    pub(super) fn open(&self, name: &str, is_fresh: bool, is_unread: bool) -> Result<Decoder<T>> {
         let mut input = self.input(name, is_fresh)?;
         if is_unread {
             input.check_encoding()?;
@@ -124,27 +151,25 @@ impl<T: Send + 'static> Files<T> {
 
     /// The first records of the newest file that was read before this position. If that lacks a column, a newer file
     /// may show that the input has changed.
-    pub(crate) fn preview(
-        &self,
-        position: &DirectoryPosition,
-        max: usize,
-    ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+    pub(crate) fn preview(&self, position: &DirectoryPosition, max: usize) -> Result<Vec<FileRecord<T>>> {
         let finished = position.finished.files.iter().map(|entry| (entry.name, entry.end));
         let current = position.current.iter().map(|current| (hash(&current.name), current.at));
         let ends: HashMap<_, _> = finished.chain(current).filter(|(_, end)| end.offset > 0).collect();
-        let mut listed = self.survey(&Finished::new(HashMap::new()), false)?.changed;
+        let mut listed = self.list(false)?;
         listed.sort_unstable_by_key(|file| file.traits.modified);
-        let read = listed.iter().rev().find_map(|file| Some((file, ends.get(&hash(&file.name))?)));
-        let Some(((file, end), newest)) = read.zip(listed.last()) else { return Ok(Vec::new()) };
-        self.open(&file.name, true, false).and_then(|decoder| first_records(decoder, end, max)).or_else(|_| {
-            let mut decoder = self.open(&newest.name, true, false)?;
-            let start = decoder.input().position();
-            Demand::rows(1).fill(&mut decoder, start).map(|_| Vec::new())
-        })
+        let Some(newest) = listed.last() else { return Ok(Vec::new()) };
+        let newest_read = listed.iter().rev().find_map(|file| Some((file, ends.get(&hash(&file.name))?)));
+        let Some((file, end)) = newest_read else { return Ok(Vec::new()) };
+        if let Ok(records) = self.open(&file.name, true, false).and_then(|decoder| first_records(decoder, end, max)) {
+            return Ok(records);
+        }
+        let mut decoder = self.open(&newest.name, true, false)?;
+        let start = decoder.input().position();
+        Demand::rows(1).fill(&mut decoder, start).map(|_| Vec::new())
     }
 
     /// Whether a file starts with the bytes before a position.
-    pub(super) fn holds(&self, file: &Found, end: &FilePosition) -> Result<bool, FileSourceError> {
+    pub(super) fn holds(&self, file: &Found, end: &FilePosition) -> Result<bool> {
         match self.input(&file.name, file.is_fresh).and_then(|mut input| input.seek(end)) {
             Ok(()) | Err(FileSourceError::Grown { .. }) => Ok(true),
             Err(error) if error.is_moved() || error.is_of_one_file() => Ok(false),
@@ -152,26 +177,28 @@ impl<T: Send + 'static> Files<T> {
         }
     }
 
-    /// Whether a file is a copy of the start of another. `None` if one has changed so that the comparison proves
-    /// nothing, as at the end of a compression.
-    pub(super) fn repeats(&self, file: &Found, original: &Found) -> Result<Option<bool>, FileSourceError> {
-        let is_disturbed = match self.end(file) {
-            Some(end) if self.holds(original, &end)? => return Ok(Some(true)),
+    pub(super) fn likeness(&self, file: &Found, original: &Found) -> Result<Likeness> {
+        let has_changed = match self.end(file) {
+            Some(end) if self.holds(original, &end)? => return Ok(Likeness::Copy),
             Some(_) => self.has_left(original)?,
             None => self.stat(&file.name)?.is_none_or(|now| now.stamp != file.stamp),
         };
-        Ok((!is_disturbed).then_some(false))
+        Ok(if has_changed { Likeness::Unknown } else { Likeness::Different })
     }
 
     /// Whether a file has been moved, replaced or truncated since it was listed.
-    pub(super) fn has_left(&self, file: &Found) -> Result<bool, FileSourceError> {
+    pub(super) fn has_left(&self, file: &Found) -> Result<bool> {
         Ok(self.stat(&file.name)?.is_none_or(|now| !now.is(identity(file.stamp), file.traits) || now.size < file.size))
     }
 
     /// The end of a line that was taken as complete at this position, and has been continued since.
     pub(super) fn end_of_grown_line(&self, name: &str, at: &FilePosition) -> Option<FilePosition> {
-        let mut input = (at.offset > 0).then(|| self.input(name, false).ok())??;
-        matches!(input.seek(at), Err(FileSourceError::Grown { .. })).then(|| input.finish_line().ok())??
+        if at.offset == 0 {
+            return None;
+        }
+        let mut input = self.input(name, false).ok()?;
+        let Err(FileSourceError::Grown { .. }) = input.seek(at) else { return None };
+        input.finish_line().ok()?
     }
 
     /// The end of a file's text, or `None` if it is unreadable.
@@ -184,19 +211,15 @@ impl<T: Send + 'static> Files<T> {
         self.open(&file.name, file.is_fresh, false).ok()?.input().first_line()
     }
 
-    /// The length of a file's text, and the tag of its first record as if it had this name.
-    pub(super) fn outline(&self, file: &Found, name: &str) -> Result<(u64, u32), FileSourceError> {
+    /// Describes a file as if it had this name.
+    pub(super) fn outline(&self, file: &Found, name: &str) -> Result<Outline> {
         let mut decoder = self.open(&file.name, file.is_fresh, false)?;
-        Ok((decoder.input().length(), first_record(name, decoder.input())))
+        Ok(Outline { length: decoder.input().length(), first: first_record(name, decoder.input()) })
     }
 
-    /// Compares a file, which has this [outline](Self::outline), with the one that had its name.
-    pub(super) fn content(
-        &self,
-        file: &Found,
-        (length, first): (u64, u32),
-        old: &Entry,
-    ) -> Result<Content, FileSourceError> {
+    /// Compares a file, which has this outline, with the one that had its name.
+    pub(super) fn content(&self, file: &Found, outline: Outline, old: &Entry) -> Result<Content> {
+        let Outline { length, first } = outline;
         let starts_as_read = self.holds(file, &old.end)?;
         let is_harmless = starts_as_read || self.settings.own.is_sink_idempotent();
         let would_repeat = !is_harmless
@@ -209,22 +232,18 @@ impl<T: Send + 'static> Files<T> {
     }
 
     /// Whether a file has records of the one that had its name. The lines of a log recur, so only its first one counts.
-    fn has_records_of(&self, file: &Found, first: u32, old: &Entry) -> Result<bool, FileSourceError> {
+    fn has_records_of(&self, file: &Found, first: u32, old: &Entry) -> Result<bool> {
         if (first != 0 && first == old.traits.first) || self.widens(file, old.traits.first) {
             return Ok(true);
-        } else if rotated::has_log_extension(&file.name) {
+        }
+        if rotated::has_log_extension(&file.name) {
             return Ok(false);
         }
         old.traits.sample.is_in(self.open(&file.name, file.is_fresh, false)?.input())
     }
 
     /// Fails if a file that is about to be read in full is a copy of a larger one that was read.
-    pub(super) fn check_not_copied(
-        &self,
-        file: &Found,
-        start: &Current,
-        finished: &Finished,
-    ) -> Result<(), FileSourceError> {
+    pub(super) fn check_not_copied(&self, file: &Found, start: &Current, finished: &Finished) -> Result<()> {
         let is_harmless = self.settings.on_rewrite == OnRewrite::ReadAgain || self.settings.own.is_sink_idempotent();
         let mut checksums = finished.checksums(start.length, start.traits.sample).peekable();
         if is_harmless || start.at.offset > 0 || checksums.peek().is_none() {

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::FilePosition;
 
+#[derive(Default)]
 pub(super) struct Finished {
     by_name: HashMap<u128, Entry>,
     by_identity: BTreeSet<(u32, u128)>,
@@ -74,10 +75,10 @@ impl Finished {
         self.by_identity.insert((identity(entry.stamp), entry.name));
         self.contents.extend(content_of(&entry));
         if entry.state == State::Gone {
-            self.present.remove(&entry.name)
+            self.present.remove(&entry.name);
         } else {
-            self.present.insert(entry.name)
-        };
+            self.present.insert(entry.name);
+        }
     }
 
     /// How far files of this identity were read, furthest first. Identities can collide, so verify the content.
@@ -97,7 +98,7 @@ pub(super) fn former_name(name: u128, stamp: u64) -> u128 {
 
 /// The differences between a listing and the files that were read.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct Diff {
     pub(super) changed: Vec<Found>,
     pub(super) absent: Vec<Entry>,
     /// Unchanged files whose last record is incomplete.

@@ -1,4 +1,7 @@
-//! A file as a listing shows it.
+//! A file as a listing shows it, and the hashes by which a later listing recognizes it.
+//!
+//! A *stamp* is a hash of a file's metadata, and a file is visited when its stamp differs from the stored one. The
+//! upper half of a stamp is the file's *identity*, which survives a rename. The lower half changes with every write.
 
 use std::{
     fs::Metadata,
@@ -16,7 +19,6 @@ use crate::{
     rotation::{names as rotated, names::Kinship},
 };
 
-/// A file as a listing shows it.
 #[derive(Debug, Clone)]
 pub(super) struct Found {
     pub(super) name: String,
@@ -37,22 +39,15 @@ pub(super) struct Found {
 
 impl Found {
     pub(super) fn new(name: String, metadata: &Metadata, settle_time: Duration, is_selected: bool) -> Self {
-        let stamp = Stamp::of(metadata);
-        let traits = Traits {
-            inode: tag(stamp.inode().to_le_bytes()),
-            modified: nanos(metadata.modified().ok()),
-            ..Traits::default()
-        };
-        let size = metadata.len();
-        let created = metadata.created().ok();
-        let is_fresh = stamp.age() < settle_time || has_writer(metadata);
+        let raw = Stamp::of(metadata);
+        let inode = tag(raw.inode().to_le_bytes());
         Self {
             name,
-            size,
-            stamp: self::stamp(metadata),
-            traits,
-            created,
-            is_fresh,
+            size: metadata.len(),
+            stamp: stamp(metadata),
+            traits: Traits { inode, modified: nanos(metadata.modified().ok()), ..Traits::default() },
+            created: metadata.created().ok(),
+            is_fresh: raw.age() < settle_time || has_writer(metadata),
             is_selected,
             relative: None,
             etag: None,
@@ -94,7 +89,12 @@ impl Found {
     /// Whether this is the file that had this identity and these traits. Without creation times, an identity changes
     /// with every write, so the inode must do.
     pub(super) fn is(&self, known: u32, traits: Traits) -> bool {
-        identity(self.stamp) == known || (self.created.is_none() && [0, self.traits.inode].contains(&traits.inode))
+        let may_have_inode = traits.inode == 0 || traits.inode == self.traits.inode;
+        identity(self.stamp) == known || (self.created.is_none() && may_have_inode)
+    }
+
+    pub(super) fn is_file_of(&self, entry: &Entry) -> bool {
+        self.is(identity(entry.stamp), entry.traits)
     }
 
     /// Whether this may be a current log of which nothing was read. No checksum would reveal that it was copied and
@@ -120,7 +120,6 @@ fn nanos(time: Option<SystemTime>) -> u64 {
     time.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok()).unwrap_or_default().as_nanos() as u64
 }
 
-/// The upper half is the file's identity, and the lower half changes with every write.
 pub(super) fn stamp(metadata: &Metadata) -> u64 {
     let stamp = Stamp::of(metadata);
     // Inode numbers are reused as soon as a file is removed.

@@ -5,32 +5,28 @@ use std::path::PathBuf;
 use ratified_runtime::RecordSize;
 
 use super::{
-    DirectoryPosition,
+    DirectoryPosition, Result,
     files::{Files, first_record},
-    finished::Finished,
     found::identity,
     index::Index,
     position::{Current, Entry, State, Traits, hash},
-    settings::Settings,
 };
-use crate::{FilePosition, FileSourceError, records::decode::Format};
+use crate::{FilePosition, FileSourceError};
 
 /// The selected files in the order of their names, each with its name relative to the root.
-pub(crate) fn names<T: Send + 'static>(files: &Files<T>) -> Result<Vec<(String, PathBuf)>, FileSourceError> {
-    let found = files.survey(&Finished::new(Default::default()), false)?.changed;
-    let mut listed: Vec<_> = found.into_iter().map(|file| (file.name.clone(), files.path(&file.name))).collect();
+pub(crate) fn names<T: Send + 'static>(files: &Files<T>) -> Result<Vec<(String, PathBuf)>> {
+    let mut listed: Vec<_> =
+        files.list(false)?.iter().map(|file| (file.name.clone(), files.path(&file.name))).collect();
     listed.sort_unstable();
     Ok(listed)
 }
 
 /// The position after these binary files, of which the last was read up to a row.
 pub(crate) fn position_after<T: Send + 'static>(
-    settings: Settings,
-    format: Format<T>,
+    files: &Files<T>,
     names: &[String],
     last_rows: u64,
-) -> Result<DirectoryPosition, FileSourceError> {
-    let files = Files::new(settings, format)?;
+) -> Result<DirectoryPosition> {
     let index = Index::of(&files.settings, &files.selection);
     let mut position = DirectoryPosition::default();
     for (number, name) in (1..).zip(names) {

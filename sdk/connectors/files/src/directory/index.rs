@@ -17,10 +17,11 @@ use std::{
 use ratified_runtime::{
     Cause,
     author::sync_dir,
-    spi::{OwnFiles, VersionUpTo, check_local, create_private_dir, is_durable},
+    spi::{VersionUpTo, check_local, create_private_dir, is_durable},
 };
 
 use super::{
+    Result,
     listing::Selection,
     pages::StoredPages,
     position::{DirectoryPosition, Entry, Page, StoredPage, hash},
@@ -58,18 +59,14 @@ impl Index {
     }
 
     /// Fails if a job without a state directory would lose the index with its host.
-    pub(super) fn check_durable(&self, settings: &Settings) -> Result<(), FileSourceError> {
-        let OwnFiles { index, earlier_index, .. } = &settings.own;
-        let lacks_dir = settings.bucket.is_some() && settings.index_dir.is_none();
-        let storage = index.as_ref().or(earlier_index.as_ref().filter(|_| lacks_dir));
-        if self.stored.is_some()
-            || storage.is_none_or(|storage| !lacks_dir && is_durable(&self.dir, &storage.durable_dirs))
-        {
-            return Ok(());
-        }
-        if lacks_dir {
+    pub(super) fn check_durable(&self, settings: &Settings) -> Result<()> {
+        let Some(storage) = settings.index_storage().filter(|_| self.stored.is_none()) else { return Ok(()) };
+        if settings.lacks_index_dir() {
             let why = "this destination cannot keep it; set .state_store, .state_dir or the source's index_dir";
             return Err(FileSourceError::Index { path: settings.path.clone(), why: why.to_owned() });
+        }
+        if is_durable(&self.dir, &storage.durable_dirs) {
+            return Ok(());
         }
         let why = "this destination cannot keep it. Set .state_store to a bucket or a PostgreSQL database. If every \
             host that runs the job can write to this directory, declare it with .durable_dir";
@@ -77,7 +74,7 @@ impl Index {
     }
 
     /// The latest entry of every file, by the hash of its name.
-    pub(super) fn load(&self, latest: &Page) -> Result<HashMap<u128, Entry>, FileSourceError> {
+    pub(super) fn load(&self, latest: &Page) -> Result<HashMap<u128, Entry>> {
         let mut files = HashMap::new();
         let mut page = StoredPage::from(latest.clone());
         loop {
@@ -89,7 +86,7 @@ impl Index {
         }
     }
 
-    fn page(&self, id: u128) -> Result<StoredPage, FileSourceError> {
+    fn page(&self, id: u128) -> Result<StoredPage> {
         self.read(id).map_err(|error| FileSourceError::Index {
             path: self.path(id),
             why: match &self.stored {
@@ -104,7 +101,7 @@ impl Index {
     }
 
     /// Writes a full page, together with the smaller pages before it once they fill a larger one. Returns the new head.
-    fn flush(&self, full: &Page) -> Result<Page, FileSourceError> {
+    fn flush(&self, full: &Page) -> Result<Page> {
         let mut files = Vec::from(full.files.clone());
         let mut previous = full.previous;
         for size in MERGED_FILES {
@@ -120,6 +117,7 @@ impl Index {
             files.append(&mut older);
             previous = next;
         }
+        // The first entry of each name is its newest.
         let mut names = HashSet::new();
         files.retain(|entry| names.insert(entry.name));
         for files in files.rchunks(MAX_PAGE_FILES) {
@@ -133,7 +131,7 @@ impl Index {
     }
 
     /// Adds an entry. A full page is made durable first, because the next commit may refer to it.
-    pub(super) fn add(&self, page: &mut Page, entry: Entry) -> Result<(), FileSourceError> {
+    pub(super) fn add(&self, page: &mut Page, entry: Entry) -> Result<()> {
         if page.files.iter().any(|known| known.name == entry.name) {
             page.files = page.files.iter().filter(|known| known.name != entry.name).collect::<Vec<_>>().into();
         }
@@ -163,7 +161,9 @@ impl Index {
         if hash(&content) != id {
             return Err(io::Error::other("its checksum differs"));
         }
-        self.stored.iter().for_each(|stored| stored.add(id, &content));
+        if let Some(stored) = &self.stored {
+            stored.add(id, &content);
+        }
         Ok(serde_json::from_slice(&content)?)
     }
 
@@ -186,6 +186,7 @@ impl Index {
         file.write_all(content)?;
         file.as_file().sync_all()?;
         file.persist(self.path(id))?;
+        // Syncs the directory, and the parent of each one that this call or a crashed process may have created.
         dir.ancestors().take(missing.max(1) + 1).try_for_each(sync_dir).map_err(io::Error::other)
     }
 }

@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use super::{
-    found::Found,
+    found::{Found, removed},
     position::{Current, Entry},
 };
 use crate::{FilePosition, FileSourceError};
@@ -22,12 +22,31 @@ pub(super) struct Visit {
     pub(super) size: u64,
     /// The file was modified recently, so its end may be incomplete.
     pub(super) is_fresh: bool,
+    /// Set once the visit is finished.
     pub(super) outcome: Option<Entry>,
     /// The line from which the file was set aside, and why.
     pub(super) failure: Option<(u64, String)>,
 }
 
 impl Visit {
+    /// A visit that has not read anything yet.
+    pub(super) fn new(file: &Found, start: Current) -> Self {
+        Self {
+            stamp: file.stamp,
+            etag: file.etag.clone(),
+            size: file.size,
+            is_fresh: file.is_fresh,
+            ..Self::restored(start)
+        }
+    }
+
+    /// The visit that a stored position is in. Its size is 0 until its file is found.
+    pub(super) fn restored(start: Current) -> Self {
+        let reached = start.at;
+        let stamp = start.identity.map_or(0, removed);
+        Self { start, reached, stamp, etag: None, size: 0, is_fresh: false, outcome: None, failure: None }
+    }
+
     pub(super) fn fail(&mut self, error: &FileSourceError) {
         let why = format!("the file is set aside from this line on, until it is changed or touched: {error}");
         self.failure = Some((self.reached.lines + 1, why));
@@ -78,26 +97,13 @@ impl Journal {
     /// Whether reading can continue after this many steps.
     pub(super) fn covers(&self, done: u64) -> bool {
         let is_open = matches!(self.steps.back(), Some(Step::Visit(Visit { outcome: None, .. })));
-        (self.first..=self.first + (self.steps.len() - usize::from(is_open)) as u64).contains(&done)
+        let finished_steps = if is_open { self.steps.len() - 1 } else { self.steps.len() };
+        (self.first..=self.first + finished_steps as u64).contains(&done)
     }
 
     pub(super) fn forget_before(&mut self, number: u64) {
         while self.first < number && self.steps.pop_front().is_some() {
             self.first += 1;
         }
-    }
-}
-
-/// A visit that has not read anything yet.
-pub(super) fn visit_of(file: &Found, start: Current) -> Visit {
-    Visit {
-        reached: start.at,
-        start,
-        stamp: file.stamp,
-        etag: file.etag.clone(),
-        size: file.size,
-        is_fresh: file.is_fresh,
-        outcome: None,
-        failure: None,
     }
 }

@@ -1,18 +1,19 @@
 //! Measures how many bytes of a directory or a bucket a committed position has not read.
 
-use std::time::Duration;
+use std::{fs::Metadata, time::Duration};
 
 use async_trait::async_trait;
 use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
 
 use super::{
+    Result,
     found::{Found, stamp},
     index::Index,
     listing::Selection,
     position::{DirectoryPosition, State, hash},
     settings::Settings,
 };
-use crate::{FileSourceError, records::thread::FileThread};
+use crate::records::thread::FileThread;
 
 /// The lag of a bucket comes from the reader's listing, unless the reader is this late with the next.
 const LISTING_GRACE: Duration = Duration::from_secs(60);
@@ -32,42 +33,34 @@ impl LagProbe<DirectoryPosition> for DirectoryLag {
     }
 }
 
-fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64, FileSourceError> {
+fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64> {
     let selection = Selection::of(settings)?;
     let entries = Index::of(settings, &selection).load(&position.finished)?;
-    let mut bytes = 0;
+    let current = |name: &str| position.current.as_ref().filter(|current| current.name == name);
     if let Some(client) = &settings.bucket {
-        let unread = |object: &Found| match position.current.as_ref().filter(|current| current.name == object.name) {
-            Some(current) => current.unread_share(object.size),
-            None if entries
-                .get(&hash(&object.name))
-                .is_some_and(|entry| settings.is_unchanged(entry, object.stamp)) =>
-            {
-                0
-            }
-            None => object.size,
+        let unread = |object: &Found| match (current(&object.name), entries.get(&hash(&object.name))) {
+            (Some(current), _) => current.unread_share(object.size),
+            (None, Some(entry)) if settings.is_unchanged(entry, object.stamp) => 0,
+            (None, _) => object.size,
         };
         return Ok(client.listing(settings, LISTING_GRACE)?.objects.iter().map(unread).sum());
     }
-    selection.list(
-        &settings.own,
-        |_| false,
-        |name, metadata, _, _| {
-            let entry = entries.get(&hash(&name)).filter(|entry| entry.state != State::Gone);
-            let current = position.current.as_ref().filter(|current| current.name == name);
-            if current.is_some() || entry.is_none_or(|entry| !settings.is_unchanged(entry, stamp(metadata))) {
-                let read = current.map(|current| current.at).or(entry.map(|entry| entry.end)).unwrap_or_default();
-                // The offsets of a binary file count rows.
-                let read = match current.filter(|_| settings.tail.rows.is_some()) {
-                    Some(current) => {
-                        u128::from(metadata.len()) * u128::from(read.offset) / u128::from(current.length.max(1))
-                    }
-                    None if settings.tail.rows.is_some() => 0,
-                    None => read.offset.into(),
-                };
-                bytes += metadata.len().saturating_sub(read as u64);
+    // The offsets of a binary file count rows instead of bytes.
+    let counts_rows = settings.tail.rows.is_some();
+    let mut bytes = 0;
+    let add_unread = |name: String, metadata: &Metadata, _, _| {
+        let size = metadata.len();
+        let read = match (current(&name), entries.get(&hash(&name)).filter(|entry| entry.state != State::Gone)) {
+            (Some(current), _) if counts_rows => {
+                (u128::from(size) * u128::from(current.at.offset) / u128::from(current.length.max(1))) as u64
             }
-        },
-    )?;
+            (Some(current), _) => current.at.offset,
+            (None, Some(entry)) if settings.is_unchanged(entry, stamp(metadata)) => size,
+            (None, Some(entry)) if !counts_rows => entry.end.offset,
+            (None, _) => 0,
+        };
+        bytes += size.saturating_sub(read);
+    };
+    selection.list(&settings.own, |_| false, add_unread)?;
     Ok(bytes)
 }

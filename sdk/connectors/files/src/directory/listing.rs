@@ -11,7 +11,7 @@ use std::{
 use glob::{MatchOptions, Pattern};
 use ratified_runtime::spi::OwnFiles;
 
-use super::{found::Relative, settings::Filter};
+use super::{Result, found::Relative, settings::Filter};
 use crate::{
     FileSourceError,
     error::{check_not_url, failed},
@@ -38,7 +38,7 @@ pub(crate) struct Selection {
 
 impl Selection {
     /// An existing path is taken literally. In any other, the pattern starts at the first component with a wildcard.
-    pub(crate) fn of(settings: &crate::directory::settings::Settings) -> Result<Self, FileSourceError> {
+    pub(crate) fn of(settings: &crate::directory::settings::Settings) -> Result<Self> {
         let path = settings.path.as_path();
         let is_literal =
             |dir: &&Path| dir.is_dir() || !(dir.exists() || dir.to_string_lossy().contains(['*', '?', '[']));
@@ -68,7 +68,7 @@ impl Selection {
         own: &OwnFiles,
         is_wanted: impl Fn(&str) -> bool,
         mut visit: impl FnMut(String, &Metadata, bool, Relative),
-    ) -> Result<(), FileSourceError> {
+    ) -> Result<()> {
         if let Some(only) = &self.only {
             for name in only.iter() {
                 let path = self.root.join(name);
@@ -82,6 +82,7 @@ impl Selection {
         let root = self.root.canonicalize().map_err(failed(&self.root))?;
         let own = own.around(&root);
         let mut dirs = vec![(String::new(), root.clone())];
+        // The selected files whose older generations may be in other directories.
         let mut logs = Vec::new();
         // A glob with an extension may pick input out of a sink's directory.
         let takes_any_type = self.levels.last().is_none_or(|level| !level.as_str().contains('.'));
@@ -113,10 +114,8 @@ impl Selection {
                 };
                 let is_listed =
                     if metadata.is_dir() { as_dir } else { (as_file || as_neighbour) && metadata.is_file() };
-                let real = is_link
-                    .then(|| path.canonicalize().ok())
-                    .flatten()
-                    .unwrap_or_else(|| real_dir.join(entry.file_name()));
+                let target = if is_link { path.canonicalize().ok() } else { None };
+                let real = target.unwrap_or_else(|| real_dir.join(entry.file_name()));
                 let is_own = own.contains(&real) || (takes_any_type && own.is_in_output(&real));
                 if !is_listed || is_own || (is_link && self.is_alias(&path, metadata.is_dir())) {
                     continue;
@@ -166,6 +165,7 @@ impl Selection {
             return (self.pattern.matches_with(name, OPTIONS) || self.pattern.as_str() == name)
                 && self.filter.as_ref().is_none_or(|filter| filter.0(name));
         }
+        // A directory is entered if the pattern goes deeper, and matches it up to the first `**`.
         let fixed = || self.levels.iter().take_while(|level| level.as_str() != "**");
         (depth < self.levels.len() || fixed().count() < self.levels.len())
             && fixed().zip(name.split('/')).all(|(level, name)| level.matches(name))
@@ -176,6 +176,7 @@ impl Selection {
         let spelled = || self.levels.iter().filter(|level| level.matches(name)).map(Pattern::as_str);
         let starts = |prefix| name.starts_with(prefix) && !spelled().any(|level| level.starts_with(prefix));
         let ends = |suffix| name.ends_with(suffix) && !spelled().any(|level| level.ends_with(suffix));
+        // A name with `=` is a Hive partition, such as `_day=1`. One such as `_a.csv` is data, not a marker.
         starts('.')
             || (starts('_') && !name.contains(if is_dir || self.hides_underscores { '=' } else { '.' }))
             || (TEMPORARY_SUFFIXES.into_iter().any(ends) && !(is_dir && name.contains('=')))
@@ -184,13 +185,14 @@ impl Selection {
 
     /// Whether a link, such as `latest.csv`, leads to something that is also read under its own name.
     fn is_alias(&self, link: &Path, is_dir: bool) -> bool {
-        let (Ok(target), Ok(root)) = (link.canonicalize(), self.root.canonicalize()) else { return false };
+        let Ok(target) = link.canonicalize() else { return false };
+        let Ok(root) = self.root.canonicalize() else { return false };
         target.strip_prefix(root).is_ok_and(|name| self.selects(&name.to_string_lossy(), is_dir))
     }
 }
 
 /// The URL of the folder to list, without a final slash.
-fn bucket_root<'a>(url: &Path, literal: &'a Path) -> Result<&'a Path, FileSourceError> {
+fn bucket_root<'a>(url: &Path, literal: &'a Path) -> Result<&'a Path> {
     let root = literal.to_str().unwrap_or_default().trim_end_matches('/');
     if root.split_once("://").is_none_or(|(_, bucket)| bucket.is_empty()) {
         let why = "this is not the URL of a bucket; write it as s3://bucket/prefix/*.csv".to_owned();

@@ -1,4 +1,25 @@
 //! Reads each file of a directory, a glob or a bucket once, and remembers which ones it has finished.
+//!
+//! The reader lists the files, compares the listing with the finished ones, and *visits* each file that is new or has
+//! changed: it reads the unread part. Each visit leaves an *entry*, which records how far the file was read. Entries
+//! are part of the job's position, so they commit together with the output.
+
+// A file imports only from the rows below its own.
+//
+//   relocate, lag, replay, import   Operator commands and reports
+//   reader                          The read loop
+//   plan                            From a listing to visits and entries
+//   successors                      Where a renamed, rotated or compressed file has gone
+//   opening                         Starts or resumes a visit
+//   files                           Opens and compares files, on a disk or in a bucket
+//   bucket/{objects, listing}       Lists and downloads objects
+//   index                           The entries that do not fit in a position
+//   listing                         Which files a path or a glob selects
+//   settings                        The source's options
+//   finished, journal, rewrite      The entries in memory, the uncommitted visits, and the rules for replaced files
+//   pages, the rest of bucket/      The state store, and requests to a bucket
+//   found                           A listed file and its stamp. It uses only `BucketObject` from above
+//   position, sample                The stored formats
 
 pub(crate) mod bucket;
 pub(crate) mod files;
@@ -26,3 +47,5 @@ pub use self::{
     position::DirectoryPosition,
     rewrite::OnRewrite,
 };
+
+type Result<T, E = crate::error::FileSourceError> = std::result::Result<T, E>;

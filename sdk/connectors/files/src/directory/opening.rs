@@ -1,11 +1,12 @@
 //! Opens the file of a visit, also after it has been rotated. Blocks.
 
 use super::{
+    Result,
     bucket::objects::Objects,
     files::{Files, first_record},
     finished::Finished,
     found::{Found, identity, is_compressed, removed},
-    journal::{Visit, visit_of},
+    journal::Visit,
     position::{Current, Traits, hash},
     rewrite::{OnRewrite, Verdict},
     sample::Sample,
@@ -26,23 +27,17 @@ pub(super) fn unread(file: &Found, finished: &Finished) -> Current {
 
 impl<T: Send + 'static> Files<T> {
     /// Starts to read a listed file. `None` if it may have been rotated since.
-    pub(super) fn begin(
-        &self,
-        listed: &Found,
-        finished: &Finished,
-    ) -> Result<Option<(Visit, Decoder<T>)>, FileSourceError> {
+    pub(super) fn begin(&self, listed: &Found, finished: &Finished) -> Result<Option<(Visit, Decoder<T>)>> {
         if let Some(objects) = &self.objects {
             return self.begin_object(objects, listed, finished);
         }
-        let now = || {
-            Ok::<_, FileSourceError>(
-                self.stat(&listed.name)?.filter(|file| file.is(identity(listed.stamp), listed.traits)),
-            )
-        };
+        let is_listed = |file: &Found| file.is(identity(listed.stamp), listed.traits);
         let is_redelivered =
             |file: &Found| self.settings.on_rewrite == OnRewrite::ReadAgain && file.stamp != listed.stamp;
         // Taken before reading, so that any later write causes another visit.
-        let Some(file) = now()?.filter(|file| !is_redelivered(file)) else { return Ok(None) };
+        let Some(file) = self.stat(&listed.name)?.filter(|file| is_listed(file) && !is_redelivered(file)) else {
+            return Ok(None);
+        };
         let mut start = unread(&file, finished);
         // The file may have been read further under another name.
         let offset = start.at.offset;
@@ -56,6 +51,7 @@ impl<T: Send + 'static> Files<T> {
         start.length = decoder.input().length();
         start.traits.first = first_record(&file.name, decoder.input());
         start.traits.sample = Sample::of(decoder.input());
+        // No checksum covers an unread log, so only its first record or its time shows that it was truncated.
         let is_as_noted = |noted: Traits| {
             noted.first == start.traits.first && (noted.first != 0 || noted.modified == file.traits.modified)
         };
@@ -69,7 +65,9 @@ impl<T: Send + 'static> Files<T> {
         if start.at.offset > 0 {
             decoder.resume(&start.at)?;
         }
-        Ok(now()?.map(|_| (visit_of(&file, start), decoder)))
+        // The name may have gone to another file just before it was opened.
+        let is_in_place = self.stat(&listed.name)?.as_ref().is_some_and(is_listed);
+        Ok(is_in_place.then(|| (Visit::new(&file, start), decoder)))
     }
 
     /// Starts to read a listed object. `None` if it was removed since. If it was replaced, the next listing shows a
@@ -79,13 +77,16 @@ impl<T: Send + 'static> Files<T> {
         objects: &Objects,
         listed: &Found,
         finished: &Finished,
-    ) -> Result<Option<(Visit, Decoder<T>)>, FileSourceError> {
+    ) -> Result<Option<(Visit, Decoder<T>)>> {
         let Some(download) = objects.download_listed(listed)? else { return Ok(None) };
         let mut at = FilePosition::default();
         // The job may have read a directory that was synced from this folder. Only files have an inode.
         let relative = objects.relative(&listed.name);
-        let synced = || finished.last(&relative).filter(|file| file.traits.inode != 0).map(|file| (&*relative, file));
-        if let Some((name, old)) = finished.last(&listed.name).map(|old| (listed.name.as_str(), old)).or_else(synced) {
+        let earlier = match finished.last(&listed.name) {
+            Some(old) => Some((&*listed.name, old)),
+            None => finished.last(&relative).filter(|old| old.traits.inode != 0).map(|old| (&*relative, old)),
+        };
+        if let Some((name, old)) = earlier {
             let mut content = self.content(listed, self.outline(listed, name)?, &old)?;
             if content.starts_as_read {
                 // Blank lines may follow the last record.
@@ -108,7 +109,7 @@ impl<T: Send + 'static> Files<T> {
         }
         let start = Current { name: listed.name.clone(), at, length: decoder.input().length(), identity: None, traits };
         self.check_not_copied(listed, &start, finished)?;
-        Ok(Some((Visit { stamp: listed.stamp, ..visit_of(&download.found, start) }, decoder)))
+        Ok(Some((Visit { stamp: listed.stamp, ..Visit::new(&download.found, start) }, decoder)))
     }
 
     fn text_length(&self, object: &Found, last_record: &FilePosition) -> Option<u64> {
@@ -120,18 +121,18 @@ impl<T: Send + 'static> Files<T> {
     pub(super) fn failed_visit(&self, file: &Found, finished: &Finished, error: &FileSourceError) -> Visit {
         let start = unread(file, finished);
         let Some(at) = self.end_of_grown_line(&file.name, &start.at) else {
-            let mut visit = visit_of(file, start);
+            let mut visit = Visit::new(file, start);
             visit.fail(error);
             return visit;
         };
         // The next visit reads the lines after it.
         let stamp = removed(identity(file.stamp));
         let failure = Some((start.at.lines, error.to_string()));
-        Visit { stamp, failure, ..visit_of(file, Current { at, ..start }) }
+        Visit { stamp, failure, ..Visit::new(file, Current { at, ..start }) }
     }
 
     /// Opens a partly read file at `current`, under whichever name it has now. `None` if its content is gone.
-    pub(super) fn find(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>, FileSourceError> {
+    pub(super) fn find(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>> {
         if let Some(objects) = &self.objects {
             let Some(download) = objects.download_or_later(&current.name, visit.etag.as_deref())? else {
                 return Ok(None);
@@ -142,14 +143,14 @@ impl<T: Send + 'static> Files<T> {
     }
 
     /// Tries the file's own name, and then its possible successors in one listing.
-    fn search(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>, FileSourceError> {
+    fn search(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>> {
         let known = current.identity.unwrap_or(0);
-        let holder = self.stat(&current.name)?;
         let is_same = |file: &Found| file.is(known, current.traits);
-        let holder = holder.filter(|file| {
-            self.settings.on_rewrite != OnRewrite::ReadAgain
-                || [0, file.traits.modified].contains(&current.traits.modified)
-        });
+        let mut holder = self.stat(&current.name)?;
+        // With `ReadAgain`, a modified file is a new delivery. A time of 0 is unknown.
+        if self.settings.on_rewrite == OnRewrite::ReadAgain && current.traits.modified != 0 {
+            holder = holder.filter(|file| file.traits.modified == current.traits.modified);
+        }
         if let Some(file) = holder.as_ref().filter(|file| is_same(file))
             && let Some(decoder) = self.reopen(file, current, visit)?
         {
@@ -168,19 +169,16 @@ impl<T: Send + 'static> Files<T> {
                 identity(file.stamp) == known || (file.created.is_none() && file.traits.inode == current.traits.inode);
             file.name != current.name && (is_renamed || (is_copy && visit.reached.offset > 0))
         };
-        let mut others = self.survey(&Finished::new(Default::default()), true)?.changed;
+        let mut others = self.list(true)?;
         others.retain(is_successor);
+        // The renamed file is tried first, then the newest copy, and last another file under the old name.
         others.sort_by_cached_key(|file| (identity(file.stamp) != known, std::cmp::Reverse(file.traits.modified)));
         others.extend(holder.filter(|_| !is_truncated));
         others.iter().find_map(|file| self.reopen(file, current, visit).transpose()).transpose()
     }
 
-    pub(super) fn reopen(
-        &self,
-        file: &Found,
-        current: &Current,
-        visit: &mut Visit,
-    ) -> Result<Option<Decoder<T>>, FileSourceError> {
+    /// Opens this file at `current`. `None` if it lacks any bytes that the visit has already returned.
+    pub(super) fn reopen(&self, file: &Found, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>> {
         if visit.reached.offset > current.at.offset && file.stamp != visit.stamp && !self.holds(file, &visit.reached)? {
             return Ok(None);
         }
@@ -204,7 +202,8 @@ impl<T: Send + 'static> Files<T> {
             // The next listing then passes the position on to the new name.
             visit.stamp = removed(current.identity.unwrap_or(0));
         } else if is_first {
-            (visit.stamp, visit.start.identity) = (file.stamp, Some(identity(file.stamp)));
+            visit.stamp = file.stamp;
+            visit.start.identity = Some(identity(file.stamp));
             visit.start.traits = Traits { first: current.traits.first, sample: current.traits.sample, ..file.traits };
         }
         Ok(Some(decoder))

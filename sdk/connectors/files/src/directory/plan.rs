@@ -1,4 +1,10 @@
 //! Turns a listing into the work that it implies: files to visit, and changes to the list of finished files. Blocks.
+//!
+//! 1. Find the *departed* files: those that were read, and whose names are gone or hold other content.
+//! 2. Pass the position of each to its successor, which is its renamed, copied or compressed form.
+//! 3. Hold back the new files that only repeat another, such as an archive that is still being written.
+//! 4. Decide what the remaining departures mean, by the source's [`OnRewrite`] rule.
+//! 5. Queue the other new and changed files.
 
 use std::{
     cell::LazyCell,
@@ -10,8 +16,9 @@ use std::{
 use ratified_runtime::author::escaped;
 
 use super::{
-    files::Files,
-    finished::{Finished, Survey, former_name},
+    Result,
+    files::{Files, Likeness},
+    finished::{Diff, Finished, former_name},
     found::{Found, identity, is_compressed},
     position::{Entry, State, hash},
     rewrite::{OnRewrite, Verdict},
@@ -40,6 +47,17 @@ pub(super) struct Plan {
     pub(super) next_listing: Option<Instant>,
 }
 
+impl Plan {
+    fn wait_for(&mut self, file: &Found) {
+        self.waiting.push(file.name.clone());
+        self.is_settling = true;
+    }
+
+    fn reject(&mut self, file: &Found, error: FileSourceError) {
+        self.visit_errors.insert(file.name.clone(), error);
+    }
+}
+
 /// What one listing passes on to the next.
 #[derive(Default)]
 pub(super) struct Planner {
@@ -64,22 +82,14 @@ struct Draft<'a, T> {
 }
 
 impl Planner {
-    pub(super) fn plan<T: Send + 'static>(
-        &mut self,
-        files: &Files<T>,
-        finished: &Finished,
-    ) -> Result<Plan, FileSourceError> {
+    pub(super) fn plan<T: Send + 'static>(&mut self, files: &Files<T>, finished: &Finished) -> Result<Plan> {
         if let Some(objects) = &files.objects {
-            let (Survey { mut changed, incomplete, total_bytes, .. }, next) = objects.survey(finished)?;
-            changed.sort_unstable_by(|one, other| other.name.cmp(&one.name));
-            return Ok(Plan {
-                queue: changed,
-                waiting: incomplete,
-                total_bytes,
-                next_listing: Some(next),
-                ..Plan::default()
-            });
+            // Objects are never renamed or appended to.
+            let (Diff { changed: mut queue, incomplete: waiting, total_bytes, .. }, next) = objects.diff(finished)?;
+            queue.sort_unstable_by(|one, other| other.name.cmp(&one.name));
+            return Ok(Plan { queue, waiting, total_bytes, next_listing: Some(next), ..Plan::default() });
         }
+        // An upload that has started again may have restored the content by now.
         for name in std::mem::take(&mut self.overwritten) {
             if let Some((file, entry)) = files.stat(&name)?.zip(finished.get(&name))
                 && file.stamp != entry.stamp
@@ -89,27 +99,27 @@ impl Planner {
             }
         }
         // A listing can miss a file that is being renamed, so only a second one confirms a departure.
-        let mut survey = files.survey(finished, false)?;
-        let before: HashSet<_> = self.departed(files, finished, &survey).iter().map(|old| old.entry.name).collect();
+        let mut diff = files.diff(finished, false)?;
+        let before: HashSet<_> = self.departed(files, finished, &diff).iter().map(|old| old.entry.name).collect();
         let mut first_listing = Vec::new();
         if !before.is_empty() {
-            first_listing = survey.changed;
-            survey = files.survey(finished, true)?;
+            first_listing = diff.changed;
+            diff = files.diff(finished, true)?;
             self.copies = HashMap::new();
         }
-        let departed = self.departed(files, finished, &survey);
+        let departed = self.departed(files, finished, &diff);
         let holders: HashSet<_> = departed.iter().filter_map(|old| Some(&*old.holder?.name)).collect();
         let is_new = |file: &&Found| holders.contains(&*file.name) || finished.get(&file.name).is_none();
-        let new: Vec<_> = survey.changed.iter().filter(is_new).collect();
+        let new: Vec<_> = diff.changed.iter().filter(is_new).collect();
         let arrivals = Arrivals::new(files, finished, if departed.is_empty() { Vec::new() } else { new.clone() });
-        let (plan, successors, held) = Default::default();
-        let mut draft = Draft { files, finished, arrivals, plan, successors, held };
+        let plan = Plan::default();
+        let mut draft = Draft { files, finished, arrivals, plan, successors: Vec::new(), held: HashSet::new() };
 
         let unexplained = draft.follow(&departed)?;
         if !self.hold_copies(&mut draft, &new, &departed.iter().map(|old| old.entry.name).collect())? {
             return Ok(Plan { is_stale: true, ..Plan::default() });
         }
-        let is_moving = has_successor_moved(files, &unexplained, first_listing.iter().chain(&survey.changed))?;
+        let is_moving = has_successor_moved(files, &unexplained, first_listing.iter().chain(&diff.changed))?;
         for old in unexplained {
             if is_moving || !before.contains(&old.entry.name) {
                 draft.held.extend(old.holder.map(|file| &*file.name));
@@ -123,32 +133,36 @@ impl Planner {
                 }
             }
         }
-        self.incomplete = survey.incomplete.iter().map(|name| (hash(name), name.clone())).collect();
-        draft.recognize_returns(&survey)?;
-        let (plan, is_visited) = draft.finish(&survey);
+        self.incomplete = diff.incomplete.iter().map(|name| (hash(name), name.clone())).collect();
+        draft.recognize_returns(&diff)?;
+        let retired: HashSet<_> = draft.plan.entries.iter().map(|entry| entry.name).collect();
+        let is_visited: Vec<_> = diff.changed.iter().map(|file| draft.prepare_visit(file, &retired)).collect();
+        let Draft { mut plan, successors, .. } = draft;
+        plan.entries.extend(successors);
+        plan.waiting.extend(diff.incomplete);
+        plan.is_settling |= diff.is_settling;
         // A listing can be large, so it becomes the queue in place.
-        let mut queue = survey.changed;
+        let mut queue = diff.changed;
         let mut is_visited = is_visited.into_iter();
         queue.retain(|_| is_visited.next() == Some(true));
         sort_last_first(&mut queue, finished);
-        Ok(Plan { queue, ..plan })
+        Ok(Plan { queue, total_bytes: diff.total_bytes, ..plan })
     }
 
-    fn departed<'a, T>(&self, files: &Files<T>, finished: &Finished, survey: &'a Survey) -> Vec<Departed<'a>> {
-        let replaced = survey.changed.iter().filter_map(|file| {
-            let entry = finished.get(&file.name)?;
-            let is_same = file.is(identity(entry.stamp), entry.traits);
+    fn departed<'a, T>(&self, files: &Files<T>, finished: &Finished, diff: &'a Diff) -> Vec<Departed<'a>> {
+        let absent = |entry: &Entry| Departed { entry: *entry, holder: None, is_overwritten: false };
+        let mut departed: Vec<_> = diff.absent.iter().map(absent).collect();
+        for file in &diff.changed {
+            let Some(entry) = finished.get(&file.name) else { continue };
+            let is_same = file.is_file_of(&entry);
             let is_overwritten = is_same && (file.is_unread_log(&entry) || self.overwritten.contains(&file.name));
             let is_redelivered =
                 files.settings.on_rewrite == OnRewrite::ReadAgain && file.traits.modified != entry.traits.modified;
-            (!is_same || is_overwritten || is_redelivered).then_some(Departed {
-                entry,
-                holder: Some(file),
-                is_overwritten,
-            })
-        });
-        let absent = survey.absent.iter().map(|entry| Departed { entry: *entry, holder: None, is_overwritten: false });
-        absent.chain(replaced).collect()
+            if !is_same || is_overwritten || is_redelivered {
+                departed.push(Departed { entry, holder: Some(file), is_overwritten });
+            }
+        }
+        departed
     }
 
     /// Holds back the files that repeat a log or a file that is being compressed. They continue it once it is gone. A
@@ -160,7 +174,7 @@ impl Planner {
         draft: &mut Draft<'a, T>,
         new: &[&'a Found],
         departed: &HashSet<u128>,
-    ) -> Result<bool, FileSourceError> {
+    ) -> Result<bool> {
         let files = draft.files;
         let known = std::mem::take(&mut self.copies);
         let new_names = LazyCell::new(|| HashSet::<&str>::from_iter(new.iter().map(|file| &*file.name)));
@@ -184,15 +198,16 @@ impl Planner {
                     continue;
                 };
                 // It has just been rotated. With `only`, the listing may not have covered it.
-                draft.plan.is_stale |= files.settings.only.is_none()
-                    && listed_in_place.is_some_and(|entry| !original.is(identity(entry.stamp), entry.traits));
+                draft.plan.is_stale |=
+                    files.settings.only.is_none() && listed_in_place.is_some_and(|entry| !original.is_file_of(&entry));
                 let may_be_copy = is_named && (is_compressed(file) || file.created >= original.created);
                 if may_be_copy && !draft.arrivals.is_spoken_for(file)? {
-                    let repeats = files.repeats(file, &original)?;
-                    is_copy = repeats == Some(true);
-                    is_disturbed |= repeats.is_none();
+                    let likeness = files.likeness(file, &original)?;
+                    is_copy = likeness == Likeness::Copy;
+                    is_disturbed |= likeness == Likeness::Unknown;
                 }
-                if let Some(entry) = entry.filter(|entry| !is_copy && original.is(identity(entry.stamp), entry.traits))
+                // The log has lost the bytes that were read, so the next listing must treat it as departed.
+                if let Some(entry) = entry.filter(|entry| !is_copy && original.is_file_of(&entry))
                     && entry.stamp != original.stamp
                     && !self.overwritten.contains(origin)
                     && !files.holds(&original, &entry.end)?
@@ -201,11 +216,11 @@ impl Planner {
                     return Ok(false);
                 }
             }
-            let is_copy = if is_copy { Some(true) } else { draft.is_being_unpacked(file, departed)? };
-            if is_disturbed || is_copy != Some(false) {
+            let likeness = if is_copy { Likeness::Copy } else { draft.likeness_to_archive(file, departed)? };
+            if is_disturbed || likeness != Likeness::Different {
                 draft.held.insert(&file.name);
             }
-            if is_copy == Some(true) && !file.is_fresh {
+            if likeness == Likeness::Copy && !file.is_fresh {
                 self.copies.insert(file.name.clone(), file.stamp);
             }
         }
@@ -219,7 +234,7 @@ fn has_successor_moved<'a, T: Send + 'static>(
     files: &Files<T>,
     departed: &[&Departed<'_>],
     listed: impl Iterator<Item = &'a Found>,
-) -> Result<bool, FileSourceError> {
+) -> Result<bool> {
     let Some(oldest) = departed.iter().map(|old| old.entry.traits).min_by_key(|traits| traits.modified) else {
         return Ok(false);
     };
@@ -234,38 +249,42 @@ fn has_successor_moved<'a, T: Send + 'static>(
 }
 
 impl<'a, T: Send + 'static> Draft<'a, T> {
-    /// Whether a file repeats a finished archive that still exists. `None` if the comparison was disturbed.
-    fn is_being_unpacked(&mut self, file: &Found, departed: &HashSet<u128>) -> Result<Option<bool>, FileSourceError> {
+    /// Whether a file is being unpacked from a finished archive that still exists.
+    fn likeness_to_archive(&mut self, file: &Found, departed: &HashSet<u128>) -> Result<Likeness> {
         for name in rotated::archives(&file.name).filter(|archive| self.finished.get(archive).is_some()) {
-            let repeats = match self.files.stat(&name)? {
-                None => departed.contains(&hash(&name)).then_some(false),
-                // Unpacking sets the archive's time only at its end.
-                Some(archive) if file.is_fresh || archive.traits.is_as_old_as(file.traits) => {
-                    let repeats = self.files.repeats(file, &archive)?;
-                    self.plan.is_settling |= repeats == Some(true) && !archive.traits.is_as_old_as(file.traits);
-                    repeats
-                }
-                Some(_) => Some(false),
+            let archive = match self.files.stat(&name)? {
+                Some(archive) => archive,
+                None if departed.contains(&hash(&name)) => continue,
+                // It was removed after the listing.
+                None => return Ok(Likeness::Unknown),
             };
-            if repeats != Some(false) {
-                return Ok(repeats);
+            // Unpacking sets the archive's time only at its end.
+            let has_same_time = archive.traits.is_as_old_as(file.traits);
+            if file.is_fresh || has_same_time {
+                let likeness = self.files.likeness(file, &archive)?;
+                self.plan.is_settling |= likeness == Likeness::Copy && !has_same_time;
+                if likeness != Likeness::Different {
+                    return Ok(likeness);
+                }
             }
         }
-        Ok(Some(false))
+        Ok(Likeness::Different)
     }
 
     /// Passes the position of each departed file to its successor. Returns those that have none.
-    fn follow<'d>(&mut self, departed: &'d [Departed<'a>]) -> Result<Vec<&'d Departed<'a>>, FileSourceError> {
+    fn follow<'d>(&mut self, departed: &'d [Departed<'a>]) -> Result<Vec<&'d Departed<'a>>> {
         let mut copied = Vec::new();
         let mut unexplained = Vec::new();
         let mut followed = Vec::new();
         for old in departed {
             // A file that is only renamed out of the glob, such as to `a.csv.done`, is finished.
             let is_part = |file: &&Found| file.is_selected || old.holder.is_some() || file.is_named_generation();
-            match self.arrivals.renamed(&old.entry)?.filter(is_part) {
-                Some(file) => followed.push(self.succeed(old, file, old.entry.end)),
-                None => copied.push(old),
-            }
+            let Some(file) = self.arrivals.renamed(&old.entry)?.filter(is_part) else {
+                copied.push(old);
+                continue;
+            };
+            self.adopt(file, old.entry.end, old.entry.traits.first);
+            followed.push((old, file));
         }
         for old in copied {
             let Some((file, end)) = self.arrivals.copied(old)? else {
@@ -284,84 +303,79 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
                     tracing::warn!(path = %escaped(path.display()), "{TRUNCATION_WARNING}");
                 }
             }
-            followed.push(self.succeed(old, file, end));
+            self.adopt(file, end, old.entry.traits.first);
+            followed.push((old, file));
         }
         followed.into_iter().try_for_each(|(old, file)| self.retire(old, Some(file)))?;
         Ok(unexplained)
     }
 
-    fn succeed<'d>(
-        &mut self,
-        old: &'d Departed<'a>,
-        file: &'a Found,
-        end: FilePosition,
-    ) -> (&'d Departed<'a>, &'a Found) {
+    /// Makes a file a successor, which is read from `end` on.
+    fn adopt(&mut self, file: &'a Found, end: FilePosition, first: u32) {
         self.arrivals.taken.insert(&file.name);
-        self.successors.push(file.entry(end, old.entry.traits.first));
-        (old, file)
+        self.successors.push(file.entry(end, first));
+    }
+
+    /// Whether a file is a successor or is held back.
+    fn is_explained(&self, file: &Found) -> bool {
+        self.arrivals.taken.contains(&*file.name) || self.held.contains(&*file.name)
     }
 
     /// Frees a name, so that its next file is read in full.
-    fn retire(&mut self, old: &Departed<'a>, successor: Option<&Found>) -> Result<(), FileSourceError> {
+    fn retire(&mut self, old: &Departed<'a>, successor: Option<&Found>) -> Result<()> {
         self.plan.entries.push(Entry { state: State::Gone, ..old.entry });
         for file in self.arrivals.unseen_generations(old, successor)? {
-            self.arrivals.taken.insert(&file.name);
-            self.successors.push(file.entry(FilePosition::default(), 0));
+            self.adopt(file, FilePosition::default(), 0);
         }
         Ok(())
     }
 
     /// Whether a file without a successor is gone for good. Otherwise the file that now has its name continues it,
     /// waits, or is rejected.
-    fn is_gone(&mut self, old: &Departed<'a>) -> Result<bool, FileSourceError> {
-        let is_explained = |file: &&Found| self.arrivals.taken.contains(&*file.name) || self.held.contains(&*file.name);
-        let Some(file) = old.holder.filter(|file| file.is_selected && !is_explained(file)) else { return Ok(true) };
+    fn is_gone(&mut self, old: &Departed<'a>) -> Result<bool> {
+        let Some(file) = old.holder.filter(|file| file.is_selected && !self.is_explained(file)) else {
+            return Ok(true);
+        };
         let rule = self.files.settings.on_rewrite;
         let path = self.files.path(&file.name);
         let lines = old.entry.end.lines;
         if rule == OnRewrite::ReadAgain && file.is_fresh {
             return Ok(false);
         }
-        let error = match self.files.outline(file, &file.name) {
-            Ok((length, first)) => {
-                let content = self.files.content(file, (length, first), &old.entry)?;
-                match rule.classify(&old.entry, file, content) {
-                    Verdict::Continue => return Ok(false),
-                    Verdict::New => {
-                        if lines > 0 && self.arrivals.has_generations(&old.entry) {
-                            let path = path.display();
-                            tracing::warn!(path = %escaped(&path), lines, "the rotated file is gone, with any lines that were not read yet");
-                        } else {
-                            self.files.settings.report_reread(&path, lines);
-                        }
-                        return Ok(true);
-                    }
-                    Verdict::Wait => None,
-                    Verdict::Overwritten => Some(FileSourceError::Replaced { path, lines }),
-                    Verdict::Ambiguous => Some(FileSourceError::Redelivered { path, lines }),
-                }
+        let verdict = match self.files.outline(file, &file.name) {
+            Ok(outline) => rule.classify(&old.entry, file, self.files.content(file, outline, &old.entry)?),
+            Err(error) if error.is_moved() => Verdict::Wait,
+            Err(error) => {
+                self.plan.reject(file, error);
+                return Ok(false);
             }
-            Err(error) if error.is_moved() => None,
-            Err(error) => Some(error),
         };
-        if let Some(error) = error {
-            self.plan.visit_errors.insert(file.name.clone(), error);
-        } else {
-            self.held.insert(&file.name);
-            self.plan.waiting.push(file.name.clone());
-            self.plan.is_settling = true;
+        match verdict {
+            Verdict::Continue => {}
+            Verdict::New if lines > 0 && self.arrivals.has_generations(&old.entry) => {
+                let path = path.display();
+                tracing::warn!(path = %escaped(&path), lines, "the rotated file is gone, with any lines that were not \
+                    read yet");
+            }
+            Verdict::New => self.files.settings.report_reread(&path, lines),
+            Verdict::Wait => {
+                self.held.insert(&file.name);
+                self.plan.wait_for(file);
+            }
+            Verdict::Overwritten => self.plan.reject(file, FileSourceError::Replaced { path, lines }),
+            Verdict::Ambiguous => self.plan.reject(file, FileSourceError::Redelivered { path, lines }),
         }
-        Ok(false)
+        Ok(verdict == Verdict::New)
     }
 
     /// Continues the files that have come back with the name, the modification time and the bytes of one that was read.
-    fn recognize_returns(&mut self, survey: &Survey) -> Result<(), FileSourceError> {
+    fn recognize_returns(&mut self, diff: &Diff) -> Result<()> {
         let retired: HashSet<_> = self.plan.entries.iter().map(|entry| entry.name).collect();
         let gone = LazyCell::new(|| self.finished.gone());
-        for file in survey.changed.iter().filter(|file| file.is_selected && file.traits.modified != 0) {
+        for file in diff.changed.iter().filter(|file| file.is_selected && file.traits.modified != 0) {
             let is_free = |last: &Entry| last.state == State::Gone || retired.contains(&last.name);
             let Some(last) = self.finished.last(&file.name).filter(is_free) else { continue };
-            if self.held.contains(&*file.name) || self.arrivals.taken.contains(&*file.name) {
+            if self.is_explained(file) {
                 continue;
             }
             let former = || {
@@ -378,46 +392,32 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
         Ok(())
     }
 
-    /// Also returns, for each changed file, whether to visit it.
-    fn finish(self, survey: &Survey) -> (Plan, Vec<bool>) {
-        let Self { files, finished, arrivals, mut plan, successors, held } = self;
-        let retired: HashSet<_> = plan.entries.iter().map(|entry| entry.name).collect();
-        let mut is_visited = vec![false; survey.changed.len()];
-        for (file, is_visited) in
-            survey.changed.iter().zip(&mut is_visited).filter(|(file, _)| !held.contains(&*file.name))
-        {
-            let last = finished.last(&file.name);
-            let gone = last.filter(|last| last.state == State::Gone || retired.contains(&last.name));
-            if !(file.is_selected || arrivals.taken.contains(&*file.name) || last.is_some() != gone.is_some()) {
-                continue;
-            }
-            if files.settings.on_rewrite == OnRewrite::ReadAgain && file.is_fresh {
-                plan.waiting.push(file.name.clone());
-                plan.is_settling = true;
-                continue;
-            }
-            // The earlier file may turn up under another name.
-            if let Some(gone) = gone.filter(|gone| gone.end.offset > 0 && identity(gone.stamp) != identity(file.stamp))
-            {
-                plan.entries.push(Entry { name: former_name(gone.name, gone.stamp), state: State::Gone, ..gone });
-            }
-            // A new log and its new generations must be known even if they are rotated or compressed before their
-            // visit.
-            let is_generation =
-                || finished.get(&file.name).is_none() && file.kin().iter().any(|(log, _)| retired.contains(&hash(log)));
-            let is_in_rotation = !retired.is_empty() && (retired.contains(&hash(&file.name)) || is_generation());
-            if is_in_rotation && !arrivals.taken.contains(&*file.name) {
-                let first = files.outline(file, &file.name).map_or(0, |(_, first)| first);
-                plan.entries.push(file.entry(FilePosition::default(), first));
-            }
-            *is_visited = true;
+    /// Returns whether to visit a changed file, and adds the entries that must precede its visit.
+    fn prepare_visit(&mut self, file: &Found, retired: &HashSet<u128>) -> bool {
+        let last = self.finished.last(&file.name);
+        let gone = last.filter(|last| last.state == State::Gone || retired.contains(&last.name));
+        let is_known = last.is_some() && gone.is_none();
+        let is_successor = self.arrivals.taken.contains(&*file.name);
+        if self.held.contains(&*file.name) || !(file.is_selected || is_successor || is_known) {
+            return false;
         }
-        plan.entries.extend(successors);
-        plan.waiting.extend(survey.incomplete.iter().cloned());
-        (
-            Plan { is_settling: plan.is_settling || survey.is_settling, total_bytes: survey.total_bytes, ..plan },
-            is_visited,
-        )
+        if self.files.settings.on_rewrite == OnRewrite::ReadAgain && file.is_fresh {
+            self.plan.wait_for(file);
+            return false;
+        }
+        // The earlier file may turn up under another name.
+        if let Some(gone) = gone.filter(|gone| gone.end.offset > 0 && identity(gone.stamp) != identity(file.stamp)) {
+            self.plan.entries.push(Entry { name: former_name(gone.name, gone.stamp), state: State::Gone, ..gone });
+        }
+        // A new log and its new generations must be known even if they are rotated or compressed before their visit.
+        let is_retired = |name: &str| retired.contains(&hash(name));
+        let is_generation =
+            || self.finished.get(&file.name).is_none() && file.kin().iter().any(|(log, _)| is_retired(log));
+        if !retired.is_empty() && !is_successor && (is_retired(&file.name) || is_generation()) {
+            let first = self.files.outline(file, &file.name).map_or(0, |outline| outline.first);
+            self.plan.entries.push(file.entry(FilePosition::default(), first));
+        }
+        true
     }
 }
 

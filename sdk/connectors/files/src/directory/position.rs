@@ -56,8 +56,8 @@ pub(crate) struct Current {
 impl Current {
     /// The part of the file's size that is unread. The size may be that of compressed text.
     pub(super) fn unread_share(&self, size: u64) -> u64 {
-        (u128::from(size) * u128::from(self.length.saturating_sub(self.at.offset)) / u128::from(self.length).max(1))
-            as u64
+        let unread = self.length.saturating_sub(self.at.offset);
+        (u128::from(size) * u128::from(unread) / u128::from(self.length).max(1)) as u64
     }
 }
 
@@ -88,11 +88,11 @@ impl Traits {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    Read,
+    Read = 0,
     /// The file ends with part of a record.
-    Incomplete,
+    Incomplete = 1,
     /// The file has left its name.
-    Gone,
+    Gone = 2,
 }
 
 /// The latest finished files. A full page moves to the index directory, under the hash of its content.
@@ -211,15 +211,13 @@ struct StoredEntry(
 
 impl From<StoredEntry> for Entry {
     fn from(StoredEntry(name, stamp, offset, lines, crc32, inode, modified, first, state): StoredEntry) -> Self {
-        let state =
-            [State::Incomplete, State::Gone].into_iter().find(|known| *known as u8 == state).unwrap_or(State::Read);
-        Self {
-            name,
-            stamp,
-            end: FilePosition { offset, lines, crc32 },
-            traits: Traits { inode, modified, first, sample: Sample::default() },
-            state,
-        }
+        let state = match state {
+            1 => State::Incomplete,
+            2 => State::Gone,
+            _ => State::Read,
+        };
+        let traits = Traits { inode, modified, first, sample: Sample::default() };
+        Self { name, stamp, end: FilePosition { offset, lines, crc32 }, traits, state }
     }
 }
 

@@ -1,7 +1,10 @@
 //! Visits the new and changed files of a directory, one at a time. Blocks.
+//!
+//! Each visit goes into the journal before it returns a record. After a seek to an uncommitted position, the reader
+//! repeats the journal before it takes another file from the queue, so that the records keep their order.
 
 use std::{
-    collections::HashMap,
+    mem,
     time::{Duration, Instant},
 };
 
@@ -12,13 +15,13 @@ use ratified_runtime::{
 };
 
 use super::{
-    bucket::objects::Objects,
+    Result,
     files::Files,
     finished::Finished,
-    found::{Found, incomplete, removed},
+    found::{Found, incomplete},
     index::Index,
     journal::{Journal, Step, Visit},
-    plan::Planner,
+    plan::{Plan, Planner},
     position::{Current, DirectoryPosition, Entry, State, hash},
     rewrite::OnRewrite,
     settings::Settings,
@@ -45,11 +48,8 @@ pub(crate) struct DirectoryReader<T> {
     /// The finished files as of the end of the journal.
     pub(super) finished: Finished,
     planner: Planner,
-    /// The files to visit, the first one last.
-    pub(super) queue: Vec<Found>,
-    visit_errors: HashMap<String, FileSourceError>,
-    waiting: Vec<String>,
-    is_settling: bool,
+    /// The rest of the work from the last listing.
+    pub(super) plan: Plan,
     next_listing: Instant,
     pub(super) decoder: Option<Decoder<T>>,
     /// A batch of the current file has failed, so its records before the error are read one by one.
@@ -63,11 +63,7 @@ pub(crate) struct DirectoryReader<T> {
 }
 
 impl<T: Send + 'static> DirectoryReader<T> {
-    pub(crate) fn open(
-        mut settings: Settings,
-        format: Format<T>,
-        mut position: DirectoryPosition,
-    ) -> Result<Self, FileSourceError> {
+    pub(crate) fn open(mut settings: Settings, format: Format<T>, mut position: DirectoryPosition) -> Result<Self> {
         let is_first = position == DirectoryPosition::default();
         position.splits_arrays |= is_first && matches!(settings.tail.arrays, Arrays::ByType { .. });
         if !position.splits_arrays {
@@ -77,48 +73,31 @@ impl<T: Send + 'static> DirectoryReader<T> {
         let index = Index::of(&files.settings, &files.selection);
         index.check_durable(&files.settings)?;
         let finished = Finished::new(index.load(&position.finished)?);
-        let survey = files.survey(&finished, false)?;
+        let diff = files.diff(&finished, false)?;
         let mut journal = Journal::starting_at(position.visits);
-        if survey.changed.is_empty() && is_first {
+        if diff.changed.is_empty() && is_first {
             tracing::warn!(path = %escaped(files.settings.path.display()), "no files match");
         }
         let others =
-            survey.changed.iter().filter(|file| position.current.as_ref().is_none_or(|own| own.name != file.name));
+            diff.changed.iter().filter(|file| position.current.as_ref().is_none_or(|own| own.name != file.name));
         let queued_bytes = others.map(|file| file.size).sum();
         if let Some(start) = position.current.clone() {
-            let reached = start.at;
-            let stamp = start.identity.map_or(0, removed);
-            journal.push(Step::Visit(Visit {
-                start,
-                reached,
-                stamp,
-                etag: None,
-                size: 0,
-                is_fresh: false,
-                outcome: None,
-                failure: None,
-            }));
+            journal.push(Step::Visit(Visit::restored(start)));
         }
-        let (planner, queue, visit_errors, waiting, is_settling, decoder, is_stepping, bytes_read) = Default::default();
-        let next_listing = Instant::now();
-        let total_bytes = survey.total_bytes;
         Ok(Self {
             files,
             index,
             position,
             journal,
             finished,
-            planner,
-            queue,
-            visit_errors,
-            waiting,
-            is_settling,
-            next_listing,
-            decoder,
-            is_stepping,
-            total_bytes,
+            planner: Planner::default(),
+            plan: Plan::default(),
+            next_listing: Instant::now(),
+            decoder: None,
+            is_stepping: false,
+            total_bytes: diff.total_bytes,
             queued_bytes,
-            bytes_read,
+            bytes_read: 0,
             is_batched: false,
             block_format: None,
         })
@@ -145,17 +124,19 @@ impl<T: Send + 'static> DirectoryReader<T> {
             .bytes_read(self.bytes_read)
             .total_bytes(self.total_bytes)
             .lag_bytes(self.queued_bytes + unread)
-            .waiting_files(self.waiting.len() as u64)
+            .waiting_files(self.plan.waiting.len() as u64)
     }
 
-    pub(crate) fn read(&mut self, max_records: usize) -> Result<Read<FileRecord<T>>, FileSourceError> {
+    pub(crate) fn read(&mut self, max_records: usize) -> Result<Read<FileRecord<T>>> {
         let started = Instant::now();
         while started.elapsed() < MAX_READ_TIME {
             let Some(current) = self.next_file()? else {
-                if !self.queue.is_empty() {
+                if !self.plan.queue.is_empty() {
                     continue;
                 }
-                self.files.objects.iter().for_each(Objects::rest);
+                if let Some(objects) = &self.files.objects {
+                    objects.rest();
+                }
                 if Instant::now() < self.next_listing {
                     break;
                 }
@@ -172,59 +153,52 @@ impl<T: Send + 'static> DirectoryReader<T> {
         Ok(Read::Idle)
     }
 
-    fn is_patient(&self) -> bool {
-        self.files.settings.tail.follow || (self.is_settling && self.files.settings.settle_time.is_some())
+    fn waits_for_input(&self) -> bool {
+        self.files.settings.tail.follow || (self.plan.is_settling && self.files.settings.settle_time.is_some())
     }
 
     fn end(&self) -> Read<FileRecord<T>> {
-        if self.is_patient() {
+        if self.waits_for_input() {
             return Read::Idle;
         }
-        self.files.settings.bucket.iter().for_each(|client| client.forget_listing());
-        for file in self.waiting.iter().take(MAX_NAMED_FILES) {
+        if let Some(client) = &self.files.settings.bucket {
+            client.forget_listing();
+        }
+        let settles = !self.files.settings.tail.require_line_end;
+        let or_settled = if settles { ", or has been unchanged for the settle time" } else { "" };
+        for file in self.plan.waiting.iter().take(MAX_NAMED_FILES) {
             tracing::warn!(
                 file,
-                "waiting for the rest of this file; a later run reads it once it is complete{}",
-                if self.files.settings.tail.require_line_end {
-                    ""
-                } else {
-                    ", or has been unchanged for the settle time"
-                }
+                "waiting for the rest of this file; a later run reads it once it is \
+                complete{or_settled}"
             );
         }
         Read::End
     }
 
     /// Queues the new and changed files. Returns whether there is anything to do.
-    pub(super) fn list(&mut self) -> Result<bool, FileSourceError> {
-        let plan = self.planner.plan(&self.files, &self.finished)?;
+    pub(super) fn list(&mut self) -> Result<bool> {
+        let mut plan = self.planner.plan(&self.files, &self.finished)?;
         let has_work = plan.is_stale || !plan.queue.is_empty() || !plan.entries.is_empty();
         if !plan.entries.is_empty() {
             plan.entries.iter().for_each(|entry| self.finished.insert(*entry));
-            self.journal.push(Step::Entries(plan.entries));
+            self.journal.push(Step::Entries(mem::take(&mut plan.entries)));
         }
         self.queued_bytes = plan.queue.iter().map(|file| file.size).sum();
-        self.queue = plan.queue;
-        self.visit_errors = plan.visit_errors;
-        self.waiting = plan.waiting;
-        self.is_settling = plan.is_settling;
         if !plan.is_stale {
             self.total_bytes = plan.total_bytes;
             let next = plan.next_listing.unwrap_or_else(|| Instant::now() + self.files.settings.poll_interval());
-            self.next_listing = if self.is_patient() { next } else { Instant::now() };
+            self.next_listing = if self.waits_for_input() { next } else { Instant::now() };
         }
+        self.plan = plan;
         Ok(has_work)
-    }
-
-    pub(super) fn is_bucket(&self) -> bool {
-        self.files.objects.is_some()
     }
 
     fn visit(&self) -> Option<&Visit> {
         self.journal.visit(self.position.visits)
     }
 
-    pub(super) fn apply_entries(&mut self) -> Result<(), FileSourceError> {
+    pub(super) fn apply_entries(&mut self) -> Result<()> {
         while let Some(Step::Entries(entries)) = self.journal.get(self.position.visits) {
             entries.iter().try_for_each(|entry| self.index.add(&mut self.position.finished, *entry))?;
             self.position.visits += 1;
@@ -233,46 +207,49 @@ impl<T: Send + 'static> DirectoryReader<T> {
     }
 
     /// Continues or repeats a visit, or starts the next. `None` also if the next file has moved since it was listed.
-    pub(super) fn next_file(&mut self) -> Result<Option<Current>, FileSourceError> {
+    pub(super) fn next_file(&mut self) -> Result<Option<Current>> {
         self.apply_entries()?;
         if let Some(objects) = self.files.objects.as_ref().filter(|_| self.decoder.is_none()) {
-            objects.prefetch(self.journal.visits_from(self.position.visits), &self.queue);
+            objects.prefetch(self.journal.visits_from(self.position.visits), &self.plan.queue);
         }
         if let Some(current) = self.position.current.clone().or_else(|| Some(self.visit()?.start.clone())) {
             return Ok(Some(current));
         }
-        let Some(file) = self.queue.pop() else { return Ok(None) };
+        let Some(file) = self.plan.queue.pop() else { return Ok(None) };
         self.queued_bytes -= file.size;
-        let visit =
-            match self.visit_errors.remove(&file.name).map_or_else(|| self.files.begin(&file, &self.finished), Err) {
-                Ok(Some((visit, decoder))) => {
-                    self.decoder = Some(decoder);
-                    visit
+        let begun = match self.plan.visit_errors.remove(&file.name) {
+            Some(error) => Err(error),
+            None => self.files.begin(&file, &self.finished),
+        };
+        let visit = match begun {
+            Ok(Some((visit, decoder))) => {
+                self.decoder = Some(decoder);
+                visit
+            }
+            Err(error) if error.is_of_one_file() && self.files.settings.sets_aside => {
+                self.files.failed_visit(&file, &self.finished, &error)
+            }
+            Err(error) if !error.is_moved() => return Err(error),
+            moved => {
+                if matches!(moved, Err(FileSourceError::Changed { .. })) {
+                    self.planner.overwritten.insert(file.name);
+                } else if self.finished.last(&file.name).is_none() && self.files.stat(&file.name)?.is_none() {
+                    tracing::warn!(file = file.name, "{REMOVED_UNREAD}");
                 }
-                Err(error) if error.is_of_one_file() && self.files.settings.sets_aside => {
-                    self.files.failed_visit(&file, &self.finished, &error)
-                }
-                Err(error) if !error.is_moved() => return Err(error),
-                moved => {
-                    if matches!(moved, Err(FileSourceError::Changed { .. })) {
-                        self.planner.overwritten.insert(file.name);
-                    } else if self.finished.last(&file.name).is_none() && self.files.stat(&file.name)?.is_none() {
-                        tracing::warn!(file = file.name, "{REMOVED_UNREAD}");
-                    }
-                    // The rest of the listing may be out of order now.
-                    self.queue = Vec::new();
-                    self.queued_bytes = 0;
-                    self.next_listing = Instant::now();
-                    return Ok(None);
-                }
-            };
+                // The rest of the listing may be out of order now.
+                self.plan.queue = Vec::new();
+                self.queued_bytes = 0;
+                self.next_listing = Instant::now();
+                return Ok(None);
+            }
+        };
         let current = visit.start.clone();
         self.journal.push(Step::Visit(visit));
         Ok(Some(current))
     }
 
     /// Reads a batch, or finishes the visit.
-    pub(super) fn advance(&mut self, mut current: Current, max: usize) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+    pub(super) fn advance(&mut self, mut current: Current, max: usize) -> Result<Vec<FileRecord<T>>> {
         loop {
             let error = match self.read_file(&mut current, if self.is_stepping { 1 } else { max }) {
                 Ok(records) if records.is_empty() => return self.finish(current),
@@ -282,30 +259,35 @@ impl<T: Send + 'static> DirectoryReader<T> {
                 }
                 Err(error) => error,
             };
-            match self.journal.visit_mut(self.position.visits) {
-                _ if error.is_moved() => {}
-                Some(visit)
-                    if error.is_of_one_file() && self.files.settings.sets_aside && visit.reached == current.at =>
-                {
-                    if std::mem::replace(&mut self.is_stepping, true) {
-                        visit.fail(&error);
-                        visit.stamp = self.files.settings.stamp_after(&error, visit.stamp, current.at.lines);
-                    }
-                }
-                _ => return Err(error),
+            // The next round searches for a file that has moved.
+            if error.is_moved() {
+                continue;
             }
+            let may_set_aside = error.is_of_one_file() && self.files.settings.sets_aside;
+            let visit = self.journal.visit_mut(self.position.visits);
+            // Records after this place may have been returned before a seek, and those must be repeated.
+            let Some(visit) = visit.filter(|visit| may_set_aside && visit.reached == current.at) else {
+                return Err(error);
+            };
+            if self.is_stepping {
+                visit.fail(&error);
+                visit.stamp = self.files.settings.stamp_after(&error, visit.stamp, current.at.lines);
+            }
+            self.is_stepping = true;
         }
     }
 
-    fn read_file(&mut self, current: &mut Current, max: usize) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+    fn read_file(&mut self, current: &mut Current, max: usize) -> Result<Vec<FileRecord<T>>> {
         let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };
         // A restart after the last record leaves any changes to the next listing.
         let is_complete = visit.size == 0 && current.at.offset >= current.length;
         if visit.reached == current.at && (is_complete || visit.outcome.is_some() || visit.failure.is_some()) {
             return Ok(Vec::new());
         }
-        let decoder = self.decoder.take().map_or_else(|| self.files.find(current, visit), |open| Ok(Some(open)));
-        let Some(mut decoder) = decoder? else {
+        if self.decoder.is_none() {
+            self.decoder = self.files.find(current, visit)?;
+        }
+        let Some(mut decoder) = self.decoder.take() else {
             let has_returned_more = visit.reached != current.at;
             return self.check_gone(current, has_returned_more).map(|()| Vec::new());
         };
@@ -322,7 +304,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
     }
 
     /// Fails if records were lost with the content of the current file.
-    fn check_gone(&self, current: &Current, has_returned_more: bool) -> Result<(), FileSourceError> {
+    fn check_gone(&self, current: &Current, has_returned_more: bool) -> Result<()> {
         let path = self.files.path(&current.name);
         let lines = current.at.lines;
         let settings = &self.files.settings;
@@ -344,7 +326,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
     }
 
     /// Returns the dead letter of a file that was set aside.
-    fn finish(&mut self, current: Current) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+    fn finish(&mut self, current: Current) -> Result<Vec<FileRecord<T>>> {
         let is_whole = self.decoder.take().is_none_or(|mut decoder| decoder.input().is_exhausted());
         let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };
         let entry = *visit.outcome.get_or_insert_with(|| {
@@ -356,14 +338,13 @@ impl<T: Send + 'static> DirectoryReader<T> {
             self.finished.insert(entry);
             entry
         });
-        let letter = visit
-            .failure
-            .as_ref()
-            .map(|(line, why)| FileRecord::set_aside(&self.files.path(&current.name), *line, why));
+        let dead_letter =
+            |(line, why): &(u64, String)| FileRecord::set_aside(&self.files.path(&current.name), *line, why);
+        let letters = visit.failure.iter().map(dead_letter).collect();
         self.index.add(&mut self.position.finished, entry)?;
-        self.position.visits = self.position.visits + 1;
+        self.position.visits += 1;
         self.position.current = None;
         self.is_stepping = false;
-        Ok(letter.into_iter().collect())
+        Ok(letters)
     }
 }

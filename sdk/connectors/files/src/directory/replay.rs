@@ -6,23 +6,18 @@ use ratified_protocol::WallTime;
 use ratified_runtime::spi::Replay;
 
 use super::{
-    DirectoryPosition, OnRewrite,
+    DirectoryPosition, OnRewrite, Result,
     files::Files,
-    finished::Finished,
     found::Found,
     index::Index,
     position::{Entry, State, hash},
-    settings::Settings,
 };
-use crate::{FileSourceError, records::decode::Format};
 
 pub(crate) fn can_replay<T: Send + 'static>(
-    settings: Settings,
-    format: Format<T>,
+    files: &Files<T>,
     from: &DirectoryPosition,
     to: &DirectoryPosition,
-) -> Result<Replay, FileSourceError> {
-    let files = Files::new(settings, format)?;
+) -> Result<Replay> {
     let index = Index::of(&files.settings, &files.selection);
     let path = files.settings.path.display();
     let before = entries(&index, from)?;
@@ -31,8 +26,7 @@ pub(crate) fn can_replay<T: Send + 'static>(
     };
     let is_new = |entry: &&Entry| before.get(&entry.name).is_none_or(|old| old.end != entry.end);
     let read: Vec<_> = after.values().filter(is_new).filter(|entry| entry.end.offset > 0).collect();
-    let listed = files.survey(&Finished::new(HashMap::new()), true)?.changed;
-    let listed: HashMap<u128, Found> = listed.into_iter().map(|file| (hash(&file.name), file)).collect();
+    let listed: HashMap<u128, Found> = files.list(true)?.into_iter().map(|file| (hash(&file.name), file)).collect();
     let mut present = HashSet::new();
     for entry in read.iter().filter(|entry| entry.state != State::Gone) {
         let Some(file) = listed.get(&entry.name) else { continue };
@@ -52,14 +46,15 @@ pub(crate) fn can_replay<T: Send + 'static>(
         }));
     }
     // The index keeps one entry per name, so more visits may mean that a name had other content.
-    let has_one_version = files.settings.on_rewrite != OnRewrite::ReadAgain
-        && to.visits.saturating_sub(from.visits)
-            <= after.values().filter(is_new).count() as u64 + u64::from(from.current.is_some());
+    let changed_names = after.values().filter(is_new).count() as u64;
+    let expected_visits = if from.current.is_some() { changed_names + 1 } else { changed_names };
+    let has_one_version =
+        files.settings.on_rewrite != OnRewrite::ReadAgain && to.visits.saturating_sub(from.visits) <= expected_visits;
     Ok(if has_one_version { Replay::Complete } else { Replay::Unknown })
 }
 
 /// The finished files and the current one.
-fn entries(index: &Index, position: &DirectoryPosition) -> Result<HashMap<u128, Entry>, FileSourceError> {
+fn entries(index: &Index, position: &DirectoryPosition) -> Result<HashMap<u128, Entry>> {
     let mut entries = index.load(&position.finished)?;
     if let Some(current) = &position.current {
         let name = hash(&current.name);

@@ -1,9 +1,6 @@
 //! Decides what it means when a name holds another file or other content than was read.
 
-use super::{
-    found::{Found, identity},
-    position::Entry,
-};
+use super::{found::Found, position::Entry};
 
 /// What a [`DirectorySource`](crate::DirectorySource) does when a file that it has read is replaced or overwritten.
 ///
@@ -50,11 +47,15 @@ pub(super) struct Content {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
+    /// Read on from the old position.
     Continue,
+    /// Read it from its start.
     New,
     /// The same content may be on its way again.
     Wait,
+    /// Stop, because bytes that were read have changed.
     Overwritten,
+    /// Stop, because either choice may lose or duplicate records.
     Ambiguous,
 }
 
@@ -72,7 +73,7 @@ impl OnRewrite {
     }
 
     pub(super) fn classify(self, old: &Entry, file: &Found, content: Content) -> Verdict {
-        let is_in_place = file.is(identity(old.stamp), old.traits);
+        let is_in_place = file.is_file_of(old);
         let has_inode = file.traits.inode == old.traits.inode;
         let may_start_alike = content.first == old.traits.first || content.first == 0 || old.traits.first == 0;
         match self {

@@ -3,13 +3,12 @@
 use ratified_runtime::spi::LineSample;
 use serde::{Deserialize, Serialize};
 
-use crate::{FileSourceError, bytes::input::Input};
+use super::Result;
+use crate::{bytes::input::Input, rotation::replaced::LINE_BYTES};
 
 /// The records that are sampled, from 0. The first one may be the same in every delivery.
 const SAMPLED: [usize; 3] = [1, 4, 15];
 const MAX_SEARCHED_BYTES: usize = 256 * 1024;
-/// Only this much of a line is compared.
-const LINE_BYTES: usize = 4096;
 
 /// The checksums of some early records of a file. Each is 0 if the file was too short, or an earlier release has read
 /// it.
@@ -38,7 +37,7 @@ impl Sample {
     }
 
     /// Whether the rest of this input has at least half of the sampled records, in any place.
-    pub(super) fn is_in(self, input: &mut Input) -> Result<bool, FileSourceError> {
+    pub(super) fn is_in(self, input: &mut Input) -> Result<bool> {
         let mut missing: Vec<_> = self.0.into_iter().filter(|checksum| *checksum != 0).collect();
         missing.sort_unstable();
         missing.dedup();

@@ -8,18 +8,12 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::spi::{Notices, OwnFiles};
+use ratified_runtime::spi::{IndexStorage, Notices, OwnFiles};
 
-use super::{
-    bucket::client::Client,
-    found::over_limit,
-    pages::StoredPages,
-    position::{self},
-    rewrite::OnRewrite,
-};
+use super::{bucket::client::Client, found::over_limit, pages::StoredPages, position, rewrite::OnRewrite};
 use crate::{bytes::tail::Tail, error::FileSourceError};
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Settings {
     pub(crate) path: PathBuf,
     pub(crate) tail: Tail,
@@ -49,6 +43,19 @@ impl Settings {
         self.poll_interval.unwrap_or(POLL_INTERVAL)
     }
 
+    /// A bucket has no directory beside it for the index.
+    pub(super) fn lacks_index_dir(&self) -> bool {
+        self.bucket.is_some() && self.index_dir.is_none()
+    }
+
+    /// Set if the index may have to be in the job's state store.
+    pub(crate) fn index_storage(&self) -> Option<&IndexStorage> {
+        match &self.own.index {
+            None if self.lacks_index_dir() => self.own.earlier_index.as_ref(),
+            index => index.as_ref(),
+        }
+    }
+
     /// Whether a file that has this stamp now needs no visit.
     pub(crate) fn is_unchanged(&self, known: &position::Entry, stamp: u64) -> bool {
         known.stamp == stamp || self.tail.objects.is_some_and(|limit| known.stamp == over_limit(stamp, limit))
@@ -76,9 +83,8 @@ impl Settings {
 }
 
 /// An upload may stall for this long in the middle of a line.
-pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(60);
-
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const SETTLE_TIME: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// See [`DirectorySource::filter`](crate::DirectorySource::filter).
 #[derive(Clone)]

@@ -1,15 +1,18 @@
-//! Finds where the content of a file went after it has left its name. Blocks.
+//! Finds the *successor* of a file: the file that has its content after it was renamed, rotated, compressed or
+//! unpacked. Names, inodes and times only propose candidates, and the checksum of the bytes that were read decides.
+//! Blocks.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{
-    files::{Files, record_tag},
+    Result,
+    files::{Files, Outline, record_tag},
     finished::Finished,
     found::{Found, identity, is_compressed},
     position::{Entry, hash},
 };
 use crate::{
-    FilePosition, FileSourceError,
+    FilePosition,
     rotation::{names as rotated, names::Kinship},
 };
 
@@ -41,27 +44,26 @@ pub(super) struct Arrivals<'a, T> {
     /// The compressed generations of logs. Their first records are read only when needed.
     archives: Vec<&'a Found>,
     by_first_record: HashMap<u32, Vec<&'a Found>>,
+    /// The names of those that are successors already.
     pub(super) taken: HashSet<&'a str>,
 }
 
 impl<'a, T: Send + 'static> Arrivals<'a, T> {
     pub(super) fn new(files: &'a Files<T>, finished: &'a Finished, mut found: Vec<&'a Found>) -> Self {
-        let (by_inode, by_identity, by_origin, by_archive, by_modified, archives, by_first_record, taken) =
-            Default::default();
         found.sort_by_cached_key(|file| rotated::age_key(&file.name, file.traits.modified));
         let mut arrivals = Self {
             files,
             finished,
             all: found.clone(),
             first_lines: HashMap::new(),
-            by_inode,
-            by_identity,
-            by_origin,
-            by_archive,
-            by_modified,
-            archives,
-            by_first_record,
-            taken,
+            by_inode: HashMap::new(),
+            by_identity: HashMap::new(),
+            by_origin: HashMap::new(),
+            by_archive: HashMap::new(),
+            by_modified: HashMap::new(),
+            archives: Vec::new(),
+            by_first_record: HashMap::new(),
+            taken: HashSet::new(),
         };
         for file in found {
             arrivals.by_identity.entry(identity(file.stamp)).or_default().push(file);
@@ -86,7 +88,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
     }
 
     /// The same file under a new name.
-    pub(super) fn renamed(&self, old: &Entry) -> Result<Option<&'a Found>, FileSourceError> {
+    pub(super) fn renamed(&self, old: &Entry) -> Result<Option<&'a Found>> {
         let same = self.by_identity.get(&identity(old.stamp)).into_iter().chain(self.by_inode.get(&old.traits.inode));
         for file in same.flatten().filter(|file| hash(&file.name) != old.name && !self.taken.contains(&*file.name)) {
             if self.files.holds(file, &old.end)? {
@@ -98,14 +100,14 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
 
     /// The compressed or unpacked form of a file, or the copy of one that was then truncated, with the position to
     /// continue from.
-    pub(super) fn copied(&mut self, old: &Departed<'_>) -> Result<Option<(&'a Found, FilePosition)>, FileSourceError> {
+    pub(super) fn copied(&mut self, old: &Departed<'_>) -> Result<Option<(&'a Found, FilePosition)>> {
         let Entry { name, end, traits, .. } = old.entry;
         let unrelated = self.archives_that_start_like(old)?;
         let same_time = self.by_modified.get(&traits.modified);
         if end.offset == 0 {
             // Any content would match, so only the time can tell.
-            let mut archives = same_time.into_iter().flatten().filter(|file| !self.taken.contains(&*file.name));
-            return Ok(archives.find(|_| !old.is_overwritten).map(|file| (*file, end)));
+            let archive = same_time.into_iter().flatten().find(|file| !self.taken.contains(&*file.name));
+            return Ok(archive.filter(|_| !old.is_overwritten).map(|file| (*file, end)));
         }
         if let Some(file) = self.by_archive.get(&name).filter(|file| file.traits.is_as_old_as(traits))
             && self.files.holds(file, &end)?
@@ -116,11 +118,12 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         // With delayed compression, `app.log.1` becomes `app.log.2.gz`.
         for file in self.archives.extract_if(.., |file| is_recent(file)) {
             let plain = rotated::uncompressed(&file.name).unwrap_or_default();
-            let first = self.files.outline(file, plain).map_or(0, |(_, first)| first);
+            let first = self.files.outline(file, plain).map_or(0, |outline| outline.first);
             self.by_first_record.entry(first).or_default().push(file);
         }
         let alike = self.by_first_record.get(&traits.first).filter(|_| traits.first != 0);
         for file in self.by_origin.get(&name).into_iter().chain(alike).chain(same_time).chain([&unrelated]).flatten() {
+            // While the log still has the content, an uncompressed copy is only a backup.
             let is_replaced = || old.holder.map_or(Ok(false), |log| self.files.holds(log, &end).map(|holds| !holds));
             if !is_recent(file) || self.is_spoken_for(file)? || !(is_compressed(file) || is_replaced()?) {
                 continue;
@@ -129,7 +132,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
                 return Ok(Some((file, end)));
             }
             // The job may have read the lines that were written between the copy and the truncation.
-            let is_shorter = |(length, first)| length < end.offset && first == traits.first && first != 0;
+            let is_shorter = |Outline { length, first }| length < end.offset && first == traits.first && first != 0;
             let log = old.holder.filter(|_| old.is_overwritten);
             if log.is_some_and(|log| self.files.outline(file, &log.name).is_ok_and(is_shorter)) {
                 return Ok(self.files.end(file).map(|end| (*file, end)));
@@ -139,7 +142,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
     }
 
     /// The compressed files of any name that start with the first record of a file whose name now has other content.
-    fn archives_that_start_like(&mut self, old: &Departed<'_>) -> Result<Vec<&'a Found>, FileSourceError> {
+    fn archives_that_start_like(&mut self, old: &Departed<'_>) -> Result<Vec<&'a Found>> {
         let Entry { end, traits, .. } = old.entry;
         let Some(log) = old.holder.filter(|log| end.offset > 0 && !is_compressed(log)) else { return Ok(Vec::new()) };
         let mut archives = self.all.clone();
@@ -156,21 +159,20 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
 
     /// The generations of a log that were started and rotated after it was last read, and that the glob leaves out. The
     /// name of its successor shows how they are named.
-    pub(super) fn unseen_generations(
-        &self,
-        old: &Departed<'_>,
-        successor: Option<&Found>,
-    ) -> Result<Vec<&'a Found>, FileSourceError> {
+    pub(super) fn unseen_generations(&self, old: &Departed<'_>, successor: Option<&Found>) -> Result<Vec<&'a Found>> {
         let Entry { name, end, traits, .. } = old.entry;
+        // A file with the log's own time is the generation that was read, if anything was.
+        let earliest = if end.offset > 0 { traits.modified.saturating_add(1) } else { traits.modified };
         let mut unseen = Vec::new();
         let is_log = old.holder.is_some_and(|log| self.files.settings.tail.is_log(log.name.as_ref()));
+        // The successor proves that names as loosely related as its own are generations of this log.
         let proven = successor.map(|file| file.kinship(name)).filter(|kinship| is_log || *kinship < Kinship::Unrelated);
         let candidates = if proven == Some(Kinship::Unrelated) { Some(&self.all) } else { self.by_origin.get(&name) };
         // A log that was empty when it was last read has no successor that shows the scheme.
         let only_by_name = old.holder.filter(|_| is_log && successor.is_none() && !self.has_generations(&old.entry));
         for file in candidates.into_iter().flatten().filter(|file| !file.is_selected) {
             let is_put_aside = |log: &Found| is_compressed(file) || !rotated::are_siblings(&log.name, &file.name);
-            let is_newer = traits.modified > 0 && file.traits.modified >= traits.modified + u64::from(end.offset > 0);
+            let is_newer = traits.modified > 0 && file.traits.modified >= earliest;
             let is_in_series = successor.is_some_and(|known| rotated::are_of_one_series(&known.name, &file.name));
             let is_generation = match file.kinship(name) {
                 Kinship::Named => true,
@@ -184,7 +186,11 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
                 continue;
             }
             // A copy repeats the log until that is truncated.
-            if !old.holder.zip(self.files.end(file)).map_or(Ok(false), |(log, end)| self.files.holds(log, &end))? {
+            let repeats_log = match (old.holder, self.files.end(file)) {
+                (Some(log), Some(end)) => self.files.holds(log, &end)?,
+                _ => false,
+            };
+            if !repeats_log {
                 unseen.push(*file);
             }
         }
@@ -197,7 +203,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
     }
 
     /// Whether a file is a successor already, or was read under another name.
-    pub(super) fn is_spoken_for(&self, file: &Found) -> Result<bool, FileSourceError> {
+    pub(super) fn is_spoken_for(&self, file: &Found) -> Result<bool> {
         if self.taken.contains(&*file.name) {
             return Ok(true);
         }

@@ -4,11 +4,8 @@ use std::{collections::HashSet, path::Path, time::Duration};
 
 use ratified_runtime::spi::LineSample;
 
-use super::names as rotated;
+use super::{names as rotated, replaced::LINE_BYTES};
 use crate::bytes::{input::Input, tail::Tail};
-
-/// Only this much of a line is compared.
-const LINE_BYTES: usize = 4096;
 
 const COMPARED_LINES: usize = 256;
 
@@ -24,24 +21,20 @@ impl Tail {
         if self.follow || self.require_line_end {
             return false;
         }
-        let is_log = self.is_log(path);
-        let (Ok(mut file), Ok(mut backup)) = (Input::open(path, self), Input::open(backup, self)) else { return false };
+        let Ok(mut file) = Input::open(path, self) else { return false };
+        let Ok(mut backup) = Input::open(backup, self) else { return false };
         if self.rows.is_some() {
             return file.first_line().is_some_and(|row| Some(row) == backup.first_line());
         }
-        let lines = |input: &'_ Input| {
-            input
-                .ahead()
-                .split(|byte| *byte == b'\n')
-                .skip(1)
-                .filter(|line| !line.is_empty())
-                .map(crc32fast::hash)
-                .collect::<Vec<_>>()
-        };
-        let (lines, old) = (lines(&file), lines(&backup).into_iter().collect::<HashSet<_>>());
-        2 * lines.iter().filter(|line| old.contains(line)).count() > lines.len()
-            || (!is_log && is_export(&mut file, &mut backup))
+        let old: HashSet<_> = first_lines(&backup).collect();
+        let shared = first_lines(&file).filter(|line| old.contains(line)).count();
+        2 * shared > first_lines(&file).count() || (!self.is_log(path) && is_export(&mut file, &mut backup))
     }
+}
+
+/// The checksums of the buffered lines after the first, which may be a header.
+fn first_lines(input: &Input) -> impl Iterator<Item = u32> {
+    input.ahead().split(|byte| *byte == b'\n').skip(1).filter(|line| !line.is_empty()).map(crc32fast::hash)
 }
 
 /// The numbered lines after the first, which may be a header.
@@ -62,7 +55,9 @@ fn is_export(file: &mut Input, backup: &mut Input) -> bool {
     let distinct = unmatched.len();
     let mut similar = 0;
     for (number, line) in records(backup) {
-        similar += usize::from(sample.resembles(number, &line));
+        if sample.resembles(number, &line) {
+            similar += 1;
+        }
         unmatched.remove(&LineSample::checksum(&line));
     }
     sample.is_export(similar) || 2 * unmatched.len() < distinct

@@ -6,7 +6,7 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -64,7 +64,7 @@ pub(crate) struct LogReader<T> {
 impl<T: Send + 'static> Log<T> {
     /// Opens the generation that holds this position, or the oldest one that was read.
     pub(crate) fn open(self, to: Option<FilePosition>) -> Result<Decoder<T>, FileSourceError> {
-        let first_file = *self.first_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let first_file = *self.first_file();
         let mut reader = match to.or(first_file) {
             Some(at) => self.find(&at, None)?,
             None => {
@@ -78,6 +78,10 @@ impl<T: Send + 'static> Log<T> {
             reader.file.resume(&start)?;
         }
         Ok(Box::new(reader))
+    }
+
+    fn first_file(&self) -> MutexGuard<'_, Option<FilePosition>> {
+        self.first_file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn reader(&self, input: Input) -> Result<LogReader<T>, FileSourceError> {
@@ -98,6 +102,7 @@ impl<T: Send + 'static> Log<T> {
         reader.file.resume(at).map(|()| reader)
     }
 
+    /// Opens the file that has the bytes before `at`: the log, or else a generation, or else a file of any name.
     /// `first_line` recognizes a copy that is shorter than what was read from the original.
     fn find(&self, at: &FilePosition, first_line: Option<u32>) -> Result<LogReader<T>, FileSourceError> {
         let error = match self.reader_at(&self.path, at) {
@@ -116,11 +121,16 @@ impl<T: Send + 'static> Log<T> {
             generations = changed;
             found = generations.iter().rev().find_map(holder);
         }
-        if let (None, Some(_), Some(newest)) = (&found, first_line, generations.last()) {
-            let copy = Input::open(&newest.path, self.tail).and_then(|input| self.reader(input));
-            found = copy.ok().map(|copy| LogReader { kinship: newest.kinship, ..copy });
-            found.take_if(|copy| copy.first_line != first_line || copy.file.input().length() >= at.offset);
-            found.iter_mut().try_for_each(|copy| copy.file.input().skip_all().map(drop))?;
+        // With `copytruncate`, the job may have read lines that were written after the copy.
+        if found.is_none()
+            && first_line.is_some()
+            && let Some(newest) = generations.last()
+            && let Ok(mut copy) = Input::open(&newest.path, self.tail).and_then(|input| self.reader(input))
+            && copy.first_line == first_line
+            && copy.file.input().length() < at.offset
+        {
+            copy.file.input().skip_all()?;
+            found = Some(LogReader { kinship: newest.kinship, ..copy });
         }
         if found.is_none() && self.tail.is_log(&self.path) {
             let others = generations::of_log(&self.path, &|_, kinship| kinship == Kinship::Unrelated);
@@ -140,6 +150,7 @@ impl<T: Send + 'static> Log<T> {
         if self.tail.is_edit(&self.path, &rotated) {
             return Err(error);
         }
+        // A log that is older than its rotated file was not renamed.
         let created = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.created()).ok();
         if !found.file.input().is_compressed() && created(&self.path).is_some_and(|log| Some(log) < created(&rotated)) {
             tracing::warn!(path = %escaped(self.path.display()), "{TRUNCATION_WARNING}");
@@ -172,7 +183,7 @@ impl<T: Send + 'static> LogReader<T> {
             },
             done => return done,
         }
-        self.log.first_file.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(at);
+        self.log.first_file().get_or_insert(at);
         self.file.decode(demand, out)
     }
 
@@ -189,14 +200,15 @@ impl<T: Send + 'static> LogReader<T> {
         let generations = listed()?;
         // This generation may have been compressed or removed.
         let index = generations.iter().position(|found| found.stamp.inode() == own.inode());
-        let newer = index.map_or_else(
-            || generations.partition_point(|found| found.stamp.modified <= own.modified),
-            |index| index + 1,
-        );
+        let newer = match index {
+            Some(index) => index + 1,
+            None => generations.partition_point(|found| found.stamp.modified <= own.modified),
+        };
         for path in generations.iter().skip(newer).map(|found| &found.path).chain([&self.log.path]) {
             let mut first = Vec::new();
             let opened = Input::open(path, self.log.tail).and_then(|input| self.log.reader(input));
             match opened.and_then(|mut next| next.file.decode(Demand::rows(1), &mut first).map(|()| next)) {
+                // Another rotation may have put a later generation under this path.
                 _ if listed()? != generations => break,
                 Ok(next) if !first.is_empty() => return Ok(first.pop().map(|record| (next, record))),
                 Err(error) if !error.is_moved() => return Err(error),
@@ -252,6 +264,7 @@ impl<T: Send + 'static> Decode<T> for LogReader<T> {
         self.is_exhausted = self.file.input().is_exhausted();
         let inode = self.file.input().stamp().inode();
         let Some((next, first)) = self.next_generation()? else { return Ok(()) };
+        // The writer has moved on, so one more read gets the last of this generation.
         self.file.input().poll();
         self.decode_here(demand, out)?;
         if out.len() > before || self.file.input().stamp().inode() != inode {
@@ -260,11 +273,10 @@ impl<T: Send + 'static> Decode<T> for LogReader<T> {
         self.take_fragment(out)?;
         if out.len() == before {
             let end = self.file.input().position();
-            self.log.first_file.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(end);
+            self.log.first_file().get_or_insert(end);
             let left = self.file.input();
-            let previous = fs::File::open(left.path())
-                .ok()
-                .filter(|file| file.metadata().is_ok_and(|now| Stamp::of(&now).inode() == inode));
+            let is_same = |file: &fs::File| file.metadata().is_ok_and(|now| Stamp::of(&now).inode() == inode);
+            let previous = fs::File::open(left.path()).ok().filter(is_same);
             *self = Self { previous: previous.map(|file| (file, left.stamp().length)), kinship: self.kinship, ..next };
             out.push(first);
         }
@@ -272,7 +284,7 @@ impl<T: Send + 'static> Decode<T> for LogReader<T> {
     }
 
     fn resume(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
-        let first_file = *self.log.first_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let first_file = *self.log.first_file();
         if let Some(end) = first_file.filter(|_| to.offset <= self.start.offset) {
             *self = self.log.find(&end, None)?;
         }

@@ -43,6 +43,7 @@ pub(crate) fn of_log(log: &Path, is_wanted: &dyn Fn(&Path, Kinship) -> bool) -> 
     let mut paths: Vec<_> =
         elsewhere(&[log], &|_| true).into_iter().map(|(_, path, kinship)| (path, kinship)).collect();
     let real = target(log);
+    // If the log is a link, its target's directory is searched too. A stray is a file with an unrelated name.
     for (home, is_real) in [(log, real.is_none())].into_iter().chain(real.as_deref().map(|real| (real, true))) {
         // Without the log, a file of any name that has its lines is more likely to be the input under a mistyped path.
         let has_strays = is_real && home.exists();
@@ -98,8 +99,9 @@ pub(crate) fn elsewhere(logs: &[&Path], may_enter: &dyn Fn(&Path) -> bool) -> Ve
             for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
                 let Ok(name) = entry.file_name().into_string() else { continue };
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                    let is_entered = depth < max_depth && !name.starts_with('.') && may_enter(&entry.path());
-                    dirs.extend(is_entered.then(|| (entry.path(), depth + 1)));
+                    if depth < max_depth && !name.starts_with('.') && may_enter(&entry.path()) {
+                        dirs.push((entry.path(), depth + 1));
+                    }
                 } else if depth > 0 || is_linked {
                     found.extend(log_of(&name, &names, depth).map(|(log, kinship)| (log, entry.path(), kinship)));
                 }

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Only this much of a line is compared.
-const LINE_BYTES: usize = 4096;
+pub(crate) const LINE_BYTES: usize = 4096;
 /// A file that is still unread is recognized by this many lines.
 pub(crate) const UNREAD_LINES: u64 = 4096;
 
@@ -25,13 +25,17 @@ fn push_from<T>(sample: &mut LineSample, record: &FileRecord<T>, number: u64) {
     let Some(index) = number.checked_sub(record.line()).filter(|index| *index < record.rows()) else { return };
     let mut lines = record.content().split(|byte| matches!(byte, b'\n' | b'\r')).filter(|line| !line.is_empty());
     let line = if index > 0 && index + 1 == record.rows() { lines.next_back() } else { lines.nth(index as usize) };
-    line.into_iter().for_each(|line| push(sample, number, line));
+    if let Some(line) = line {
+        push(sample, number, line);
+    }
 }
 
-/// Samples a batch without visiting each of its records.
+/// Samples the first line, the last line, and the lines between whose numbers are powers of two.
 pub(crate) fn sample_records<T>(sample: &mut LineSample, records: &[FileRecord<T>]) {
     let Some((first, last)) = records.first().zip(records.last()) else { return };
-    last.header_checksum().into_iter().for_each(|checksum| sample.note_header(checksum));
+    if let Some(checksum) = last.header_checksum() {
+        sample.note_header(checksum);
+    }
     if sample.lines.first().is_none_or(|(number, _)| *number >= first.line()) {
         push_from(sample, first, first.line());
     }
@@ -39,7 +43,9 @@ pub(crate) fn sample_records<T>(sample: &mut LineSample, records: &[FileRecord<T
     let powers = std::iter::successors(Some(first.line().next_power_of_two()), |power| power.checked_mul(2));
     for number in powers.take_while(|power| *power < end) {
         let before = records.partition_point(|record| record.line() <= number).saturating_sub(1);
-        records.get(before).into_iter().for_each(|record| push_from(sample, record, number));
+        if let Some(record) = records.get(before) {
+            push_from(sample, record, number);
+        }
     }
     push_from(sample, last, end);
 }
@@ -87,13 +93,18 @@ pub(crate) fn compare(
         && let Some(line) = input.take_line(LINE_BYTES)?
     {
         let reached = input.position();
-        earlier = Some(reached.lines).filter(|_| sample.is_earlier(reached.offset, reached.crc32)).or(earlier);
+        if sample.is_earlier(reached.offset, reached.crc32) {
+            earlier = Some(reached.lines);
+        }
         if line.text.trim_ascii().is_empty() {
             continue;
         }
         end = reached;
-        similar += usize::from(sample.resembles(end.lines, &line.text));
+        if sample.resembles(end.lines, &line.text) {
+            similar += 1;
+        }
         let checksum = LineSample::checksum(&line.text);
+        // Of several equal lines, the one nearest to the old place counts.
         for (_, (old, new)) in known.iter().zip(&mut found).filter(|((_, known), _)| *known == checksum) {
             if new.is_none_or(|new| end.lines.abs_diff(*old) < new.abs_diff(*old)) {
                 *new = Some(end.lines);

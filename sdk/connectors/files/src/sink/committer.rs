@@ -108,11 +108,7 @@ impl Commit {
         }
         let mut committed = Committed::Already;
         for (index, (part, is_published)) in self.handle.parts.iter().zip(already_published).enumerate() {
-            if is_published {
-                continue;
-            }
-            let was_renamed = self.publish(part, index)?;
-            if was_renamed {
+            if !is_published && self.publish(part, index)? {
                 committed = Committed::Now;
             }
         }

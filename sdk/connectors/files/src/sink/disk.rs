@@ -216,7 +216,8 @@ fn for_each_part(
         });
         match listed {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !partition.is_empty() => {
-                tracing::warn!(dir = %escaped(dir.display()), partition, error = %escaped(&error), "skipping an unreadable partition");
+                tracing::warn!(dir = %escaped(dir.display()), partition, error = %escaped(&error),
+                    "skipping an unreadable partition");
             }
             listed => listed?,
         }

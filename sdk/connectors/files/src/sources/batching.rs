@@ -1,9 +1,9 @@
 //! Whether a source's records hold many rows.
 
-/// Whether a source's records hold many rows.
 pub(crate) struct Batching<T> {
     /// `Some` for a source of batches.
     pub(super) clone: Option<fn(&T) -> T>,
+    /// The job has asked for one row per record, to find a rejected one.
     pub(super) is_split: bool,
 }
 

@@ -16,7 +16,7 @@ use ratified_runtime::{
         SourceProgress,
     },
     spi::{
-        BlockFormat, BlockRead, CauseExt as _, JobHooks, LagProbe, Notices, OwnFiles, Replay, Runner, SourceHooks,
+        BlockFormat, BlockRead, CauseExt as _, IndexStorage, JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks,
         SourceRecordHooks, is_durable,
     },
 };
@@ -108,22 +108,7 @@ impl<T> DirectorySource<T> {
     /// `follow(true)`, the job waits for more files.
     pub fn new(files: impl Into<FileSource<T>>) -> Self {
         let FileSource { cursor, format, batching, survey, arrays, text_columns, .. } = files.into();
-        let settings = Settings {
-            path: cursor.path,
-            tail: Tail { arrays, ..cursor.tail },
-            settle_time: None,
-            on_rewrite: OnRewrite::default(),
-            sets_aside: false,
-            poll_interval: None,
-            bucket: None,
-            filter: None,
-            only: None,
-            index_dir: None,
-            pages: None,
-            earlier_pages: None,
-            own: OwnFiles::default(),
-            notices: Notices::default(),
-        };
+        let settings = Settings { path: cursor.path, tail: Tail { arrays, ..cursor.tail }, ..Settings::default() };
         Self {
             text_columns,
             settings,
@@ -234,11 +219,13 @@ impl<T: Send + 'static> DirectorySource<T> {
 
     /// Passes each selected binary file to a function, in the order of names, until that returns `false`. It blocks.
     pub fn visit_row_files(&self, mut visit: impl FnMut(&Path, Result<&File, Cause>) -> bool) -> Result<(), Cause> {
-        let files = Files::new(self.settings.clone(), self.format.clone()).map_err(FileSourceError::into_cause)?;
+        let files = self.files()().map_err(FileSourceError::into_cause)?;
         for (name, path) in import::names(&files).map_err(FileSourceError::into_cause)? {
-            let input = files.input(&name, false).map_err(FileSourceError::into_cause);
-            let file = input.as_ref().map(|input| input.complete_row_file()).map_err(Cause::clone).transpose();
-            if file.is_some_and(|file| !visit(&path, file)) {
+            let wants_more = match files.input(&name, false) {
+                Ok(input) => input.complete_row_file().is_none_or(|file| visit(&path, Ok(file))),
+                Err(error) => visit(&path, Err(error.into_cause())),
+            };
+            if !wants_more {
                 break;
             }
         }
@@ -247,10 +234,9 @@ impl<T: Send + 'static> DirectorySource<T> {
 
     /// The selected files with their relative names. The function blocks.
     pub fn lister(&self) -> impl FnOnce() -> Result<Vec<(String, PathBuf)>, Cause> + Send + use<T> {
-        let settings = self.settings.clone();
-        let format = self.format.clone();
+        let files = self.files();
         move || {
-            let files = Files::new(settings, format).map_err(FileSourceError::into_cause)?;
+            let files = files().map_err(FileSourceError::into_cause)?;
             let mut listed = import::names(&files).map_err(FileSourceError::into_cause)?;
             if let Some(objects) = &files.objects {
                 listed.iter_mut().for_each(|(name, _)| *name = objects.relative(name).into_owned());
@@ -261,9 +247,8 @@ impl<T: Send + 'static> DirectorySource<T> {
 
     /// The position after these binary files, of which the last was read up to a row.
     pub async fn position_after(&mut self, names: Vec<String>, last_rows: u64) -> Result<DirectoryPosition, Cause> {
-        let settings = self.settings.clone();
-        let format = self.format.clone();
-        let position = self.thread.run(move || import::position_after(settings, format, &names, last_rows)).await?;
+        let files = self.files();
+        let position = self.thread.run(move || import::position_after(&files()?, &names, last_rows)).await?;
         self.settings.save_pages(None).await?;
         Ok(position)
     }
@@ -282,6 +267,13 @@ impl<T: Send + 'static> DirectorySource<T> {
 }
 
 impl<T: Send + 'static> DirectorySource<T> {
+    /// Returns a function that opens the files on another thread, since that blocks.
+    fn files(&self) -> impl FnOnce() -> Result<Files<T>, FileSourceError> + Send + use<T> {
+        let settings = self.settings.clone();
+        let format = self.format.clone();
+        move || Files::new(settings, format)
+    }
+
     async fn read_as(
         &mut self,
         max_records: usize,
@@ -398,7 +390,9 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     }
 
     async fn acknowledge(&mut self, position: &DirectoryPosition) -> Result<(), Cause> {
-        self.reader.iter_mut().for_each(|reader| reader.acknowledge(position.visits));
+        if let Some(reader) = &mut self.reader {
+            reader.acknowledge(position.visits);
+        }
         Ok(())
     }
 
@@ -420,18 +414,13 @@ impl<T: Send + 'static> SourceHooks<DirectoryPosition> for DirectorySource<T> {
     fn exclude(&mut self, own: &OwnFiles) {
         self.settings.own = own.clone();
         self.text_columns.join(own);
-        // A bucket has no directory for the index beside it.
-        let lacks_dir = self.settings.bucket.is_some() && self.settings.index_dir.is_none();
-        self.settings.pages =
-            own.index.as_ref().or(own.earlier_index.as_ref().filter(|_| lacks_dir)).and_then(|storage| {
-                let has_own_dir =
-                    self.settings.index_dir.as_ref().is_some_and(|dir| is_durable(dir, &storage.durable_dirs));
-                let store = storage.store.clone().filter(|_| !has_own_dir || self.has_default_index)?;
-                Some(Arc::new(StoredPages::new(store, storage.prefix.clone())))
-            });
-        let earlier = own.earlier_index.as_ref();
-        self.settings.earlier_pages = earlier
-            .and_then(|storage| Some(Arc::new(StoredPages::new(storage.store.clone()?, storage.prefix.clone()))));
+        let pages_in =
+            |storage: &IndexStorage| Some(Arc::new(StoredPages::new(storage.store.clone()?, storage.prefix.clone())));
+        // A durable directory that the program has chosen takes precedence over the state store.
+        let chosen_dir = self.settings.index_dir.as_ref().filter(|_| !self.has_default_index);
+        let is_needed = |storage: &&IndexStorage| chosen_dir.is_none_or(|dir| !is_durable(dir, &storage.durable_dirs));
+        self.settings.pages = self.settings.index_storage().filter(is_needed).and_then(pages_in);
+        self.settings.earlier_pages = own.earlier_index.as_ref().and_then(pages_in);
     }
 
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<DirectoryPosition>>> {
@@ -443,9 +432,8 @@ impl<T: Send + 'static> SourceHooks<DirectoryPosition> for DirectorySource<T> {
         let to = to.clone();
         self.settings.fetch_pages(&from).await?;
         self.settings.fetch_pages(&to).await?;
-        let settings = self.settings.clone();
-        let format = self.format.clone();
-        self.thread.run(move || replay::can_replay(settings, format, &from, &to)).await
+        let files = self.files();
+        self.thread.run(move || replay::can_replay(&files()?, &from, &to)).await
     }
 }
 
@@ -456,14 +444,9 @@ impl<T: Send + 'static> SourceRecordHooks for DirectorySource<T> {
         committed: &DirectoryPosition,
         max_records: usize,
     ) -> Result<Vec<FileRecord<T>>, Cause> {
-        let settings = self.settings.clone();
-        let format = self.format.clone();
+        let files = self.files();
         let position = committed.clone();
-        self.thread
-            .run(move || {
-                unless_unfit(Files::new(settings, format).and_then(|files| files.preview(&position, max_records)))
-            })
-            .await
+        self.thread.run(move || unless_unfit(files().and_then(|files| files.preview(&position, max_records)))).await
     }
 
     async fn read_blocks(
@@ -476,7 +459,7 @@ impl<T: Send + 'static> SourceRecordHooks for DirectorySource<T> {
 }
 
 fn with_skip(error: Cause) -> Cause {
-    if relocate::is_bad_file(&error) {
+    if error.as_error().downcast_ref().is_some_and(FileSourceError::is_of_one_file) {
         error.with_remedy("To leave out the rest of this file, set set_aside_bad_files(true), or use `skip`")
     } else {
         error

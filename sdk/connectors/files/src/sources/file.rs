@@ -35,7 +35,7 @@ use crate::{
     },
     sources::{
         batching::{Batching, batching_methods},
-        relocate::Located,
+        relocate::FileView,
         survey::{PendingSurvey, Start},
     },
 };
@@ -88,6 +88,7 @@ pub struct FileSource<T> {
     pub(crate) arrays: Arrays,
     pub(crate) text_columns: TextColumns,
     first_file: FirstFile,
+    /// Some of the lines that were read. If the file is replaced, they show whether the new one repeats them.
     sample: LineSample,
 }
 
@@ -124,7 +125,8 @@ impl<T: 'static> FileSource<T> {
         let arrays = json.arrays;
         self.cursor.tail.objects = json.cursor.tail.objects;
         self.format = Arc::new(move |input: Input| if input.is_json() { (json.format)(input) } else { csv(input) });
-        (self.arrays, self.cursor.tail.arrays) = (arrays, arrays);
+        self.arrays = arrays;
+        self.cursor.tail.arrays = arrays;
         self
     }
 
@@ -135,8 +137,8 @@ impl<T: 'static> FileSource<T> {
 }
 
 impl<T: Send + 'static> FileSource<T> {
-    fn located(&self) -> Located<T> {
-        Located {
+    fn view(&self) -> FileView<T> {
+        FileView {
             path: self.cursor.path.clone(),
             tail: self.cursor.tail,
             format: self.format.clone(),
@@ -176,7 +178,7 @@ impl<T: Send + 'static> FileSource<T> {
     async fn examine(&mut self, error: Cause, at: FilePosition) -> Cause {
         match error.as_error().downcast_ref() {
             Some(FileSourceError::Changed { .. }) => {
-                let file = self.located();
+                let file = self.view();
                 let compared = FileThread::default().run(move || file.compare(&at)).await;
                 let error = error.with_input_name(self.cursor.path.display().to_string());
                 error.with_replacement(compared.map_or(Replacement::Unknown, |compared| compared.replacement))
@@ -210,8 +212,9 @@ impl<T: Send + 'static> Source for FileSource<T> {
         let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
         let at = to.unwrap_or_default();
         self.survey.is_first = to.is_none();
+        // After `seek --to next`, the position is the start of a file, and no checksum shows that it was replaced again.
         if self.sample.is_unread && to.is_some() {
-            let file = self.located();
+            let file = self.view();
             if FileThread::default().run(move || file.replaced_unread(&at)).await?.is_some() {
                 let changed = FileSourceError::Changed { path: self.cursor.path.clone(), at };
                 return Err(changed.into_cause().with_replacement(Replacement::Premature));
@@ -236,12 +239,13 @@ impl<T: Send + 'static> Source for FileSource<T> {
         request: &Relocate,
         committed: Option<&FilePosition>,
     ) -> Result<Option<Relocation<FilePosition>>, Cause> {
-        let mut file = self.located();
+        let mut file = self.view();
         let request = request.clone();
         let committed = committed.copied();
-        let planned = FileThread::default().run(move || Ok((file.relocate(&request, committed), file.sample))).await?;
-        self.sample = planned.1;
-        planned.0
+        let relocate = move || Ok((file.relocate(&request, committed), file.sample));
+        let (relocation, sample) = FileThread::default().run(relocate).await?;
+        self.sample = sample;
+        relocation
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
@@ -276,9 +280,10 @@ impl<T: Send + 'static> SourceHooks<FilePosition> for FileSource<T> {
     }
 
     async fn can_replay(&mut self, from: Option<&FilePosition>, to: &FilePosition) -> Result<Replay, Cause> {
-        let file = self.located();
-        let range = (from.copied(), *to);
-        FileThread::default().run(move || file.can_replay(range.0, range.1)).await
+        let file = self.view();
+        let from = from.copied();
+        let to = *to;
+        FileThread::default().run(move || file.can_replay(from, to)).await
     }
 
     fn pass_unreadable(&mut self, letter: &DeadLetter) {
@@ -304,9 +309,9 @@ impl<T: Send + 'static> SourceHooks<FilePosition> for FileSource<T> {
 #[async_trait]
 impl<T: Send + 'static> SourceRecordHooks for FileSource<T> {
     async fn preview(&mut self, committed: &FilePosition, max_records: usize) -> Result<Vec<FileRecord<T>>, Cause> {
-        let Located { path, tail, format, .. } = self.located();
+        let file = self.view();
         let end = *committed;
-        let read = move || first_records(format(Input::open(&path, tail)?)?, &end, max_records);
+        let read = move || first_records(file.decoder()?, &end, max_records);
         FileThread::default().run(move || unless_unfit(read())).await
     }
 

@@ -1,6 +1,7 @@
-//! Moves the position in one file for an operator, and measures its lag.
+//! Moves the position in one file for an operator, as `seek` and `skip` do, and checks whether a range can be read
+//! again. Blocks.
 
-use std::path::PathBuf;
+use std::{cmp::Ordering, path::PathBuf};
 
 use ratified_runtime::{
     Cause,
@@ -12,7 +13,7 @@ use crate::{
     bytes::{input::Input, tail::Tail},
     error::FileSourceError,
     position::FilePosition,
-    records::decode::{Demand, Format, fill},
+    records::decode::{Decoder, Demand, Format, fill},
     rotation::{
         follow::{FirstFile, Log},
         replaced::{Comparison, UNREAD_LINES, compare, sample_file},
@@ -21,7 +22,8 @@ use crate::{
 
 const MAX_BATCH: usize = 4096;
 
-pub(crate) struct Located<T> {
+/// A copy of the settings of a [`FileSource`](crate::FileSource), which opens the file apart from the running reader.
+pub(crate) struct FileView<T> {
     pub(crate) path: PathBuf,
     pub(crate) tail: Tail,
     pub(crate) format: Format<T>,
@@ -31,8 +33,7 @@ pub(crate) struct Located<T> {
 
 type Moved = Result<Option<Relocation<FilePosition>>, Cause>;
 
-impl<T: Send + 'static> Located<T> {
-    /// Blocks.
+impl<T: Send + 'static> FileView<T> {
     pub(crate) fn relocate(&mut self, request: &Relocate, committed: Option<FilePosition>) -> Moved {
         let lines = match (request, committed) {
             (Relocate::Start, Some(at)) => return Ok(Some(self.start_over(&at))),
@@ -55,11 +56,9 @@ impl<T: Send + 'static> Located<T> {
         let done = committed.map_or(0, |committed| committed.lines);
         Ok(match to.lines.cmp(&done) {
             _ if Some(to) == committed => None,
-            std::cmp::Ordering::Less => Some(Relocation::back(to, format!("repeats lines {} to {done}", to.lines + 1))),
-            std::cmp::Ordering::Equal => Some(Relocation::forward(to, "takes the changed lines as read")),
-            std::cmp::Ordering::Greater => {
-                Some(Relocation::forward(to, format!("skips lines {} to {}", done + 1, to.lines)))
-            }
+            Ordering::Less => Some(Relocation::back(to, format!("repeats lines {} to {done}", to.lines + 1))),
+            Ordering::Equal => Some(Relocation::forward(to, "takes the changed lines as read")),
+            Ordering::Greater => Some(Relocation::forward(to, format!("skips lines {} to {}", done + 1, to.lines))),
         })
     }
 
@@ -75,6 +74,7 @@ impl<T: Send + 'static> Located<T> {
         moved
     }
 
+    /// Moves to the start of the file that has replaced the one at `at`, unless that would lose records.
     fn next_file(&mut self, at: &FilePosition) -> Moved {
         let Some(Comparison { replacement, .. }) = self.replaced(at).map_err(FileSourceError::into_cause)? else {
             return Ok(None);
@@ -88,6 +88,7 @@ impl<T: Send + 'static> Located<T> {
         Ok(Some(moved))
     }
 
+    /// Moves past the lines of a changed file that may have been read already.
     fn past_change(&mut self, at: &FilePosition) -> Moved {
         let Ok(Some(Comparison { replacement, lines, end, is_earlier })) = self.replaced(at) else { return Ok(None) };
         self.sample.note_replaced(at.offset, at.crc32);
@@ -134,7 +135,7 @@ impl<T: Send + 'static> Located<T> {
         self.leave_file(at);
         self.sample.leave();
         // The job itself reports a file that it cannot read, such as one with another header.
-        let sampled = match Input::open(&self.path, self.tail).and_then(&*self.format) {
+        let sampled = match self.decoder() {
             Ok(mut decoder) => sample_file(&mut self.sample, decoder.input(), UNREAD_LINES),
             Err(_) => sample_file(&mut self.sample, &mut input, UNREAD_LINES),
         };
@@ -146,18 +147,18 @@ impl<T: Send + 'static> Located<T> {
     fn move_after(&mut self, lines: u64) -> Result<FilePosition, Cause> {
         let to = self.after_lines(lines).map_err(FileSourceError::into_cause)?;
         if lines != u64::MAX && to.lines < lines {
-            return Err(Cause::new(format!(
-                "{} has only {} lines; use `seek --to end`",
-                self.path.display(),
-                to.lines
-            )));
+            let path = self.path.display();
+            return Err(Cause::new(format!("{path} has only {} lines; use `seek --to end`", to.lines)));
         }
-        let opened = Input::open(&self.path, self.tail).and_then(&*self.format);
-        let mut decoder = opened.map_err(FileSourceError::into_cause)?;
+        let mut decoder = self.decoder().map_err(FileSourceError::into_cause)?;
         sample_file(&mut self.sample, decoder.input(), to.lines).map_err(FileSourceError::into_cause)?;
         self.sample.length = decoder.input().text_length(&to);
         self.sample.is_unread = false;
         Ok(to)
+    }
+
+    pub(crate) fn decoder(&self) -> Result<Decoder<T>, FileSourceError> {
+        (self.format)(Input::open(&self.path, self.tail)?)
     }
 
     fn log(&self) -> Log<T> {
@@ -186,7 +187,6 @@ impl<T: Send + 'static> Located<T> {
         compare(&self.path, self.tail, &self.sample, at)
     }
 
-    /// Blocks.
     pub(crate) fn can_replay(&self, from: Option<FilePosition>, to: FilePosition) -> Result<Replay, FileSourceError> {
         let path = self.path.display();
         let is_present = |opened: Result<(), FileSourceError>| match opened {
@@ -211,14 +211,20 @@ impl<T: Send + 'static> Located<T> {
 
     /// The end of the record that contains this line, or of the file.
     fn after_lines(&self, lines: u64) -> Result<FilePosition, FileSourceError> {
-        let mut decoder = (self.format)(Input::open(&self.path, self.tail)?)?;
+        let mut decoder = self.decoder()?;
         let mut at = decoder.input().position();
         while at.lines < lines {
             // A record may span lines, and blank lines are no records, so a batch could pass the target.
             let max = if lines == u64::MAX { MAX_BATCH } else { 1 };
             match fill(&mut decoder, at, max, |decoder, max, out| decoder.decode(Demand::rows(max), out)) {
                 Ok((records, _)) if records.is_empty() => break,
-                Ok((_, end)) if end.lines > lines && self.is_blank_until(&mut at, lines)? => break,
+                // Blank lines before the record that passes the target are no part of it.
+                Ok((_, end))
+                    if end.lines > lines
+                        && let (target, true) = self.after_raw_lines(&at, lines)? =>
+                {
+                    return Ok(target);
+                }
                 Ok((_, end)) => at = end,
                 // The operator may want to get past the very record that cannot be framed.
                 Err(_) => return self.after_raw_lines(&at, lines).map(|(end, _)| end),
@@ -227,15 +233,7 @@ impl<T: Send + 'static> Located<T> {
         Ok(at)
     }
 
-    /// Advances `at` to the line if only blank lines lie between.
-    fn is_blank_until(&self, at: &mut FilePosition, lines: u64) -> Result<bool, FileSourceError> {
-        let (end, is_blank) = self.after_raw_lines(at, lines)?;
-        if is_blank {
-            *at = end;
-        }
-        Ok(is_blank)
-    }
-
+    /// The end of this line, whatever the format, and whether all lines up to it are blank.
     fn after_raw_lines(&self, from: &FilePosition, lines: u64) -> Result<(FilePosition, bool), FileSourceError> {
         let mut input = Input::open(&self.path, self.tail)?;
         let mut is_blank = true;

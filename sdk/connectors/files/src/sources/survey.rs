@@ -158,16 +158,14 @@ fn scan_directory<T: Send + 'static>(
     let mut reader = DirectoryReader::open(settings, format, position)?;
     reader.is_batched = true;
     loop {
-        let is_wanted = match reader.read(usize::from(u16::MAX))? {
-            Read::Records(records) => observe(records, reader.progress().bytes_read.unwrap_or(0)),
-            Read::Idle => {
-                std::thread::sleep(Duration::from_millis(50));
-                true
+        match reader.read(usize::from(u16::MAX))? {
+            Read::Records(records) => {
+                if !observe(records, reader.progress().bytes_read.unwrap_or(0)) {
+                    return Ok(());
+                }
             }
-            Read::End => false,
-        };
-        if !is_wanted {
-            return Ok(());
+            Read::Idle => std::thread::sleep(Duration::from_millis(50)),
+            Read::End => return Ok(()),
         }
         reader.acknowledge(reader.position.visits);
     }

@@ -1,4 +1,4 @@
-//! Lists a bucket, and shares each listing between the readers of one source, because listings cost money. Blocks.
+//! Sends requests to a bucket from threads that block, and keeps the last listing.
 
 use std::{
     collections::BTreeSet,

@@ -78,7 +78,8 @@ impl Downloads {
     }
 
     pub(super) fn clear(&mut self) {
-        (self.ahead, self.present) = Default::default();
+        self.ahead = Vec::new();
+        self.present = None;
     }
 
     fn is_present(&self, name: &str, etag: Option<&str>) -> bool {

@@ -14,25 +14,16 @@ use super::{
     keys::{plain_name, split_url, table_of},
     tables,
 };
-use crate::{
-    directory::{found::Found, listing::Selection, settings::Settings},
-    error::FileSourceError,
-};
+use crate::directory::{Result, found::Found, listing::Selection, settings::Settings};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-
 /// The pause after a slow listing, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 10;
-
 const PROGRESS_KEYS: usize = 100_000;
 
 impl Client {
     /// The last listing, unless it has expired more than `grace` ago.
-    pub(in super::super) fn listing(
-        &self,
-        settings: &Settings,
-        grace: Duration,
-    ) -> Result<Arc<Listing>, FileSourceError> {
+    pub(in super::super) fn listing(&self, settings: &Settings, grace: Duration) -> Result<Arc<Listing>> {
         let mut last = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
         last.take_if(|last| last.expires + grace <= Instant::now());
         if let Some(listing) = &*last {
@@ -44,7 +35,7 @@ impl Client {
     }
 }
 
-pub(crate) async fn list(
+async fn list(
     bucket: Arc<dyn Bucket>,
     settings: Settings,
     selection: Selection,

@@ -1,4 +1,4 @@
-//! Finds the objects to read, and opens them. Blocks.
+//! One reader's view of a bucket: which objects have changed, and their downloads. Blocks.
 
 use std::{
     borrow::Cow,
@@ -16,10 +16,10 @@ use super::{
     keys::{plain_name, split_url},
 };
 use crate::{
-    FileSourceError,
     bytes::{input::Input, tail::Tail},
     directory::{
-        finished::{Finished, Survey},
+        Result,
+        finished::{Diff, Finished},
         found::Found,
         journal::Visit,
         position::State,
@@ -34,7 +34,6 @@ const UNAVAILABLE: &str = "the store lists this object, but it cannot be downloa
 /// After a denial, this many other objects are tried before all count as denied.
 const MAX_PROBES: usize = 64;
 
-/// One reader's view of a bucket.
 pub(crate) struct Objects {
     client: Arc<Client>,
     /// The URL of the bucket.
@@ -62,21 +61,23 @@ impl Objects {
         self.downloads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn download(&self, name: &str, etag: Option<&str>) -> Result<Option<Download>, FileSourceError> {
-        let downloaded = self.downloads().get(name, etag);
-        let Err(cause) = downloaded else { return Ok(downloaded.unwrap_or_default()) };
+    fn download(&self, name: &str, etag: Option<&str>) -> Result<Option<Download>> {
+        let cause = match self.downloads().get(name, etag) {
+            Ok(download) => return Ok(download),
+            Err(cause) => cause,
+        };
         let url = self.root.join(name);
         let is_denied = cause.as_error().downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::PermissionDenied);
+        // An I/O error concerns one file, which can be set aside. An error of the bucket stops the job.
         if cause.is_invalid_record() || (is_denied && self.may_download_another(name)?) {
             return Err(error::failed(&url)(io::Error::other(cause.to_string())));
         }
-        let all =
-            is_denied.then(|| Cause::new(format!("no other object can be read either, so the job stops: {cause}")));
-        Err(failed(&url)(all.unwrap_or(cause)))
+        let all_denied = || Cause::new(format!("no other object can be read either, so the job stops: {cause}"));
+        Err(failed(&url)(if is_denied { all_denied() } else { cause }))
     }
 
     /// Tries objects from all parts of the listing, since a policy usually denies a whole folder.
-    fn may_download_another(&self, denied: &str) -> Result<bool, FileSourceError> {
+    fn may_download_another(&self, denied: &str) -> Result<bool> {
         let listing = self.client.listing(&self.settings, Duration::ZERO)?;
         let others = listing.objects.iter().rev().filter(|object| object.name != denied);
         for object in others.step_by(listing.objects.len().div_ceil(MAX_PROBES).max(1)) {
@@ -90,11 +91,8 @@ impl Objects {
         Ok(false)
     }
 
-    pub(in super::super) fn download_or_later(
-        &self,
-        name: &str,
-        etag: Option<&str>,
-    ) -> Result<Option<Download>, FileSourceError> {
+    /// Downloads this version, or else the one that has replaced it.
+    pub(in super::super) fn download_or_later(&self, name: &str, etag: Option<&str>) -> Result<Option<Download>> {
         match self.download(name, etag)? {
             None if etag.is_some() => self.download(name, None),
             download => Ok(download),
@@ -102,28 +100,27 @@ impl Objects {
     }
 
     /// A removed object needs no entry, because its key stays known. Also returns when to list again.
-    pub(in super::super) fn survey(&self, finished: &Finished) -> Result<(Survey, Instant), FileSourceError> {
+    pub(in super::super) fn diff(&self, finished: &Finished) -> Result<(Diff, Instant)> {
         let listing = self.client.listing(&self.settings, Duration::ZERO)?;
-        let mut survey = Survey::default();
+        let mut diff = Diff::default();
         for object in &listing.objects {
-            survey.total_bytes += object.size;
+            diff.total_bytes += object.size;
             match finished.last(&object.name).filter(|known| self.settings.is_unchanged(known, object.stamp)) {
-                Some(known) => {
-                    survey.incomplete.extend((known.state == State::Incomplete).then(|| object.name.clone()))
-                }
-                None => survey.changed.push(object.clone()),
+                Some(known) if known.state == State::Incomplete => diff.incomplete.push(object.name.clone()),
+                Some(_) => {}
+                None => diff.changed.push(object.clone()),
             }
         }
-        Ok((survey, listing.expires))
+        Ok((diff, listing.expires))
     }
 
-    pub(in super::super) fn listed(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
+    pub(in super::super) fn listed(&self, name: &str) -> Result<Option<Found>> {
         let listing = self.client.listing(&self.settings, Duration::ZERO)?;
         Ok(listing.objects.iter().find(|object| object.name == name).cloned())
     }
 
     /// `None` if the object was removed. One that stays listed although it cannot be downloaded is a bad file.
-    pub(in super::super) fn download_listed(&self, object: &Found) -> Result<Option<Download>, FileSourceError> {
+    pub(in super::super) fn download_listed(&self, object: &Found) -> Result<Option<Download>> {
         if let Some(download) = self.download_or_later(&object.name, object.etag.as_deref())? {
             return Ok(Some(download));
         }
@@ -138,7 +135,7 @@ impl Objects {
         }
     }
 
-    pub(in super::super) fn input(&self, name: &str, tail: Tail) -> Result<Input, FileSourceError> {
+    pub(in super::super) fn input(&self, name: &str, tail: Tail) -> Result<Input> {
         let url = self.root.join(name);
         let download = self.download(name, None)?.ok_or_else(|| error::failed(&url)(io::ErrorKind::NotFound.into()))?;
         Input::open_from(&url, Some(download.file), tail)
