@@ -68,11 +68,8 @@ impl Declared<'_> {
             (T::Map(entry, sorted), _) => {
                 let declared = if let Some(T::Map(declared, _)) = declared { children(declared) } else { &[] };
                 let child = |(index, field): (usize, &FieldRef)| {
-                    self.field(
-                        field,
-                        declared.get(index).map(|declared| declared.data_type()),
-                        &format!("{path}.{}", field.name()),
-                    )
+                    let declared = declared.get(index).map(|declared| declared.data_type());
+                    self.field(field, declared, &format!("{path}.{}", field.name()))
                 };
                 let pair = children(entry).iter().enumerate().map(child).collect();
                 T::Map(Arc::new(Field::clone(entry).with_data_type(T::Struct(pair))), *sorted)

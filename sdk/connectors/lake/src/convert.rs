@@ -41,11 +41,12 @@ impl<R: Serialize> Converter<R> {
             to_batches: |schema, settings, records| {
                 let policy = settings.unknown_fields;
                 let convert = |schema: &SchemaRef| to_table_batch(schema, records, policy).map_err(SinkError::Rejected);
-                Ok(vec![match settings.declared().apply(schema.fields())? {
-                    fields if fields == *schema.fields() => convert(schema)?,
-                    fields => cast_batch(&convert(&Arc::new(Schema::new(fields)))?, schema, policy)
-                        .map_err(SinkError::Rejected)?,
-                }])
+                let declared = settings.declared().apply(schema.fields())?;
+                if declared == *schema.fields() {
+                    return Ok(vec![convert(schema)?]);
+                }
+                let batch = convert(&Arc::new(Schema::new(declared)))?;
+                Ok(vec![cast_batch(&batch, schema, policy).map_err(SinkError::Rejected)?])
             },
             note_unknown: |record, table, unknown| unknown.add_record(Shape::of(record), table.fields()),
             content: ratified_runtime::author::json_content,

@@ -41,23 +41,22 @@ impl Partitions {
     /// See [`Rows::partitions`].
     pub(crate) fn of_rows(&mut self, layout: &dyn Layout, batch: &RecordBatch) -> Result<Vec<usize>, SinkError> {
         let keys = layout.partition_keys(batch)?;
-        let mut partitions = Vec::new();
-        if !keys.is_empty() {
-            let fields = keys.iter().map(|key| SortField::new(key.data_type().clone())).collect();
-            let encoded = RowConverter::new(fields).and_then(|converter| converter.convert_columns(&keys));
-            let encoded = encoded.map_err(SinkError::unusable)?;
-            partitions.reserve_exact(batch.num_rows());
-            let mut previous = None;
-            for (row, key) in encoded.iter().enumerate() {
-                let index = match previous {
-                    Some((same, index)) if same == key => index,
-                    _ => self.index(key.data(), || layout.partition(&keys, row))?,
-                };
-                previous = Some((key, index));
-                partitions.push(index);
-            }
-        } else {
+        if keys.is_empty() {
             self.index(&[], || layout.partition(&[], 0))?;
+            return Ok(Vec::new());
+        }
+        let fields = keys.iter().map(|key| SortField::new(key.data_type().clone())).collect();
+        let encoded = RowConverter::new(fields).and_then(|converter| converter.convert_columns(&keys));
+        let encoded = encoded.map_err(SinkError::unusable)?;
+        let mut partitions = Vec::with_capacity(batch.num_rows());
+        let mut previous = None;
+        for (row, key) in encoded.iter().enumerate() {
+            let index = match previous {
+                Some((same, index)) if same == key => index,
+                _ => self.index(key.data(), || layout.partition(&keys, row))?,
+            };
+            previous = Some((key, index));
+            partitions.push(index);
         }
         Ok(partitions)
     }

@@ -256,15 +256,15 @@ impl<R> LakeWriter<R> {
             Err(error) if self.may_need_columns(&error, records) => {}
             added => return added,
         }
+        let of_sink = |error: SinkError| error.with_scope(ErrorScope::Sink);
         // Another process may have added those columns since the transaction began.
         if self.check_size(records).is_err() {
-            let table = self.target.load().await.map_err(|error| error.with_scope(ErrorScope::Sink))?;
-            self.adopt(open, table).await.map_err(|error| error.with_scope(ErrorScope::Sink))?;
+            let table = self.target.load().await.map_err(of_sink)?;
+            self.adopt(open, table).await.map_err(of_sink)?;
         }
         self.check_with_columns(records)?;
-        let loaded = Self::load_with_columns(&self.target, self.convert, records).await;
-        let table = loaded.map_err(|error| error.with_scope(ErrorScope::Sink))?;
-        self.adopt(open, table).await.map_err(|error| error.with_scope(ErrorScope::Sink))?;
+        let table = Self::load_with_columns(&self.target, self.convert, records).await.map_err(of_sink)?;
+        self.adopt(open, table).await.map_err(of_sink)?;
         self.add(open, records)
     }
 

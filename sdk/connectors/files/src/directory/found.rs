@@ -19,7 +19,7 @@ use crate::{
     rotation::{names as rotated, names::Kinship},
 };
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Found {
     pub(super) name: String,
     /// The size on disk.
@@ -60,17 +60,10 @@ impl Found {
         // A listing and a download may differ in the quotes of an ETag, and in the precision of a time.
         let version = object.etag.as_ref().map(|etag| etag.trim_matches('"').to_owned());
         let version = version.unwrap_or_else(|| (modified / 1_000_000_000).to_string());
-        Self {
-            name,
-            size,
-            stamp: hash(format!("{size} {version}")) as u64,
-            traits: Traits { modified, ..Traits::default() },
-            created: None,
-            is_fresh: false,
-            is_selected: true,
-            relative: None,
-            etag: object.etag.as_deref().map(Arc::from),
-        }
+        let stamp = hash(format!("{size} {version}")) as u64;
+        let traits = Traits { modified, ..Traits::default() };
+        let etag = object.etag.as_deref().map(Arc::from);
+        Self { name, size, stamp, traits, etag, is_selected: true, ..Self::default() }
     }
 
     /// The logs of which this may be an older generation.
@@ -80,10 +73,6 @@ impl Found {
 
     pub(super) fn kinship(&self, log: u128) -> Kinship {
         self.kin().into_iter().find(|(name, _)| hash(name) == log).map_or(Kinship::Unrelated, |(_, kinship)| kinship)
-    }
-
-    pub(super) fn is_named_generation(&self) -> bool {
-        self.kin().iter().any(|(_, kinship)| *kinship == Kinship::Named)
     }
 
     /// Whether this is the file that had this identity and these traits. Without creation times, an identity changes

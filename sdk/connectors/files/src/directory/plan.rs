@@ -278,7 +278,8 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
         let mut followed = Vec::new();
         for old in departed {
             // A file that is only renamed out of the glob, such as to `a.csv.done`, is finished.
-            let is_part = |file: &&Found| file.is_selected || old.holder.is_some() || file.is_named_generation();
+            let is_generation = |file: &Found| file.kin().iter().any(|(_, kinship)| *kinship == Kinship::Named);
+            let is_part = |file: &&Found| file.is_selected || old.holder.is_some() || is_generation(file);
             let Some(file) = self.arrivals.renamed(&old.entry)?.filter(is_part) else {
                 copied.push(old);
                 continue;

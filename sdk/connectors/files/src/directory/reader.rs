@@ -37,6 +37,7 @@ use crate::{
 
 /// A read returns after this long among files without records, so that the job can checkpoint or stop.
 const MAX_READ_TIME: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_NAMED_FILES: usize = 10;
 const REMOVED_UNREAD: &str = "a file was removed or renamed before it was read";
 
@@ -187,7 +188,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         self.queued_bytes = plan.queue.iter().map(|file| file.size).sum();
         if !plan.is_stale {
             self.total_bytes = plan.total_bytes;
-            let next = plan.next_listing.unwrap_or_else(|| Instant::now() + self.files.settings.poll_interval());
+            let pause = self.files.settings.poll_interval.unwrap_or(POLL_INTERVAL);
+            let next = plan.next_listing.unwrap_or_else(|| Instant::now() + pause);
             self.next_listing = if self.waits_for_input() { next } else { Instant::now() };
         }
         self.plan = plan;

@@ -122,17 +122,8 @@ mod tests {
         ] {
             let traits = Traits { inode, modified: 2, ..Traits::default() };
             let created = Some(SystemTime::UNIX_EPOCH);
-            let file = Found {
-                name: String::new(),
-                size: 0,
-                stamp: identity << 32,
-                traits,
-                created,
-                is_fresh: true,
-                is_selected: true,
-                relative: None,
-                etag: None,
-            };
+            let stamp = identity << 32;
+            let file = Found { stamp, traits, created, is_fresh: true, is_selected: true, ..Found::default() };
             let content = Content { starts_as_read, length, first, would_repeat: first == 7 };
             assert_eq!([Detect, ReadAgain, Resume].map(|rule| rule.classify(&old, &file, content)), expected, "{what}");
         }

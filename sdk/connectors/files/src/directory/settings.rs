@@ -39,10 +39,6 @@ impl Settings {
         self.settle_time.unwrap_or(SETTLE_TIME)
     }
 
-    pub(crate) fn poll_interval(&self) -> Duration {
-        self.poll_interval.unwrap_or(POLL_INTERVAL)
-    }
-
     /// A bucket has no directory beside it for the index.
     pub(super) fn lacks_index_dir(&self) -> bool {
         self.bucket.is_some() && self.index_dir.is_none()
@@ -84,7 +80,6 @@ impl Settings {
 
 /// An upload may stall for this long in the middle of a line.
 const SETTLE_TIME: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// See [`DirectorySource::filter`](crate::DirectorySource::filter).
 #[derive(Clone)]

@@ -33,6 +33,14 @@ pub(super) struct Arrivals<'a, T> {
     all: Vec<&'a Found>,
     /// The checksums of the first records of compressed files, as far as they were needed.
     first_lines: HashMap<&'a str, Option<u32>>,
+    lookup: Lookup<'a>,
+    /// The names of those that are successors already.
+    pub(super) taken: HashSet<&'a str>,
+}
+
+/// The arrivals, by each property that can tie one to a departed file.
+#[derive(Default)]
+struct Lookup<'a> {
     by_inode: HashMap<u32, Vec<&'a Found>>,
     by_identity: HashMap<u32, Vec<&'a Found>>,
     /// By the hash of each name that they may have had, oldest first.
@@ -44,52 +52,38 @@ pub(super) struct Arrivals<'a, T> {
     /// The compressed generations of logs. Their first records are read only when needed.
     archives: Vec<&'a Found>,
     by_first_record: HashMap<u32, Vec<&'a Found>>,
-    /// The names of those that are successors already.
-    pub(super) taken: HashSet<&'a str>,
 }
 
 impl<'a, T: Send + 'static> Arrivals<'a, T> {
     pub(super) fn new(files: &'a Files<T>, finished: &'a Finished, mut found: Vec<&'a Found>) -> Self {
         found.sort_by_cached_key(|file| rotated::age_key(&file.name, file.traits.modified));
-        let mut arrivals = Self {
-            files,
-            finished,
-            all: found.clone(),
-            first_lines: HashMap::new(),
-            by_inode: HashMap::new(),
-            by_identity: HashMap::new(),
-            by_origin: HashMap::new(),
-            by_archive: HashMap::new(),
-            by_modified: HashMap::new(),
-            archives: Vec::new(),
-            by_first_record: HashMap::new(),
-            taken: HashSet::new(),
-        };
-        for file in found {
-            arrivals.by_identity.entry(identity(file.stamp)).or_default().push(file);
+        let mut lookup = Lookup::default();
+        for &file in &found {
+            lookup.by_identity.entry(identity(file.stamp)).or_default().push(file);
             if file.created.is_none() {
-                arrivals.by_inode.entry(file.traits.inode).or_default().push(file);
+                lookup.by_inode.entry(file.traits.inode).or_default().push(file);
             }
             let logs = file.kin().into_iter().map(|(log, _)| hash(log));
             for origin in rotated::uncompressed(&file.name).map(hash).into_iter().chain(logs) {
-                arrivals.by_origin.entry(origin).or_default().push(file);
+                lookup.by_origin.entry(origin).or_default().push(file);
             }
             for archive in rotated::archives(&file.name).filter(|archive| finished.get(archive).is_some()) {
-                arrivals.by_archive.insert(hash(archive), file);
+                lookup.by_archive.insert(hash(archive), file);
             }
             if is_compressed(file) {
-                arrivals.by_modified.entry(file.traits.modified).or_default().push(file);
+                lookup.by_modified.entry(file.traits.modified).or_default().push(file);
             }
             if is_compressed(file) && rotated::logs(&file.name).next().is_some() {
-                arrivals.archives.push(file);
+                lookup.archives.push(file);
             }
         }
-        arrivals
+        Self { files, finished, all: found, first_lines: HashMap::new(), lookup, taken: HashSet::new() }
     }
 
     /// The same file under a new name.
     pub(super) fn renamed(&self, old: &Entry) -> Result<Option<&'a Found>> {
-        let same = self.by_identity.get(&identity(old.stamp)).into_iter().chain(self.by_inode.get(&old.traits.inode));
+        let Lookup { by_identity, by_inode, .. } = &self.lookup;
+        let same = by_identity.get(&identity(old.stamp)).into_iter().chain(by_inode.get(&old.traits.inode));
         for file in same.flatten().filter(|file| hash(&file.name) != old.name && !self.taken.contains(&*file.name)) {
             if self.files.holds(file, &old.end)? {
                 return Ok(Some(file));
@@ -103,26 +97,27 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
     pub(super) fn copied(&mut self, old: &Departed<'_>) -> Result<Option<(&'a Found, FilePosition)>> {
         let Entry { name, end, traits, .. } = old.entry;
         let unrelated = self.archives_that_start_like(old)?;
-        let same_time = self.by_modified.get(&traits.modified);
+        let same_time = self.lookup.by_modified.get(&traits.modified);
         if end.offset == 0 {
             // Any content would match, so only the time can tell.
             let archive = same_time.into_iter().flatten().find(|file| !self.taken.contains(&*file.name));
             return Ok(archive.filter(|_| !old.is_overwritten).map(|file| (*file, end)));
         }
-        if let Some(file) = self.by_archive.get(&name).filter(|file| file.traits.is_as_old_as(traits))
+        if let Some(file) = self.lookup.by_archive.get(&name).filter(|file| file.traits.is_as_old_as(traits))
             && self.files.holds(file, &end)?
         {
             return Ok(Some((file, end)));
         }
         let is_recent = |file: &Found| file.traits.is_as_recent_as(traits);
         // With delayed compression, `app.log.1` becomes `app.log.2.gz`.
-        for file in self.archives.extract_if(.., |file| is_recent(file)) {
+        for file in self.lookup.archives.extract_if(.., |file| is_recent(file)) {
             let plain = rotated::uncompressed(&file.name).unwrap_or_default();
             let first = self.files.outline(file, plain).map_or(0, |outline| outline.first);
-            self.by_first_record.entry(first).or_default().push(file);
+            self.lookup.by_first_record.entry(first).or_default().push(file);
         }
-        let alike = self.by_first_record.get(&traits.first).filter(|_| traits.first != 0);
-        for file in self.by_origin.get(&name).into_iter().chain(alike).chain(same_time).chain([&unrelated]).flatten() {
+        let alike = self.lookup.by_first_record.get(&traits.first).filter(|_| traits.first != 0);
+        let related = self.lookup.by_origin.get(&name);
+        for file in related.into_iter().chain(alike).chain(same_time).chain([&unrelated]).flatten() {
             // While the log still has the content, an uncompressed copy is only a backup.
             let is_replaced = || old.holder.map_or(Ok(false), |log| self.files.holds(log, &end).map(|holds| !holds));
             if !is_recent(file) || self.is_spoken_for(file)? || !(is_compressed(file) || is_replaced()?) {
@@ -167,7 +162,8 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         let is_log = old.holder.is_some_and(|log| self.files.settings.tail.is_log(log.name.as_ref()));
         // The successor proves that names as loosely related as its own are generations of this log.
         let proven = successor.map(|file| file.kinship(name)).filter(|kinship| is_log || *kinship < Kinship::Unrelated);
-        let candidates = if proven == Some(Kinship::Unrelated) { Some(&self.all) } else { self.by_origin.get(&name) };
+        let candidates =
+            if proven == Some(Kinship::Unrelated) { Some(&self.all) } else { self.lookup.by_origin.get(&name) };
         // A log that was empty when it was last read has no successor that shows the scheme.
         let only_by_name = old.holder.filter(|_| is_log && successor.is_none() && !self.has_generations(&old.entry));
         for file in candidates.into_iter().flatten().filter(|file| !file.is_selected) {
@@ -199,7 +195,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
 
     /// Whether older generations of this name have arrived.
     pub(super) fn has_generations(&self, old: &Entry) -> bool {
-        self.by_origin.get(&old.name).into_iter().flatten().any(|file| file.kinship(old.name) == Kinship::Named)
+        self.lookup.by_origin.get(&old.name).into_iter().flatten().any(|file| file.kinship(old.name) == Kinship::Named)
     }
 
     /// Whether a file is a successor already, or was read under another name.

@@ -47,7 +47,7 @@ pub(crate) struct Log<T> {
 }
 
 pub(crate) struct LogReader<T> {
-    log: Log<T>,
+    log: Arc<Log<T>>,
     file: Decoder<T>,
     /// The position before the file's first record.
     start: FilePosition,
@@ -64,13 +64,14 @@ pub(crate) struct LogReader<T> {
 impl<T: Send + 'static> Log<T> {
     /// Opens the generation that holds this position, or the oldest one that was read.
     pub(crate) fn open(self, to: Option<FilePosition>) -> Result<Decoder<T>, FileSourceError> {
-        let first_file = *self.first_file();
+        let log = Arc::new(self);
+        let first_file = *log.first_file();
         let mut reader = match to.or(first_file) {
-            Some(at) => self.find(&at, None)?,
+            Some(at) => log.find(&at, None)?,
             None => {
-                let mut input = Input::open(&self.path, self.tail)?;
+                let mut input = Input::open(&log.path, log.tail)?;
                 input.check_encoding()?;
-                self.reader(input)?
+                log.reader(input)?
             }
         };
         if to.is_none() && first_file.is_some() {
@@ -84,27 +85,22 @@ impl<T: Send + 'static> Log<T> {
         self.first_file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn reader(&self, input: Input) -> Result<LogReader<T>, FileSourceError> {
+    fn reader(self: &Arc<Self>, input: Input) -> Result<LogReader<T>, FileSourceError> {
         let mut file = (self.format)(input)?;
         let start = file.input().position();
         let first_line = file.input().first_line();
-        let log = Self {
-            path: self.path.clone(),
-            tail: self.tail,
-            format: self.format.clone(),
-            first_file: self.first_file.clone(),
-        };
+        let log = self.clone();
         Ok(LogReader { log, file, start, first_line, is_exhausted: false, kinship: Kinship::Named, previous: None })
     }
 
-    fn reader_at(&self, path: &Path, at: &FilePosition) -> Result<LogReader<T>, FileSourceError> {
+    fn reader_at(self: &Arc<Self>, path: &Path, at: &FilePosition) -> Result<LogReader<T>, FileSourceError> {
         let mut reader = self.reader(Input::open(path, self.tail)?)?;
         reader.file.resume(at).map(|()| reader)
     }
 
     /// Opens the file that has the bytes before `at`: the log, or else a generation, or else a file of any name.
     /// `first_line` recognizes a copy that is shorter than what was read from the original.
-    fn find(&self, at: &FilePosition, first_line: Option<u32>) -> Result<LogReader<T>, FileSourceError> {
+    fn find(self: &Arc<Self>, at: &FilePosition, first_line: Option<u32>) -> Result<LogReader<T>, FileSourceError> {
         let error = match self.reader_at(&self.path, at) {
             Err(error) if error.is_moved() && at.offset > 0 => error,
             found => return found,

@@ -31,7 +31,7 @@ use super::{
 /// the sink.
 #[derive(Debug, Clone)]
 pub struct FileCommitter {
-    disk: Arc<Disk>,
+    pub(super) disk: Arc<Disk>,
 }
 
 #[async_trait]
@@ -78,13 +78,7 @@ impl SinkCommitter for FileCommitter {
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        vec![claims_in_directory(self.disk.root(), client)]
-    }
-}
-
-impl FileCommitter {
-    pub(super) fn new(disk: Arc<Disk>) -> Self {
-        Self { disk }
+        vec![claims_in_directory(&self.disk.root, client)]
     }
 }
 
@@ -102,10 +96,8 @@ impl Commit {
             self.handle.parts = self.find_parts(summary)?;
         }
         // Verify every file before the first rename, so that a transaction with a lost file stays entirely invisible.
-        let mut already_published = Vec::with_capacity(self.handle.parts.len());
-        for part in &self.handle.parts {
-            already_published.push(self.is_published(part)?);
-        }
+        let already_published: Vec<_> =
+            self.handle.parts.iter().map(|part| self.is_published(part)).collect::<Result<_, _>>()?;
         let mut committed = Committed::Already;
         for (index, (part, is_published)) in self.handle.parts.iter().zip(already_published).enumerate() {
             if !is_published && self.publish(part, index)? {
@@ -116,7 +108,7 @@ impl Commit {
             self.make_durable()?;
         }
         for part in &self.handle.parts {
-            self.disk.synced_files().remove(&part.file);
+            self.disk.synced_files.remove(&part.file);
         }
         Ok(committed)
     }
@@ -125,7 +117,7 @@ impl Commit {
     ///
     /// The staging directory is read first, so that a file that another committer renames meanwhile is still found.
     fn find_parts(&self, summary: Summary) -> Result<Vec<Part>, SinkError> {
-        let root = self.disk.root();
+        let root = &self.disk.root;
         let txn_id = self.txn.txn_id;
         let is_of_txn = |name: &PartName| name.belongs_to(&self.txn);
         let mut names: BTreeSet<_> = self.disk.staged_parts(&self.txn.client)?.into_iter().filter(is_of_txn).collect();
@@ -172,7 +164,7 @@ impl Commit {
             return Ok(true);
         }
         // The cache saves reading a file that this process has synced itself.
-        if self.disk.synced_files().is_unchanged(part, &staged) || self.exists_intact(&staged, part)? {
+        if self.disk.synced_files.is_unchanged(part, &staged) || self.exists_intact(&staged, part)? {
             return Ok(false);
         }
         // Another committer may have renamed the file between the two checks.
@@ -224,7 +216,7 @@ impl Commit {
     /// Syncs the directories that the renames changed. This also runs if every file was already published, because the
     /// process that renamed them may have crashed before it synced.
     fn make_durable(&self) -> Result<(), SinkError> {
-        for dir in dirs_up_to(self.disk.root(), self.handle.parts.iter().map(|part| part.file.to_string())) {
+        for dir in dirs_up_to(&self.disk.root, self.handle.parts.iter().map(|part| part.file.to_string())) {
             self.disk.sync_outcome(&dir)?;
         }
         remove_staged_partitions(&self.disk, &self.txn.client, self.txn.txn_id)?;
@@ -234,7 +226,7 @@ impl Commit {
     /// Returns the published path and the staged path of a file, in that order.
     fn paths(&self, part: &PartName) -> (PathBuf, PathBuf) {
         let staged = self.disk.staging_dir(&self.txn.client).join(self.handle.staged_name(part));
-        (self.disk.published_path(part), staged)
+        (self.disk.root.join(part.to_string()), staged)
     }
 }
 
@@ -249,7 +241,7 @@ fn abort(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<(), SinkErro
         remove_if_exists(&path)?;
         // Earlier releases staged files under their published names.
         remove_if_exists(&dir.join(name))?;
-        disk.synced_files().remove(&part);
+        disk.synced_files.remove(&part);
     }
     remove_staged_partitions(disk, client, txn_id)?;
     // Sync even if no file was found, because the process that removed them may have crashed before it synced.

@@ -64,11 +64,11 @@ pub(super) type StepHook = Arc<dyn Fn(&FileStep<'_>) -> io::Result<()> + Send + 
 
 /// The directory of a sink, shared by its writers and committers.
 pub(super) struct Disk {
-    root: PathBuf,
+    pub(super) root: PathBuf,
     step_hook: Option<StepHook>,
     /// Set once a directory sync of a commit or abort has failed.
     failed_sync: FailedSync,
-    synced_files: SyncedFiles,
+    pub(super) synced_files: SyncedFiles,
 }
 
 impl fmt::Debug for Disk {
@@ -82,22 +82,9 @@ impl Disk {
         Self { root, step_hook, failed_sync: FailedSync::default(), synced_files: SyncedFiles::default() }
     }
 
-    pub(super) fn root(&self) -> &Path {
-        &self.root
-    }
-
-    /// Returns the cache of staged files that this process has synced.
-    pub(super) fn synced_files(&self) -> &SyncedFiles {
-        &self.synced_files
-    }
-
     /// Returns a client's staging directory. Every client name is a valid file name, so it needs no escaping.
     pub(super) fn staging_dir(&self, client: &ClientName) -> PathBuf {
         self.root.join(STAGING_DIR).join(client.as_str())
-    }
-
-    pub(super) fn published_path(&self, part: &PartName) -> PathBuf {
-        self.root.join(part.to_string())
     }
 
     /// Calls the fault injection hook, if there is one, before the operation `step`.

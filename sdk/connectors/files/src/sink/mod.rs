@@ -20,7 +20,8 @@
 //! # use ratified::sinks::file::{FileSink, FileSinkError, TargetName};
 //! # #[derive(serde::Serialize)] struct Order { id: u64, valid: bool }
 //! # fn main() -> Result<(), FileSinkError> {
-//! let (orders, rejects): (TargetName, TargetName) = ("orders".parse()?, "rejects".parse()?);
+//! let orders: TargetName = "orders".parse()?;
+//! let rejects: TargetName = "rejects".parse()?;
 //! let sink = FileSink::json_lines("out", orders.clone())
 //!     .route(move |order: &Order| if order.valid { orders.clone() } else { rejects.clone() })
 //!     .build()?;
@@ -87,7 +88,7 @@ pub struct FileSink<R> {
 impl<R> FileSink<R> {
     /// Returns the output directory.
     pub fn root(&self) -> &Path {
-        self.disk.root()
+        &self.disk.root
     }
 }
 
@@ -99,7 +100,7 @@ impl<R> Clone for FileSink<R> {
 
 impl<R> fmt::Debug for FileSink<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FileSink").field("root", &self.disk.root()).finish_non_exhaustive()
+        f.debug_struct("FileSink").field("root", &self.disk.root).finish_non_exhaustive()
     }
 }
 
@@ -111,12 +112,12 @@ impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
     type Committer = FileCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        let root = self.disk.root();
+        let root = &self.disk.root;
         let state = StateDirectory::new(root.join(STATE_DIR));
         // A new copy of a job checks that it can use the directory before it replaces the running copy.
         let disk = self.disk.clone();
         let start_check = move |client| {
-            let claims = claims_in_directory(disk.root(), &client);
+            let claims = claims_in_directory(&disk.root, &client);
             async move { claims.probe().await }
         };
         let settings = self.settings.clone();
@@ -138,7 +139,7 @@ impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
     }
 
     async fn committer(&self) -> Result<FileCommitter, SinkError> {
-        Ok(FileCommitter::new(self.disk.clone()))
+        Ok(FileCommitter { disk: self.disk.clone() })
     }
 
     fn record_hooks(&self) -> Option<&dyn SinkRecordHooks<Self::Record>> {

@@ -149,15 +149,10 @@ impl fmt::Display for PartName {
     }
 }
 
-/// The error for a stored handle with an invalid file name.
-#[derive(Debug, Error)]
-#[error("{0:?} is not the name of a file of this sink")]
-pub(super) struct NotAPart(String);
-
 impl TryFrom<String> for PartName {
-    type Error = NotAPart;
-    fn try_from(text: String) -> Result<Self, NotAPart> {
-        Self::parse(&text).ok_or(NotAPart(text))
+    type Error = String;
+    fn try_from(text: String) -> Result<Self, String> {
+        Self::parse(&text).ok_or_else(|| format!("{text:?} is not the name of a file of this sink"))
     }
 }
 

@@ -35,6 +35,7 @@ pub(super) struct StagedFiles {
     by_name: BTreeMap<PartName, StagedFile>,
 }
 
+#[derive(Default)]
 struct StagedFile {
     path: PathBuf,
     /// `None` for a file beyond `MAX_OPEN_FILES`, which is reopened for each use.
@@ -86,7 +87,8 @@ impl StagedFiles {
                 }
                 // Transaction ids are never reused, so an existing file belongs to another writer and must be kept.
                 let file = OpenOptions::new().write(true).create_new(true).open(&path).map_err(at("create", &path))?;
-                entry.insert(StagedFile::new(path.clone(), stays_open.then_some(file)))
+                let file = stays_open.then(|| Arc::new(file));
+                entry.insert(StagedFile { path: path.clone(), file, ..StagedFile::default() })
             }
         };
         staged.append(bytes).map_err(at("write", &path))
@@ -107,17 +109,6 @@ impl StagedFiles {
 }
 
 impl StagedFile {
-    fn new(path: PathBuf, file: Option<File>) -> Self {
-        Self {
-            path,
-            file: file.map(Arc::new),
-            bytes: 0,
-            hasher: crc32fast::Hasher::new(),
-            bytes_at_last_sync: 0,
-            background_sync: None,
-        }
-    }
-
     /// Returns the open file, or reopens it if it is not kept open.
     fn open(&self) -> io::Result<Arc<File>> {
         match &self.file {
@@ -169,7 +160,7 @@ impl StagedFile {
         let metadata = self.open().and_then(|file| metadata_if_still_at(&file, &self.path));
         let metadata = metadata.map_err(at("find the staged file", &self.path))?;
         let part = Part { file: name, bytes: self.bytes, crc32: self.hasher.finalize() };
-        disk.synced_files().insert(&part, &metadata, SystemTime::now());
+        disk.synced_files.insert(&part, &metadata, SystemTime::now());
         Ok(part)
     }
 }
