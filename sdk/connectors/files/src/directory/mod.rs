@@ -4,7 +4,7 @@
 //! changed: it reads the unread part. Each visit leaves an *entry*, which records how far the file was read. Entries
 //! are part of the job's position, so they commit together with the output.
 
-// A file imports only from the rows below its own.
+// A file imports only from its own row and those below, and never in a cycle.
 //
 //   relocate, lag, replay, import   Operator commands and reports
 //   reader                          The read loop
@@ -18,7 +18,7 @@
 //   settings                        The source's options
 //   finished, journal, rewrite      The entries in memory, the uncommitted visits, and the rules for replaced files
 //   pages, the rest of bucket/      The state store, and requests to a bucket
-//   found                           A listed file and its stamp. It uses only `BucketObject` from above
+//   found                           A listed file and its stamp. It takes `BucketObject` from bucket/mod.rs
 //   position, sample                The stored formats
 
 pub(crate) mod bucket;

@@ -207,7 +207,7 @@ impl Planner {
                     is_disturbed |= likeness == Likeness::Unknown;
                 }
                 // The log has lost the bytes that were read, so the next listing must treat it as departed.
-                if let Some(entry) = entry.filter(|entry| !is_copy && original.is_file_of(&entry))
+                if let Some(entry) = entry.filter(|entry| !is_copy && original.is_file_of(entry))
                     && entry.stamp != original.stamp
                     && !self.overwritten.contains(origin)
                     && !files.holds(&original, &entry.end)?

@@ -121,7 +121,7 @@ impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
             async move { claims.probe().await }
         };
         let settings = self.settings.clone();
-        let output_dir = root.to_owned();
+        let output_dir = root.clone();
         let capabilities = Capabilities::default()
             .place(Place::directory(root))
             .state_store(move || state.clone())

@@ -212,8 +212,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
         let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
         let at = to.unwrap_or_default();
         self.survey.is_first = to.is_none();
-        // After `seek --to next`, the position is the start of a file, and no checksum shows that it was replaced
-        // again.
+        // After `seek --to next`, the position is at the start, so only the sample shows another replacement.
         if self.sample.is_unread && to.is_some() {
             let file = self.view();
             if FileThread::default().run(move || file.replaced_unread(&at)).await?.is_some() {
