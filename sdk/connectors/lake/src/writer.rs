@@ -25,17 +25,19 @@ use ratified_runtime::{
 
 use crate::{
     columns::{only_adds_columns, reassigned_name},
-    committer::{MAX_ROUNDS, back_off},
+    conflicts::{MAX_ROUNDS, back_off},
     convert::Converter,
     encoder::Encoder,
     format::{Attempt, Layout, Table},
     listed,
+    memory::MAX_TABLE_AGE,
     open::Open,
     partitions::{Partitions, Rows},
     quoted,
-    settings::{MAX_TABLE_AGE, MIN_MEMORY_BYTES, Target},
+    settings::MIN_MEMORY_BYTES,
     staging::{Staging, head_key},
     stored::{Content, LakeHandle},
+    target::Target,
     unknown::with_column,
     worker::Worker,
 };
@@ -254,15 +256,15 @@ impl<R> LakeWriter<R> {
             Err(error) if self.may_need_columns(&error, records) => {}
             added => return added,
         }
+        let of_sink = |error: SinkError| error.with_scope(ErrorScope::Sink);
         // Another process may have added those columns since the transaction began.
         if self.check_size(records).is_err() {
-            let table = self.target.load().await.map_err(|error| error.with_scope(ErrorScope::Sink))?;
-            self.adopt(open, table).await.map_err(|error| error.with_scope(ErrorScope::Sink))?;
+            let table = self.target.load().await.map_err(of_sink)?;
+            self.adopt(open, table).await.map_err(of_sink)?;
         }
         self.check_with_columns(records)?;
-        let loaded = Self::load_with_columns(&self.target, self.convert, records).await;
-        let table = loaded.map_err(|error| error.with_scope(ErrorScope::Sink))?;
-        self.adopt(open, table).await.map_err(|error| error.with_scope(ErrorScope::Sink))?;
+        let table = Self::load_with_columns(&self.target, self.convert, records).await.map_err(of_sink)?;
+        self.adopt(open, table).await.map_err(of_sink)?;
         self.add(open, records)
     }
 

@@ -1,11 +1,34 @@
 //! Reads each file of a directory, a glob or a bucket once, and remembers which ones it has finished.
+//!
+//! The reader lists the files, compares the listing with the finished ones, and *visits* each file that is new or has
+//! changed: it reads the unread part. Each visit leaves an *entry*, which records how far the file was read. Entries
+//! are part of the job's position, so they commit together with the output.
+
+// A file imports only from its own row and those below, and never in a cycle.
+//
+//   relocate, lag, replay, import   Operator commands and reports
+//   reader                          The read loop
+//   plan                            From a listing to visits and entries
+//   successors                      Where a renamed, rotated or compressed file has gone
+//   opening                         Starts or resumes a visit
+//   files                           Opens and compares files, on a disk or in a bucket
+//   bucket/{objects, listing}       Lists and downloads objects
+//   index                           The entries that do not fit in a position
+//   listing                         Which files a path or a glob selects
+//   settings                        The source's options
+//   finished, journal, rewrite      The entries in memory, the uncommitted visits, and the rules for replaced files
+//   pages, the rest of bucket/      The state store, and requests to a bucket
+//   found                           A listed file and its stamp. It takes `BucketObject` from bucket/mod.rs
+//   position, sample                The stored formats
 
 pub(crate) mod bucket;
 pub(crate) mod files;
 pub(crate) mod finished;
+pub(crate) mod found;
 pub(crate) mod import;
 pub(crate) mod index;
 pub(crate) mod journal;
+pub(crate) mod lag;
 pub(crate) mod listing;
 pub(crate) mod opening;
 pub(crate) mod pages;
@@ -24,3 +47,5 @@ pub use self::{
     position::DirectoryPosition,
     rewrite::OnRewrite,
 };
+
+type Result<T, E = crate::error::FileSourceError> = std::result::Result<T, E>;

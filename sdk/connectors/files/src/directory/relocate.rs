@@ -1,34 +1,28 @@
-//! Moves a directory's position for an operator, and measures its lag. Blocks.
+//! Moves a directory's position for an operator, as the commands `seek` and `skip` do. Blocks.
+//!
+//! To *pass* a file is to take it as read without returning its records.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use async_trait::async_trait;
-use ratified_runtime::{
-    Cause,
-    job::{Relocate, Relocation, SourceProgress},
-    spi::LagProbe,
-};
+use ratified_runtime::job::{Relocate, Relocation};
 
 use super::{
-    DirectoryPosition,
-    finished::{self, Found},
-    index::Index,
-    listing::Selection,
-    position::{Current, State, hash},
+    Result,
+    found::removed,
+    journal::Journal,
+    opening::unread,
+    position::{Current, DirectoryPosition, Entry, State, Traits, hash},
     reader::DirectoryReader,
     settings::Settings,
 };
-use crate::{
-    FileSourceError,
-    records::{decode::Format, thread::FileThread},
-};
+use crate::{FileSourceError, records::decode::Format};
 
-/// The lag of a bucket comes from the reader's listing, unless the reader is this late with the next.
-const LISTING_GRACE: Duration = Duration::from_secs(60);
+const BATCH_RECORDS: usize = 4096;
 
-/// Whether a read failed because of one file's content or permissions.
-pub(crate) fn is_bad_file(error: &Cause) -> bool {
-    error.as_error().downcast_ref().is_some_and(FileSourceError::is_of_one_file)
+/// How many unread files were passed, and how many were left to be read.
+struct Counts {
+    passed: usize,
+    left: usize,
 }
 
 pub(crate) fn relocate<T: Send + 'static>(
@@ -36,142 +30,184 @@ pub(crate) fn relocate<T: Send + 'static>(
     format: &Format<T>,
     request: &Relocate,
     committed: Option<DirectoryPosition>,
-) -> Result<Option<Relocation<DirectoryPosition>>, FileSourceError> {
+) -> Result<Option<Relocation<DirectoryPosition>>> {
     let settings = Settings { sets_aside: false, ..settings.clone() };
     let open = |position| DirectoryReader::open(settings.clone(), format.clone(), position);
     let from = committed.clone().unwrap_or_default();
-    let (file, effect, error) = match request {
-        Relocate::Start => return Ok(committed.map(|_| Relocation::back(None, "reads all files again"))),
+    match request {
+        Relocate::Start => Ok(committed.map(|_| Relocation::back(None, "reads all files again"))),
         Relocate::End => {
             let mut reader = open(from)?;
             let is_partial = reader.position.current.as_ref().is_some_and(|file| file.at.offset < file.length);
-            let files = usize::from(is_partial && !reader.is_bucket()) + pass_all(&mut reader, |_| true)?.0;
-            return Ok((files > 0)
-                .then(|| Relocation::forward(reader.position, format!("skips the unread records of {files} files"))));
+            let Counts { passed, .. } = reader.pass_all(|_| true)?;
+            let files = if is_partial { passed + 1 } else { passed };
+            let effect = format!("skips the unread records of {files} files");
+            Ok((files > 0).then(|| Relocation::forward(reader.position, effect)))
         }
         Relocate::Time(time) => {
             let mut reader = open(DirectoryPosition::default())?;
             let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-            let (older, newer) = pass_all(&mut reader, |modified| u128::from(modified) < since.as_nanos())?;
+            let Counts { passed, left } = reader.pass_all(|modified| u128::from(modified) < since.as_nanos())?;
             let effect =
-                format!("reads the {newer} files modified since then from their start, and skips {older} older ones");
-            return Ok(Some(Relocation::back(reader.position, effect)));
+                format!("reads the {left} files modified since then from their start, and skips {passed} older ones");
+            Ok(Some(Relocation::back(reader.position, effect)))
         }
         Relocate::PastLoss => {
             let is_lost = open(from.clone())?.has_lost_current();
-            let Some(file) = from.current.as_ref().filter(|_| is_lost) else { return Ok(None) };
-            (file.clone(), format!("gives up the removed file {} after line {}", file.name, file.at.lines), None)
+            let Some(file) = from.current.clone().filter(|_| is_lost) else { return Ok(None) };
+            let mut reader = open(from)?;
+            reader.set_aside(&file, true, None)?;
+            let effect = format!("gives up the removed file {} after line {}", file.name, file.at.lines);
+            Ok(Some(Relocation::forward(reader.position, effect)))
         }
         Relocate::PastFailure => {
-            let Some((file, error)) = first_failure(open(from.clone())?)? else { return Ok(None) };
-            let name = &file.name;
-            let line = file.at.lines;
+            let Some((file, error)) = open(from.clone())?.first_failure()? else { return Ok(None) };
+            let mut reader = open(from)?;
+            if reader.position.current.is_none() {
+                // The file may have inherited its position from another name.
+                reader.list_settled()?;
+            }
+            reader.set_aside(&file, false, Some(&error))?;
             let effect = match error {
-                FileSourceError::Grown { .. } => format!("continues {name} after line {line}: {error}"),
-                _ => format!("sets {name} aside after line {line}, until it changes: {error}"),
+                FileSourceError::Grown { .. } => format!("continues {} after line {}", file.name, file.at.lines),
+                _ => format!("sets {} aside after line {}, until it changes", file.name, file.at.lines),
             };
-            (file, effect, Some(error))
+            Ok(Some(Relocation::forward(reader.position, format!("{effect}: {error}"))))
         }
         // A directory has no line numbers, and no next file to choose.
-        _ => return Ok(None),
-    };
-    let mut reader = open(from)?;
-    if *request == Relocate::PastFailure && reader.position.current.is_none() {
-        // The file may have inherited its position from another name.
-        reader.list_settled()?;
-    }
-    reader.set_aside(&file, *request == Relocate::PastLoss, error.as_ref())?;
-    Ok(Some(Relocation::forward(reader.position, effect)))
-}
-
-fn first_failure<T: Send + 'static>(
-    mut reader: DirectoryReader<T>,
-) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
-    // A visit may find a file overwritten, which the listing after it reports.
-    for _ in 0..2 {
-        if let Some(failure) = reader.pass_queue()? {
-            return Ok(Some(failure).filter(|(_, error)| error.is_of_one_file()));
-        }
-        reader.list_settled()?;
-    }
-    reader.pass_queue()
-}
-
-/// Takes the files with these modification times as read, also those that fail. Returns their number, and that of the
-/// others.
-fn pass_all<T: Send + 'static>(
-    reader: &mut DirectoryReader<T>,
-    is_passed: impl Fn(u64) -> bool,
-) -> Result<(usize, usize), FileSourceError> {
-    if reader.is_bucket() {
-        return reader.pass_listed(is_passed);
-    }
-    let mut counts = Vec::new();
-    for round in 0..3 {
-        if round > 0 {
-            reader.list_settled()?;
-            let listed = reader.queue.len();
-            reader.queue.retain(|file| is_passed(file.traits.modified));
-            counts.push((reader.queue.len(), listed - reader.queue.len()));
-        }
-        while let Some((file, error)) = reader.pass_queue()? {
-            reader.set_aside(&file, matches!(error, FileSourceError::Removed { .. }), None)?;
-        }
-    }
-    Ok(counts.first().copied().unwrap_or_default())
-}
-
-pub(crate) struct DirectoryLag(pub(crate) Settings);
-
-#[async_trait]
-impl LagProbe<DirectoryPosition> for DirectoryLag {
-    async fn lag(&self, committed: Option<&DirectoryPosition>) -> Result<SourceProgress, Cause> {
-        let settings = self.0.clone();
-        let position = committed.cloned().unwrap_or_default();
-        if settings.pages.is_some() {
-            settings.fetch_pages(&position).await?;
-        }
-        let bytes = FileThread::default().run(move || unread_bytes(&settings, &position)).await?;
-        Ok(SourceProgress::default().lag_bytes(bytes))
+        _ => Ok(None),
     }
 }
 
-fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64, FileSourceError> {
-    let selection = Selection::of(settings)?;
-    let entries = Index::of(settings, &selection).load(&position.finished)?;
-    let mut bytes = 0;
-    if let Some(client) = &settings.bucket {
-        let unread = |object: &Found| match position.current.as_ref().filter(|current| current.name == object.name) {
-            Some(current) => current.unread_share(object.size),
-            None if entries
-                .get(&hash(&object.name))
-                .is_some_and(|entry| settings.is_unchanged(entry, object.stamp)) =>
+impl<T: Send + 'static> DirectoryReader<T> {
+    fn first_failure(mut self) -> Result<Option<(Current, FileSourceError)>> {
+        // A visit may find a file overwritten, which the listing after it reports.
+        for _ in 0..2 {
+            if let Some((file, error)) = self.pass_queue()? {
+                return Ok(error.is_of_one_file().then_some((file, error)));
+            }
+            self.list_settled()?;
+        }
+        self.pass_queue()
+    }
+
+    /// Passes the current file, which is not counted, and those with these modification times, even if they fail.
+    fn pass_all(&mut self, is_passed: impl Fn(u64) -> bool) -> Result<Counts> {
+        if self.files.objects.is_some() {
+            return self.pass_objects(is_passed);
+        }
+        self.pass_queue_and_failures()?;
+        let counts = self.pass_listing(&is_passed)?;
+        // A visit may find a file moved or overwritten, which only another listing explains.
+        self.pass_listing(&is_passed)?;
+        Ok(counts)
+    }
+
+    fn pass_listing(&mut self, is_passed: impl Fn(u64) -> bool) -> Result<Counts> {
+        self.list_settled()?;
+        let listed = self.plan.queue.len();
+        self.plan.queue.retain(|file| is_passed(file.traits.modified));
+        let passed = self.plan.queue.len();
+        self.pass_queue_and_failures()?;
+        Ok(Counts { passed, left: listed - passed })
+    }
+
+    fn pass_queue_and_failures(&mut self) -> Result<()> {
+        while let Some((file, error)) = self.pass_queue()? {
+            self.set_aside(&file, matches!(error, FileSourceError::Removed { .. }), None)?;
+        }
+        Ok(())
+    }
+
+    /// Lists until no file moves meanwhile.
+    fn list_settled(&mut self) -> Result<()> {
+        while self.list()? && self.plan.queue.is_empty() {
+            self.apply_entries()?;
+        }
+        self.apply_entries()
+    }
+
+    /// Passes the current and the queued files. Stops at a file that fails, and returns it.
+    fn pass_queue(&mut self) -> Result<Option<(Current, FileSourceError)>> {
+        loop {
+            let next = self.plan.queue.last().map(|file| unread(file, &self.finished));
+            let start = match self.next_file() {
+                Ok(Some(start)) => start,
+                Ok(None) if self.plan.queue.is_empty() => return Ok(None),
+                Ok(None) => continue,
+                Err(error)
+                    if error.is_of_one_file()
+                        && let Some(file) = next =>
+                {
+                    return Ok(Some((file, error)));
+                }
+                Err(error) => return Err(error),
+            };
+            let visits = self.position.visits;
+            let mut current = Some(start.clone());
+            while self.position.visits == visits
+                && let Some(file) = current
             {
-                0
+                if let Err(error) = self.advance(file, BATCH_RECORDS) {
+                    return Ok(Some((start, error)));
+                }
+                current = self.position.current.clone();
             }
-            None => object.size,
-        };
-        return Ok(client.listing(settings, LISTING_GRACE)?.objects.iter().map(unread).sum());
+        }
     }
-    selection.list(
-        &settings.own,
-        |_| false,
-        |name, metadata, _, _| {
-            let entry = entries.get(&hash(&name)).filter(|entry| entry.state != State::Gone);
-            let current = position.current.as_ref().filter(|current| current.name == name);
-            if current.is_some() || entry.is_none_or(|entry| !settings.is_unchanged(entry, finished::stamp(metadata))) {
-                let read = current.map(|current| current.at).or(entry.map(|entry| entry.end)).unwrap_or_default();
-                // The offsets of a binary file count rows.
-                let read = match current.filter(|_| settings.tail.rows.is_some()) {
-                    Some(current) => {
-                        u128::from(metadata.len()) * u128::from(read.offset) / u128::from(current.length.max(1))
-                    }
-                    None if settings.tail.rows.is_some() => 0,
-                    None => read.offset.into(),
-                };
-                bytes += metadata.len().saturating_sub(read as u64);
+
+    /// Like [`pass_all`](Self::pass_all). Objects need no download, because they are never appended to.
+    fn pass_objects(&mut self, is_passed: impl Fn(u64) -> bool) -> Result<Counts> {
+        let current = self.position.current.take();
+        if let Some(Current { name, at, traits, .. }) = &current {
+            self.pass(Entry { name: hash(name), stamp: 0, end: *at, traits: *traits, state: State::Read })?;
+        }
+        let mut counts = Counts { passed: 0, left: 0 };
+        for object in self.files.diff(&self.finished, false)?.changed {
+            if !is_passed(object.traits.modified) {
+                counts.left += 1;
+                continue;
             }
-        },
-    )?;
-    Ok(bytes)
+            let old = self.finished.last(&object.name);
+            let (end, first) = old.map(|old| (old.end, old.traits.first)).unwrap_or_default();
+            self.pass(Entry { stamp: object.stamp, ..object.entry(end, first) })?;
+            if current.as_ref().is_none_or(|current| current.name != object.name) {
+                counts.passed += 1;
+            }
+        }
+        Ok(counts)
+    }
+
+    fn pass(&mut self, entry: Entry) -> Result<()> {
+        self.finished.insert(entry);
+        self.index.add(&mut self.position.finished, entry)?;
+        self.position.visits += 1;
+        self.journal = Journal::starting_at(self.position.visits);
+        self.decoder = None;
+        Ok(())
+    }
+
+    /// Whether the rest of the current file is gone.
+    fn has_lost_current(&mut self) -> bool {
+        let current = self.position.current.clone();
+        current.is_some_and(|current| matches!(self.advance(current, 1), Err(FileSourceError::Removed { .. })))
+    }
+
+    /// Takes a file as read in its present state. Once it changes, it is read again from `file.at`. A line that was
+    /// continued after it had been read is passed instead.
+    fn set_aside(&mut self, file: &Current, is_lost: bool, error: Option<&FileSourceError>) -> Result<()> {
+        self.apply_entries()?;
+        let mut stamp = file.identity.map_or(0, removed);
+        let mut traits = file.traits;
+        let line_end = self.files.end_of_grown_line(&file.name, &file.at);
+        if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost && line_end.is_none()) {
+            let settings = &self.files.settings;
+            stamp = error.map_or(present.stamp, |error| settings.stamp_after(error, present.stamp, file.at.lines));
+            // The next delivery under this name is compared with the records that were read.
+            let read = self.finished.last(&file.name).map_or(file.traits, |old| old.traits);
+            traits = Traits { first: read.first, sample: read.sample, ..present.traits };
+        }
+        self.position.current.take_if(|current| current.name == file.name);
+        self.pass(Entry { name: hash(&file.name), stamp, end: line_end.unwrap_or(file.at), traits, state: State::Read })
+    }
 }

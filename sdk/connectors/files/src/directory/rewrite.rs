@@ -1,9 +1,6 @@
 //! Decides what it means when a name holds another file or other content than was read.
 
-use super::{
-    finished::{Found, identity},
-    position::Entry,
-};
+use super::{found::Found, position::Entry};
 
 /// What a [`DirectorySource`](crate::DirectorySource) does when a file that it has read is replaced or overwritten.
 ///
@@ -50,11 +47,15 @@ pub(super) struct Content {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
+    /// Read on from the old position.
     Continue,
+    /// Read it from its start.
     New,
     /// The same content may be on its way again.
     Wait,
+    /// Stop, because bytes that were read have changed.
     Overwritten,
+    /// Stop, because either choice may lose or duplicate records.
     Ambiguous,
 }
 
@@ -72,7 +73,7 @@ impl OnRewrite {
     }
 
     pub(super) fn classify(self, old: &Entry, file: &Found, content: Content) -> Verdict {
-        let is_in_place = file.is(identity(old.stamp), old.traits);
+        let is_in_place = file.is_file_of(old);
         let has_inode = file.traits.inode == old.traits.inode;
         let may_start_alike = content.first == old.traits.first || content.first == 0 || old.traits.first == 0;
         match self {
@@ -121,17 +122,8 @@ mod tests {
         ] {
             let traits = Traits { inode, modified: 2, ..Traits::default() };
             let created = Some(SystemTime::UNIX_EPOCH);
-            let file = Found {
-                name: String::new(),
-                size: 0,
-                stamp: identity << 32,
-                traits,
-                created,
-                is_fresh: true,
-                is_selected: true,
-                relative: None,
-                etag: None,
-            };
+            let stamp = identity << 32;
+            let file = Found { stamp, traits, created, is_fresh: true, is_selected: true, ..Found::default() };
             let content = Content { starts_as_read, length, first, would_repeat: first == 7 };
             assert_eq!([Detect, ReadAgain, Resume].map(|rule| rule.classify(&old, &file, content)), expected, "{what}");
         }
