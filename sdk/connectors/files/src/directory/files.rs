@@ -124,13 +124,9 @@ impl<T: Send + 'static> Files<T> {
         Ok(input)
     }
 
-    /// Opens a file before its first record. A file of which nothing has been read must have the expected encoding.
-    pub(super) fn open(&self, name: &str, is_fresh: bool, is_unread: bool) -> Result<Decoder<T>, FileSourceError> {
-        let mut input = self.input(name, is_fresh)?;
-        if is_unread {
-            input.check_encoding()?;
-        }
-        (self.format)(input)
+    /// Opens a file before its first record.
+    pub(super) fn open(&self, name: &str, is_fresh: bool) -> Result<Decoder<T>, FileSourceError> {
+        (self.format)(self.input(name, is_fresh)?)
     }
 
     /// The first records of the newest file that was read before this position. If that lacks a column, a newer file
@@ -147,8 +143,8 @@ impl<T: Send + 'static> Files<T> {
         listed.sort_unstable_by_key(|file| file.traits.modified);
         let read = listed.iter().rev().find_map(|file| Some((file, ends.get(&hash(&file.name))?)));
         let Some(((file, end), newest)) = read.zip(listed.last()) else { return Ok(Vec::new()) };
-        self.open(&file.name, true, false).and_then(|decoder| first_records(decoder, end, max)).or_else(|_| {
-            let mut decoder = self.open(&newest.name, true, false)?;
+        self.open(&file.name, true).and_then(|decoder| first_records(decoder, end, max)).or_else(|_| {
+            let mut decoder = self.open(&newest.name, true)?;
             let start = decoder.input().position();
             Demand::rows(1).fill(&mut decoder, start).map(|_| Vec::new())
         })
@@ -192,12 +188,12 @@ impl<T: Send + 'static> Files<T> {
 
     /// The checksum of a file's first record.
     pub(super) fn first_line(&self, file: &Found) -> Option<u32> {
-        self.open(&file.name, file.is_fresh, false).ok()?.input().first_line()
+        self.open(&file.name, file.is_fresh).ok()?.input().first_line()
     }
 
     /// The length of a file's text, and the tag of its first record as if it had this name.
     pub(super) fn outline(&self, file: &Found, name: &str) -> Result<(u64, u32), FileSourceError> {
-        let mut decoder = self.open(&file.name, file.is_fresh, false)?;
+        let mut decoder = self.open(&file.name, file.is_fresh)?;
         Ok((decoder.input().length(), first_record(name, decoder.input())))
     }
 
@@ -226,7 +222,7 @@ impl<T: Send + 'static> Files<T> {
         } else if rotated::has_log_extension(&file.name) {
             return Ok(false);
         }
-        old.traits.sample.is_in(self.open(&file.name, file.is_fresh, false)?.input())
+        old.traits.sample.is_in(self.open(&file.name, file.is_fresh)?.input())
     }
 
     /// Fails if a file that is about to be read in full is a copy of a larger one that was read.
@@ -251,7 +247,7 @@ impl<T: Send + 'static> Files<T> {
 
     /// Whether the file's first record is the one of this tag with more columns.
     fn widens(&self, file: &Found, first: u32) -> bool {
-        let Ok(mut decoder) = self.open(&file.name, file.is_fresh, false) else { return false };
+        let Ok(mut decoder) = self.open(&file.name, file.is_fresh) else { return false };
         decoder.input().narrower_first_lines().into_iter().any(|line| record_tag(&file.name, Some(line)) == first)
     }
 }

@@ -64,7 +64,7 @@ impl<T: Send + 'static> Files<T> {
                 break;
             }
         }
-        let mut decoder = self.open(&file.name, file.is_fresh, start.at.offset == 0)?;
+        let mut decoder = self.open(&file.name, file.is_fresh)?;
         start.length = decoder.input().length();
         start.traits.first = first_record(&file.name, decoder.input());
         start.traits.sample = Sample::of(decoder.input());
@@ -151,7 +151,7 @@ impl<T: Send + 'static> Files<T> {
         }
         // After a restart, the visit does not know the file's state yet.
         let is_first = visit.size == 0;
-        let opened = self.open(&file.name, if is_first { file.is_fresh } else { visit.is_fresh }, false);
+        let opened = self.open(&file.name, if is_first { file.is_fresh } else { visit.is_fresh });
         let mut decoder = match opened.and_then(|mut decoder| decoder.resume(&current.at).map(|()| decoder)) {
             Ok(decoder) => decoder,
             Err(error) if error.is_moved() || (error.is_of_one_file() && !self.holds(file, &current.at)?) => {

@@ -67,11 +67,7 @@ impl<T: Send + 'static> Log<T> {
         let first_file = *self.first_file.lock().unwrap_or_else(PoisonError::into_inner);
         let mut reader = match to.or(first_file) {
             Some(at) => self.find(&at, None)?,
-            None => {
-                let mut input = Input::open(&self.path, self.tail)?;
-                input.check_encoding()?;
-                self.reader(input)?
-            }
+            None => self.reader(Input::open(&self.path, self.tail)?)?,
         };
         if to.is_none() && first_file.is_some() {
             let start = reader.start;

@@ -129,8 +129,7 @@ impl<T: Send + 'static> Located<T> {
     }
 
     fn start_of_new_file(&mut self, at: &FilePosition, loss: &str) -> Result<Relocation<FilePosition>, Cause> {
-        let checked = Input::open(&self.path, self.tail).and_then(|mut input| input.check_encoding().map(|()| input));
-        let mut input = checked.map_err(FileSourceError::into_cause)?;
+        let mut input = Input::open(&self.path, self.tail).map_err(FileSourceError::into_cause)?;
         self.leave_file(at);
         self.sample.leave();
         // The job itself reports a file that it cannot read, such as one with another header.

@@ -187,7 +187,7 @@ impl Objects {
                 Verdict::New | Verdict::Wait => files.settings.report_reread(&path, lines),
             }
         }
-        let mut decoder = files.open(&listed.name, false, at.offset == 0)?;
+        let mut decoder = files.open(&listed.name, false)?;
         let first = first_record(&listed.name, decoder.input());
         let traits = Traits { first, sample: Sample::of(decoder.input()), ..listed.traits };
         if at.offset > 0 {
