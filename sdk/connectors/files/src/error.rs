@@ -41,14 +41,15 @@ pub enum FileSourceError {
         /// How to convert it.
         advice: &'static str,
     },
-    /// Much of the file is not in the expected encoding.
-    #[error("{}: {why}", path.display())]
+    /// A line is malformed, and the source declares no encoding.
+    #[error("{}: line {line} is not UTF-8 text; set encoding to the file's encoding, such as windows-1252. If only \
+        some lines are damaged, set encoding to UTF-8, which makes them dead letters", path.display())]
     #[non_exhaustive]
     Encoding {
         /// The file.
         path: PathBuf,
-        /// The cause and the remedy.
-        why: &'static str,
+        /// The record's first line.
+        line: u64,
     },
     /// The file was edited, truncated or replaced, during a run or between runs.
     #[error("{}: the file changed after its first {} bytes ({} lines) were read, and only appends are allowed", path.display(), at.offset, at.lines)]
@@ -118,6 +119,18 @@ pub enum FileSourceError {
         line: u64,
         /// The limit in bytes.
         limit: usize,
+    },
+    /// A JSON object that spans or shares lines is invalid, so the start of the next record is unknown.
+    #[error("{}: the JSON that starts in line {line}, after {offset} bytes, is broken and spans or shares lines, so its \
+        end is unknown; correct it, or use `skip`. Each earlier object counts as one line", path.display())]
+    #[non_exhaustive]
+    BrokenJson {
+        /// The file.
+        path: PathBuf,
+        /// The object's number, since each counts as a line.
+        line: u64,
+        /// The length of the UTF-8 text before the object.
+        offset: u64,
     },
     /// A CSV record exceeds the line limit.
     #[error("{}: the record that starts in line {line} exceeds {limit} lines; check it for an unclosed quote, or raise \

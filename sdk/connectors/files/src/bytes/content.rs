@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     decoded::{Codec, DecodedFile, START_BYTES},
-    encoding::{self, Census, TextEncoding},
+    encoding,
     row_index::RowIndex,
     tail::Tail,
     watched::{CHUNK_BYTES, WatchedFile},
@@ -39,19 +39,6 @@ impl Content {
     /// Whether the text is the elements of a JSON array.
     pub(crate) fn is_array(&self) -> bool {
         matches!(self, Self::Decoded(file) if file.is_array)
-    }
-
-    /// Counts the lines of the whole file that are UTF-8 or not, before any conversion. `None` if that is pointless,
-    /// because the file is declared as UTF-8 or is UTF-16.
-    pub(crate) fn census(&self, path: &Path, declared: Option<TextEncoding>) -> io::Result<Option<Census>> {
-        Ok(match self {
-            Self::Rows(_) => None,
-            Self::Decoded(file) if file.is_truncated || file.encoding.is_some_and(encoding::is_utf16) => None,
-            Self::Decoded(file) if file.encoding.is_some() => Some(Census::of(path, file.decompressed()?)?),
-            _ if declared.is_some() => None,
-            Self::Decoded(file) => Some(file.census),
-            Self::Plain(_) => Some(Census::of(path, File::open(path)?)?),
-        })
     }
 
     /// The length of the text at the last check.

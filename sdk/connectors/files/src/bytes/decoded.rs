@@ -15,7 +15,7 @@ use encoding_rs::Encoding;
 use ratified_runtime::author::escaped;
 
 use super::{
-    encoding::{self, Census, Converter, TextEncoding},
+    encoding::{self, Converter, TextEncoding},
     json_array::Elements,
     tail::Tail,
     watched::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp},
@@ -69,11 +69,9 @@ pub(crate) struct DecodedFile {
     pub(crate) codec: Option<Codec>,
     declared: Option<TextEncoding>,
     /// The encoding that is converted.
-    pub(crate) encoding: Option<&'static Encoding>,
+    encoding: Option<&'static Encoding>,
     /// The text has one line for each element of a JSON array.
     pub(crate) is_array: bool,
-    /// Of the text at the last check.
-    pub(crate) census: Census,
     opened: Stamp,
     /// A truncated file is waited for.
     follow: bool,
@@ -103,7 +101,6 @@ impl DecodedFile {
             declared,
             encoding: None,
             is_array: false,
-            census: Census::default(),
             opened: stamp,
             follow,
             is_truncated: false,
@@ -162,7 +159,6 @@ impl DecodedFile {
         let started = Instant::now();
         let mut text = Prefix::default();
         let mut decoder = self.new_decoder()?;
-        self.census = Census::default();
         // Data that ends before the verified length belongs to another file.
         let start = self.measure((&mut decoder).take(self.verified.length), &mut text);
         start.or_else(|error| if error.raw_os_error().is_some() { Err(error) } else { Ok(()) })?;
@@ -186,7 +182,6 @@ impl DecodedFile {
         let mut chunk = vec![0; CHUNK_BYTES];
         while let read @ 1.. = decoder.read(&mut chunk).map_err(|error| self.explain(error))? {
             text.extend(chunk.split_at(read).0);
-            self.census.add(chunk.split_at(read).0);
             if text.length >= PROGRESS_BYTES && text.length % PROGRESS_BYTES < read as u64 {
                 tracing::info!(path = %escaped(self.path.display()), done = text.length, "verifying a compressed file");
             }
@@ -195,7 +190,7 @@ impl DecodedFile {
     }
 
     /// The bytes before any conversion of their encoding.
-    pub(crate) fn decompressed(&self) -> io::Result<Decoder> {
+    fn decompressed(&self) -> io::Result<Decoder> {
         let file = File::open(&self.path)?;
         match self.codec {
             Some(codec) => (codec.decoder)(file),

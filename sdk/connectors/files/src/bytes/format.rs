@@ -27,17 +27,21 @@ const UTF16_CHARS: usize = 8;
 
 /// Rejects a file whose first bytes show that it is not UTF-8 text.
 pub(crate) fn check(path: &Path, start: &[u8]) -> Result<(), FileSourceError> {
-    let marked = FORMATS.iter().find(|(mark, ..)| start.starts_with(mark)).map(|(_, found, advice)| (*found, *advice));
-    let is_bzip2 = start.starts_with(b"BZh") && start.get(4..10) == Some(b"1AY&SY");
-    let found = marked.or(is_bzip2.then_some(("bzip2", UNPACK))).or_else(|| unmarked_utf16(start));
-    match found {
+    match detect(start) {
         Some((found, advice)) => Err(FileSourceError::NotText { path: path.to_owned(), found, advice }),
         None => Ok(()),
     }
 }
 
-/// Detects Latin text in UTF-16, in which every other byte is zero. Returns the format's name and the remedy.
-fn unmarked_utf16(start: &[u8]) -> Option<(&'static str, &'static str)> {
+/// Returns the format's name and the remedy.
+pub(super) fn detect(start: &[u8]) -> Option<(&'static str, &'static str)> {
+    if let Some((_, name, advice)) = FORMATS.iter().find(|(magic, ..)| start.starts_with(magic)) {
+        return Some((name, advice));
+    }
+    if start.starts_with(b"BZh") && start.get(4..10) == Some(b"1AY&SY") {
+        return Some(("bzip2", UNPACK));
+    }
+    // In Latin text as UTF-16, every other byte is zero.
     let chars = start.get(..2 * UTF16_CHARS)?.as_chunks::<2>().0;
     if chars.iter().all(|[first, second]| *first != 0 && *second == 0) {
         return Some(("UTF-16 (little-endian)", UNMARKED));

@@ -18,9 +18,10 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// A container with a read-only root file system can still write to `/dev/shm`.
+    /// Creates it in `TMPDIR`. An error names that directory.
     pub(crate) fn new() -> io::Result<Self> {
-        Self::new_in(&env::temp_dir()).or_else(|error| Self::new_in(Path::new("/dev/shm")).map_err(|_| error))
+        let dir = env::temp_dir();
+        Self::new_in(&dir).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", dir.display())))
     }
 
     fn new_in(dir: &Path) -> io::Result<Self> {

@@ -17,7 +17,7 @@ pub(crate) struct Tail {
     pub(crate) arrays: Arrays,
     /// Set for JSON, whose objects may share a line or span lines. It is the limit of an object's length.
     pub(crate) objects: Option<usize>,
-    /// This line is a bad row by itself, even if it opens a quote.
+    /// The line that `skip` passes. It is a dead letter, even if it opens a CSV quote or starts broken JSON.
     pub(crate) passed_line: Option<u64>,
     /// The checksum of the CSV columns with which the job has read this file so far, if it has stored that.
     pub(crate) known_columns: Option<u32>,

@@ -30,17 +30,18 @@ const MAX_REASON_BYTES: usize = 1000;
 /// record, and counts as one line.
 ///
 /// # Broken values
-/// A broken value is unreadable together with the values nested in it. Where its end is ambiguous, these rules apply:
+/// A bad line of JSON Lines is an unreadable record, and costs no other. Invalid JSON that shares or spans lines
+/// [stops the job](super::FileSourceError::BrokenJson), because its end is unknown:
 ///
-/// * A torn line stands alone, unless the next line evidently continues it. Such a line is indented below it, starts
-///   with a key, or has a value that `,`, `]` or `}` follows.
-/// * An indented value ends at its closing bracket, or before the next value that is not indented below it.
-/// * In a value that spans lines without indentation, an object is nested wherever a JSON parser expects one, as after
-///   `[`. The dead letter of a value that is truncated there holds the next object too.
-/// * Within a line, broken text ends at the first `}` that a valid object follows, unless a `]` shows that object to be
-///   nested. The dead letter of an object that is truncated without a line end may therefore hold the next one too.
-/// * Outside broken text, a valid value that ends its line is a record, as it is for `jq`.
-/// * In a growing file, a complete record after broken text is read at once, without waiting for a later `]`.
+/// * It *shares a line* if it follows an object on its line, or if that line contains `}{"`.
+/// * It *spans lines* if its first line leaves a bracket open and the next line continues it. Such a line is indented
+///   further, starts with `"`, `,`, `]` or `}`, is a number, a boolean or null, or is a whole value and a comma. If the
+///   first line ends with `[`, `,` or `:`, this also applies to the line after any further lines that start with `{`.
+///
+/// In a growing file, a complete record after a truncated line is read at once, without waiting for a later `]`.
+///
+/// Correct the object, and restart. For a single file, `skip` makes one dead letter of all text up to the next line
+/// that starts with a `{` that is not nested. That includes any later objects on the same line.
 ///
 /// # Limits
 /// Values may be nested 127 levels deep. A line above [`max_line_bytes`](Self::max_line_bytes) is an unreadable record.

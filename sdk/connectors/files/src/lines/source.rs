@@ -16,7 +16,11 @@ use thiserror::Error;
 use super::reader::{DEFAULT_MAX_LINE_BYTES, LineReader, RawLine};
 use crate::{
     MAX_BAD_BYTES,
-    bytes::{encoding::TextEncoding, input::Input, json_array::Arrays},
+    bytes::{
+        encoding::TextEncoding,
+        input::{Input, TakenKind},
+        json_array::Arrays,
+    },
     error::FileSourceError,
     position::FilePosition,
     records::{
@@ -100,7 +104,7 @@ impl LineSource {
         self
     }
 
-    /// Sets the file's encoding. A byte order mark overrides it. Default: UTF-8.
+    /// Sets the file's encoding. A byte order mark overrides it. Default: UTF-8, and a malformed line stops a job.
     #[must_use]
     pub fn encoding(mut self, encoding: TextEncoding) -> Self {
         self.cursor.tail.encoding = Some(encoding);
@@ -158,11 +162,11 @@ impl Source for LineSource {
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
         let skip_blank = self.skip_blank_lines;
-        self.cursor
-            .read(max_records, move |reader, _, out| {
-                next_text(reader, skip_blank).map(|line| out.extend(line.map(|(line, _)| line)))
-            })
-            .await
+        let step = move |reader: &mut LineReader, _, out: &mut Vec<_>| {
+            out.extend(next_text(reader, skip_blank)?.map(|next| next.line));
+            Ok(())
+        };
+        self.cursor.read(max_records, step).await
     }
 
     fn capabilities(&self) -> SourceCapabilities {
@@ -239,11 +243,10 @@ impl TextLines {
         &mut self,
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<Option<FileRecord<T>>, FileSourceError> {
-        let line = next_text(&mut self.reader, self.skip_blank_lines)?;
-        self.blocks.has_objects = line.as_ref().is_some_and(|(_, is_object)| *is_object);
-        let line = line.map(|(line, _)| line);
+        let next = next_text(&mut self.reader, self.skip_blank_lines)?;
+        self.blocks.has_objects = next.as_ref().is_some_and(|next| next.is_object);
         let input = &self.reader.input;
-        Ok(line.map(|line| match line {
+        Ok(next.map(|next| match next.line {
             Ok(Line { number, text }) => FileRecord::single(parse(&text), input, number, text.as_bytes()),
             Err(bad) => FileRecord::single(Err(bad.fault.to_string()), input, bad.number, &bad.bytes),
         }))
@@ -277,21 +280,28 @@ impl<T, P: Fn(&str) -> Result<T, String> + Send + Sync + 'static> Decode<T> for 
     }
 }
 
-/// A line, and whether it is a JSON object that shares its line or spans lines.
-type NextText = (Result<Line, BadLine>, bool);
+struct NextText {
+    line: Result<Line, BadLine>,
+    /// It is a JSON object that shares its line or spans lines.
+    is_object: bool,
+}
 
 fn next_text(reader: &mut LineReader, skip_blank: bool) -> Result<Option<NextText>, FileSourceError> {
     let limit = reader.max_line_bytes;
     while let Some(taken) = reader.input.take_line(limit.max(MAX_BAD_BYTES))? {
-        if taken.is_document {
-            let path = reader.input.path().to_owned();
-            let line = reader.position().lines;
-            return Err(FileSourceError::DocumentTooLong { path, line, limit });
+        let path = reader.input.path();
+        let line = reader.position().lines;
+        match taken.kind {
+            TakenKind::LongDocument => return Err(FileSourceError::DocumentTooLong { path: path.into(), line, limit }),
+            TakenKind::BrokenJson { offset } if reader.input.tail.passed_line != Some(line) => {
+                return Err(FileSourceError::BrokenJson { path: path.into(), line, offset });
+            }
+            _ => {}
         }
-        let is_object = taken.is_object;
+        let is_object = taken.kind == TakenKind::Object;
         let line = reader.raw_line(taken);
         if !(skip_blank && line.is_whole && line.bytes.trim_ascii().is_empty()) {
-            return Ok(Some((as_text(line, limit), is_object)));
+            return Ok(Some(NextText { line: as_text(line, limit), is_object }));
         }
     }
     Ok(None)

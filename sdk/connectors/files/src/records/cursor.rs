@@ -5,8 +5,8 @@ use std::{path::PathBuf, sync::Arc};
 use ratified_runtime::{
     Cause,
     author::escaped,
-    job::{Read, SourceCapabilities, SourceProgress},
-    spi::LagProbe,
+    job::{DeadLetter, Read, SourceCapabilities, SourceProgress},
+    spi::{LagProbe, at_input},
 };
 
 use super::decode::{Reader, fill};
@@ -14,7 +14,7 @@ use crate::{
     bytes::{input::Input, tail::Tail},
     error::FileSourceError,
     position::FilePosition,
-    records::{lag::FileLag, thread::FileThread},
+    records::{lag::FileLag, record::describe, thread::FileThread},
 };
 
 #[derive(Debug)]
@@ -119,7 +119,8 @@ impl<R: Reader> Cursor<R> {
         let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.path.clone() });
         let mut reader = self.reader.take().ok_or_else(interrupted)?;
         let start = self.position;
-        let ((records, position), reader) = self.thread.run(move || Ok((read(&mut reader, start)?, reader))).await?;
+        let work = move || Ok((read(&mut reader, start)?, reader));
+        let ((records, position), reader) = self.thread.run(work).await.map_err(allow_skip)?;
         self.position = position;
         let input = self.reader.insert(reader).input();
         self.length = input.length();
@@ -136,6 +137,13 @@ impl<R: Reader> Cursor<R> {
         }
         Ok(Read::End)
     }
+}
+
+/// Names the line of broken JSON, so that `skip` can pass it.
+fn allow_skip(error: Cause) -> Cause {
+    let Some(FileSourceError::BrokenJson { path, line, .. }) = error.as_error().downcast_ref() else { return error };
+    let letter = DeadLetter::new(describe(path, *line), "", "it is broken JSON").with_line(*line);
+    at_input(error, letter)
 }
 
 /// The `Source` methods that a `cursor` field provides.

@@ -31,19 +31,31 @@ impl<T> Demand<'_, T> {
 }
 
 impl<T: Send + 'static> Demand<'_, T> {
-    /// Reads a batch like [`fill`]. With a format it makes one call, so that all records are encoded or none is.
+    /// Reads a job's next batch like [`fill`], and stops at text that needs a declared encoding.
     pub(crate) fn fill(
         self,
         decoder: &mut Decoder<T>,
         start: FilePosition,
     ) -> Result<(Vec<FileRecord<T>>, FilePosition), FileSourceError> {
-        match self.format {
-            Some(_) => fill(decoder, start, 1, |decoder, _, out| decoder.decode(self, out)),
+        let (records, end) = match self.format {
+            // One call, so that all records are encoded or none is.
+            Some(_) => fill(decoder, start, 1, |decoder, _, out| decoder.decode(self, out))?,
             None => fill(decoder, start, self.records, |decoder, records, out| {
                 decoder.decode(Self { records, ..self }, out)
-            }),
-        }
+            })?,
+        };
+        records.iter().try_for_each(FileRecord::check_encoding)?;
+        Ok((records, end))
     }
+}
+
+/// Like [`fill`], with one row in each record. For text that a job has read before, so no encoding is checked.
+pub(super) fn reread<T: Send, D: Decode<T> + ?Sized>(
+    decoder: &mut D,
+    start: FilePosition,
+    max_records: usize,
+) -> Result<(Vec<FileRecord<T>>, FilePosition), FileSourceError> {
+    fill(decoder, start, max_records, |decoder, max, out| decoder.decode(Demand::rows(max), out))
 }
 
 pub(crate) trait Decode<T>: Reader {
@@ -76,7 +88,7 @@ pub(crate) trait Decode<T>: Reader {
         let mut unreadable = None;
         self.input().seek(&at)?;
         let limit = self.input().end_at(Some(to.offset));
-        while let (records, end) = fill(self, at, 1, |decoder, max, out| decoder.decode(Demand::rows(max), out))?
+        while let (records, end) = reread(self, at, 1)?
             && let Some(record) = records.first()
         {
             unreadable = record.value().is_none().then_some(at);
@@ -99,7 +111,7 @@ pub(crate) fn first_records<T: Send + 'static>(
     decoder.input().seek(&start)?;
     decoder.input().end_at(Some(end.offset));
     // Only a record shows which columns its type requires.
-    let (mut records, _) = Demand::rows(max_records.max(1)).fill(&mut decoder, start)?;
+    let (mut records, _) = reread(&mut *decoder, start, max_records.max(1))?;
     records.truncate(max_records);
     Ok(records)
 }

@@ -15,7 +15,7 @@ use ratified_runtime::{
 use tempfile::NamedTempFile;
 
 use super::{
-    decode::{Decoder, Demand, Format, fill},
+    decode::{Decoder, Format, reread},
     record::FileRecord,
 };
 use crate::{
@@ -80,10 +80,8 @@ fn decode<T: Send + 'static>(
     header: Option<StoredHeader>,
     content: &[u8],
 ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
-    // A container with a read-only root file system can still write to /dev/shm.
-    let file = NamedTempFile::new().or_else(|error| NamedTempFile::new_in("/dev/shm").map_err(|_| error));
-    let file = file.map_err(|error| io::Error::other(format!("{error}; set TMPDIR to a writable directory")));
-    let mut file = file.map_err(failed(&std::env::temp_dir()))?;
+    let unwritable = |error| io::Error::other(format!("{error}; set TMPDIR to a writable directory"));
+    let mut file = NamedTempFile::new().map_err(unwritable).map_err(failed(&std::env::temp_dir()))?;
     let path = file.path().to_owned();
     let tail = Tail::default();
     let mut empty = Input::open(&path, tail)?;
@@ -123,7 +121,10 @@ fn decode<T: Send + 'static>(
     file.write_all(&[&blank, content, b"\n"].concat()).map_err(failed(&path))?;
     let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
     let header = decoder.input().facts().header.clone();
-    *decoder.input() = Input::open(&path, Tail { objects: decoder.input().tail.objects, ..tail })?;
+    let objects = decoder.input().tail.objects;
+    // JSON that is still broken is an unreadable record, like any other content.
+    let passed_line = objects.map(|_| start.lines + 1);
+    *decoder.input() = Input::open(&path, Tail { objects, passed_line, ..tail })?;
     if let Some(header) = header {
         decoder.input().set_header(Arc::unwrap_or_clone(header));
     }
@@ -140,8 +141,7 @@ fn holds_record<T: Send + 'static>(
     let delimiter = decoder.input().facts().header.as_ref().map_or(b',', |header| header.delimiter);
     let mut at = decoder.input().position();
     while at.lines < line {
-        let (records, end) =
-            fill(&mut decoder, at, SCAN_RECORDS, |decoder, max, out| decoder.decode(Demand::rows(max), out))?;
+        let (records, end) = reread(&mut *decoder, at, SCAN_RECORDS)?;
         if let Some(record) = records.iter().find(|record| record.line() == line) {
             let [old, new] =
                 [record.content(), content].map(|text| Vec::from_iter(text.split(move |byte| *byte == delimiter)));
@@ -160,8 +160,7 @@ fn first_records<T: Send + 'static>(
     decoder: &mut Decoder<T>,
     start: FilePosition,
 ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
-    let mut decode = |max| fill(decoder, start, max, |decoder, max, out| decoder.decode(Demand::rows(max), out));
-    let mut records = decode(1)?.0;
-    records.extend(decode(1)?.0);
+    let (mut records, _) = reread(&mut **decoder, start, 1)?;
+    records.extend(reread(&mut **decoder, start, 1)?.0);
     Ok(records)
 }

@@ -11,6 +11,7 @@ use ratified_runtime::{
 use crate::{
     MAX_BAD_BYTES,
     bytes::{facts::FileFacts, input::Input},
+    error::FileSourceError,
 };
 
 /// A record of a [`FileSource`](crate::FileSource) or [`DirectorySource`](crate::DirectorySource).
@@ -34,11 +35,13 @@ struct Shared {
     size: Option<RecordSize>,
     /// Set for lines that have been encoded. Their record has no value, and never leaves the source.
     encoded: Option<EncodedBlock>,
+    /// Set for an unreadable record. See [`Input::needs_encoding`].
+    needs_encoding: bool,
 }
 
 impl Origin {
     pub(crate) fn of_text(file: Arc<FileFacts>, text: Arc<str>, size: Option<RecordSize>) -> Self {
-        Self(Arc::new(Shared { file, content: text.into(), size, encoded: None }))
+        Self(Arc::new(Shared { file, content: text.into(), size, encoded: None, needs_encoding: false }))
     }
 
     pub(crate) fn encoded<T>(mut self, block: EncodedBlock, line: u64, span: Range<usize>) -> FileRecord<T> {
@@ -59,6 +62,7 @@ impl<T> FileRecord<T> {
             content: content.into(),
             size: None,
             encoded: None,
+            needs_encoding: value.is_err() && input.needs_encoding(content),
         }));
         Self { value: value.map_err(Into::into), line, origin, span: 0..content.len() }
     }
@@ -92,6 +96,14 @@ impl<T> FileRecord<T> {
             }
             plain => BlockRead::Plain(plain),
         }
+    }
+
+    /// Rejects a malformed record of a source that declares no encoding.
+    pub(crate) fn check_encoding(&self) -> Result<(), FileSourceError> {
+        if self.value.is_err() && self.origin.0.needs_encoding {
+            return Err(FileSourceError::Encoding { path: self.path().to_owned(), line: self.line });
+        }
+        Ok(())
     }
 
     pub(crate) fn size(&self) -> Option<RecordSize> {

@@ -134,16 +134,39 @@ async fn other_encodings_are_read_or_rejected_whole() {
         assert!(rows(content, |csv| csv.encoding(TextEncoding::WINDOWS_1252)).await == expected);
     }
     assert!(rows(utf16(u16::to_le_bytes), |csv| csv).await == expected);
-    assert!(rows::<Map>(&legacy, |csv| csv).await.unwrap_err().contains("such as Windows-1252"));
-    assert!(
-        rows::<Map>(&text, |csv| csv.encoding(TextEncoding::WINDOWS_1252)).await.unwrap_err().contains("this is UTF-8")
-    );
+    let error = rows::<Map>(&legacy, |csv| csv).await.unwrap_err();
+    assert!(error.contains("line 12002 is not UTF-8 text; set encoding to the file's encoding"), "{error}");
     let damaged = rows::<Map>(&legacy, |csv| csv.encoding(TextEncoding::UTF_8)).await.unwrap();
     assert_eq!(damaged.iter().filter(|row| row.is_none()).count(), 2);
     let japanese =
         rows::<(String,)>(b"a\n\x93\x8c\x8b\x9e\n\x93 \n", |csv| csv.encoding("shift_jis".parse().unwrap())).await;
     assert_eq!(japanese.unwrap(), [Some(("東京".to_owned(),)), None]);
     assert!("klingon".parse::<TextEncoding>().is_err());
+}
+
+#[tokio::test]
+async fn a_source_that_stopped_at_malformed_text_resumes_once_its_encoding_is_declared() {
+    let (_dir, path) = file(b"Ada\nRen\xe9\n");
+    let mut source = FileSource::from(LineSource::new(&path));
+    source.seek(None).await.unwrap();
+    source.read(1).await.unwrap();
+    let position = source.position();
+    assert!(source.read(1).await.unwrap_err().to_string().contains("line 2 is not UTF-8 text"));
+    for (encoding, expected) in [(TextEncoding::WINDOWS_1252, Some("René")), (TextEncoding::UTF_8, None)] {
+        let mut source = FileSource::from(LineSource::new(&path).encoding(encoding));
+        let (records, _) = read_all(&mut source, Some(&position), 9).await.unwrap();
+        assert_eq!(Vec::from_iter(records.iter().map(|record| record.value().map(String::as_str))), [expected]);
+    }
+}
+
+#[tokio::test]
+async fn half_a_character_of_a_truncated_line_does_not_stop_the_source() {
+    for content in [&b"{\"a\":\"\xc3\n{}\n"[..], b"{}\n{\"a\":\"\xc3"] {
+        let (_dir, path) = file(content);
+        backdate(&path);
+        let (records, _) = read_all(&mut FileSource::from(JsonLinesSource::<Map>::new(&path)), None, 9).await.unwrap();
+        assert_eq!((records.len(), records.iter().filter_map(FileRecord::value).count()), (2, 1));
+    }
 }
 
 /// A file that takes over an inode within one tick of the clock would have the identity of its predecessor.

@@ -1,6 +1,7 @@
 //! JSON objects that share a line or span lines.
 
 use proptest::{prelude::*, sample::select, test_runner::RngSeed};
+use ratified_runtime::job::DeadLetter;
 use serde_json::{Value, json};
 
 use super::*;
@@ -36,38 +37,47 @@ async fn read_in_all_ways(text: &str) -> Vec<Found> {
 }
 
 #[tokio::test]
-async fn a_broken_line_or_object_costs_only_itself() {
-    for (before, broken, after) in [
-        ("", r#"{"a":"#, "\n{\"id\":1}\n{\"id\":2}\n"),
-        ("{\"id\":1}\n", r#"{"a":["#, "\n{\"id\":2}\n"),
-        ("{\"id\":1}\r\n", "{", "\r\n{\"id\":2}"),
-        ("{\"id\":1}\n", r#"{"a":"x{"id":9}"#, "\n{\"id\":2}\n"),
-        ("{\"id\":1}", r#"{"a":[,}"#, "{\"id\":2}"),
-        ("{\"id\":1}{\"id\":2}", r#"{"a":{"b":1}"#, ""),
-        ("{\"id\":1}", r#"{"a":"cut{"id":9}"#, "{\"id\":2}"),
-        ("{\"id\":1}\n", "{\"a\":NaN,\"b\":[\n  {\"id\":9}\n]}", "\n{\"id\":2}\n"),
-        ("{\n \"id\": 1\n}\n", "{\n \"a\": [\n  {\"id\": 9}\n ],\n}", "{\n \"id\": 2\n}\n"),
-        ("{\n \"id\": 1\n}\n", "{\n \"a\": [\n  {\"id\": 9}", "\n{\n \"id\": 2\n}"),
-    ] {
-        let records = read_in_all_ways(&[before, broken, after].concat()).await;
-        let (good, bad): (Vec<_>, Vec<_>) = records.into_iter().map(|(_, value)| value).partition(Result::is_ok);
-        assert_eq!((good, bad), (vec![Ok(json!({"id": 1})), Ok(json!({"id": 2}))], vec![Err(broken.to_owned())]));
+async fn a_bad_line_costs_only_itself() {
+    for bad in [r#"{"a":"#, r#"{"a":["#, r#"{"a":[{},"#, "{", r#"{"a":"x{"id":9}"#, "{\"a\":\"x\nWARN killed\n  at y"] {
+        for end in ["\n", "\r\n"] {
+            let text = format!("{bad}\n{{\"id\":1}}\n{bad}\n{bad}\n{{\"id\":2}}\n{bad}").replace('\n', end);
+            let read = |line: &str| serde_json::from_str(line).map_err(|_| line.to_owned());
+            assert_eq!(read_in_all_ways(&text).await, Vec::from_iter((1..).zip(text.lines().map(read))));
+        }
     }
+}
+
+/// Checks that the source stops at `broken`, which follows one record, and that `skip` passes exactly that text.
+async fn stops_until_skipped(before: &str, broken: &str, after: &str) {
+    let (_dir, path) = file([before, broken, after].concat());
+    backdate(&path);
+    let mut source = source(&path);
+    let error = read_all(&mut source, None, 9).await.unwrap_err();
+    let expected = format!("starts in line 2, after {} bytes, is broken and spans or shares lines", before.len());
+    assert!(error.contains(&expected) && error.contains("correct it, or use `skip`"), "{broken}: {error}");
+    source.hooks().pass_unreadable(&DeadLetter::new("", "", "").with_line(2));
+    let (records, _) = read_all(&mut source, None, 9).await.unwrap();
+    let expected = [(1, Ok(json!({"id": 1}))), (2, Err(broken.to_owned())), (3, Ok(json!({"id": 2})))];
+    assert_eq!(found(&records), expected[..if after.is_empty() { 2 } else { 3 }]);
+}
+
+#[tokio::test]
+async fn a_broken_object_that_shares_its_line_stops_the_source() {
+    stops_until_skipped("{\"id\":1}", r#"{"a":[,}{"id":9}"#, "\n{\"id\":2}").await;
+    stops_until_skipped("{\"id\":1}", r#"{"a":{"b":1}"#, "").await;
+    stops_until_skipped("{\"id\":1}\n", r#"{"a":"cut{"id":8} {"id":9}"#, "\n{\"id\":2}\n").await;
 }
 
 #[tokio::test]
 async fn no_nested_value_of_a_broken_one_is_a_record() {
     for broken in [
         "{\n>\"note\": \"two\nlines\",\n>\"items\": [\n>>{\n>>>\"id\": 9\n>>}\n>]\n}",
-        "{\n>\"note\": \"a\n}\n{}\n7\n\",\n>\"items\": [\n>>9\n>]\n}",
-        "{\n \"note\": \"a\n{\"id\":9}\nb\",\n \"c\": 1\n}",
         "{\n>\"a\": 1,\nWARN disk full\n>\"items\": [\n>>{\"id\": 9}\n>]\n}",
+        "{\n \"a\": [\n  {\"id\": 9}",
         "{ // note\n>\"items\": [\n>>{\"id\": 9}\n>]\n}",
         "{\n>'items': [\n>>{\"id\": 9}\n>]\n}",
-        ">\"a\": 1,\n>\"items\": [\n>>{\"id\": 9}\n>]\n}",
         "INFO payload {\n>\"items\": [\n>>{\"id\": 9}\n>]\n}",
         "{\"rows\":[\n>{\"a\":NaN},\n>{\"id\":9}\n]}",
-        "{\"rows\":[\n>{\"id\":8}\n>{\"id\":9}\n]}",
         "{\"rows\":[\n>{\"id\":8},\n>{\"id\":9}",
         "[\n>{\"a\":NaN},\n>{\"id\":9}\n]",
         "{\"note\":\"a\n7\nb\",\"items\":[{\"id\":9}]}",
@@ -75,9 +85,14 @@ async fn no_nested_value_of_a_broken_one_is_a_record() {
     ] {
         for (indent, end) in [("  ", "\n"), ("\t", "\r\n"), ("", "\n")] {
             let broken = broken.replace('>', indent).replace('\n', end);
-            let records = read_in_all_ways(&["{\"id\":1}", &broken, "{\"id\":2}", ""].join(end)).await;
-            assert_eq!(records, [(1, Ok(json!({"id": 1}))), (2, Err(broken)), (3, Ok(json!({"id": 2})))]);
+            stops_until_skipped(&format!("{{\"id\":1}}{end}"), &broken, &format!("{end}{{\"id\":2}}{end}")).await;
         }
+    }
+    for broken in ["{\"rows\":[\n{\"id\":8}\n{\"id\":9}\n]}", "{\n \"note\": \"a\n{\"id\":9}\nb\"\n}"] {
+        let (_dir, path) = file(broken);
+        backdate(&path);
+        let error = read_all(&mut source(&path), None, 9).await.unwrap_err();
+        assert!(error.contains("starts in line 1, after 0 bytes, is broken"), "{error}");
     }
 }
 
@@ -110,24 +125,24 @@ async fn a_position_of_0_6_0_inside_a_broken_object_resumes() {
     let text = format!("{read}{rest}\n{{}}\n");
     let (_dir, path) = file(&text);
     let position = FilePosition { offset: read.len() as u64, lines: 1, crc32: crc32fast::hash(read.as_bytes()) };
-    let (records, _) = read_all(&mut source(&path), Some(&position), 9).await.unwrap();
-    assert_eq!(found(&records), [(2, Err(rest.to_owned())), (3, Ok(json!({})))]);
+    let error = read_all(&mut source(&path), Some(&position), 9).await.unwrap_err();
+    assert!(error.contains("starts in line 3, after 25 bytes, is broken"), "{error}");
     assert_eq!(crate::bytes::json_objects::first_length(text.as_bytes()), Some(read.len() - 1));
 }
 
 #[tokio::test]
 async fn a_torn_last_line_is_read_at_once_and_replayed_alike() {
-    let (_dir, path) = file("{\"a\":\"two\n");
+    let (_dir, path) = file("{\"a\":1,\n");
     let mut source = FileSource::from(JsonLinesSource::<Value>::new(&path).require_line_end(true));
     let (_, first) = read_all(&mut source, None, 1).await.unwrap();
-    append(&path, "lines\"}\n");
+    append(&path, "\"b\":2}\n");
     let (_, again) = read_all(&mut source, Some(&FilePosition::default()), 1).await.unwrap();
     assert_eq!(first, again[..1]);
 }
 
 #[tokio::test]
 async fn the_records_after_a_broken_value_do_not_count_towards_its_size() {
-    for broken in ["{\"a\":[\n", "{\n \"a\": \"cut\n", "{\n\"a\": [\n1\n", "{\"a\":[{}"] {
+    for broken in ["{\"a\":[\n", "{\"a\":\"cut\n", "{\"a\":[{}\n"] {
         let (_dir, path) = file([broken, &"{\"id\":1}\n".repeat(20)].concat());
         let mut source = FileSource::from(JsonLinesSource::<Value>::new(&path).max_line_bytes(50));
         let (records, _) = read_all(&mut source, None, 9).await.unwrap();
@@ -165,7 +180,7 @@ async fn read_growing(text: &str) -> Vec<Found> {
     let mut position = None;
     let mut records = Vec::new();
     for byte in text.as_bytes().chunks(1) {
-        append(&path, str::from_utf8(byte).unwrap());
+        append(&path, byte);
         let mut source = FileSource::from(JsonLinesSource::<Value>::new(&path).follow(true));
         source.seek(position.as_ref()).await.unwrap();
         while let Read::Records(read) = source.read(9).await.unwrap() {
@@ -177,12 +192,18 @@ async fn read_growing(text: &str) -> Vec<Found> {
 }
 
 #[tokio::test]
-async fn a_followed_file_waits_for_the_end_of_a_broken_value() {
-    let broken = "{\n \"a\": \"b\nc\",\n \"d\": [\n  {\"id\":9}\n ]\n}\n";
-    let text = format!("{broken}{}{{\"rows\":[\n{{}},\n{{}}\n]}}\n{{\"torn\":[\n{{}}\n", broken.replace(' ', ""));
-    let records = read_growing(&text).await;
-    assert_eq!(records, read_in_all_ways(&text).await);
-    assert_eq!(Vec::from_iter(records.iter().map(|(_, value)| value.is_ok())), [false, false, true, false, true]);
+async fn a_followed_file_waits_for_a_half_written_value() {
+    let text = "{\"rows\":[\n{},\n{}\n]}\n{\"a\":[\n{\n\"b\":-1\n}\n]}\n{\"torn\":[\n{\"é\":1}\n";
+    let records = read_growing(text).await;
+    assert_eq!(records, read_in_all_ways(text).await);
+    assert_eq!(Vec::from_iter(records.iter().map(|(_, value)| value.is_ok())), [true, true, false, true]);
+}
+
+#[tokio::test]
+async fn a_followed_file_stops_at_a_broken_object_without_a_line_end() {
+    let (_dir, path) = file(r#"{"a":,}{"id":1}"#);
+    let mut source = FileSource::from(JsonLinesSource::<Value>::new(&path).follow(true));
+    assert!(read_all(&mut source, None, 9).await.unwrap_err().contains("line 1, after 0 bytes, is broken"));
 }
 
 #[tokio::test]

@@ -13,18 +13,18 @@ use super::{
     facts::{FileFacts, FileStart},
     format,
     json_array::Arrays,
-    json_objects::{self, EarlyFrames},
+    json_objects,
     run::{Accepted, Run},
     scratch::Scratch,
     watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
 };
 use crate::{
+    MAX_BAD_BYTES,
     error::{FileSourceError, check_not_url, failed},
     position::FilePosition,
 };
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-const MAX_EARLY_ENDS: usize = 16 * 1024;
 
 /// Counts line ends across chunks; `\r\n` is one.
 #[derive(Debug, Clone, Copy, Default)]
@@ -49,10 +49,39 @@ pub(crate) struct Taken {
     pub(crate) text: Vec<u8>,
     pub(crate) length: u64,
     pub(crate) has_quote: bool,
-    /// It is a JSON object that shares its line or spans lines.
-    pub(crate) is_object: bool,
-    /// It is JSON above the limit, and may hold many records.
-    pub(crate) is_document: bool,
+    pub(crate) kind: TakenKind,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum TakenKind {
+    #[default]
+    Line,
+    /// A JSON object that shares its line or spans lines.
+    Object,
+    /// Such an object that is invalid, and starts at this offset. The text may include later records.
+    BrokenJson { offset: u64 },
+    /// JSON above the limit, which may hold many records.
+    LongDocument,
+}
+
+/// The last offsets at which the end of the file has decided where a record ends. A replay must decide alike, although
+/// the file may have grown.
+#[derive(Debug, Default)]
+pub(crate) struct EarlyOffsets(BTreeSet<u64>);
+
+impl EarlyOffsets {
+    const MAX: usize = 16 * 1024;
+
+    pub(crate) fn insert(&mut self, offset: u64) {
+        self.0.insert(offset);
+        if self.0.len() > Self::MAX {
+            self.0.pop_first();
+        }
+    }
+
+    pub(crate) fn contains(&self, offset: u64) -> bool {
+        self.0.contains(&offset)
+    }
 }
 
 #[derive(Debug)]
@@ -74,10 +103,10 @@ pub(crate) struct Input {
     ends: LineEnds,
     /// The length of the byte order mark, if there is one.
     text_start: u64,
-    /// Offsets where a record ended at the end of the file, before its line end was complete. A replay must end it
-    /// there too.
-    early_ends: BTreeSet<u64>,
-    pub(crate) early_frames: EarlyFrames,
+    /// The ends of records that were taken before their line end was complete.
+    early_ends: EarlyOffsets,
+    /// The starts of JSON lines that were taken as truncated before the next lines had arrived.
+    pub(crate) early_bad_lines: EarlyOffsets,
     /// The offset of the last JSON object's end that stands for a line end.
     object_end: Option<u64>,
     /// The memory of the rows that were taken from a binary file, which its offsets do not show.
@@ -114,8 +143,8 @@ impl Input {
             taken: Prefix::default(),
             ends: LineEnds::default(),
             text_start: 0,
-            early_ends: BTreeSet::new(),
-            early_frames: EarlyFrames::default(),
+            early_ends: EarlyOffsets::default(),
+            early_bad_lines: EarlyOffsets::default(),
             object_end: None,
             decoded_bytes: 0,
         };
@@ -249,27 +278,12 @@ impl Input {
         }
     }
 
-    /// Rejects a file that is evidently in another encoding, so that none of it is committed. Call it at the start.
-    pub(crate) fn check_encoding(&mut self) -> Result<(), FileSourceError> {
-        let is_marked = self.text_start > 0;
-        let census = if is_marked {
-            None
-        } else {
-            let local = self.download.as_ref().map_or(self.path(), |download| download.path());
-            self.file.census(local, self.tail.encoding).map_err(failed(&self.facts.path))?
-        };
-        let why = match (census, self.tail.encoding) {
-            (Some(census), None) if census.is_legacy() => {
-                "this is not UTF-8 text, but another encoding such as Windows-1252; set encoding, or convert the file \
-                 with iconv. If only some lines are damaged, set encoding to UTF-8"
-            }
-            (Some(census), Some(_)) if census.is_utf8() => {
-                "this is UTF-8 text, but the source declares another encoding; remove that setting, or give the file a \
-                 byte order mark"
-            }
-            _ => return Ok(()),
-        };
-        Err(FileSourceError::Encoding { path: self.path().to_owned(), why })
+    /// Whether the record that was taken last shows an encoding that the source should have declared.
+    pub(crate) fn needs_encoding(&self, record: &[u8]) -> bool {
+        let Err(error) = str::from_utf8(record) else { return false };
+        // Half a character at the end is no evidence if the record may have been cut there.
+        let may_be_cut = self.is_inside_line() || self.tail.objects.is_some() || record.len() >= MAX_BAD_BYTES;
+        self.tail.encoding.is_none() && (error.error_len().is_some() || !may_be_cut)
     }
 
     /// The checksum of the next line that is not empty, or of its start if it is long. `None` if it is incomplete.
@@ -326,8 +340,8 @@ impl Input {
     }
 
     pub(crate) fn forget_early_ends(&mut self) {
-        self.early_ends.clear();
-        self.early_frames = EarlyFrames::default();
+        self.early_ends = EarlyOffsets::default();
+        self.early_bad_lines = EarlyOffsets::default();
     }
 
     /// Buffers this many bytes if the file has them. A decoded file is not read ahead, because its damage must be
@@ -341,7 +355,7 @@ impl Input {
     /// The buffered lines. Empty where a replay must end a record before its line end.
     pub(crate) fn run(&mut self) -> Result<Run<'_>, FileSourceError> {
         self.start_line()?;
-        let is_regular = self.early_ends.last().is_none_or(|end| *end <= self.taken.length);
+        let is_regular = self.early_ends.0.last().is_none_or(|end| *end <= self.taken.length);
         Ok(Run { bytes: if is_regular { self.ahead() } else { &[] }, first_line: self.ends.count + 1 })
     }
 
@@ -380,6 +394,10 @@ impl Input {
     /// Bytes that are buffered and not consumed.
     pub(crate) fn ahead(&self) -> &[u8] {
         self.buffer.get(self.start..).unwrap_or_default()
+    }
+
+    pub(crate) fn ahead_up_to(&self, bytes: usize) -> &[u8] {
+        self.ahead().get(..bytes).unwrap_or(self.ahead())
     }
 
     fn peek(&mut self) -> Result<Option<u8>, FileSourceError> {
@@ -425,7 +443,7 @@ impl Input {
     /// Consumes `length` bytes and the line end after them.
     pub(crate) fn take_with_line_end(&mut self, length: usize) -> Result<(), FileSourceError> {
         let end = self.taken.length + length as u64;
-        if let Some(&early) = self.early_ends.range(end..=end + 1).find(|early| **early > self.taken.length) {
+        if let Some(&early) = self.early_ends.0.range(end..=end + 1).find(|early| **early > self.taken.length) {
             self.take(length + usize::from(early > end));
             return Ok(());
         }
@@ -440,9 +458,6 @@ impl Input {
     pub(crate) fn take_rest(&mut self) {
         self.take(self.ahead().len());
         self.early_ends.insert(self.taken.length);
-        if self.early_ends.len() > MAX_EARLY_ENDS {
-            self.early_ends.pop_first();
-        }
     }
 
     pub(crate) fn take_last_object(&mut self) {

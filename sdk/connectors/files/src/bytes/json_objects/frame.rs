@@ -1,11 +1,10 @@
-//! Finds the end of a JSON object that is not a line of its own. No I/O.
+//! Decides whether a text starts with an ordinary line, a JSON object that is not a line of its own, or broken JSON
+//! whose end is unknown. The rustdoc of [`JsonLinesSource`](crate::JsonLinesSource) states the rule. No I/O.
 
-use memchr::{memchr, memchr2, memchr3};
+use memchr::{memchr, memchr_iter, memchr2, memchr3};
+use serde::de::IgnoredAny;
 
-use super::{
-    broken,
-    text::{Incomplete, Text},
-};
+use super::text::{Incomplete, Line, Text};
 
 /// What a text starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,8 +14,8 @@ pub(super) enum Frame {
     /// An object of this length that precedes another on its line, spans lines, or ends the text. Also an array that
     /// spans lines.
     Object(usize),
-    /// Invalid text of this length, which is not an ordinary line.
-    Broken(usize),
+    /// Invalid JSON that spans lines, or shares its line with another object.
+    Broken,
     Incomplete,
 }
 
@@ -52,57 +51,106 @@ pub(super) fn line_end(text: &[u8]) -> Option<usize> {
     memchr2(b'\n', b'\r', text)
 }
 
-/// With `is_whole`, nothing follows the text, and the result is never `Incomplete`.
-pub(super) fn frame(bytes: &[u8], is_whole: bool) -> Frame {
-    try_frame(Text { bytes, is_whole }).unwrap_or(Frame::Incomplete)
+/// Whether the line ends where JSON allows a nested value.
+pub(super) fn expects_value(line: &[u8]) -> bool {
+    matches!(line.trim_ascii_end().last(), Some(b'[' | b',' | b':'))
 }
 
-fn try_frame(text: Text<'_>) -> Result<Frame, Incomplete> {
-    let first_end = line_end(text.bytes).unwrap_or(text.bytes.len());
-    let Some(first) = text.bytes.split_at(first_end).0.trim_ascii_start().first() else {
+/// `follows_object` says that the text starts inside a line. The frame of a whole text is never `Incomplete`.
+pub(super) fn frame(text: Text<'_>, follows_object: bool) -> Frame {
+    try_frame(text, follows_object).unwrap_or(Frame::Incomplete)
+}
+
+fn try_frame(text: Text<'_>, follows_object: bool) -> Result<Frame, Incomplete> {
+    let (first_line, _) = split_first_line(text.bytes);
+    let Some(first_byte) = first_line.trim_ascii_start().first() else {
         return text.line_end(0).map(|_| Frame::Line);
     };
     if let Some(length) = text.record_end(0)? {
-        let is_line = *first != b'{' || matches!(After::of(text.rest(length)), After::LineEnd(_));
-        return Ok(if is_line && length <= first_end { Frame::Line } else { Frame::Object(length) });
+        let ends_line = *first_byte != b'{' || matches!(After::of(text.rest(length)), After::LineEnd(_));
+        return Ok(if ends_line && length <= first_line.len() { Frame::Line } else { Frame::Object(length) });
     }
-    let length = broken::extent(text)?.length;
-    Ok(if length == first_end { Frame::Line } else { Frame::Broken(length) })
+    let is_broken = follows_object || has_joined_objects(first_line) || is_continued(text)?;
+    Ok(if is_broken { Frame::Broken } else { Frame::Line })
+}
+
+fn split_first_line(bytes: &[u8]) -> (&[u8], &[u8]) {
+    bytes.split_at(line_end(bytes).unwrap_or(bytes.len()))
+}
+
+/// Whether a line of JSON has `}{"`. A string would escape that quote.
+fn has_joined_objects(line: &[u8]) -> bool {
+    let precedes_object = |brace: usize| {
+        let members = line.split_at(brace + 1).1.trim_ascii_start().strip_prefix(b"{");
+        members.is_some_and(|members| members.trim_ascii_start().starts_with(b"\""))
+    };
+    After::of(line) == After::Object && memchr_iter(b'}', line).any(precedes_object)
+}
+
+/// Whether the first line, which is invalid, leaves a bracket open that a later line continues.
+fn is_continued(text: Text<'_>) -> Result<bool, Incomplete> {
+    let Some(first) = text.next_line(0)?.filter(|first| leaves_bracket_open(*first)) else { return Ok(false) };
+    let mut end = first.end;
+    while let Some(line) = text.next_line(end)? {
+        if continues(first, line) {
+            return Ok(true);
+        }
+        // Where a value may be nested, only the line after the objects shows whether they are records.
+        if !(expects_value(first.content) && line.starts_with_any(b"{")) {
+            break;
+        }
+        end = line.end;
+    }
+    Ok(false)
+}
+
+fn leaves_bracket_open(line: Line<'_>) -> bool {
+    let bytes = line.content;
+    line.ends_with_any(b"{[")
+        || (bytes.contains(&b'{') && Braces::default().end(bytes).is_none())
+        || (bytes.contains(&b'[') && Braces::default().end_of::<b'[', b']'>(bytes).is_none())
+}
+
+/// Whether `line` can only be a part of the value that `first` opens, as opposed to a record or a log message.
+fn continues(first: Line<'_>, line: Line<'_>) -> bool {
+    if line.indent > first.indent || line.starts_with_any(b"\",]}") {
+        return true;
+    }
+    if line.starts_with_any(b"{[") {
+        // An element of an array. A truncated line may also end in a comma, but with an open bracket.
+        return line.ends_with_any(b",") && !leaves_bracket_open(line);
+    }
+    // A number, a boolean or null.
+    serde_json::from_slice::<IgnoredAny>(line.content).is_ok()
 }
 
 /// Frames an incomplete text that has reached the size limit. `None` if its first value is too long, rather than the
 /// text that was examined after it.
-pub(super) fn frame_at_limit(bytes: &[u8]) -> Option<Frame> {
-    if After::of(bytes) == After::Object && (Text { bytes, is_whole: false }).value_end(0).is_err() {
+pub(super) fn frame_at_limit(bytes: &[u8], follows_object: bool) -> Option<Frame> {
+    let is_unfinished = Text::partial(bytes).is_unfinished_value();
+    if is_unfinished && After::of(bytes) == After::Object {
         return None;
     }
     let is_document = line_end(bytes).is_none() && matches!(bytes.trim_ascii_start(), [] | [b'{' | b'[', ..]);
-    match frame(bytes, true) {
+    match frame(Text::whole(bytes), follows_object) {
         Frame::Line if !is_document => Some(Frame::Line),
-        Frame::Broken(length) if !bytes.split_at(length).1.trim_ascii().is_empty() || !may_continue(bytes) => {
-            Some(Frame::Broken(length))
-        }
+        Frame::Broken if !is_unfinished => Some(Frame::Broken),
         _ => None,
     }
 }
 
-/// Whether to wait for more of the first value in the rest of a growing file. A torn line never holds up a later
-/// record.
-pub(super) fn may_continue(bytes: &[u8]) -> bool {
-    let Ok(extent) = broken::extent(Text { bytes, is_whole: true }) else { return true };
-    let rest = bytes.split_at(extent.length).1;
+/// Whether to wait for more of a growing file, whose rest has this frame so far. A truncated line never holds up a
+/// later record.
+pub(super) fn may_continue(bytes: &[u8], found: Frame) -> bool {
+    if found == Frame::Broken {
+        let is_inside_line = !matches!(bytes.last(), Some(b'\r' | b'\n'));
+        return is_inside_line || Text::partial(bytes).is_unfinished_value();
+    }
+    let (first_line, rest) = split_first_line(bytes);
     let next = rest.trim_ascii_start();
-    if next.is_empty() {
-        return extent.is_open || rest.is_empty();
-    }
-    // Without indentation, only the text after a value shows that it is nested.
-    let may_be_nested = extent.is_open && !extent.is_indented;
-    let is_joined = After::of(rest) == After::Object;
-    match (Text { bytes: next, is_whole: false }).record_end(0) {
-        Ok(Some(_)) => false,
-        Err(Incomplete) if may_be_nested => true,
-        _ => !is_joined && line_end(next).is_none(),
-    }
+    let is_half_written = !next.is_empty() && line_end(next).is_none();
+    let opens_value = matches!(first_line.trim_ascii_end().last(), Some(b'{' | b'['));
+    found == Frame::Line && (is_half_written || (opens_value && Text::partial(next).is_unfinished_value()))
 }
 
 /// Counts the braces outside strings, across chunks.
@@ -147,63 +195,15 @@ pub(super) fn joined_length(text: &[u8]) -> Option<usize> {
             return None;
         }
         if After::of(rest) == After::Object {
-            // Without an early exit, the compiler vectorizes this loop.
-            let is_in_string = object.iter().fold(0_u8, |odd, byte| odd ^ u8::from(*byte == b'"')) == 1;
-            return (!is_in_string && memchr(b'\\', object).is_none()).then_some(length).or_else(|| {
-                Braces::default().end(text).filter(|end| {
-                    let (object, rest) = text.split_at(*end);
-                    After::of(rest) == After::Object && line_end(object).is_none()
-                })
-            });
+            break;
         }
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde::de::IgnoredAny;
-
-    use super::*;
-
-    /// `|` marks the end of an object, and `!` that of a broken one.
-    #[test]
-    fn a_frame_is_the_same_however_much_of_the_text_has_arrived() {
-        for marked in [
-            r#"{"a":"}{\"}{"}|{"b":1}"#,
-            r#" {"a":{"b":[{},{}]},"c":"\\"}| {"#,
-            r#"{"a":1,,}!{"b":1}"#,
-            r#"{"a":"cut{"b":1}!{"c":1}{"d":1}"#,
-            r#"{"a":"}{}{"#,
-            "{\"a\":NaN,\"b\":[\n  {\"c\":1}\n]}!\n{}",
-            "{\n\"a\": NaN,\n\"b\": [\n{\n\"c\": 1\n}\n]\n}!\n{}",
-            "{\n\"a\": NaN,\n\"b\": \"}\\\"}\\\\\"\n}!\n{}",
-            " {\"a\":1,\n {\"a\":2}\n",
-            "{\r\n  \"a\": [\r\n{}, \"}\"]\r\n}|\r\n{",
-            "{\n  \"a\": 1\n}|{\n",
-            "{\"rows\":[\n{\"a\":1},\n{\"a\":2}\n]}|",
-            "{\n  \"a\": [\n    {\"b\": 1}\n  ],\n\n}!\n{\n",
-            "{\n  \"a\": \"open\n}!{\n",
-            "{\n  \"a\": 1,!\n{\n",
-            "{\n  \"a\": 1\n},!\n{\n",
-            "{\n  \"a\":!\n",
-            "{\"a\":1}\n{\"a\":2}{\"a\":3}",
-            "{\"a\":\n{\"a\":2}\n{\"a\":3}\n",
-            "{\"a\":[\n{\"a\":2}\n",
-            "{\"a\":\"x{\"a\":2}\n",
-            "{\n{\"a\":2}\n",
-            "{\"a\":1},{\"a\":2}\n",
-            "[{}]{}\n",
-        ] {
-            let expected = marked.find('|').map(Frame::Object).or(marked.find('!').map(Frame::Broken));
-            let text = marked.replace(['|', '!'], "").into_bytes();
-            assert_eq!(frame(&text, true), expected.unwrap_or(Frame::Line), "{marked:?}");
-            for length in 0..=text.len() {
-                let found = frame(&text[..length], false);
-                assert!([Frame::Incomplete, frame(&text, true)].contains(&found), "{marked:?} {length}: {found:?}");
-                let is_valid = |end: &usize| serde_json::from_slice::<IgnoredAny>(&text[..*end]).is_ok();
-                let joined = joined_length(&text[..length]).filter(is_valid);
-                assert!(joined.is_none_or(|end| found == Frame::Object(end)), "{marked:?}");
-            }
-        }
+    let (object, _) = text.split_at(length);
+    // Without an early exit, the compiler vectorizes this loop.
+    let is_in_string = object.iter().fold(0_u8, |odd, byte| odd ^ u8::from(*byte == b'"')) == 1;
+    if !is_in_string && memchr(b'\\', object).is_none() {
+        return Some(length);
     }
+    let (object, rest) = text.split_at(Braces::default().end(text)?);
+    (After::of(rest) == After::Object && line_end(object).is_none()).then_some(object.len())
 }

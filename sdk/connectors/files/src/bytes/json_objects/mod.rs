@@ -1,6 +1,5 @@
 //! Reads JSON objects that share a line or span lines. Each counts as one line, and positions stay offsets in the file.
 
-mod broken;
 mod frame;
 mod identity;
 mod preamble;
@@ -8,50 +7,36 @@ mod preamble;
 mod tests;
 mod text;
 
-use std::{collections::BTreeMap, io};
+use std::io;
 
-use self::frame::{After, Braces, Frame, frame, frame_at_limit, joined_length, line_end, may_continue};
 pub(crate) use self::identity::first_length;
+use self::{
+    frame::{
+        After, Braces, Frame, blanks, expects_value, frame, frame_at_limit, joined_length, line_end, may_continue,
+    },
+    text::Text,
+};
 use super::{
-    input::{Input, Taken},
+    input::{Input, Taken, TakenKind},
     json_array::compact,
     run::LineSpan,
     watched::CHUNK_BYTES,
 };
 use crate::error::{FileSourceError, failed};
 
-const MAX_EARLY_FRAMES: usize = 16 * 1024;
-
-/// Broken values that were framed without the text that arrived later, by their offsets. A replay must frame them
-/// alike.
-#[derive(Debug, Default)]
-pub(crate) struct EarlyFrames(BTreeMap<u64, Frame>);
-
-impl EarlyFrames {
-    fn insert(&mut self, offset: u64, frame: Frame) {
-        self.0.insert(offset, frame);
-        if self.0.len() > MAX_EARLY_FRAMES {
-            self.0.pop_first();
-        }
-    }
-}
-
 /// Consumes an object or a line, and keeps at most `kept` bytes of it. `None` if no complete one is left.
 pub(crate) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Option<Taken>, FileSourceError> {
     if input.position().lines == 0 {
         check_preamble(input)?;
     }
+    if input.early_bad_lines.contains(input.position().offset) {
+        return input.take_plain_line(kept);
+    }
     let found = loop {
-        match input.early_frames.0.get(&input.position().offset).copied() {
-            Some(Frame::Broken(length)) if input.ahead().len() <= length && input.more()? => continue,
-            Some(Frame::Broken(length)) if input.ahead().len() < length => {}
-            Some(found) => break found,
-            None => {}
-        }
-        let text = input.ahead().get(..limit.saturating_add(1)).unwrap_or(input.ahead());
-        match frame(text, false) {
+        let text = input.ahead_up_to(limit.saturating_add(1));
+        match frame(Text::partial(text), input.follows_object()) {
             Frame::Incomplete if text.len() > limit => {
-                if let Some(found) = frame_at_limit(text) {
+                if let Some(found) = frame_at_limit(text, input.follows_object()) {
                     break found;
                 }
                 let spans_lines = line_end(text.trim_ascii()).is_some();
@@ -62,19 +47,22 @@ pub(crate) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Optio
             found => break found,
         }
     };
-    let length = match found {
-        Frame::Line => return input.take_plain_line(kept),
-        Frame::Incomplete => return Ok(None),
-        Frame::Object(length) | Frame::Broken(length) => length,
-    };
+    match found {
+        Frame::Line => input.take_plain_line(kept),
+        Frame::Object(length) => take_object(input, length, kept).map(Some),
+        Frame::Broken => take_broken(input, kept).map(Some),
+        Frame::Incomplete => Ok(None),
+    }
+}
+
+fn take_object(input: &mut Input, length: usize, kept: usize) -> Result<Taken, FileSourceError> {
+    let line = input.position().lines + 1;
     let (object, rest) = input.ahead().split_at(length);
     let mut text = Vec::new();
-    let after = After::of(rest);
-    let line = input.position().lines + 1;
-    if found == Frame::Broken(length) || line_end(object).is_none() || !compact(object, &mut text) {
+    if line_end(object).is_none() || !compact(object, &mut text) {
         text = object.to_vec();
     }
-    match after {
+    match After::of(rest) {
         After::LineEnd(blanks) => input.take_with_line_end(length + blanks)?,
         After::Nothing => input.take_last_object(),
         After::Object | After::Other => input.take(length),
@@ -82,13 +70,38 @@ pub(crate) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Optio
     input.set_lines(line);
     let length = text.len() as u64;
     text.truncate(kept);
-    Ok(Some(Taken { text, length, is_object: true, ..Taken::default() }))
+    Ok(Taken { text, length, has_quote: false, kind: TakenKind::Object })
+}
+
+/// Consumes broken JSON up to the next line that starts an object. A job uses that extent only under `skip`.
+fn take_broken(input: &mut Input, kept: usize) -> Result<Taken, FileSourceError> {
+    let start = input.position();
+    while input.ahead().len() < kept && input.more()? {}
+    let mut text = input.ahead_up_to(kept).to_vec();
+    let mut end = start.offset;
+    let mut includes_object = true;
+    while input.start_line()?.is_some_and(|first_byte| first_byte != b'{' || includes_object) {
+        let offset = input.position().offset;
+        let Some(line) = input.take_plain_line(CHUNK_BYTES)? else { break };
+        if !line.text.trim_ascii().is_empty() {
+            end = offset + line.length;
+            // Without indentation, a nested object starts its line like a record.
+            includes_object = blanks(&line.text) == 0 && expects_value(&line.text);
+        }
+    }
+    if end == start.offset {
+        // Objects that share a growing line may never get a line end.
+        end = input.skip_all()?.offset;
+    }
+    input.set_lines(start.lines + 1);
+    let length = end - start.offset;
+    text.truncate(usize::try_from(length).unwrap_or(usize::MAX));
+    Ok(Taken { text, length, has_quote: false, kind: TakenKind::BrokenJson { offset: start.offset } })
 }
 
 /// Rejects the file before its first dead letter, because committed text cannot be removed from it.
 fn check_preamble(input: &Input) -> Result<(), FileSourceError> {
-    let start = input.ahead().get(..CHUNK_BYTES).unwrap_or(input.ahead());
-    if preamble::precedes_array(start) && input.tail.arrays.wants_elements() {
+    if preamble::precedes_array(input.ahead_up_to(CHUNK_BYTES)) && input.tail.arrays.wants_elements() {
         let why = "a comment or other text precedes the JSON array; remove the text around the array, so that the file \
             starts with `[`";
         return Err(failed(input.path())(io::Error::new(io::ErrorKind::InvalidData, why)));
@@ -100,21 +113,20 @@ fn check_preamble(input: &Input) -> Result<(), FileSourceError> {
 fn last_frame(input: &mut Input) -> Result<Frame, FileSourceError> {
     let text = input.ahead();
     let has_line_end = line_end(text).is_some();
-    Ok(match frame(text, true) {
-        Frame::Object(length) if length == text.len() && (input.follows_object() || has_line_end) => {
-            Frame::Object(length)
-        }
+    let found = frame(Text::whole(text), input.follows_object());
+    Ok(match found {
+        Frame::Object(length) if length == text.len() && (input.follows_object() || has_line_end) => found,
         Frame::Object(_) | Frame::Line if !has_line_end => Frame::Line,
-        _ if may_continue(text) && !input.accepts_open_line()? => Frame::Incomplete,
-        found @ Frame::Object(_) => found,
-        found => {
-            input.early_frames.insert(input.position().offset, found);
+        _ if may_continue(text, found) && !input.accepts_open_line()? => Frame::Incomplete,
+        Frame::Line => {
+            input.early_bad_lines.insert(input.position().offset);
             found
         }
+        _ => found,
     })
 }
 
-/// Consumes an object or a line above the limit. Only one line among others is not a [document](Taken::is_document).
+/// Consumes an object or a line above the limit. Only one line among others is not a [`TakenKind::LongDocument`].
 fn take_oversized(input: &mut Input, spans_lines: bool, kept: usize) -> Result<Option<Taken>, FileSourceError> {
     let start = input.position();
     let follows_object = input.follows_object();
@@ -137,13 +149,14 @@ fn take_oversized(input: &mut Input, spans_lines: bool, kept: usize) -> Result<O
         }
         input.set_lines(start.lines + 1);
         let length = input.position().offset - start.offset;
-        return Ok(Some(Taken { length, is_document: true, ..Taken::default() }));
+        return Ok(Some(Taken { length, kind: TakenKind::LongDocument, ..Taken::default() }));
     }
     input.seek(&start)?;
     let line = input.take_plain_line(kept)?;
     let is_log = !input.tail.is_revisited && (input.tail.follow || input.tail.require_line_end);
     let is_alone = start.lines == 0 && !is_log && input.text_length(&input.position()) == input.position().offset;
-    Ok(line.map(|line| Taken { is_document: follows_object || is_alone, ..line }))
+    let kind = if follows_object || is_alone { TakenKind::LongDocument } else { TakenKind::Line };
+    Ok(line.map(|line| Taken { kind, ..line }))
 }
 
 pub(crate) fn precedes_object(input: &mut Input) -> Result<bool, FileSourceError> {
@@ -179,7 +192,9 @@ impl BufferedObjects {
     /// Returns the length of the input that belongs to the object.
     #[inline]
     fn push(&mut self, input: &[u8]) -> Option<usize> {
-        (After::of(input) == After::Object).then_some(())?;
+        if After::of(input) != After::Object {
+            return None;
+        }
         if let Some(length) = joined_length(input) {
             self.text.extend_from_slice(input.split_at(length).0);
             return Some(length);
@@ -189,13 +204,15 @@ impl BufferedObjects {
             After::Object => (0, 0),
             After::LineEnd(blanks) => match rest.split_at(blanks).1 {
                 [b'\r'] => return None,
-                end => (blanks, 1 + usize::from(end.starts_with(b"\r\n"))),
+                [b'\r', b'\n', ..] => (blanks, 2),
+                _ => (blanks, 1),
             },
             After::Other | After::Nothing => return None,
         };
-        match line_end(object) {
-            Some(_) => compact(object, &mut self.text).then_some(())?,
-            None => self.text.extend_from_slice(input.split_at(object.len() + blanks).0),
+        if line_end(object).is_none() {
+            self.text.extend_from_slice(input.split_at(object.len() + blanks).0);
+        } else if !compact(object, &mut self.text) {
+            return None;
         }
         Some(object.len() + blanks + line_end_bytes)
     }

@@ -4,7 +4,7 @@ use super::text::{Line, Text};
 
 /// Whether the start of a file has text that is not JSON, then an array that spans lines, and no record besides.
 pub(super) fn precedes_array(start: &[u8]) -> bool {
-    let text = Text { bytes: start, is_whole: true };
+    let text = Text::whole(start);
     for line in lines(text, 0) {
         if line.starts_with_any(b"{") || line.is_member() {
             return false;
@@ -37,6 +37,5 @@ fn is_last_value(text: Text<'_>, at: usize) -> bool {
         return spans_lines && !lines(text, end).any(|line| line.starts_with_any(b"{},"));
     }
     // A torn line and one record can look like the start of an array, but a second record cannot continue it.
-    let is_unfinished = Text { is_whole: false, ..text }.value_end(at).is_err();
-    is_unfinished && lines(text, at).nth(2).is_some()
+    Text::partial(text.rest(at)).is_unfinished_value() && lines(text, at).nth(2).is_some()
 }

@@ -1,9 +1,7 @@
 //! Looks ahead in JSON text of which more may arrive. No I/O.
 
-use std::io::{self, Read};
-
 use serde::de::IgnoredAny;
-use serde_json::{Deserializer, StreamDeserializer};
+use serde_json::Deserializer;
 
 use super::frame::{After, blanks, line_end};
 
@@ -15,7 +13,7 @@ pub(super) struct Incomplete;
 pub(super) struct Text<'a> {
     pub(super) bytes: &'a [u8],
     /// Nothing follows the text, so no result is [`Incomplete`].
-    pub(super) is_whole: bool,
+    is_whole: bool,
 }
 
 /// A line that is not blank.
@@ -39,22 +37,14 @@ impl Line<'_> {
         self.content.last().is_some_and(|byte| bytes.contains(byte))
     }
 
-    pub(super) fn is_opening_bracket(self) -> bool {
-        matches!(self.content, b"{" | b"[")
-    }
-
     /// Whether the line starts like `"key":`.
     pub(super) fn is_member(self) -> bool {
         let Some(key_end) = self.quotes().nth(1) else { return false };
         self.starts_with_any(b"\"") && self.content.split_at(key_end + 1).1.trim_ascii_start().starts_with(b":")
     }
 
-    pub(super) fn has_unpaired_quote(self) -> bool {
-        self.quotes().count() % 2 == 1
-    }
-
     /// The offsets in the content of the quotes that are not escaped.
-    pub(super) fn quotes(self) -> impl Iterator<Item = usize> {
+    fn quotes(self) -> impl Iterator<Item = usize> {
         memchr::memchr_iter(b'"', self.content).filter(move |at| {
             let backslashes = self.content.split_at(*at).0.iter().rev().take_while(|byte| **byte == b'\\');
             backslashes.count().is_multiple_of(2)
@@ -63,12 +53,20 @@ impl Line<'_> {
 }
 
 impl<'a> Text<'a> {
+    pub(super) fn whole(bytes: &'a [u8]) -> Self {
+        Self { bytes, is_whole: true }
+    }
+
+    pub(super) fn partial(bytes: &'a [u8]) -> Self {
+        Self { bytes, is_whole: false }
+    }
+
     pub(super) fn rest(self, from: usize) -> &'a [u8] {
         self.bytes.split_at(from).1
     }
 
     /// A result that holds only if the text ends here.
-    pub(super) fn at_end<T>(self, result: T) -> Result<T, Incomplete> {
+    fn at_end<T>(self, result: T) -> Result<T, Incomplete> {
         if self.is_whole { Ok(result) } else { Err(Incomplete) }
     }
 
@@ -90,43 +88,14 @@ impl<'a> Text<'a> {
         self.at_end(None)
     }
 
-    /// The next byte that is not white space, and its offset.
-    pub(super) fn next_byte(self, from: usize) -> Result<Option<(u8, usize)>, Incomplete> {
-        let rest = self.rest(from).trim_ascii_start();
-        rest.first().map_or(self.at_end(None), |byte| Ok(Some((*byte, self.bytes.len() - rest.len()))))
+    /// Whether more text could complete a valid first value.
+    pub(super) fn is_unfinished_value(self) -> bool {
+        self.value_end(0).is_err()
     }
 
     /// The end of the next value, if it is valid.
     pub(super) fn value_end(self, from: usize) -> Result<Option<usize>, Incomplete> {
-        self.first_end(from, Deserializer::from_slice(self.rest(from)).into_iter())
-    }
-
-    /// The end of the next value, if it is valid and precedes an object or a line end.
-    pub(super) fn record_end(self, from: usize) -> Result<Option<usize>, Incomplete> {
-        Ok(self.value_end(from)?.filter(|end| self.is_boundary(*end)))
-    }
-
-    /// The end of the first record, if it is valid apart from control characters such as line breaks in its strings.
-    pub(super) fn lenient_record_end(self) -> Result<Option<usize>, Incomplete> {
-        let values = Deserializer::from_reader(ControlsAsSpaces(self.bytes)).into_iter();
-        Ok(self.first_end(0, values)?.filter(|end| self.is_boundary(*end)))
-    }
-
-    /// A position inside a line can only be between two braces.
-    fn is_boundary(self, at: usize) -> bool {
-        let (before, rest) = self.bytes.split_at(at);
-        match After::of(rest) {
-            After::Object => before.ends_with(b"}"),
-            After::LineEnd(_) | After::Nothing => true,
-            After::Other => false,
-        }
-    }
-
-    fn first_end<R: serde_json::de::Read<'a>>(
-        self,
-        from: usize,
-        mut values: StreamDeserializer<'a, R, IgnoredAny>,
-    ) -> Result<Option<usize>, Incomplete> {
+        let mut values = Deserializer::from_slice(self.rest(from)).into_iter::<IgnoredAny>();
         let value = values.next();
         let end = from + values.byte_offset();
         match value {
@@ -137,23 +106,23 @@ impl<'a> Text<'a> {
         }
     }
 
+    /// The end of the next value, if it is valid and precedes an object or a line end.
+    pub(super) fn record_end(self, from: usize) -> Result<Option<usize>, Incomplete> {
+        let Some(end) = self.value_end(from)? else { return Ok(None) };
+        let (before, rest) = self.bytes.split_at(end);
+        Ok(match After::of(rest) {
+            // A position inside a line can only be between two braces.
+            After::Object if before.ends_with(b"}") => Some(end),
+            After::LineEnd(_) | After::Nothing => Some(end),
+            After::Object | After::Other => None,
+        })
+    }
+
     /// serde_json reports a text that ends in `-`, `1.` or `1e` as invalid, rather than as unfinished.
     fn is_cut_number(self, from: usize, error: &serde_json::Error) -> bool {
         let rest = self.rest(from);
         let lines_before = rest.split_inclusive(|byte| *byte == b'\n').take(error.line().saturating_sub(1));
         rest.last().is_some_and(|byte| b"+-.eE".contains(byte))
             && lines_before.map(<[u8]>::len).sum::<usize>() + error.column() >= rest.len()
-    }
-}
-
-struct ControlsAsSpaces<'a>(&'a [u8]);
-
-impl Read for ControlsAsSpaces<'_> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let length = self.0.read(out)?;
-        for byte in out.iter_mut().take(length) {
-            *byte = b' '.max(*byte);
-        }
-        Ok(length)
     }
 }
