@@ -4,7 +4,7 @@ use std::{fmt::Write as _, fs, path::Path, sync::Arc};
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use ratified::{
-    job::{FilePosition, FileSource, Read, Source},
+    job::{FilePosition, FileSource, Read, Source, TextEncoding},
     object_store::arrow::{
         array::RecordBatch,
         schema::{DataType, SchemaRef, TimeUnit},
@@ -77,6 +77,11 @@ fn csv(random: &mut StdRng, rows: usize, variety: f64) -> Vec<u8> {
         write!(text, "{}{end}", cells.join(",")).unwrap();
     }
     text.bytes().map(|byte| if byte == 1 { 0xff } else { byte }).collect()
+}
+
+/// The declared encoding makes a row with a malformed byte a dead letter.
+fn csv_source<T>(path: &Path) -> CsvSource<T> {
+    CsvSource::new(path).encoding(TextEncoding::UTF_8)
 }
 
 /// A batch of one row, or the line, content and reason of a dead letter.
@@ -154,8 +159,8 @@ async fn csv_batches_equal_rows_from_every_position() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for seed in 0..12 {
         fs::write(&file, csv(&mut StdRng::seed_from_u64(seed), 60, [0.25, 0.7][seed as usize % 2])).unwrap();
-        let expected = by_rows::<Sale>(CsvSource::new(file.path()).into()).await;
-        check_everywhere(&expected, || CsvSource::new(file.path()).batches(schema())).await;
+        let expected = by_rows::<Sale>(csv_source(file.path()).into()).await;
+        check_everywhere(&expected, || csv_source(file.path()).batches(schema())).await;
     }
 }
 
@@ -163,10 +168,10 @@ async fn csv_batches_equal_rows_from_every_position() {
 async fn blocks_that_are_converted_in_parallel_keep_their_order() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, csv(&mut StdRng::seed_from_u64(1), 12_000, 0.0002)).unwrap();
-    let expected = by_rows::<Sale>(CsvSource::new(file.path()).into()).await;
-    let largest = check_from(&mut CsvSource::new(file.path()).batches(schema()), &expected, 0, &[100; 100]).await;
+    let expected = by_rows::<Sale>(csv_source(file.path()).into()).await;
+    let largest = check_from(&mut csv_source(file.path()).batches(schema()), &expected, 0, &[100; 100]).await;
     assert!(largest > 1000, "{largest}");
-    let mut rows = FileSource::from(CsvSource::<Sale>::new(file.path()));
+    let mut rows = FileSource::from(csv_source::<Sale>(file.path()));
     let mut lines = Vec::new();
     rows.seek(None).await.unwrap();
     while let Read::Records(records) = rows.read(5000).await.unwrap() {

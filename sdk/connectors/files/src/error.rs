@@ -26,7 +26,8 @@ pub enum FileSourceError {
         source: Arc<io::Error>,
     },
     /// The path is a pipe, a device or a directory.
-    #[error("{}: not a regular file, so it cannot be replayed after a restart; save the input to a file first{}", path.display(), if path.is_dir() { ", or use DirectorySource" } else { "" })]
+    #[error("{}: not a regular file, so it cannot be replayed after a restart; save the input to a file first{}",
+        path.display(), if path.is_dir() { ", or use DirectorySource" } else { "" })]
     NotAFile {
         /// The path.
         path: PathBuf,
@@ -52,7 +53,8 @@ pub enum FileSourceError {
         line: u64,
     },
     /// The file was edited, truncated or replaced, during a run or between runs.
-    #[error("{}: the file changed after its first {} bytes ({} lines) were read, and only appends are allowed", path.display(), at.offset, at.lines)]
+    #[error("{}: the file changed after its first {} bytes ({} lines) were read, and only appends are allowed",
+        path.display(), at.offset, at.lines)]
     Changed {
         /// The file.
         path: PathBuf,
@@ -121,8 +123,8 @@ pub enum FileSourceError {
         limit: usize,
     },
     /// A JSON object that spans or shares lines is invalid, so the start of the next record is unknown.
-    #[error("{}: the JSON that starts in line {line}, after {offset} bytes, is broken and spans or shares lines, so its \
-        end is unknown; correct it, or use `skip`. Each earlier object counts as one line", path.display())]
+    #[error("{}: the JSON that starts in line {line}, after {offset} bytes, is broken and spans or shares lines, so \
+        its end is unknown; correct it, or use `skip`. Each earlier object counts as one line", path.display())]
     #[non_exhaustive]
     BrokenJson {
         /// The file.

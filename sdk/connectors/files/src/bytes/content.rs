@@ -12,7 +12,7 @@ use super::{
     encoding,
     row_index::RowIndex,
     tail::Tail,
-    watched::{CHUNK_BYTES, WatchedFile},
+    watched::{CHUNK_BYTES, Stamp, WatchedFile},
 };
 
 #[derive(Debug)]
@@ -24,16 +24,17 @@ pub(crate) enum Content {
 
 impl Content {
     pub(crate) fn open(path: &Path, tail: Tail) -> io::Result<Self> {
-        let Tail { encoding: declared, follow, arrays, .. } = tail;
         if let Some(layout) = tail.rows {
-            return RowIndex::open(path, layout, follow).map(Self::Rows);
+            return RowIndex::open(path, layout, tail.follow).map(Self::Rows);
         }
         let mut start = Vec::new();
         File::open(path)?.take(START_BYTES).read_to_end(&mut start)?;
-        match (Codec::detect(path, &start), encoding::to_convert(&start, declared)) {
-            (None, None) if !arrays.splits(|| File::open(path))? => WatchedFile::open(path).map(Self::Plain),
-            (codec, _) => Ok(Self::Decoded(Box::new(DecodedFile::open(path, codec, tail)?))),
+        let codec = Codec::detect(path, &start);
+        let is_utf8 = codec.is_none() && encoding::to_convert(&start, tail.encoding).is_none();
+        if is_utf8 && !tail.arrays.splits(|| File::open(path))? {
+            return WatchedFile::open(path).map(Self::Plain);
         }
+        Ok(Self::Decoded(Box::new(DecodedFile::open(path, codec, tail)?)))
     }
 
     /// Whether the text is the elements of a JSON array.
@@ -50,45 +51,50 @@ impl Content {
         }
     }
 
-    /// Appends up to `length` bytes to `buffer`. `None` if bytes that were read have changed on disk.
-    pub(crate) fn read(
-        &mut self,
-        offset: u64,
-        length: usize,
-        buffer: &mut Vec<u8>,
-        follow: bool,
-    ) -> io::Result<Option<usize>> {
+    pub(crate) fn is_truncated(&self) -> bool {
         match self {
-            Self::Plain(file) => {
-                let read = file.read(offset, length, buffer)?;
-                Ok(file.is_intact(read < length && !follow)?.then_some(read))
-            }
-            Self::Decoded(file) => {
-                let read = file.read(offset, length, buffer)?;
-                Ok(file.is_intact(read < length)?.then_some(read))
-            }
-            Self::Rows(index) => {
-                let read = index.read(offset, length, buffer)?;
-                Ok(index.is_intact()?.then_some(read))
-            }
+            Self::Plain(_) => false,
+            Self::Decoded(file) => file.is_truncated,
+            Self::Rows(index) => index.is_incomplete(),
+        }
+    }
+
+    pub(crate) fn stamp(&self) -> Stamp {
+        match self {
+            Self::Plain(file) => file.stamp(),
+            Self::Decoded(file) => file.stamp(),
+            Self::Rows(index) => index.stamp,
+        }
+    }
+
+    /// Appends up to `length` bytes to `buffer`. They can be trusted once [`Self::is_intact`] has returned true.
+    pub(crate) fn read(&mut self, offset: u64, length: usize, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        match self {
+            Self::Plain(file) => file.read(offset, length, buffer),
+            Self::Decoded(file) => file.read(offset, length, buffer),
+            Self::Rows(index) => index.read(offset, length, buffer),
+        }
+    }
+
+    /// Whether the bytes that were read are unchanged on disk.
+    pub(crate) fn is_intact(&mut self, is_at_end: bool, follow: bool) -> io::Result<bool> {
+        match self {
+            Self::Plain(file) => file.is_intact(is_at_end && !follow),
+            Self::Decoded(file) => file.is_intact(is_at_end),
+            Self::Rows(index) => index.is_intact(),
         }
     }
 
     /// Passes a range of the text to `visit` in chunks.
     pub(crate) fn scan(&mut self, range: Range<u64>, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
-        match self {
-            Self::Plain(file) => file.scan(range, visit),
-            _ => range.clone().step_by(CHUNK_BYTES).try_for_each(|offset| {
-                let mut chunk = Vec::new();
-                let length = (range.end - offset).min(CHUNK_BYTES as u64) as usize;
-                match self {
-                    Self::Plain(file) => file.read(offset, length, &mut chunk),
-                    Self::Decoded(file) => file.read(offset, length, &mut chunk),
-                    Self::Rows(index) => index.read(offset, length, &mut chunk),
-                }?;
-                visit(&chunk);
-                Ok(())
-            }),
+        if let Self::Plain(file) = self {
+            return file.scan(range, visit);
         }
+        for offset in range.clone().step_by(CHUNK_BYTES) {
+            let mut chunk = Vec::new();
+            self.read(offset, (range.end - offset).min(CHUNK_BYTES as u64) as usize, &mut chunk)?;
+            visit(&chunk);
+        }
+        Ok(())
     }
 }

@@ -18,7 +18,7 @@ use super::{
     encoding::{self, Converter, TextEncoding},
     json_array::Elements,
     tail::Tail,
-    watched::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp},
+    watched::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp, for_each_chunk},
 };
 
 /// Enough to recognize a format.
@@ -138,8 +138,11 @@ impl DecodedFile {
             io::ErrorKind::InvalidData if self.is_array => format!("is invalid ({error}); correct the file"),
             _ => format!("cannot be decompressed ({error}); restore the file"),
         };
-        let name = self.codec.map(|codec| codec.name).or(self.is_array.then_some("JSON"));
-        let name = name.or(self.encoding.map(Encoding::name)).unwrap_or("text");
+        let name = match self.codec {
+            Some(codec) => codec.name,
+            None if self.is_array => "JSON",
+            None => self.encoding.map_or("text", Encoding::name),
+        };
         io::Error::new(error.kind(), format!("the {name} data {why}"))
     }
 
@@ -160,8 +163,11 @@ impl DecodedFile {
         let mut text = Prefix::default();
         let mut decoder = self.new_decoder()?;
         // Data that ends before the verified length belongs to another file.
-        let start = self.measure((&mut decoder).take(self.verified.length), &mut text);
-        start.or_else(|error| if error.raw_os_error().is_some() { Err(error) } else { Ok(()) })?;
+        if let Err(error) = self.measure((&mut decoder).take(self.verified.length), &mut text)
+            && error.raw_os_error().is_some()
+        {
+            return Err(error);
+        }
         if text != self.verified {
             return Ok(false);
         }
@@ -175,18 +181,19 @@ impl DecodedFile {
             Err(error) => return Err(error),
         }
         self.next_check = Instant::now() + started.elapsed() * PAUSE_FACTOR;
-        self.restart().map(|()| true)
+        self.restart()?;
+        Ok(true)
     }
 
-    fn measure(&mut self, mut decoder: impl Read, text: &mut Prefix) -> io::Result<()> {
-        let mut chunk = vec![0; CHUNK_BYTES];
-        while let read @ 1.. = decoder.read(&mut chunk).map_err(|error| self.explain(error))? {
-            text.extend(chunk.split_at(read).0);
-            if text.length >= PROGRESS_BYTES && text.length % PROGRESS_BYTES < read as u64 {
+    /// Adds the rest of a decoder's output to `text`.
+    fn measure(&self, decoder: impl Read, text: &mut Prefix) -> io::Result<()> {
+        let add = |chunk: &[u8]| {
+            text.extend(chunk);
+            if text.length >= PROGRESS_BYTES && text.length % PROGRESS_BYTES < chunk.len() as u64 {
                 tracing::info!(path = %escaped(self.path.display()), done = text.length, "verifying a compressed file");
             }
-        }
-        Ok(())
+        };
+        for_each_chunk(decoder, add).map_err(|error| self.explain(error))
     }
 
     /// The bytes before any conversion of their encoding.
@@ -231,7 +238,7 @@ impl DecodedFile {
             _ if offset >= self.decoded => {}
             Some(spool) if self.decoded - offset <= SPOOL_BYTES => spool.read(offset, end.min(self.decoded), buffer)?,
             _ => {
-                self.spool = (offset > MAX_RESTART_BYTES).then(tempfile::tempfile).and_then(Result::ok).map(Spool);
+                self.spool = if offset > MAX_RESTART_BYTES { tempfile::tempfile().ok().map(Spool) } else { None };
                 if !self.is_intact(false)? {
                     return Err(io::Error::new(io::ErrorKind::NotFound, "another file has taken its name"));
                 }
@@ -273,7 +280,7 @@ impl Spool {
         while !bytes.is_empty() {
             let (piece, rest) = bytes.split_at(self.seek(offset, bytes.len() as u64)? as usize);
             self.0.write_all(piece)?;
-            offset = offset + piece.len() as u64;
+            offset += piece.len() as u64;
             bytes = rest;
         }
         Ok(())

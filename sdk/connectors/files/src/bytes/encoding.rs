@@ -14,6 +14,7 @@ use thiserror::Error;
 
 use super::{format, watched::CHUNK_BYTES};
 
+pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Replaces a malformed sequence. It is not UTF-8, so its record is unreadable rather than changed.
 const MALFORMED: u8 = 0xff;
 

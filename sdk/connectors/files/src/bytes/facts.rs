@@ -85,9 +85,11 @@ impl FileStart {
             return;
         }
         self.0.extend_from_slice(bytes.get(..MAX_START_BYTES - self.0.len()).unwrap_or(bytes));
-        let end = memchr_iter(b'\n', &self.0).nth(START_LINES - 1);
-        if let Some(end) = end.or((self.0.len() == MAX_START_BYTES).then_some(MAX_START_BYTES)) {
-            Arc::make_mut(facts).start = std::mem::take(&mut self.0).get(..end).map(crc32fast::hash);
-        }
+        let end = match memchr_iter(b'\n', &self.0).nth(START_LINES - 1) {
+            Some(end) => end,
+            None if self.0.len() == MAX_START_BYTES => MAX_START_BYTES,
+            None => return,
+        };
+        Arc::make_mut(facts).start = std::mem::take(&mut self.0).get(..end).map(crc32fast::hash);
     }
 }

@@ -11,9 +11,7 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-use super::watched::CHUNK_BYTES;
-
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+use super::{encoding::BYTE_ORDER_MARK, watched::CHUNK_BYTES};
 
 /// Whether a source takes the elements of an array for its records.
 #[derive(Debug, Clone, Copy, Default)]
@@ -108,8 +106,8 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     expects!(Element: deserialize_map(), deserialize_struct(&'static str, &'static [&'static str]),
         deserialize_enum(&'static str, &'static [&'static str]));
     expects!(Sequence: deserialize_seq(), deserialize_tuple(usize), deserialize_tuple_struct(&'static str, usize));
-    forward_to_deserialize_any!(bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct
-        identifier ignored_any);
+    forward_to_deserialize_any!(bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit
+        unit_struct identifier ignored_any);
 }
 
 /// Whether a text is an array of objects. It is not if its first line is a whole array, and more follows.
@@ -207,15 +205,18 @@ impl Scanner {
                     self.spans_lines |= depth > 0 && matches!(byte, b'\r' | b'\n');
                 }
                 _ if self.is_closed => return Err(self.invalid("more text follows the array")),
+                (b'[', 0) => self.depth = 1,
                 // Only a byte order mark precedes the array.
-                (_, 0) => self.depth = u64::from(byte == b'['),
+                (_, 0) => {}
                 (b',' | b']', 1) => {
                     if std::mem::take(&mut self.last) != 0 {
                         self.elements += 1;
                         out.push(b'\n');
                     }
                     self.is_closed = byte == b']';
-                    self.depth = u64::from(!self.is_closed);
+                    if self.is_closed {
+                        self.depth = 0;
+                    }
                 }
                 (b'}', 1) => return Err(self.invalid("a brace is not opened")),
                 _ => self.copy(byte, out),

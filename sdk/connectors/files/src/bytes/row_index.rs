@@ -6,7 +6,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, BufRead as _, BufReader},
+    io,
     path::{Path, PathBuf},
 };
 
@@ -14,7 +14,7 @@ use ratified_runtime::author::escaped;
 
 use super::{
     row_layout::{RowLayout, RowSummary},
-    watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
+    watched::{PROGRESS_BYTES, Prefix, Stamp, for_each_chunk},
 };
 
 /// A checksum in hexadecimal digits.
@@ -43,7 +43,7 @@ impl RowIndex {
         self.summary.is_none()
     }
 
-    pub(crate) fn rows(&self) -> u64 {
+    fn rows(&self) -> u64 {
         self.summary.map_or(0, |summary| summary.rows)
     }
 
@@ -66,7 +66,7 @@ impl RowIndex {
 
     /// See [`RowLayout::first_row`].
     pub(crate) fn first_row(&self) -> Option<Vec<u32>> {
-        (self.rows() > 0).then(|| (self.layout.first_row)(&self.file))?
+        if self.rows() == 0 { None } else { (self.layout.first_row)(&self.file) }
     }
 
     /// Whether the path still has the file that was opened, unmodified.
@@ -81,9 +81,12 @@ impl RowIndex {
         let end = self.length().min(offset.saturating_add(length as u64)).max(offset);
         let start = buffer.len();
         buffer.resize(start + (end - offset) as usize, b'\n');
-        let mut put = |at: u64, checksum: u32| {
-            for (at, digit) in (at..).zip(format!("{checksum:08x}").bytes()).filter(|(at, _)| *at >= offset) {
-                buffer.get_mut(start + (at - offset) as usize).into_iter().for_each(|byte| *byte = digit);
+        // Writes those digits of a checksum that lie in the requested range.
+        let mut put = |first: u64, checksum: u32| {
+            for (at, digit) in (first..).zip(format!("{checksum:08x}").bytes()) {
+                if let Some(byte) = at.checked_sub(offset).and_then(|index| buffer.get_mut(start + index as usize)) {
+                    *byte = digit;
+                }
             }
         };
         put(0, summary.checksum);
@@ -99,17 +102,15 @@ impl RowIndex {
             return Ok(checksum);
         }
         // The decoder's handle shares its offset with the open one.
-        let mut reader = BufReader::with_capacity(CHUNK_BYTES, File::open(&self.path)?);
+        let file = File::open(&self.path)?;
         let mut prefix = Prefix::default();
-        while let chunk @ [_, ..] = reader.fill_buf()? {
-            let length = chunk.len();
+        for_each_chunk(file, |chunk| {
             prefix.extend(chunk);
-            reader.consume(length);
-            if prefix.length % PROGRESS_BYTES < length as u64 {
-                let total = self.stamp.length;
-                tracing::info!(path = %escaped(self.path.display()), done = prefix.length, total, "computing the file's checksum");
+            if prefix.length % PROGRESS_BYTES < chunk.len() as u64 {
+                let path = escaped(self.path.display());
+                tracing::info!(%path, done = prefix.length, total = self.stamp.length, "computing the file's checksum");
             }
-        }
+        })?;
         Ok(*self.content_checksum.insert(prefix.crc32))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, Metadata},
-    io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom},
+    io::{self, BufRead as _, BufReader, Read, Seek as _, SeekFrom},
     ops::Range,
     path::{Path, PathBuf},
     time::{Duration, Instant, SystemTime},
@@ -23,6 +23,18 @@ pub(crate) const PAUSE_FACTOR: u32 = 20;
 /// Two writes this close together may get the same timestamp.
 const CLOCK_TICK: Duration = Duration::from_millis(20);
 
+/// Passes everything that `reader` returns to `visit`, in chunks.
+pub(super) fn for_each_chunk(reader: impl Read, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+    let mut reader = BufReader::with_capacity(CHUNK_BYTES, reader);
+    while let chunk @ [_, ..] = reader.fill_buf()? {
+        let length = chunk.len();
+        visit(chunk);
+        reader.consume(length);
+    }
+    Ok(())
+}
+
+/// The metadata by which a change to a file is noticed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) length: u64,
@@ -111,8 +123,10 @@ pub(crate) struct WatchedFile {
     opened_length: u64,
     /// Everything read so far.
     seen: Prefix,
-    /// Where the quick check starts, and where it will start next.
-    tails: [Prefix; 2],
+    /// The quick check rereads only the bytes after this prefix.
+    quick_check_from: Prefix,
+    /// Takes its place once [`TAIL_BYTES`] follow this prefix.
+    next_quick_check_from: Prefix,
     needs_full_check: bool,
     next_full_check: Instant,
     allowance: Allowance,
@@ -128,7 +142,8 @@ impl WatchedFile {
             stamp,
             opened_length: stamp.length,
             seen: Prefix::default(),
-            tails: Default::default(),
+            quick_check_from: Prefix::default(),
+            next_quick_check_from: Prefix::default(),
             needs_full_check: stamp.is_recent(),
             next_full_check: Instant::now(),
             allowance: Allowance { paid_at: Instant::now() },
@@ -155,8 +170,9 @@ impl WatchedFile {
 
     /// Appends up to `length` bytes to `buffer`. They can be trusted once [`Self::is_intact`] has returned true.
     pub(crate) fn read(&mut self, offset: u64, length: usize, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        if self.seen.length - self.tails[1].length >= TAIL_BYTES {
-            self.tails = [self.tails[1], self.seen];
+        if self.seen.length - self.next_quick_check_from.length >= TAIL_BYTES {
+            self.quick_check_from = self.next_quick_check_from;
+            self.next_quick_check_from = self.seen;
         }
         let start = buffer.len();
         buffer.reserve(length);
@@ -168,18 +184,9 @@ impl WatchedFile {
     }
 
     /// Passes a range of the file to `visit` in chunks.
-    pub(crate) fn scan(&self, range: Range<u64>, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+    pub(crate) fn scan(&self, range: Range<u64>, visit: impl FnMut(&[u8])) -> io::Result<()> {
         (&self.file).seek(SeekFrom::Start(range.start))?;
-        let mut reader = BufReader::with_capacity(CHUNK_BYTES, (&self.file).take(range.end - range.start));
-        loop {
-            let chunk = reader.fill_buf()?;
-            let length = chunk.len();
-            if length == 0 {
-                return Ok(());
-            }
-            visit(chunk);
-            reader.consume(length);
-        }
+        for_each_chunk((&self.file).take(range.end - range.start), visit)
     }
 
     /// Whether the path still starts with the bytes read. Costs one `stat` if the file has not changed.
@@ -200,8 +207,9 @@ impl WatchedFile {
         let may_wait = now == before || now.extends(&before);
         let started = Instant::now();
         let is_due = is_final || !may_wait || started >= self.next_full_check;
-        if !(self.needs_full_check && (is_due || self.allowance.take(started, now.length))) {
-            return Ok(now == before || self.matches_from(self.tails[0])?);
+        let checks_all = self.needs_full_check && (is_due || self.allowance.take(started, now.length));
+        if !checks_all {
+            return Ok(now == before || self.matches_from(self.quick_check_from)?);
         }
         self.needs_full_check = now.is_recent();
         let matches = self.matches_from(Prefix::default())?;

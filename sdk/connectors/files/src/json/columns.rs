@@ -46,13 +46,14 @@ impl JsonColumns {
     /// Anything but an object stays as it is.
     #[inline]
     pub(crate) fn add_to<'a>(&self, line: &'a str) -> Result<Cow<'a, str>, String> {
-        let object = Some(line).filter(|line| !self.is_empty() && line.trim_ascii_start().starts_with('{'));
-        let Some(open) = object.and_then(|object| object.trim_ascii_end().strip_suffix('}')) else {
+        if self.is_empty() || !line.trim_ascii_start().starts_with('{') {
             return Ok(line.into());
-        };
+        }
+        let Some(open) = line.trim_ascii_end().strip_suffix('}') else { return Ok(line.into()) };
+        // The object is parsed only if it may have one of the keys, possibly escaped.
         let may_have = line.contains("\\u") || self.0.iter().any(|member| line.contains(&member.key));
         let own: BTreeMap<String, IgnoredAny> =
-            may_have.then(|| serde_json::from_str(line).ok()).flatten().unwrap_or_default();
+            if may_have { serde_json::from_str(line).unwrap_or_default() } else { BTreeMap::new() };
         let mut object = open.trim_ascii_end().to_owned();
         for Member { column, key, value } in &self.0 {
             match own.contains_key(&column.name) {

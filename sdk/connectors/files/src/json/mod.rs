@@ -36,7 +36,7 @@ const MAX_REASON_BYTES: usize = 1000;
 /// * It *shares a line* if it follows an object on its line, or if that line contains `}{"`.
 /// * It *spans lines* if its first line leaves a bracket open and the next line continues it. Such a line is indented
 ///   further, starts with `"`, `,`, `]` or `}`, is a number, a boolean or null, or is a whole value and a comma. If the
-///   first line ends with `[`, `,` or `:`, this also applies to the line after any further lines that start with `{`.
+///   first line ends with `[`, `,` or `:`, further lines that start with `{` are passed over, up to 1,000 lines in all.
 ///
 /// In a growing file, a complete record after a truncated line is read at once, without waiting for a later `]`.
 ///
@@ -132,16 +132,14 @@ pub fn parse_json_line<T: DeserializeOwned>(line: &str) -> Result<T, String> {
         // Tracking the path is slow, so it is done only for a line that has failed.
         let plain = || serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(line)).err();
         let exact = || serde_path_to_error::deserialize::<_, T>(Json::new(line, &LongNumbers::default())).err();
-        let reason = match error.is_data().then(|| plain().or_else(exact)).flatten() {
-            Some(tracked) => at_path(tracked.path(), &error),
+        let tracked = if error.is_data() { plain().or_else(exact) } else { None };
+        let reason = match tracked {
+            Some(tracked) if tracked.path().iter().next().is_some() => format!("{}: {error}", tracked.path()),
+            Some(_) => error.to_string(),
             None => format!("invalid JSON: {error}"),
         };
         beginning(&reason, MAX_REASON_BYTES).replace(" at line 1 column ", " at column ")
     })
-}
-
-fn at_path(path: &serde_path_to_error::Path, error: &serde_json::Error) -> String {
-    if path.iter().next().is_some() { format!("{path}: {error}") } else { error.to_string() }
 }
 
 impl<T: DeserializeOwned + 'static> From<JsonLinesSource<T>> for FileSource<T> {

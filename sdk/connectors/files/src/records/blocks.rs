@@ -193,12 +193,14 @@ impl Blocks {
                 break;
             }
         }
-        let end = |last: usize| match &objects {
-            Some(objects) => objects.ends.get(last).copied(),
-            None => spans.get(last).map(|span| span.next),
+        let bytes = match &objects {
+            _ if lines == 0 => None,
+            Some(objects) => objects.ends.get(lines - 1).copied(),
+            None => spans.get(lines - 1).map(|span| span.next),
         };
-        input.take_run(Accepted { bytes: lines.checked_sub(1).and_then(end).unwrap_or(0), lines });
+        input.take_run(Accepted { bytes: bytes.unwrap_or(0), lines });
         input.set_lines(first_line - 1 + lines as u64);
+        // The next read converts fewer lines after a declined one, and more otherwise.
         if lines < spans.len() {
             self.declined = (lines > 0).then(|| input.position().offset);
             self.max_lines = (spans.len() / 2).max(2 * lines).max(1);

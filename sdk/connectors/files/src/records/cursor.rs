@@ -47,7 +47,7 @@ impl<R: Reader> Cursor<R> {
     }
 
     pub(crate) fn lag_probe(&self) -> Arc<dyn LagProbe<FilePosition>> {
-        Arc::new(FileLag(self.path.clone(), self.tail))
+        Arc::new(FileLag { path: self.path.clone(), tail: self.tail })
     }
 
     pub(crate) fn progress(&self) -> SourceProgress {
@@ -78,7 +78,10 @@ impl<R: Reader> Cursor<R> {
         let tail = self.tail;
         let open = move || {
             let mut reader = open(Input::open(&path, tail)?)?;
-            to.map_or(Ok(()), |to| reader.input().seek(&to)).map(|()| reader)
+            if let Some(to) = to {
+                reader.input().seek(&to)?;
+            }
+            Ok(reader)
         };
         self.seek_with(to, open, |reader, to| reader.input().seek(to)).await
     }
@@ -91,7 +94,10 @@ impl<R: Reader> Cursor<R> {
         seek: fn(&mut R, &FilePosition) -> Result<(), FileSourceError>,
     ) -> Result<(), Cause> {
         let kept = self.reader.take().zip(to);
-        let moved = move || kept.map_or_else(open, |(mut reader, to)| seek(&mut reader, &to).map(|()| reader));
+        let moved = move || match kept {
+            Some((mut reader, to)) => seek(&mut reader, &to).map(|()| reader),
+            None => open(),
+        };
         let mut reader = self.thread.run(moved).await?;
         self.position = to.unwrap_or_else(|| reader.input().position());
         self.length = self.reader.insert(reader).input().length();
@@ -133,7 +139,8 @@ impl<R: Reader> Cursor<R> {
         if !input.ahead().is_empty() {
             let path = self.path.display();
             let line = input.position().lines + 1;
-            tracing::warn!(path = %escaped(&path), line, "the last record lacks a line end or a closing quote; leaving it for the next run");
+            tracing::warn!(path = %escaped(&path), line, "the last record lacks a line end or a closing quote; leaving \
+                it for the next run");
         }
         Ok(Read::End)
     }

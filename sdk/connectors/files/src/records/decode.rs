@@ -96,7 +96,10 @@ pub(crate) trait Decode<T>: Reader {
         }
         self.input().end_at(limit);
         self.input().forget_early_ends();
-        self.input().seek(&unreadable.filter(|_| at.offset == to.offset).ok_or(grown)?)
+        match unreadable {
+            Some(line_start) if at.offset == to.offset => self.input().seek(&line_start),
+            _ => Err(grown),
+        }
     }
 }
 
@@ -159,13 +162,13 @@ pub(crate) fn fill<R: Reader + ?Sized, T>(
     let mut records = Vec::with_capacity(max_records.min(4096));
     let mut position = start;
     reader.input().poll();
-    let decoded = reader.input().decoded_bytes;
-    while records.len() < max_records
-        && position.offset.abs_diff(start.offset) + reader.input().decoded_bytes.saturating_sub(decoded)
-            < MAX_BATCH_BYTES
-    {
+    let decoded_before = reader.input().decoded_bytes;
+    while records.len() < max_records {
         let before = records.len();
-        if before > 0 && position.lines.abs_diff(start.lines) >= reader.max_lines() as u64 {
+        let decoded = reader.input().decoded_bytes.saturating_sub(decoded_before);
+        let has_max_bytes = position.offset.abs_diff(start.offset) + decoded >= MAX_BATCH_BYTES;
+        let has_max_lines = before > 0 && position.lines.abs_diff(start.lines) >= reader.max_lines() as u64;
+        if has_max_bytes || has_max_lines {
             break;
         }
         step(reader, max_records - before, &mut records)?;

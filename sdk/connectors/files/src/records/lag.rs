@@ -11,6 +11,7 @@ use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
 
 use crate::{
     bytes::{encoding::to_convert, tail::Tail},
+    error::failed,
     position::FilePosition,
 };
 
@@ -19,16 +20,19 @@ const MAX_BLANK_BYTES: u64 = 1024;
 /// How gzip and zstd start. Positions in such a file count uncompressed bytes, so its size says nothing about the lag.
 const COMPRESSED: [[u8; 2]; 2] = [[0x1f, 0x8b], [0x28, 0xb5]];
 
-pub(crate) struct FileLag(pub(crate) PathBuf, pub(crate) Tail);
+pub(crate) struct FileLag {
+    pub(crate) path: PathBuf,
+    pub(crate) tail: Tail,
+}
 
 #[async_trait]
 impl LagProbe<FilePosition> for FileLag {
     async fn lag(&self, committed: Option<&FilePosition>) -> Result<SourceProgress, Cause> {
-        let path = self.0.clone();
+        let path = self.path.clone();
         let offset = committed.map_or(0, |committed| committed.offset);
-        let tail = self.1;
+        let tail = self.tail;
         let lag = tokio::task::spawn_blocking(move || unread_bytes(&path, offset, tail)).await.map_err(Cause::new)?;
-        Ok(SourceProgress::default().lag_bytes(lag.map_err(|error| Cause::new(crate::error::failed(&self.0)(error)))?))
+        Ok(SourceProgress::default().lag_bytes(lag.map_err(|error| Cause::new(failed(&self.path)(error)))?))
     }
 }
 

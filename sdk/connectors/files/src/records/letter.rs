@@ -64,16 +64,14 @@ pub(crate) async fn parse<T: Send + 'static>(
     let decode = move || decode(&format, &origin, header, &content);
     let decoded = tokio::task::spawn_blocking(traced_blocking(decode)).await.map_err(Cause::new)?;
     let records = decoded.map_err(Cause::invalid_record)?;
-    let count = if records.is_empty() {
-        "no record"
-    } else {
-        "more than one record; keep one, and load the others from a new file"
-    };
-    let [record] =
-        <[_; 1]>::try_from(records).map_err(|_| Cause::invalid_record(format!("its content has {count}")))?;
-    Ok(record)
+    if records.len() > 1 {
+        let why = "its content has more than one record; keep one, and load the others from a new file";
+        return Err(Cause::invalid_record(why));
+    }
+    records.into_iter().next().ok_or_else(|| Cause::invalid_record("its content has no record"))
 }
 
+/// Writes the content to a temporary file, because a decoder reads only files. Blocks.
 fn decode<T: Send + 'static>(
     format: &Format<T>,
     LetterFile { path: origin, encoding, proof }: &LetterFile,
@@ -84,15 +82,16 @@ fn decode<T: Send + 'static>(
     let mut file = NamedTempFile::new().map_err(unwritable).map_err(failed(&std::env::temp_dir()))?;
     let path = file.path().to_owned();
     let tail = Tail::default();
+    let open_origin = || format(Input::open(origin, Tail { encoding: *encoding, ..tail })?);
     let mut empty = Input::open(&path, tail)?;
     let mut decoder = match &header {
         Some(StoredHeader::Whole(header)) => {
             empty.set_header(header.clone());
             format(empty)?
         }
-        _ => match format(empty).ok().filter(|decoder| !decoder.has_header()) {
-            Some(decoder) => decoder,
-            None => format(Input::open(origin, Tail { encoding: *encoding, ..tail })?)?,
+        _ => match format(empty) {
+            Ok(decoder) if !decoder.has_header() => decoder,
+            _ => open_origin()?,
         },
     };
     let is_other = matches!(header, Some(StoredHeader::Checksum { .. }))
@@ -105,11 +104,10 @@ fn decode<T: Send + 'static>(
     let is_proven = match (present, proof) {
         (None, _) => true,
         (Some(checksum), Proof::Sample(sample)) => sample.is_only_header(checksum),
-        (Some(_), Proof::Line(line)) => {
-            holds_record(format(Input::open(origin, Tail { encoding: *encoding, ..tail })?)?, *line, content)?
-        }
+        (Some(_), Proof::Line(line)) => holds_record(open_origin()?, *line, content)?,
     };
     if !is_proven {
+        // The content must then start with its own header.
         file.write_all(&[content, b"\n"].concat()).map_err(failed(&path))?;
         let with_header = Input::open(&path, tail).and_then(&**format);
         let records = with_header.and_then(|mut decoder| first_records(&mut decoder, FilePosition::default()));

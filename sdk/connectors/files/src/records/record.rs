@@ -57,14 +57,10 @@ impl Origin {
 
 impl<T> FileRecord<T> {
     pub(crate) fn single(value: Result<T, String>, input: &Input, line: u64, content: &[u8]) -> Self {
-        let origin = Origin(Arc::new(Shared {
-            file: input.facts().clone(),
-            content: content.into(),
-            size: None,
-            encoded: None,
-            needs_encoding: value.is_err() && input.needs_encoding(content),
-        }));
-        Self { value: value.map_err(Into::into), line, origin, span: 0..content.len() }
+        let file = input.facts().clone();
+        let needs_encoding = value.is_err() && input.needs_encoding(content);
+        let shared = Shared { file, content: content.into(), size: None, encoded: None, needs_encoding };
+        Self { value: value.map_err(Into::into), line, origin: Origin(Arc::new(shared)), span: 0..content.len() }
     }
 
     /// A batch of a binary file, which has no text.

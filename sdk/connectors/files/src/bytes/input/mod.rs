@@ -1,30 +1,29 @@
-//! Buffered bytes of a file, with the position of those consumed.
+//! [`Input`], the buffered text of a file from which every format reads. To *take* bytes is to consume them, which
+//! advances the position and its checksum.
 
+mod first_line;
+mod lines;
 mod row_file;
+mod seek;
 
 use std::{collections::BTreeSet, fs, path::Path, sync::Arc};
 
-use memchr::{memchr, memchr2, memchr2_iter};
-use ratified_runtime::author::escaped;
+use memchr::memchr2_iter;
 
-pub(crate) use super::tail::Tail;
+pub(crate) use self::lines::{Taken, TakenKind};
 use super::{
     content::Content,
-    facts::{FileFacts, FileStart},
-    format,
-    json_array::Arrays,
-    json_objects,
+    facts::{CsvHeader, FileFacts, FileStart},
     run::{Accepted, Run},
     scratch::Scratch,
-    watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
+    tail::Tail,
+    watched::{CHUNK_BYTES, Prefix, Stamp},
 };
 use crate::{
     MAX_BAD_BYTES,
     error::{FileSourceError, check_not_url, failed},
     position::FilePosition,
 };
-
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Counts line ends across chunks; `\r\n` is one.
 #[derive(Debug, Clone, Copy, Default)]
@@ -40,28 +39,6 @@ impl LineEnds {
         self.count += memchr2_iter(b'\n', b'\r', bytes).filter(is_new).count() as u64;
         self.last = bytes.last().copied().or(self.last);
     }
-}
-
-/// A consumed line.
-#[derive(Debug, Default)]
-pub(crate) struct Taken {
-    /// The line, or its start.
-    pub(crate) text: Vec<u8>,
-    pub(crate) length: u64,
-    pub(crate) has_quote: bool,
-    pub(crate) kind: TakenKind,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum TakenKind {
-    #[default]
-    Line,
-    /// A JSON object that shares its line or spans lines.
-    Object,
-    /// Such an object that is invalid, and starts at this offset. The text may include later records.
-    BrokenJson { offset: u64 },
-    /// JSON above the limit, which may hold many records.
-    LongDocument,
 }
 
 /// The last offsets at which the end of the file has decided where a record ends. A replay must decide alike, although
@@ -152,67 +129,6 @@ impl Input {
         Ok(input)
     }
 
-    /// Moves to a position and verifies its checksum, in time proportional to the distance. A job that has begun to
-    /// read an array as lines continues that way.
-    pub(crate) fn seek(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
-        match self.seek_in_text(to) {
-            Err(changed @ FileSourceError::Changed { .. }) if self.file.is_array() => {
-                let mut lines = self.reopen(Tail { arrays: Arrays::Never, ..self.tail })?;
-                lines.seek_in_text(to).map(|()| *self = lines).map_err(|_| changed)
-            }
-            sought => sought,
-        }
-    }
-
-    /// Lines are counted again, because release 8c024a7 stored positions between `\r` and `\n` with one line fewer.
-    fn seek_in_text(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
-        self.poll();
-        let target = Prefix { length: to.offset, crc32: to.crc32 };
-        if to.offset < self.taken.length {
-            self.rewind(target).map_err(failed(&self.facts.path))?;
-        }
-        while self.taken.length < to.offset && self.peek()?.is_some() {
-            let before = self.taken.length;
-            self.take(usize::try_from(to.offset - before).unwrap_or(usize::MAX).min(self.ahead().len()));
-            if before / PROGRESS_BYTES != self.taken.length / PROGRESS_BYTES {
-                let path = self.path().display();
-                let done = self.taken.length;
-                tracing::info!(path = %escaped(&path), done, total = to.offset, "verifying the bytes before the resume position");
-            }
-        }
-        if self.taken.length < to.offset && self.is_truncated() {
-            let why = "the compressed data is truncated; run again when the file is complete";
-            return Err(failed(&self.facts.path)(std::io::Error::other(why)));
-        }
-        if self.taken != target {
-            return Err(FileSourceError::Changed { path: self.path().to_owned(), at: *to });
-        }
-        // Only the position knows how many JSON objects precede it.
-        if self.tail.objects.is_some() && !(self.ends.last == Some(b'\r') && self.ends.count == to.lines + 1) {
-            self.set_lines(to.lines);
-        }
-        self.start_line().map(drop)
-    }
-
-    /// Moves back only if the target's checksum, continued over the bytes in between, gives the current one.
-    fn rewind(&mut self, target: Prefix) -> std::io::Result<()> {
-        let mut last = None;
-        self.file.scan(target.length.saturating_sub(1)..target.length, |byte| last = byte.last().copied())?;
-        let mut prefix = target;
-        let mut between = LineEnds { count: 0, last };
-        self.file.scan(target.length..self.taken.length, |chunk| {
-            prefix.extend(chunk);
-            between.extend(chunk);
-        })?;
-        if prefix == self.taken {
-            self.ends = LineEnds { count: self.ends.count.saturating_sub(between.count), last };
-            self.taken = target;
-            self.buffer.clear();
-            self.start = 0;
-        }
-        Ok(())
-    }
-
     /// Allows reading past the end of the file as last seen.
     pub(crate) fn poll(&mut self) {
         self.is_at_end = false;
@@ -220,6 +136,10 @@ impl Input {
 
     pub(crate) fn path(&self) -> &Path {
         &self.facts.path
+    }
+
+    fn changed(&self, at: FilePosition) -> FileSourceError {
+        FileSourceError::Changed { path: self.path().to_owned(), at }
     }
 
     pub(crate) fn facts(&self) -> &Arc<FileFacts> {
@@ -230,7 +150,7 @@ impl Input {
         Arc::make_mut(&mut self.facts).letter_path = Some(path.into());
     }
 
-    pub(crate) fn set_header(&mut self, header: super::facts::CsvHeader) {
+    pub(crate) fn set_header(&mut self, header: CsvHeader) {
         Arc::make_mut(&mut self.facts).header = Some(Arc::new(header));
     }
 
@@ -250,11 +170,7 @@ impl Input {
     }
 
     pub(crate) fn is_truncated(&self) -> bool {
-        match &self.file {
-            Content::Plain(_) => false,
-            Content::Decoded(file) => file.is_truncated,
-            Content::Rows(index) => index.is_incomplete(),
-        }
+        self.file.is_truncated()
     }
 
     /// Whether a file that has just been opened looks like JSON. The dead letter of a CSV row opens with its header.
@@ -271,11 +187,7 @@ impl Input {
 
     /// The file's metadata at the last check.
     pub(crate) fn stamp(&self) -> Stamp {
-        match &self.file {
-            Content::Plain(file) => file.stamp(),
-            Content::Decoded(file) => file.stamp(),
-            Content::Rows(index) => index.stamp,
-        }
+        self.file.stamp()
     }
 
     /// Whether the record that was taken last shows an encoding that the source should have declared.
@@ -286,50 +198,18 @@ impl Input {
         self.tail.encoding.is_none() && (error.error_len().is_some() || !may_be_cut)
     }
 
-    /// The checksum of the next line that is not empty, or of its start if it is long. `None` if it is incomplete.
-    pub(crate) fn first_line(&mut self) -> Option<u32> {
-        if let Content::Rows(index) = &self.file {
-            return index.first_row()?.first().copied();
-        }
-        self.first_text().map(crc32fast::hash)
-    }
-
-    /// What [`first_line`](Self::first_line) would be in an export with fewer columns.
-    pub(crate) fn narrower_first_lines(&mut self) -> Vec<u32> {
-        if let Content::Rows(index) = &self.file {
-            return index.first_row().unwrap_or_default();
-        }
-        let text = self.first_text().unwrap_or_default();
-        let end: &[u8] = if text.starts_with(b"{") { b"}" } else { b"" };
-        let cuts = text.iter().enumerate().filter(|(_, byte)| b",;\t|".contains(byte));
-        cuts.map(|(at, _)| crc32fast::hash(&[text.split_at(at).0, end].concat())).collect()
-    }
-
-    fn first_text(&mut self) -> Option<&[u8]> {
-        const MAX_BYTES: usize = 1024;
-        while self.ahead().len() < 2 * MAX_BYTES && self.more().ok()? {}
-        let text = self.ahead().trim_ascii_start();
-        let object = self.tail.objects.and_then(|_| json_objects::first_length(text));
-        text.get(..object.or(memchr2(b'\n', b'\r', text)).unwrap_or(usize::MAX).min(MAX_BYTES))
-    }
-
-    /// Consumes the rest of a line of which a part was read. `None` if it is still incomplete.
-    pub(crate) fn finish_line(&mut self) -> Result<Option<FilePosition>, FileSourceError> {
-        while self.peek()?.is_some() {
-            if let Some(length) = memchr2(b'\n', b'\r', self.ahead()) {
-                return self.take_with_line_end(length).map(|()| Some(self.position()));
-            }
-            self.take(self.ahead().len());
-        }
-        Ok(None)
-    }
-
     /// Consumes the rest of the file, and returns its end.
     pub(crate) fn skip_all(&mut self) -> Result<FilePosition, FileSourceError> {
-        while self.peek()?.is_some() {
-            self.take(self.ahead().len());
-        }
+        self.take_until(u64::MAX)?;
         Ok(self.position())
+    }
+
+    /// Consumes the bytes before an offset, as far as the file has them.
+    fn take_until(&mut self, offset: u64) -> Result<(), FileSourceError> {
+        while self.taken.length < offset && self.peek()?.is_some() {
+            self.take((offset - self.taken.length).min(self.ahead().len() as u64) as usize);
+        }
+        Ok(())
     }
 
     /// Hides everything from an offset on, and returns the previous limit.
@@ -362,8 +242,8 @@ impl Input {
     pub(crate) fn take_run(&mut self, accepted: Accepted) -> &[u8] {
         let taken = self.buffer.get(self.start..self.start + accepted.bytes).unwrap_or_default();
         self.taken.extend(taken);
-        self.ends =
-            LineEnds { count: self.ends.count + accepted.lines as u64, last: taken.last().copied().or(self.ends.last) };
+        self.ends.count += accepted.lines as u64;
+        self.ends.last = taken.last().copied().or(self.ends.last);
         self.start += taken.len();
         taken
     }
@@ -417,12 +297,10 @@ impl Input {
             let wanted = self.buffer.len().max(CHUNK_BYTES);
             let known_length = self.file.length();
             let allowed = self.limit.map_or(wanted, |limit| limit.saturating_sub(offset).min(wanted as u64) as usize);
-            let read = self
-                .file
-                .read(offset, allowed, &mut self.buffer, self.tail.follow)
-                .map_err(failed(&self.facts.path))?;
-            let read =
-                read.ok_or_else(|| FileSourceError::Changed { path: self.path().to_owned(), at: self.position() })?;
+            let read = self.file.read(offset, allowed, &mut self.buffer).map_err(failed(&self.facts.path))?;
+            if !self.file.is_intact(read < allowed, self.tail.follow).map_err(failed(&self.facts.path))? {
+                return Err(self.changed(self.position()));
+            }
             self.is_at_end = read < wanted && self.file.length() == known_length;
             if read > 0 {
                 let bytes = self.buffer.get(self.buffer.len() - read..).unwrap_or_default();
@@ -438,127 +316,5 @@ impl Input {
         self.taken.extend(taken);
         self.ends.extend(taken);
         self.start += taken.len();
-    }
-
-    /// Consumes `length` bytes and the line end after them.
-    pub(crate) fn take_with_line_end(&mut self, length: usize) -> Result<(), FileSourceError> {
-        let end = self.taken.length + length as u64;
-        if let Some(&early) = self.early_ends.0.range(end..=end + 1).find(|early| **early > self.taken.length) {
-            self.take(length + usize::from(early > end));
-            return Ok(());
-        }
-        self.take(length + 1);
-        if self.ends.last == Some(b'\r') && self.peek()?.is_none() {
-            self.take_rest();
-        }
-        self.complete_crlf()
-    }
-
-    /// Ends a record at the end of the file.
-    pub(crate) fn take_rest(&mut self) {
-        self.take(self.ahead().len());
-        self.early_ends.insert(self.taken.length);
-    }
-
-    pub(crate) fn take_last_object(&mut self) {
-        self.take_rest();
-        self.object_end = (self.ends.last == Some(b'}')).then_some(self.taken.length);
-    }
-
-    fn complete_crlf(&mut self) -> Result<(), FileSourceError> {
-        if self.ends.last == Some(b'\r') && self.peek()? == Some(b'\n') {
-            self.take(1);
-        }
-        Ok(())
-    }
-
-    /// Skips the byte order mark or a line end that arrived late, and returns the first byte of the next line.
-    pub(crate) fn start_line(&mut self) -> Result<Option<u8>, FileSourceError> {
-        if self.taken.length == 0 {
-            let known_length = self.length();
-            while self.ahead().len() < CHUNK_BYTES && self.more()? {}
-            // The file was still empty when it was opened.
-            if self.tail.arrays.may_split() && known_length < 2 && self.length() >= 2 {
-                *self = self.reopen(self.tail)?;
-                return self.peek();
-            }
-            format::check(self.path(), self.ahead())?;
-            if self.ahead().starts_with(BYTE_ORDER_MARK) {
-                self.take(BYTE_ORDER_MARK.len());
-                self.text_start = self.taken.length;
-            }
-        }
-        if self.ends.last == Some(b'}') && self.tail.objects.is_some() && json_objects::precedes_object(self)? {
-            self.ends = LineEnds { count: self.ends.count + 1, last: Some(b'\n') };
-            self.object_end = Some(self.taken.length);
-        }
-        if self.is_inside_line() {
-            match self.peek()? {
-                None => {}
-                Some(b'\r' | b'\n') => self.take(1),
-                Some(_) => {
-                    return Err(FileSourceError::Grown { path: self.path().to_owned(), offset: self.taken.length });
-                }
-            }
-        }
-        self.complete_crlf()?;
-        self.peek()
-    }
-
-    /// Whether the end of the file completes a last line that has no line end.
-    pub(crate) fn accepts_open_line(&self) -> Result<bool, FileSourceError> {
-        if self.limit.is_some() || self.tail.follow || self.tail.require_line_end {
-            return Ok(self.limit.is_some());
-        }
-        let has_grown = match &self.file {
-            Content::Decoded(file) if file.codec.is_some() => return Ok(true),
-            Content::Rows(_) => return Ok(true),
-            Content::Decoded(file) => file.has_grown(self.tail.settle),
-            Content::Plain(file) => file.has_grown(self.tail.settle),
-        };
-        match has_grown.map_err(failed(&self.facts.path))? {
-            true if !self.tail.is_revisited => Err(FileSourceError::StillWritten { path: self.path().to_owned() }),
-            true => Ok(false),
-            // A directory has checked that when it listed the file.
-            false if self.tail.is_revisited || self.download.is_some() => Ok(true),
-            false => Ok(!fs::metadata(self.path()).is_ok_and(|file| super::writers::has_writer(&file))),
-        }
-    }
-
-    /// Consumes a line and keeps at most `kept` bytes of it. `None` if no complete line is left.
-    pub(crate) fn take_line(&mut self, kept: usize) -> Result<Option<Taken>, FileSourceError> {
-        if self.start_line()?.is_none() {
-            return Ok(None);
-        }
-        match self.tail.objects {
-            Some(limit) => json_objects::take(self, limit, kept),
-            None => self.take_plain_line(kept),
-        }
-    }
-
-    pub(crate) fn take_plain_line(&mut self, kept: usize) -> Result<Option<Taken>, FileSourceError> {
-        let start = self.position();
-        let mut line = Taken::default();
-        loop {
-            let end = memchr2(b'\n', b'\r', self.ahead());
-            let (text, _) = self.ahead().split_at(end.unwrap_or(self.ahead().len()));
-            let length = text.len();
-            line.text.extend_from_slice(text.get(..kept - line.text.len()).unwrap_or(text));
-            line.has_quote |= memchr(b'"', text).is_some();
-            line.length += length as u64;
-            if end.is_some() {
-                self.take_with_line_end(length)?;
-                return Ok(Some(line));
-            }
-            self.take(length);
-            if !self.more()? {
-                break;
-            }
-        }
-        if !self.accepts_open_line()? {
-            return self.seek(&start).map(|()| None);
-        }
-        self.take_rest();
-        Ok(Some(line))
     }
 }

@@ -1,4 +1,4 @@
-//! The methods for a binary file of rows.
+//! Takes rows from an [`Input`] that is a binary file, such as Parquet. Each row counts as a line.
 
 use std::fs::File;
 
@@ -12,13 +12,16 @@ use crate::{
 
 impl Input {
     pub(crate) fn complete_row_file(&self) -> Option<&File> {
-        if let Content::Rows(index) = &self.file { (!index.is_incomplete()).then_some(&index.file) } else { None }
+        match &self.file {
+            Content::Rows(index) if !index.is_incomplete() => Some(&index.file),
+            _ => None,
+        }
     }
 
     pub(crate) fn check_row_file(&self) -> Result<(), FileSourceError> {
         match &self.file {
             Content::Rows(index) if !index.is_intact().map_err(failed(self.path()))? => {
-                Err(FileSourceError::Changed { path: self.path().to_owned(), at: self.position() })
+                Err(self.changed(self.position()))
             }
             _ => Ok(()),
         }
@@ -31,10 +34,7 @@ impl Input {
 
     pub(crate) fn take_rows(&mut self, size: RecordSize) -> Result<(), FileSourceError> {
         let Content::Rows(index) = &self.file else { return Ok(()) };
-        let end = index.offset(self.ends.count + size.rows);
-        while self.taken.length < end && self.peek()?.is_some() {
-            self.take(usize::try_from(end - self.taken.length).unwrap_or(usize::MAX).min(self.ahead().len()));
-        }
+        self.take_until(index.offset(self.ends.count + size.rows))?;
         self.decoded_bytes += size.bytes as u64;
         Ok(())
     }

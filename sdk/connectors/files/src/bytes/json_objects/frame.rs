@@ -6,6 +6,9 @@ use serde::de::IgnoredAny;
 
 use super::text::{Incomplete, Line, Text};
 
+/// Bounds the work for each truncated line.
+const MAX_EXAMINED_LINES: usize = 1000;
+
 /// What a text starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Frame {
@@ -91,7 +94,8 @@ fn has_joined_objects(line: &[u8]) -> bool {
 fn is_continued(text: Text<'_>) -> Result<bool, Incomplete> {
     let Some(first) = text.next_line(0)?.filter(|first| leaves_bracket_open(*first)) else { return Ok(false) };
     let mut end = first.end;
-    while let Some(line) = text.next_line(end)? {
+    for _ in 0..MAX_EXAMINED_LINES {
+        let Some(line) = text.next_line(end)? else { break };
         if continues(first, line) {
             return Ok(true);
         }

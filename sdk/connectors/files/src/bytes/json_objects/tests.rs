@@ -1,6 +1,6 @@
 //! The framing of valid and damaged JSON.
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde::de::IgnoredAny;
 
 use super::{
