@@ -47,8 +47,8 @@ pub use self::csv::{
 pub use self::{
     batches::{BatchError, BatchFormat},
     bytes::{
+        binary_format::{RowLayout, RowSummary},
         encoding::{TextEncoding, UnknownEncoding},
-        row_layout::{RowLayout, RowSummary},
     },
     directory::{Bucket, BucketObject, DirectoryPosition, MAX_BUCKET_OBJECTS, OnRewrite},
     error::FileSourceError,

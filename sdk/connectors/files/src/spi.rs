@@ -3,8 +3,8 @@
 pub use crate::{
     Bucket, BucketObject,
     bytes::{
+        binary_format::{RowLayout, RowSummary},
         encoding::UnknownEncoding,
-        row_layout::{RowLayout, RowSummary},
     },
     lines::source::{BadLine, Line, LineFault},
     records::{

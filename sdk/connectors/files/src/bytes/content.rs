@@ -8,9 +8,9 @@ use std::{
 };
 
 use super::{
+    binary_file::BinaryFile,
     decoded::{Codec, DecodedFile, START_BYTES},
     encoding,
-    row_index::RowIndex,
     tail::Tail,
     watched::{CHUNK_BYTES, Stamp, WatchedFile},
 };
@@ -19,13 +19,13 @@ use super::{
 pub(crate) enum Content {
     Plain(WatchedFile),
     Decoded(Box<DecodedFile>),
-    Rows(RowIndex),
+    Rows(BinaryFile),
 }
 
 impl Content {
     pub(crate) fn open(path: &Path, tail: Tail) -> io::Result<Self> {
         if let Some(layout) = tail.rows {
-            return RowIndex::open(path, layout, tail.follow).map(Self::Rows);
+            return BinaryFile::open(path, layout, tail.follow).map(Self::Rows);
         }
         let mut start = Vec::new();
         File::open(path)?.take(START_BYTES).read_to_end(&mut start)?;

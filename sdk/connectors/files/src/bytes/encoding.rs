@@ -12,7 +12,7 @@ use std::{
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use thiserror::Error;
 
-use super::{format, watched::CHUNK_BYTES};
+use super::{signatures, watched::CHUNK_BYTES};
 
 pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Replaces a malformed sequence. It is not UTF-8, so its record is unreadable rather than changed.
@@ -59,7 +59,7 @@ pub(crate) fn to_convert(start: &[u8], declared: Option<TextEncoding>) -> Option
         None => declared?.0,
     };
     // A conversion would hide the signature of a binary format.
-    let is_text = encoding == UTF_16LE || encoding == UTF_16BE || format::detect(start).is_none();
+    let is_text = encoding == UTF_16LE || encoding == UTF_16BE || signatures::detect(start).is_none();
     (is_text && encoding != UTF_8).then_some(encoding)
 }
 

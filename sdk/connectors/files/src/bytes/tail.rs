@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::bytes::{encoding::TextEncoding, json_array::Arrays, row_layout::RowLayout};
+use crate::bytes::{binary_format::RowLayout, encoding::TextEncoding, json_array::Arrays};
 
 /// How a file is decoded, and how its end is treated.
 #[derive(Debug, Clone, Copy, Default)]

@@ -11,7 +11,7 @@ use std::{
 use ratified_runtime::RecordSize;
 
 use crate::{
-    bytes::{input::Input, row_layout::RowLayout, tail::Tail},
+    bytes::{binary_format::RowLayout, input::Input, tail::Tail},
     error::{FileSourceError, failed},
     records::{
         decode::{Decode, Decoder, Demand, Reader},

@@ -7,7 +7,8 @@ use memchr::{memchr, memchr2};
 use super::{Input, LineEnds};
 use crate::{
     bytes::{
-        content::Content, encoding::BYTE_ORDER_MARK, format, json_objects, watched::CHUNK_BYTES, writers::has_writer,
+        content::Content, encoding::BYTE_ORDER_MARK, json_objects, signatures, watched::CHUNK_BYTES,
+        writers::has_writer,
     },
     error::{FileSourceError, failed},
     position::FilePosition,
@@ -90,7 +91,7 @@ impl Input {
                 *self = self.reopen(self.tail)?;
                 return self.peek();
             }
-            format::check(self.path(), self.ahead())?;
+            signatures::check(self.path(), self.ahead())?;
             if self.ahead().starts_with(BYTE_ORDER_MARK) {
                 self.take(BYTE_ORDER_MARK.len());
                 self.text_start = self.taken.length;

@@ -1,9 +1,9 @@
 //! [`Input`], the buffered text of a file from which every format reads. To *take* bytes is to consume them, which
 //! advances the position and its checksum.
 
+mod binary;
 mod first_line;
 mod lines;
-mod row_file;
 mod seek;
 
 use std::{collections::BTreeSet, fs, path::Path, sync::Arc};

@@ -13,7 +13,7 @@ use std::{
 use ratified_runtime::author::escaped;
 
 use super::{
-    row_layout::{RowLayout, RowSummary},
+    binary_format::{RowLayout, RowSummary},
     watched::{PROGRESS_BYTES, Prefix, Stamp, for_each_chunk},
 };
 
@@ -21,7 +21,7 @@ use super::{
 const MARK_BYTES: u64 = 8;
 
 #[derive(Debug)]
-pub(crate) struct RowIndex {
+pub(crate) struct BinaryFile {
     path: PathBuf,
     pub(crate) file: File,
     pub(crate) stamp: Stamp,
@@ -31,7 +31,7 @@ pub(crate) struct RowIndex {
     content_checksum: Option<u32>,
 }
 
-impl RowIndex {
+impl BinaryFile {
     pub(crate) fn open(path: &Path, layout: &'static RowLayout, may_be_incomplete: bool) -> io::Result<Self> {
         let file = File::open(path)?;
         let stamp = Stamp::of(&file.metadata()?);
