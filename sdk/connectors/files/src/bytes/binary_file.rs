@@ -14,7 +14,7 @@ use ratified_runtime::author::escaped;
 
 use super::{
     binary_format::{RowLayout, RowSummary},
-    watched::{PROGRESS_BYTES, Prefix, Stamp, for_each_chunk},
+    plain_file::{PROGRESS_BYTES, Prefix, Stamp, for_each_chunk},
 };
 
 /// A checksum in hexadecimal digits.

@@ -11,8 +11,8 @@ use super::{
     binary_file::BinaryFile,
     decoded::{Codec, DecodedFile, START_BYTES},
     encoding,
-    tail::Tail,
-    watched::{CHUNK_BYTES, Stamp, WatchedFile},
+    plain_file::{CHUNK_BYTES, Stamp, WatchedFile},
+    read_options::Tail,
 };
 
 #[derive(Debug)]

@@ -17,8 +17,8 @@ use ratified_runtime::author::escaped;
 use super::{
     encoding::{self, Converter, TextEncoding},
     json_array::Elements,
-    tail::Tail,
-    watched::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp, for_each_chunk},
+    plain_file::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp, for_each_chunk},
+    read_options::Tail,
 };
 
 /// Enough to recognize a format.

@@ -12,7 +12,7 @@ use std::{
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use thiserror::Error;
 
-use super::{signatures, watched::CHUNK_BYTES};
+use super::{plain_file::CHUNK_BYTES, signatures};
 
 pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Replaces a malformed sequence. It is not UTF-8, so its record is unreadable rather than changed.

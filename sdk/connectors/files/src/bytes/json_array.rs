@@ -11,7 +11,7 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-use super::{encoding::BYTE_ORDER_MARK, watched::CHUNK_BYTES};
+use super::{encoding::BYTE_ORDER_MARK, plain_file::CHUNK_BYTES};
 
 /// Whether a source takes the elements of an array for its records.
 #[derive(Debug, Clone, Copy, Default)]

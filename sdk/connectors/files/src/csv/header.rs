@@ -18,8 +18,8 @@ use super::{
 use crate::{
     FilePosition, FileSourceError,
     bytes::{
-        facts::{CsvHeader, columns_checksum},
         input::Input,
+        letter_context::{CsvHeader, columns_checksum},
     },
 };
 

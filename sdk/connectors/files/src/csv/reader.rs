@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     FilePosition, FileSourceError, MAX_BAD_BYTES,
-    bytes::{input::Input, run::Accepted, watched::Prefix},
+    bytes::{buffered_lines::Accepted, input::Input, plain_file::Prefix},
     records::{
         blocks::{Block, Blocks, Converted},
         decode::{Decode, Demand, Reader},

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     FilePosition, FileSourceError,
-    bytes::{input::Input, tail::Tail},
+    bytes::{input::Input, read_options::Tail},
     error::failed,
     records::{
         decode::{Decoder, Demand, Format, first_records},

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     FilePosition,
-    bytes::{watched::Stamp, writers::has_writer},
+    bytes::{plain_file::Stamp, writers::has_writer},
     rotation::{names as rotated, names::Kinship},
 };
 

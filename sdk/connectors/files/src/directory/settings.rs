@@ -20,7 +20,7 @@ use super::{
     position::{self, DirectoryPosition},
     rewrite::OnRewrite,
 };
-use crate::{bytes::tail::Tail, error::FileSourceError, records::thread::FileThread};
+use crate::{bytes::read_options::Tail, error::FileSourceError, records::thread::FileThread};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {

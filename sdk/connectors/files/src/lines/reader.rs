@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::{
     bytes::{
         input::{Input, Taken},
-        tail::Tail,
+        read_options::Tail,
     },
     error::FileSourceError,
     position::FilePosition,

@@ -16,10 +16,10 @@ use super::{
 };
 use crate::{
     bytes::{
-        facts::FileFacts,
+        buffered_lines::{Accepted, LineSpan},
         input::Input,
         json_objects::BufferedObjects,
-        run::{Accepted, LineSpan},
+        letter_context::FileFacts,
     },
     error::FileSourceError,
 };

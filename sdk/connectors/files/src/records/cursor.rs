@@ -11,7 +11,7 @@ use ratified_runtime::{
 
 use super::decode::{Reader, fill};
 use crate::{
-    bytes::{input::Input, tail::Tail},
+    bytes::{input::Input, read_options::Tail},
     error::FileSourceError,
     position::FilePosition,
     records::{lag::FileLag, record::describe, thread::FileThread},

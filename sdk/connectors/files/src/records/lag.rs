@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
 
 use crate::{
-    bytes::{encoding::to_convert, tail::Tail},
+    bytes::{encoding::to_convert, read_options::Tail},
     error::failed,
     position::FilePosition,
 };

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     MAX_BAD_BYTES,
-    bytes::{encoding::TextEncoding, facts::StoredHeader, input::Input, tail::Tail},
+    bytes::{encoding::TextEncoding, input::Input, letter_context::StoredHeader, read_options::Tail},
     error::{FileSourceError, failed},
     position::FilePosition,
 };

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use percent_encoding::percent_decode_str;
 
-use crate::bytes::facts::FileFacts;
+use crate::bytes::letter_context::FileFacts;
 
 /// A directory named `name=value`.
 #[derive(Debug)]

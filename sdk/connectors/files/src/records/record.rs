@@ -10,7 +10,7 @@ use ratified_runtime::{
 
 use crate::{
     MAX_BAD_BYTES,
-    bytes::{facts::FileFacts, input::Input},
+    bytes::{input::Input, letter_context::FileFacts},
     error::FileSourceError,
 };
 

@@ -5,7 +5,7 @@ use std::{collections::HashSet, path::Path, time::Duration};
 use ratified_runtime::spi::LineSample;
 
 use super::names as rotated;
-use crate::bytes::{input::Input, tail::Tail};
+use crate::bytes::{input::Input, read_options::Tail};
 
 /// Only this much of a line is compared.
 const LINE_BYTES: usize = 4096;

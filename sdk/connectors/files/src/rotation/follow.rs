@@ -18,7 +18,7 @@ use super::{
     names::Kinship,
 };
 use crate::{
-    bytes::{input::Input, tail::Tail, watched::Stamp},
+    bytes::{input::Input, plain_file::Stamp, read_options::Tail},
     error::{FileSourceError, failed},
     position::FilePosition,
     records::{

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{names as rotated, names::Kinship};
-use crate::bytes::watched::Stamp;
+use crate::bytes::plain_file::Stamp;
 
 /// Archives are searched this many directories below their log, as in `archive/2024-03/`.
 const MAX_DEPTH: usize = 2;

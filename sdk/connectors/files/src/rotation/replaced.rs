@@ -5,7 +5,7 @@ use std::path::Path;
 use ratified_runtime::spi::{LineSample, Replacement};
 
 use crate::{
-    bytes::{input::Input, tail::Tail},
+    bytes::{input::Input, read_options::Tail},
     error::FileSourceError,
     position::FilePosition,
     records::record::FileRecord,

@@ -27,7 +27,7 @@ use super::{
     survey::{PendingSurvey, Start},
 };
 use crate::{
-    bytes::tail::Tail,
+    bytes::read_options::Tail,
     directory::{
         bucket::{Bucket, client::Client},
         files::Files,

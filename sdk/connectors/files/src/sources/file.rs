@@ -18,7 +18,7 @@ use ratified_runtime::{
 };
 
 use crate::{
-    bytes::{input::Input, json_array::Arrays, tail::Tail},
+    bytes::{input::Input, json_array::Arrays, read_options::Tail},
     error::FileSourceError,
     position::FilePosition,
     records::{

@@ -9,7 +9,7 @@ use ratified_runtime::{
 };
 
 use crate::{
-    bytes::{input::Input, tail::Tail},
+    bytes::{input::Input, read_options::Tail},
     error::FileSourceError,
     position::FilePosition,
     records::decode::{Demand, Format, fill},

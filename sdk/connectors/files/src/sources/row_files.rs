@@ -11,7 +11,7 @@ use std::{
 use ratified_runtime::RecordSize;
 
 use crate::{
-    bytes::{binary_format::RowLayout, input::Input, tail::Tail},
+    bytes::{binary_format::RowLayout, input::Input, read_options::Tail},
     error::{FileSourceError, failed},
     records::{
         decode::{Decode, Decoder, Demand, Reader},

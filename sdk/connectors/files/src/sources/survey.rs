@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use ratified_runtime::{Cause, job::Read};
 
 use crate::{
-    bytes::tail::Tail,
+    bytes::read_options::Tail,
     directory::{position::DirectoryPosition, reader::DirectoryReader, settings::Settings},
     error::FileSourceError,
     position::FilePosition,

@@ -7,7 +7,7 @@ use memchr::{memchr, memchr2};
 use super::{Input, LineEnds};
 use crate::{
     bytes::{
-        content::Content, encoding::BYTE_ORDER_MARK, json_objects, signatures, watched::CHUNK_BYTES,
+        content::Content, encoding::BYTE_ORDER_MARK, json_objects, plain_file::CHUNK_BYTES, signatures,
         writers::has_writer,
     },
     error::{FileSourceError, failed},

@@ -12,12 +12,12 @@ use memchr::memchr2_iter;
 
 pub(crate) use self::lines::{Taken, TakenKind};
 use super::{
+    buffered_lines::{Accepted, Run},
     content::Content,
-    facts::{CsvHeader, FileFacts, FileStart},
-    run::{Accepted, Run},
+    letter_context::{CsvHeader, FileFacts, FileStart},
+    plain_file::{CHUNK_BYTES, Prefix, Stamp},
+    read_options::Tail,
     scratch::Scratch,
-    tail::Tail,
-    watched::{CHUNK_BYTES, Prefix, Stamp},
 };
 use crate::{
     MAX_BAD_BYTES,

@@ -6,8 +6,8 @@ use super::{Input, LineEnds};
 use crate::{
     bytes::{
         json_array::Arrays,
-        tail::Tail,
-        watched::{PROGRESS_BYTES, Prefix},
+        plain_file::{PROGRESS_BYTES, Prefix},
+        read_options::Tail,
     },
     error::{FileSourceError, failed},
     position::FilePosition,

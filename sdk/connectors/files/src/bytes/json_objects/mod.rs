@@ -17,10 +17,10 @@ use self::{
     text::Text,
 };
 use super::{
+    buffered_lines::LineSpan,
     input::{Input, Taken, TakenKind},
     json_array::compact,
-    run::LineSpan,
-    watched::CHUNK_BYTES,
+    plain_file::CHUNK_BYTES,
 };
 use crate::error::{FileSourceError, failed};
 

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     FilePosition, FileSourceError,
-    bytes::{input::Input, tail::Tail},
+    bytes::{input::Input, read_options::Tail},
     directory::{
         files::{Files, Survey, first_record},
         finished::{Finished, Found},
