@@ -35,8 +35,9 @@ const MAX_REASON_BYTES: usize = 1000;
 ///
 /// * It *shares a line* if it follows an object on its line, or if that line contains `}{"`.
 /// * It *spans lines* if its first line leaves a bracket open and the next line continues it. Such a line is indented
-///   further, starts with `"`, `,`, `]` or `}`, is a number, a boolean or null, or is a whole value and a comma. If the
-///   first line ends with `[`, `,` or `:`, further lines that start with `{` are passed over, up to 1,000 lines in all.
+///   further, starts with a quote, `,`, `]` or `}`, is a number, a boolean or null, or is a whole value and a comma. If
+///   the first line ends with `[`, `,` or `:`, further lines that start with `{` are passed over, up to 1,000 lines in
+///   all.
 ///
 /// In a growing file, a complete record after a truncated line is read at once, without waiting for a later `]`.
 ///

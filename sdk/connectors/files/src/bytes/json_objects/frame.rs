@@ -117,7 +117,7 @@ fn leaves_bracket_open(line: Line<'_>) -> bool {
 
 /// Whether `line` can only be a part of the value that `first` opens, as opposed to a record or a log message.
 fn continues(first: Line<'_>, line: Line<'_>) -> bool {
-    if line.indent > first.indent || line.starts_with_any(b"\",]}") {
+    if line.indent > first.indent || line.starts_with_any(b"\"',]}") {
         return true;
     }
     if line.starts_with_any(b"{[") {
