@@ -47,7 +47,7 @@ impl<T: Send + 'static> Files<T> {
                 break;
             }
         }
-        let mut decoder = self.open(&file.name, file.is_fresh, start.at.offset == 0)?;
+        let mut decoder = self.open(&file.name, file.is_fresh)?;
         start.length = decoder.input().length();
         start.traits.first = first_record(&file.name, decoder.input());
         start.traits.sample = Sample::of(decoder.input());
@@ -101,7 +101,7 @@ impl<T: Send + 'static> Files<T> {
                 Verdict::New | Verdict::Wait => self.settings.report_reread(&path, lines),
             }
         }
-        let mut decoder = self.open(&listed.name, false, at.offset == 0)?;
+        let mut decoder = self.open(&listed.name, false)?;
         let first = first_record(&listed.name, decoder.input());
         let traits = Traits { first, sample: Sample::of(decoder.input()), ..listed.traits };
         if at.offset > 0 {
@@ -184,7 +184,7 @@ impl<T: Send + 'static> Files<T> {
         }
         // After a restart, the visit does not know the file's state yet.
         let is_first = visit.size == 0;
-        let opened = self.open(&file.name, if is_first { file.is_fresh } else { visit.is_fresh }, false);
+        let opened = self.open(&file.name, if is_first { file.is_fresh } else { visit.is_fresh });
         let mut decoder = match opened.and_then(|mut decoder| decoder.resume(&current.at).map(|()| decoder)) {
             Ok(decoder) => decoder,
             Err(error) if error.is_moved() || (error.is_of_one_file() && !self.holds(file, &current.at)?) => {

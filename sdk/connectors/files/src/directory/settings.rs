@@ -11,7 +11,7 @@ use std::{
 use ratified_runtime::spi::{IndexStorage, Notices, OwnFiles};
 
 use super::{bucket::client::Client, found::over_limit, pages::StoredPages, position, rewrite::OnRewrite};
-use crate::{bytes::tail::Tail, error::FileSourceError};
+use crate::{bytes::read_options::Tail, error::FileSourceError};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Settings {

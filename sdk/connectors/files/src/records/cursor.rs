@@ -5,16 +5,16 @@ use std::{path::PathBuf, sync::Arc};
 use ratified_runtime::{
     Cause,
     author::escaped,
-    job::{Read, SourceCapabilities, SourceProgress},
-    spi::LagProbe,
+    job::{DeadLetter, Read, SourceCapabilities, SourceProgress},
+    spi::{LagProbe, at_input},
 };
 
 use super::decode::{Reader, fill};
 use crate::{
-    bytes::{input::Input, tail::Tail},
+    bytes::{input::Input, read_options::Tail},
     error::FileSourceError,
     position::FilePosition,
-    records::{lag::FileLag, thread::FileThread},
+    records::{lag::FileLag, record::describe, thread::FileThread},
 };
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl<R: Reader> Cursor<R> {
     }
 
     pub(crate) fn lag_probe(&self) -> Arc<dyn LagProbe<FilePosition>> {
-        Arc::new(FileLag(self.path.clone(), self.tail))
+        Arc::new(FileLag { path: self.path.clone(), tail: self.tail })
     }
 
     pub(crate) fn progress(&self) -> SourceProgress {
@@ -78,7 +78,10 @@ impl<R: Reader> Cursor<R> {
         let tail = self.tail;
         let open = move || {
             let mut reader = open(Input::open(&path, tail)?)?;
-            to.map_or(Ok(()), |to| reader.input().seek(&to)).map(|()| reader)
+            if let Some(to) = to {
+                reader.input().seek(&to)?;
+            }
+            Ok(reader)
         };
         self.seek_with(to, open, |reader, to| reader.input().seek(to)).await
     }
@@ -91,7 +94,10 @@ impl<R: Reader> Cursor<R> {
         seek: fn(&mut R, &FilePosition) -> Result<(), FileSourceError>,
     ) -> Result<(), Cause> {
         let kept = self.reader.take().zip(to);
-        let moved = move || kept.map_or_else(open, |(mut reader, to)| seek(&mut reader, &to).map(|()| reader));
+        let moved = move || match kept {
+            Some((mut reader, to)) => seek(&mut reader, &to).map(|()| reader),
+            None => open(),
+        };
         let mut reader = self.thread.run(moved).await?;
         self.position = to.unwrap_or_else(|| reader.input().position());
         self.length = self.reader.insert(reader).input().length();
@@ -119,7 +125,8 @@ impl<R: Reader> Cursor<R> {
         let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.path.clone() });
         let mut reader = self.reader.take().ok_or_else(interrupted)?;
         let start = self.position;
-        let ((records, position), reader) = self.thread.run(move || Ok((read(&mut reader, start)?, reader))).await?;
+        let work = move || Ok((read(&mut reader, start)?, reader));
+        let ((records, position), reader) = self.thread.run(work).await.map_err(allow_skip)?;
         self.position = position;
         let input = self.reader.insert(reader).input();
         self.length = input.length();
@@ -132,10 +139,18 @@ impl<R: Reader> Cursor<R> {
         if !input.ahead().is_empty() {
             let path = self.path.display();
             let line = input.position().lines + 1;
-            tracing::warn!(path = %escaped(&path), line, "the last record lacks a line end or a closing quote; leaving it for the next run");
+            tracing::warn!(path = %escaped(&path), line, "the last record lacks a line end or a closing quote; leaving \
+                it for the next run");
         }
         Ok(Read::End)
     }
+}
+
+/// Names the line of broken JSON, so that `skip` can pass it.
+fn allow_skip(error: Cause) -> Cause {
+    let Some(FileSourceError::BrokenJson { path, line, .. }) = error.as_error().downcast_ref() else { return error };
+    let letter = DeadLetter::new(describe(path, *line), "", "it is broken JSON").with_line(*line);
+    at_input(error, letter)
 }
 
 /// The `Source` methods that a `cursor` field provides.

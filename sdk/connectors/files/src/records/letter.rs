@@ -15,12 +15,12 @@ use ratified_runtime::{
 use tempfile::NamedTempFile;
 
 use super::{
-    decode::{Decoder, Demand, Format, fill},
+    decode::{Decoder, Format, reread},
     record::FileRecord,
 };
 use crate::{
     MAX_BAD_BYTES,
-    bytes::{encoding::TextEncoding, facts::StoredHeader, input::Input, tail::Tail},
+    bytes::{encoding::TextEncoding, input::Input, letter_context::StoredHeader, read_options::Tail},
     error::{FileSourceError, failed},
     position::FilePosition,
 };
@@ -64,37 +64,34 @@ pub(crate) async fn parse<T: Send + 'static>(
     let decode = move || decode(&format, &origin, header, &content);
     let decoded = tokio::task::spawn_blocking(traced_blocking(decode)).await.map_err(Cause::new)?;
     let records = decoded.map_err(Cause::invalid_record)?;
-    let count = if records.is_empty() {
-        "no record"
-    } else {
-        "more than one record; keep one, and load the others from a new file"
-    };
-    let [record] =
-        <[_; 1]>::try_from(records).map_err(|_| Cause::invalid_record(format!("its content has {count}")))?;
-    Ok(record)
+    if records.len() > 1 {
+        let why = "its content has more than one record; keep one, and load the others from a new file";
+        return Err(Cause::invalid_record(why));
+    }
+    records.into_iter().next().ok_or_else(|| Cause::invalid_record("its content has no record"))
 }
 
+/// Writes the content to a temporary file, because a decoder reads only files. Blocks.
 fn decode<T: Send + 'static>(
     format: &Format<T>,
     LetterFile { path: origin, encoding, proof }: &LetterFile,
     header: Option<StoredHeader>,
     content: &[u8],
 ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
-    // A container with a read-only root file system can still write to /dev/shm.
-    let file = NamedTempFile::new().or_else(|error| NamedTempFile::new_in("/dev/shm").map_err(|_| error));
-    let file = file.map_err(|error| io::Error::other(format!("{error}; set TMPDIR to a writable directory")));
-    let mut file = file.map_err(failed(&std::env::temp_dir()))?;
+    let unwritable = |error| io::Error::other(format!("{error}; set TMPDIR to a writable directory"));
+    let mut file = NamedTempFile::new().map_err(unwritable).map_err(failed(&std::env::temp_dir()))?;
     let path = file.path().to_owned();
     let tail = Tail::default();
+    let open_origin = || format(Input::open(origin, Tail { encoding: *encoding, ..tail })?);
     let mut empty = Input::open(&path, tail)?;
     let mut decoder = match &header {
         Some(StoredHeader::Whole(header)) => {
             empty.set_header(header.clone());
             format(empty)?
         }
-        _ => match format(empty).ok().filter(|decoder| !decoder.has_header()) {
-            Some(decoder) => decoder,
-            None => format(Input::open(origin, Tail { encoding: *encoding, ..tail })?)?,
+        _ => match format(empty) {
+            Ok(decoder) if !decoder.has_header() => decoder,
+            _ => open_origin()?,
         },
     };
     let is_other = matches!(header, Some(StoredHeader::Checksum { .. }))
@@ -107,11 +104,10 @@ fn decode<T: Send + 'static>(
     let is_proven = match (present, proof) {
         (None, _) => true,
         (Some(checksum), Proof::Sample(sample)) => sample.is_only_header(checksum),
-        (Some(_), Proof::Line(line)) => {
-            holds_record(format(Input::open(origin, Tail { encoding: *encoding, ..tail })?)?, *line, content)?
-        }
+        (Some(_), Proof::Line(line)) => holds_record(open_origin()?, *line, content)?,
     };
     if !is_proven {
+        // The content must then start with its own header.
         file.write_all(&[content, b"\n"].concat()).map_err(failed(&path))?;
         let with_header = Input::open(&path, tail).and_then(&**format);
         let records = with_header.and_then(|mut decoder| first_records(&mut decoder, FilePosition::default()));
@@ -123,7 +119,10 @@ fn decode<T: Send + 'static>(
     file.write_all(&[&blank, content, b"\n"].concat()).map_err(failed(&path))?;
     let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
     let header = decoder.input().facts().header.clone();
-    *decoder.input() = Input::open(&path, Tail { objects: decoder.input().tail.objects, ..tail })?;
+    let objects = decoder.input().tail.objects;
+    // JSON that is still broken is an unreadable record, like any other content.
+    let passed_line = objects.map(|_| start.lines + 1);
+    *decoder.input() = Input::open(&path, Tail { objects, passed_line, ..tail })?;
     if let Some(header) = header {
         decoder.input().set_header(Arc::unwrap_or_clone(header));
     }
@@ -140,8 +139,7 @@ fn holds_record<T: Send + 'static>(
     let delimiter = decoder.input().facts().header.as_ref().map_or(b',', |header| header.delimiter);
     let mut at = decoder.input().position();
     while at.lines < line {
-        let (records, end) =
-            fill(&mut decoder, at, SCAN_RECORDS, |decoder, max, out| decoder.decode(Demand::rows(max), out))?;
+        let (records, end) = reread(&mut *decoder, at, SCAN_RECORDS)?;
         if let Some(record) = records.iter().find(|record| record.line() == line) {
             let [old, new] =
                 [record.content(), content].map(|text| Vec::from_iter(text.split(move |byte| *byte == delimiter)));
@@ -160,8 +158,7 @@ fn first_records<T: Send + 'static>(
     decoder: &mut Decoder<T>,
     start: FilePosition,
 ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
-    let mut decode = |max| fill(decoder, start, max, |decoder, max, out| decoder.decode(Demand::rows(max), out));
-    let mut records = decode(1)?.0;
-    records.extend(decode(1)?.0);
+    let (mut records, _) = reread(&mut **decoder, start, 1)?;
+    records.extend(reread(&mut **decoder, start, 1)?.0);
     Ok(records)
 }

@@ -5,7 +5,7 @@ use std::{collections::HashSet, path::Path, time::Duration};
 use ratified_runtime::spi::LineSample;
 
 use super::{names as rotated, replaced::LINE_BYTES};
-use crate::bytes::{input::Input, tail::Tail};
+use crate::bytes::{input::Input, read_options::Tail};
 
 const COMPARED_LINES: usize = 256;
 

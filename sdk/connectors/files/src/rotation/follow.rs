@@ -18,7 +18,7 @@ use super::{
     names::Kinship,
 };
 use crate::{
-    bytes::{input::Input, tail::Tail, watched::Stamp},
+    bytes::{input::Input, plain_file::Stamp, read_options::Tail},
     error::{FileSourceError, failed},
     position::FilePosition,
     records::{
@@ -68,11 +68,7 @@ impl<T: Send + 'static> Log<T> {
         let first_file = *log.first_file();
         let mut reader = match to.or(first_file) {
             Some(at) => log.find(&at, None)?,
-            None => {
-                let mut input = Input::open(&log.path, log.tail)?;
-                input.check_encoding()?;
-                log.reader(input)?
-            }
+            None => log.reader(Input::open(&log.path, log.tail)?)?,
         };
         if to.is_none() && first_file.is_some() {
             let start = reader.start;

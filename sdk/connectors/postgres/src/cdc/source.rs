@@ -354,7 +354,7 @@ impl CdcSource {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Stream(stream) if stream.is_due_to_close() => {
                 let has_ended = stream.has_ended();
-                let control = Box::new(stream.tracker.control);
+                let control = Box::new(stream.close());
                 slot::advance(&control.session, &self.settings, self.acknowledged).await;
                 if has_ended { Phase::Ended(control) } else { Phase::Disconnected }
             }

@@ -219,6 +219,11 @@ impl Stream {
             && (self.has_ended() || (self.acknowledged > self.start && self.opened_at.elapsed() >= ADVANCE_INTERVAL))
     }
 
+    /// Closes the replication connection, which releases the slot. Returns the connection that can advance it.
+    pub(super) fn close(self) -> Control {
+        self.tracker.control
+    }
+
     /// Whether a failed stream can be replaced at once. One that made no progress may fail the same way again, and is
     /// left to the job's backoff.
     pub(super) fn can_reconnect(&self, delivered: Lsn) -> bool {

@@ -16,7 +16,7 @@ use super::{
     keys::{plain_name, split_url},
 };
 use crate::{
-    bytes::{input::Input, tail::Tail},
+    bytes::{input::Input, read_options::Tail},
     directory::{
         Result,
         finished::{Diff, Finished},
