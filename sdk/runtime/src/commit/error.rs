@@ -5,7 +5,7 @@ use ratified_protocol::{
 };
 use thiserror::Error;
 
-use super::{loss::Loss, transaction::WriterCall};
+use super::{error_kinds::Loss, write::WriterCall};
 use crate::{
     error::{ApiError, Cause, ErrorScope, SinkError},
     ids::IdSource,

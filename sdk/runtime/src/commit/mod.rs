@@ -84,65 +84,46 @@
 //! * Staged and unknown to the coordinator: it keeps the data, and reports it in `OpenReport::unaccounted`. A job with
 //!   claims stops if the transaction is newer than its last commit, because another copy may have decided it.
 
-mod authority;
-mod bytes;
 mod claims;
-#[cfg_attr(not(feature = "simulation"), allow(unreachable_pub, unused_imports, reason = "public only for simulations"))]
-pub mod decide;
-mod direct;
-mod engine;
+mod destination;
 mod error;
-mod first_start;
+mod error_kinds;
+mod formats;
 mod inspect;
-mod job;
-mod loss;
 pub mod metrics;
-mod opener;
-mod ownership;
-mod payload;
+mod operate;
 mod policy;
-mod preflight;
-mod queue;
 mod recover;
-mod repair;
-mod reposition;
-mod session;
-mod settings;
-mod sink_call;
-mod staged;
+#[cfg_attr(not(feature = "simulation"), allow(unreachable_pub, unused_imports, reason = "public only for simulations"))]
+pub mod rules;
+mod settle;
+mod sinks;
 mod standby;
-mod start_over;
-mod status;
-mod switch;
-mod transaction;
+mod takeover;
+mod write;
 
+#[cfg_attr(not(feature = "simulation"), allow(unreachable_pub, reason = "public only for simulations"))]
+pub use self::rules as decide;
 pub(crate) use self::{
-    authority::{Authority, Coordinator, HeadRecords, OtherSink, client_item, complete_unfinished, lacks_state},
-    claims::{Liveness, MAX_DESTINATION_BYTES, Notes},
-    engine::DynEngineSink,
+    destination::until_sink_settles,
     error::Conflict,
-    first_start::rows_without_position,
-    inspect::{Inspection, Inspector, Published},
-    job::DynJobSink,
-    loss::Loss,
-    opener::ClientOpener,
-    ownership::Ownership,
-    payload::{Envelope, decode_handle, encode_handle},
+    error_kinds::Loss,
+    formats::{Envelope, Liveness, MAX_DESTINATION_BYTES, Notes, decode_handle, encode_handle},
+    inspect::{Inspection, Inspector, Published, rows_without_position},
+    operate::{Repair, Revision, Unchanged, open_from_destination, reposition},
     policy::Observer,
-    queue::OwnedTask,
     recover::LACKS_CLAIMS,
-    repair::{Repair, Unchanged, open_from_destination},
-    reposition::{Revision, reposition},
-    settings::{DynSinkBuilder, Settings},
-    sink_call::until_sink_settles,
+    settle::{Coordinator, HeadRecords, client_item, complete_unfinished},
+    sinks::{DynEngineSink, DynJobSink},
     standby::{Beat, FlagStore, Flags, Heartbeat, LastStop, Nonce, Pause, Reading, Replicas, Role, Signs, Timing},
-    transaction::WriterCall,
+    takeover::{Authority, ClientOpener, DynSinkBuilder, OtherSink, Ownership, Settings, lacks_state},
+    write::{OwnedTask, WriterCall},
 };
 pub use self::{
-    claims::{Action, EarlierDestination},
-    engine::{EngineDriven, Snapshot, SnapshotElement},
     error::RuntimeError,
+    formats::{Action, EarlierDestination, Snapshot, SnapshotElement},
     policy::{Barrier, BarrierKind, Lost, LostPolicy, Mode, Point, SinkName, UnnamedPolicy, Worker},
     recover::OpenReport,
+    sinks::EngineDriven,
     standby::Interruption,
 };

@@ -5,19 +5,17 @@ use std::time::Duration;
 use ratified_protocol::{Escaped, Payload, TxnId};
 use tokio::time::{Instant, timeout_at};
 
-use super::{
-    claim::WriterClaim,
-    direct::direct_record,
-    engine::catch_up,
-    lineage::{Lineage, Write},
-    records::{CommitValue, Evidence, Key, Records},
-    store::RecordStore,
-};
+use super::{claim::WriterClaim, direct::direct_record, engine::catch_up, store::RecordStore};
 use crate::{
     backoff::RetryLimit,
     boxed::boxed,
-    commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
-    connector::{CommitOrder, Committed, TxnContext, erased::Handle},
+    commit::{
+        error::RuntimeError,
+        error_kinds::Loss,
+        formats::{CommitValue, Envelope, Evidence, Lineage, Records, Write},
+        write::Session,
+    },
+    connector::{CommitOrder, Committed, Key, TxnContext, erased::Handle},
     error::{Cause, CauseExt as _, SinkError},
 };
 

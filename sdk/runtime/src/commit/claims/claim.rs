@@ -17,15 +17,18 @@ use uuid::Uuid;
 
 use super::{
     ledger::Ledger,
-    process::{Process, tokens},
-    records::{Claim, ClaimValue, CommitValue, Key, Records},
     rivals::{self, Foreign},
     store::{RecordStore, store_error},
 };
 use crate::{
     backoff::{RetryLimit, jittered},
-    commit::{authority::Authority, error::RuntimeError, session::Session},
-    connector::{TxnContext, author::Version},
+    commit::{
+        error::RuntimeError,
+        formats::{ClaimValue, CommitValue, Process, Records, tokens},
+        takeover::Authority,
+        write::Session,
+    },
+    connector::{Claim, Key, TxnContext, author::Version},
 };
 
 /// How long a writer that has lost its claim waits for the newcomer to find its data and withdraw.

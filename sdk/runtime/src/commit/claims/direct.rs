@@ -19,16 +19,11 @@ use std::time::Duration;
 use ratified_protocol::{Payload, TxnId, deciding_sink};
 use tokio::time::timeout;
 
-use super::{
-    chain::Chain,
-    claim::WriterClaim,
-    records::{Key, Records},
-    store::RecordStore,
-};
+use super::{chain::Chain, claim::WriterClaim, store::RecordStore};
 use crate::{
     backoff::RetryLimit,
-    commit::{error::RuntimeError, session::Session},
-    connector::{CommitRecord, Place},
+    commit::{error::RuntimeError, formats::Records, write::Session},
+    connector::{CommitRecord, Key, Place},
 };
 
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);

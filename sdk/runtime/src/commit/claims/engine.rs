@@ -23,16 +23,15 @@
 
 use ratified_protocol::{ClientName, Epoch, MaybeKnown, Payload, TxnId, TxnState};
 
-use super::{
-    chain::Chain,
-    claim::WriterClaim,
-    lineage::{Lineage, Write},
-    records::{Evidence, Records},
-    store::RecordStore,
-};
+use super::{chain::Chain, claim::WriterClaim, store::RecordStore};
 use crate::{
     backoff::RetryLimit,
-    commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
+    commit::{
+        error::RuntimeError,
+        error_kinds::Loss,
+        formats::{Envelope, Evidence, Lineage, Records, Write},
+        write::Session,
+    },
     connector::{Committed, TxnContext, erased::Handle},
     error::SinkError,
 };

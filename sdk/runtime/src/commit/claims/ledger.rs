@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ratified_protocol::{MaybeKnown, Payload, Txn, TxnId, TxnState, deciding_sink};
 
-use super::{
-    lineage::{Lineage, Write},
-    records::{Key, Records},
-};
 use crate::{
     backoff::RetryLimit,
-    commit::{direct::direct_payload, error::RuntimeError, payload::Envelope, session::Session},
-    connector::TxnContext,
+    commit::{
+        error::RuntimeError,
+        formats::{Envelope, Lineage, Records, Write},
+        write::{Session, direct_payload},
+    },
+    connector::{Key, TxnContext},
 };
 
 #[derive(Debug, Default)]

@@ -66,26 +66,18 @@
 
 mod chain;
 mod claim;
-pub(super) mod direct;
+mod direct;
 mod engine;
 mod ledger;
-mod lineage;
-mod notes;
-mod process;
-mod records;
 pub(super) mod rivals;
 mod store;
 
-pub use self::lineage::{Action, EarlierDestination};
 pub(crate) use self::{
     chain::{Chain, WATCH_PERIOD, lost_predecessor, watch},
     claim::WriterClaim,
+    direct::{adopt_all, announce, record_for, withdraw},
     engine::{catch_up, finisher, replay},
     ledger::Ledger,
-    lineage::{Lineage, MAX_DESTINATION_BYTES, Write},
-    notes::Notes,
-    process::Liveness,
-    records::{ClaimValue, CommitValue, Evidence, Key, Records},
     rivals::Foreign,
     store::{RecordStore, store_error},
 };

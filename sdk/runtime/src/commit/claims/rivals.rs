@@ -7,11 +7,15 @@ use tokio::time::timeout;
 use super::{
     claim::{GRACE, WriterClaim},
     direct::announced,
-    records::{ClaimValue, Key, Records},
 };
 use crate::{
     backoff::RetryLimit,
-    commit::{error::RuntimeError, session::Session},
+    commit::{
+        error::RuntimeError,
+        formats::{ClaimValue, Records},
+        write::Session,
+    },
+    connector::Key,
     error::{ErrorScope, SinkError},
 };
 

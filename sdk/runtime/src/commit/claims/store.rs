@@ -3,13 +3,14 @@
 use ratified_protocol::{ClientName, TxnId};
 use serde::de::DeserializeOwned;
 
-use super::{
-    lineage::Write,
-    records::{CommitValue, Evidence, Key, Records},
-};
 use crate::{
-    commit::{error::RuntimeError, loss::Loss, session::Session},
-    connector::Claims,
+    commit::{
+        error::RuntimeError,
+        error_kinds::Loss,
+        formats::{CommitValue, Evidence, Records, Write},
+        write::Session,
+    },
+    connector::{Claims, Key},
     error::SinkError,
 };
 

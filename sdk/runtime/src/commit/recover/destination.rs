@@ -4,20 +4,19 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ratified_protocol::{ClientName, Escaped, LastCommitted, describe_position};
 
-use super::{OpenContext, engine};
+use super::engine::engine_ledger;
 use crate::{
     beginning::beginning,
     commit::{
-        authority::Opened,
-        claims::{
-            Action, Chain, EarlierDestination, Evidence, Foreign, Key, Ledger, Lineage, MAX_DESTINATION_BYTES, Records,
-            WriterClaim, catch_up, direct, rivals, store_error,
-        },
-        decide::RecoveryRules,
+        claims::{Chain, Foreign, Ledger, WriterClaim, adopt_all, catch_up, rivals, store_error},
         error::RuntimeError,
-        loss::Loss,
-        repair::Repair,
+        error_kinds::Loss,
+        formats::{Action, EarlierDestination, Evidence, Lineage, MAX_DESTINATION_BYTES, Records},
+        operate::Repair,
+        rules::RecoveryRules,
+        takeover::{OpenContext, Opened},
     },
+    connector::Key,
 };
 
 pub(crate) const LACKS_CLAIMS: &str = "a sink stores no claims, so guarantees 9 (one writer per destination) and 10 \
@@ -44,7 +43,7 @@ impl DestinationCheck {
             self.lineage = Lineage::after_last(opened.last_committed.as_ref())?;
             Ledger::load(session, *limit, &self.lineage, &opened.unfinished).await?
         } else {
-            engine::ledger(context, rules, opened)
+            engine_ledger(context, rules, opened)
         };
         let claim = session.authority.claim_of(context, &opened.owner)?;
         let next_checkpoint = claim.ledger().next_checkpoint;
@@ -127,7 +126,7 @@ impl DestinationCheck {
         };
         let (staged, lists) = session.retry_claims(*limit, seize).await?;
         check_preview(claim, repair, &lists)?;
-        session.retry_claims(*limit, || direct::adopt_all(claim, &lists)).await?;
+        session.retry_claims(*limit, || adopt_all(claim, &lists)).await?;
         claim.mark_held();
         opened.floors.extend(staged);
         self.lineage.accepted = opened.floors.iter().copied().max();

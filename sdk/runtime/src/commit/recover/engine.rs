@@ -2,16 +2,16 @@
 
 use ratified_protocol::{MaybeKnown, TxnId, TxnState};
 
-use super::OpenContext;
 use crate::commit::{
-    authority::Opened,
-    claims::{Chain, Ledger, Lineage, Write, finisher},
-    decide::{RecoveryRules, RecoveryStep},
+    claims::{Chain, Ledger, finisher},
     error::RuntimeError,
+    formats::{Lineage, Write},
+    rules::{RecoveryRules, RecoveryStep},
+    takeover::{OpenContext, Opened},
 };
 
 /// The ledger of a worker's own client.
-pub(super) fn ledger(context: &OpenContext, rules: &RecoveryRules, opened: &Opened) -> Ledger {
+pub(super) fn engine_ledger(context: &OpenContext, rules: &RecoveryRules, opened: &Opened) -> Ledger {
     let may_commit =
         |state: &MaybeKnown<TxnState>| matches!(state.known(), Some(TxnState::Prepared | TxnState::Committing));
     let unfinished = opened.unfinished.iter().filter(|txn| may_commit(&txn.state)).map(|txn| txn.txn_id);

@@ -3,9 +3,8 @@
 use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, Epoch};
 
-use super::OpenContext;
 use crate::{
-    commit::{claims::store_error, error::RuntimeError, sink_call::until_sink_settles},
+    commit::{claims::store_error, destination::until_sink_settles, error::RuntimeError, takeover::OpenContext},
     error::SinkError,
 };
 

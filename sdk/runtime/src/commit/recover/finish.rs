@@ -4,18 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ratified_protocol::{ClientName, Outcome, Payload, Txn, TxnId};
 
-use super::{OpenContext, leftovers::Leftovers};
+use super::leftovers::Leftovers;
 use crate::{
     boxed::boxed,
     commit::{
-        authority::Opened,
-        claims::{EarlierDestination, replay},
-        decide::{CommitStep, RecoveryRules, RecoveryStep, TxnRef, skippable_loss},
-        engine::SnapshotElement,
+        claims::replay,
         error::RuntimeError,
+        formats::{EarlierDestination, Envelope, SnapshotElement},
         metrics,
-        payload::Envelope,
         policy::{Lost, LostPolicy},
+        rules::{CommitStep, RecoveryRules, RecoveryStep, TxnRef, skippable_loss},
+        takeover::{OpenContext, Opened},
     },
     connector::{Committed, TxnContext},
     error::{ApiError, SinkError},
@@ -304,7 +303,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        commit::authority::Owner,
+        commit::takeover::Owner,
         connector::Slot,
         pending::{MemoryStore, PendingStore},
     };

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use ratified_protocol::{MaybeKnown, Outcome, Txn, TxnId, TxnState};
 
-use super::{OpenContext, OpenReport};
+use super::finish::OpenReport;
 use crate::{
     commit::{
-        authority::Opened,
-        decide::{StagedDataAction, staged_data_action},
-        engine::SnapshotElement,
         error::RuntimeError,
+        formats::SnapshotElement,
         metrics,
+        rules::{StagedDataAction, staged_data_action},
+        takeover::{OpenContext, Opened},
     },
     connector::erased::Handle,
     error::SinkError,

@@ -5,7 +5,6 @@
 //! With head records, granting the epoch has already fenced the sink.
 //! [`crate::runtime`] lists what becomes of a transaction in each state.
 
-mod context;
 mod destination;
 mod engine;
 mod fence;
@@ -18,24 +17,27 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, TxnId};
 
 pub use self::finish::OpenReport;
-pub(crate) use self::{context::OpenContext, destination::LACKS_CLAIMS, fence::fence_sink, finish::Finished};
+pub(crate) use self::{destination::LACKS_CLAIMS, fence::fence_sink, finish::Finished};
 use self::{
-    destination::DestinationCheck,
+    destination::{DestinationCheck, check_after_fence},
+    engine::check_client,
     finish::{Finisher, Unfinished},
 };
-use super::{
-    authority::Opened,
-    claims::{Foreign, WriterClaim},
-    decide::{
-        ClientProgress, ClientToOpen, OwnedClient, RecoveryInput, RecoveryRules, RecoveryStep, check_restore,
-        check_sink, plan, unfinished_states,
+use crate::{
+    boxed::boxed,
+    commit::{
+        claims::{Foreign, WriterClaim},
+        error::RuntimeError,
+        formats::SnapshotElement,
+        rules::{
+            ClientProgress, ClientToOpen, OwnedClient, RecoveryInput, RecoveryRules, RecoveryStep, check_restore,
+            check_sink, plan, unfinished_states,
+        },
+        takeover::{OpenContext, Opened},
+        write::{Drive, Transactions, Writer, direct_payload, settle_earlier},
     },
-    direct::{direct_payload, settle_earlier},
-    engine::SnapshotElement,
-    error::RuntimeError,
-    transaction::{Drive, Transactions, Writer},
+    ids::IdSource,
 };
-use crate::{boxed::boxed, ids::IdSource};
 
 pub(crate) struct Recovery {
     pub(crate) context: OpenContext,
@@ -176,7 +178,7 @@ impl Recovery {
         }
         context.session.authority.fence_sink(context, &opened.owner).await?;
         if is_claimed {
-            boxed(destination::check_after_fence(context)).await?;
+            boxed(check_after_fence(context)).await?;
         }
         if self.is_job() { boxed(settle_earlier(context, opened)).await } else { Ok(Finished::Done) }
     }
@@ -188,7 +190,7 @@ impl Recovery {
         }
         for opened in clients {
             let lineage = &mut self.destination.lineage;
-            boxed(engine::check_client(&self.context, &self.rules, opened, commands, lineage)).await?;
+            boxed(check_client(&self.context, &self.rules, opened, commands, lineage)).await?;
         }
         Ok(())
     }

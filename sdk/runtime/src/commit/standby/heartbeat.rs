@@ -14,7 +14,7 @@ use tokio::{
 
 use super::{Timing, within};
 use crate::{
-    commit::queue::OwnedTask,
+    commit::write::OwnedTask,
     connector::{ClaimStore, author::Version},
     error::SinkError,
 };

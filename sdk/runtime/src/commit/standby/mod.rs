@@ -27,14 +27,14 @@ pub(crate) use self::{
     heartbeat::{Beat, Heartbeat, Role},
     signs::{Reading, Signs},
 };
-use super::{
-    claims::{RecordStore, store_error},
-    error::RuntimeError,
-    session::Session,
-    settings::DynSinkBuilder,
-    sink_call::sink_call,
-};
 use crate::{
+    commit::{
+        claims::{RecordStore, store_error},
+        destination::sink_call,
+        error::RuntimeError,
+        takeover::DynSinkBuilder,
+        write::Session,
+    },
     connector::{ClaimStore, Services},
     error::{Cause, SinkError},
 };
@@ -249,7 +249,10 @@ impl Replicas {
     }
 }
 
-async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, SinkError>>) -> Result<T, SinkError> {
+pub(super) async fn within<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, SinkError>>,
+) -> Result<T, SinkError> {
     timeout(limit, request)
         .await
         .unwrap_or_else(|_| Err(SinkError::indeterminate(format!("no response within {limit:?}"))))

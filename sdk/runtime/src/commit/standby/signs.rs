@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use super::heartbeat::{Beat, Role};
-use crate::commit::claims::Records;
+use crate::commit::formats::Records;
 
 /// The job's records, and the value of each heartbeat by its key.
 #[derive(Debug, Clone, Default)]

@@ -1,0 +1,89 @@
+//! Repeats a call of a sink after temporary errors.
+
+use std::sync::{Mutex, PoisonError};
+
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::{
+    backoff::{AttemptResult, RetryDelays, RetryError, RetryLimit, retry_until_done},
+    boxed::boxed,
+    commit::error::RuntimeError,
+    error::{Cause, Certainty, SinkError, tried},
+};
+
+/// Repeats a call of a sink until it settles or the limit is reached.
+pub(crate) async fn sink_call<T: Send, F, Fut>(
+    call: &'static str,
+    delays: RetryDelays,
+    limit: RetryLimit,
+    f: F,
+) -> Result<T, RuntimeError>
+where
+    F: Fn() -> Fut + Send + Sync,
+    Fut: Future<Output = Result<T, SinkError>> + Send,
+{
+    let settled = until_sink_settles(call, delays, limit, f).await;
+    settled.map_err(|error| RuntimeError::Sink { call, error })
+}
+
+/// As [`sink_call`], for callers with errors of their own.
+pub(crate) async fn until_sink_settles<T: Send, F, Fut>(
+    call: &'static str,
+    delays: RetryDelays,
+    limit: RetryLimit,
+    f: F,
+) -> Result<T, SinkError>
+where
+    F: Fn() -> Fut + Send + Sync,
+    Fut: Future<Output = Result<T, SinkError>> + Send,
+{
+    boxed(repeat(call, delays, limit, &|| boxed(f()))).await
+}
+
+/// Takes a trait object, so that the loop is not compiled again for each call site.
+async fn repeat<'a, T>(
+    call: &'static str,
+    delays: RetryDelays,
+    limit: RetryLimit,
+    f: &(dyn Fn() -> BoxFuture<'a, Result<T, SinkError>> + Sync),
+) -> Result<T, SinkError> {
+    // If the limit cuts an attempt short, the error before it names the server.
+    let last_cause = &Mutex::new(None);
+    let attempt = || async move {
+        let started = Instant::now();
+        let silence = || Cause::new(format!("no response within {:.0?}", started.elapsed()));
+        let result = limited_call(limit, f()).await;
+        let mut last_cause = last_cause.lock().unwrap_or_else(PoisonError::into_inner);
+        match result {
+            None => AttemptResult::Retry { after: None, cause: last_cause.take().unwrap_or_else(silence) },
+            Some(Err(SinkError::Retry { after, cause, .. })) => {
+                *last_cause = Some(cause.clone());
+                AttemptResult::Retry { after, cause }
+            }
+            Some(Err(error @ SinkError::Rejected(_))) => AttemptResult::Done(Err(error)),
+            Some(Ok(value)) => AttemptResult::Done(Ok(value)),
+        }
+    };
+    retry_until_done(call, delays, limit, attempt).await.map_err(RetryError::into_sink_error)
+}
+
+async fn limited_call<T>(limit: RetryLimit, call: impl Future<Output = T>) -> Option<T> {
+    match limit {
+        RetryLimit::Unlimited => Some(call.await),
+        RetryLimit::Until(end) => tokio::time::timeout_at(end, call).await.ok(),
+    }
+}
+
+impl RetryError<SinkError> {
+    pub(crate) fn into_sink_error(self) -> SinkError {
+        match self {
+            Self::Failed(error) => error,
+            Self::DeadlineExceeded { attempts, cause } => SinkError::Retry {
+                after: None,
+                certainty: Certainty::Indeterminate,
+                cause: Cause::new(format!("{cause}{}", tried(attempts))),
+            },
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Reads and writes the head records of a job that keeps its state in the destination.
+
+use ratified_protocol::{ClientName, LastCommitted, Outcome, Payload, Txn, TxnId, TxnState, deciding_sink};
+use serde_json::error::Category;
+
+use crate::{
+    backoff::RetryLimit,
+    commit::{
+        claims::{WriterClaim, rivals, store_error},
+        error::RuntimeError,
+        error_kinds::Loss,
+        formats::{CommitValue, Envelope, Records},
+        rules::{HeadCommit, HeadValue, Heads, has_earlier_claim},
+        write::{Session, settle},
+    },
+    connector::{Head, Key, author::Version},
+    error::SinkError,
+};
+
+/// A running job replaces its records between a listing and the reads that follow it.
+const MAX_READINGS: usize = 20;
+
+/// The state that the destination's records hold in place of a coordinator.
+#[derive(Debug, Default)]
+pub(crate) struct Recorded {
+    pub(crate) lists: Vec<Records>,
+    /// The process that wrote the newest head.
+    pub(crate) owner: Option<String>,
+    pub(crate) targets: Vec<String>,
+    pub(crate) last: Option<LastCommitted>,
+    /// A later direct commit that is not visible, and may still become so.
+    undecided: Option<(TxnId, Payload)>,
+}
+
+/// How a reader finds the outcome of a direct commit that is not marked as done.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Outcomes {
+    /// Leaves its writer alone.
+    Observe,
+    /// Ends the transaction. Only the owner of the newest epoch may.
+    Settle(RetryLimit),
+}
+
+pub(crate) fn heads_in(lists: &[Records]) -> Heads {
+    let keys = lists.iter().flat_map(|records| &records.0);
+    Heads::new(keys.filter_map(|key| if let Key::Head(head) = key { Some(*head) } else { None }))
+}
+
+impl Recorded {
+    pub(crate) fn last_txn(&self) -> Option<TxnId> {
+        self.last.as_ref().map(|last| last.txn_id)
+    }
+
+    pub(crate) fn without_undecided(self) -> Self {
+        Self { undecided: None, ..self }
+    }
+
+    /// The transactions that a coordinator would report as unfinished. Only the last commit can be unpublished.
+    pub(crate) fn unfinished(&self, client: &ClientName) -> Result<Vec<Txn>, RuntimeError> {
+        let unfinished = |txn, state, payload| {
+            let mut txn = Txn::new(client.clone(), txn, state);
+            txn.payload = Some(payload);
+            txn
+        };
+        let mut txns = Vec::new();
+        if let Some(HeadCommit { txn, payload }) = self.last.as_ref().and_then(HeadCommit::of)
+            && Envelope::from_payload(&payload)?.handle.is_some()
+            && !self.lists.iter().any(|records| records.is_done(txn))
+        {
+            txns.push(unfinished(txn, TxnState::Committing, payload));
+        }
+        txns.extend(self.undecided.clone().map(|(txn, payload)| unfinished(txn, TxnState::Prepared, payload)));
+        Ok(txns)
+    }
+}
+
+pub(crate) struct HeadLog<'a> {
+    session: &'a Session,
+    claim: &'a WriterClaim,
+}
+
+impl<'a> HeadLog<'a> {
+    pub(crate) fn new(session: &'a Session, claim: &'a WriterClaim) -> Self {
+        Self { session, claim }
+    }
+
+    /// Finds the last commit: that of the newest head, or a direct commit after it.
+    pub(crate) async fn read(&self, outcomes: Outcomes) -> Result<Recorded, RuntimeError> {
+        for _ in 0..MAX_READINGS {
+            let mut found = Recorded { lists: self.claim.records.list().await?, ..Recorded::default() };
+            let Some(sequence) = self.read_head(&mut found).await? else { continue };
+            if self.read_direct_commits(&mut found, sequence, outcomes).await? {
+                return Ok(found);
+            }
+        }
+        Err(store_error(SinkError::determinate(format!("the records of {} keep changing", self.claim.client()))))
+    }
+
+    /// Returns the head's epoch and number, or `None` if it was replaced meanwhile.
+    async fn read_head(&self, found: &mut Recorded) -> Result<Option<(u64, u64)>, RuntimeError> {
+        for (head, may_be_torn) in heads_in(&found.lists).written() {
+            let values = self.claim.records.values(Key::Head(head)).await?;
+            if values.is_empty() {
+                return Ok(None);
+            }
+            let decoded = values.iter().map(|value| serde_json::from_slice::<HeadValue>(value));
+            match decoded.max_by_key(Result::is_ok) {
+                Some(Ok(value)) => {
+                    found.owner = Some(value.owner);
+                    found.targets = value.targets;
+                    found.last = value.commit.map(|commit| commit.reported(head.number));
+                    return Ok(Some((head.epoch, head.number)));
+                }
+                Some(Err(error)) if !may_be_torn || error.classify() == Category::Data => {
+                    let why = format!("{error}; use the release that wrote {}, or restore it", Key::Head(head));
+                    return Err(RuntimeError::Undecodable { what: "head record", why });
+                }
+                _ => {}
+            }
+        }
+        Ok(Some((0, 0)))
+    }
+
+    /// Returns `false` if a record was replaced meanwhile.
+    async fn read_direct_commits(
+        &self,
+        found: &mut Recorded,
+        head: (u64, u64),
+        outcomes: Outcomes,
+    ) -> Result<bool, RuntimeError> {
+        let keys = found.lists.iter().flat_map(|records| &records.0);
+        let commits = keys.filter_map(|key| if let Key::Commit(txn) = key { Some(*txn) } else { None });
+        let mut later: Vec<_> = commits.filter(|txn| Some(*txn) > found.last_txn()).collect();
+        later.sort_unstable();
+        later.dedup();
+        for txn in later.into_iter().rev() {
+            let values = self.claim.records.values(Key::Commit(txn)).await?;
+            if values.is_empty() {
+                return Ok(false);
+            }
+            let value = values.iter().find_map(|value| serde_json::from_slice::<CommitValue>(value).ok());
+            // The writer of a head has ended the transactions of all earlier epochs.
+            let Some(CommitValue { payload, sequence: Some(sequence), .. }) = value else { continue };
+            if sequence <= head || deciding_sink(payload.as_bytes()).is_none() {
+                continue;
+            }
+            let is_done = found.lists.iter().any(|records| records.is_done(txn));
+            if is_done || self.has_committed(txn, &payload, outcomes).await? {
+                found.last = Some(HeadCommit { txn, payload }.reported(sequence.1));
+                break;
+            }
+            if matches!(outcomes, Outcomes::Observe) {
+                found.undecided.get_or_insert((txn, payload));
+            }
+        }
+        Ok(true)
+    }
+
+    async fn has_committed(&self, txn: TxnId, payload: &Payload, outcomes: Outcomes) -> Result<bool, RuntimeError> {
+        if let Outcomes::Settle(limit) = outcomes {
+            return Ok(settle(self.session, limit, &self.claim.context(txn), payload).await? == Outcome::Committed);
+        }
+        Ok(self.claim.records.visible(self.session).await?.is_some_and(|visible| visible.contains(&txn)))
+    }
+
+    /// Writes a head with the ledger's next checkpoint, and removes the earlier ones once it is decided. It is decided
+    /// unless the listing that follows has a later epoch.
+    pub(crate) async fn write_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(), RuntimeError> {
+        let (head, lists) = self.put_head(token, commit).await?;
+        self.decide_head(head, &lists).await
+    }
+
+    /// Like `write_head`, for a takeover. Removes the head and returns `false` if an earlier owner has its claim again.
+    pub(crate) async fn try_first_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<bool, RuntimeError> {
+        let claim = self.claim;
+        let (head, lists) = self.put_head(token, commit).await?;
+        if claim.is_superseded(&lists) || !has_earlier_claim(claim.id, lists.iter().flat_map(Records::claims)) {
+            return self.decide_head(head, &lists).await.map(|()| true);
+        }
+        claim.records.delete(Key::Head(head)).await?;
+        if heads_in(&lists).decide(head) { Ok(false) } else { Err(restored(claim.client())) }
+    }
+
+    /// Also returns the listing that followed the write.
+    async fn put_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(Head, Vec<Records>), RuntimeError> {
+        let Self { session, claim } = self;
+        let head = Head { epoch: claim.epoch.as_u64(), number: claim.ledger().next_checkpoint, token };
+        let owner = session.owner.to_string();
+        let value = HeadValue { version: Version, owner, targets: session.targets.clone(), commit };
+        claim.records.put(Key::Head(head), &serde_json::to_vec(&value).unwrap_or_default()).await?;
+        Ok((head, claim.records.list().await?))
+    }
+
+    async fn decide_head(&self, head: Head, lists: &[Records]) -> Result<(), RuntimeError> {
+        let Self { session, claim } = self;
+        if !heads_in(lists).decide(head) {
+            if claim.is_superseded(lists) {
+                return Err(rivals::fenced(session, claim, lists).await);
+            }
+            return Err(restored(claim.client()));
+        }
+        let is_earlier = |key| matches!(key, Key::Head(other) if other < head);
+        if let Err(error) = claim.delete(lists, is_earlier).await {
+            tracing::debug!(client = %claim.client(), %error, "cannot remove old head records; the next one does");
+        }
+        Ok(())
+    }
+}
+
+/// The error of an owner whose own records are gone.
+pub(crate) fn restored(client: &ClientName) -> RuntimeError {
+    let fact = format!("the latest records of {client} are gone, so it was restored or has failed over");
+    Loss::DestinationBehind.error(SinkError::lost(fact))
+}

@@ -1,0 +1,347 @@
+//! The commit path of `JobSink` and of jobs, which take their own checkpoints. One durable write decides a transaction,
+//! and stores the source position with it.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use ratified_protocol::{ClientName, Labels, TxnId};
+
+use crate::{
+    boxed::boxed,
+    commit::{
+        claims::{Chain, rivals},
+        error::{Conflict, RuntimeError},
+        formats::{Envelope, Lineage, Notes},
+        metrics::PendingTimer,
+        recover::{Finished, OpenReport, Recovery},
+        rules::{Acked, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, Progress, RecoveryInput, RecoveryRules},
+        takeover::{DynSinkBuilder, OpenContext, Opened},
+        write::{Deciding, Drive, QueuedCommit, Sealed, Transactions, direct, staged},
+    },
+    connector::{
+        Slot, TxnContext,
+        direct::{CommittedPosition, Positions},
+        erased::{Batch, DynSink, Handle, Rejected},
+    },
+};
+
+/// The implementation of [`JobSink`](crate::JobSink), which documents its methods.
+pub(crate) struct DynJobSink {
+    pub(crate) transactions: Transactions,
+    progress: Progress,
+    report: OpenReport,
+    /// The record of earlier commits that the next one will carry.
+    lineage: Lineage,
+    /// A transaction that was flushed ahead of `commit`.
+    sealed: Option<Sealed>,
+    /// Every commit has a transaction of the sink.
+    pub(crate) tracks_position: bool,
+}
+
+impl DynJobSink {
+    pub(super) async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self, RuntimeError> {
+        let context = OpenContext::connect(builder, &client).await?;
+        Recovery::run(context, RecoveryRules::LastCommit, |recovery| boxed(Self::recover(recovery, client))).await
+    }
+
+    async fn recover(mut recovery: Recovery, client: ClientName) -> Result<Self, RuntimeError> {
+        let opened = open_client(&mut recovery, &client).await.map_err(|error| recovery.finisher.explain(error))?;
+        let last = opened.last_committed.as_ref();
+        let progress = Progress::resumed(last)?;
+        note_targets(&mut recovery, &client)?;
+        let earlier_destination = recovery.destination.note_destination(&recovery.context, &client, last);
+        let mut lineage = std::mem::take(&mut recovery.destination.lineage);
+        if let Some(action) = &recovery.context.settings.action {
+            lineage.record(action.clone());
+        }
+        let drive = Drive { deciding: Deciding::FromOpen, labels: Labels::default() };
+        let (transactions, report) = recovery.into_transactions(opened, [], drive).await?;
+        let report = OpenReport { earlier_destination, ..report };
+        let tracks_position = transactions.sink.capabilities().services.tracks_position;
+        let mut sink = Self { transactions, progress, report, lineage, sealed: None, tracks_position };
+        sink.share_position();
+        Ok(sink)
+    }
+
+    /// Passes the committed position to the sink's next transactions.
+    fn share_position(&mut self) {
+        if self.tracks_position {
+            self.transactions.committed = Some(Arc::new(CommittedPosition(self.position().map(Arc::from))));
+        }
+    }
+
+    /// Returns once the transaction is decided. It is published in the background.
+    pub(crate) fn commit<'a>(&'a mut self, position: &'a [u8]) -> BoxFuture<'a, Result<Option<TxnId>, RuntimeError>> {
+        boxed(async move {
+            self.transactions.enter()?;
+            let result = self.seal_and_commit(position).await;
+            self.transactions.leave(result).await
+        })
+    }
+
+    async fn seal_and_commit(&mut self, position: &[u8]) -> Result<Option<TxnId>, RuntimeError> {
+        let positions = self.tracks_position.then(|| Positions {
+            previous: self.position().map(<[u8]>::to_vec),
+            next: position.to_vec(),
+            has_output: self.sealed.is_some() || self.is_open(),
+        });
+        if self.tracks_position && self.position() != Some(position) {
+            self.transactions.ensure_open().await?;
+        }
+        let sealed = match self.sealed.take() {
+            Some(sealed) => Some(sealed),
+            None => self.transactions.seal(Some(self.progress.checkpoint())).await?,
+        };
+        match sealed {
+            Some(mut sealed) => {
+                sealed.txn.positions = positions.map(Arc::new);
+                self.commit_output(sealed, position).await.map(Some)
+            }
+            None if self.progress.payload(self.transactions.owner.slot, None, position)?.is_none() => Ok(None),
+            None => self.commit_position(position).await.map(Some),
+        }
+    }
+
+    async fn commit_output(&mut self, mut sealed: Sealed, position: &[u8]) -> Result<TxnId, RuntimeError> {
+        let mut envelope = Envelope::new(sealed.txn.slot, Some(sealed.encoded.clone()), Some(position.to_vec()));
+        envelope.decider = self.transactions.decider.as_ref().map(|decider| decider.name.clone());
+        let payload = self.lineage.payload(envelope)?;
+
+        match self.transactions.decider {
+            Some(_) => boxed(direct::commit(&mut self.transactions, &mut sealed, &payload)).await?,
+            None => staged::commit(&mut self.transactions, &sealed.txn, &payload).await?,
+        }
+
+        let Sealed { txn, handle, encoded } = sealed;
+        self.lineage.wrote(txn.txn_id, &encoded);
+        self.transactions.session.required_claim()?.ledger().note_decided(txn.txn_id, payload, txn.record.is_some());
+        Ok(self.enqueue(txn, Some(handle), encoded, position))
+    }
+
+    /// Commits a position without output. The sink does not see this transaction.
+    async fn commit_position(&mut self, position: &[u8]) -> Result<TxnId, RuntimeError> {
+        let Transactions { session, settings, owner, .. } = &self.transactions;
+        let payload = self.lineage.payload(Envelope::new(owner.slot, None, Some(position.to_vec())))?;
+        session.status.until_fewer_than(settings.max_pending).await?;
+        let txn = self.transactions.draw()?.with_checkpoint(Some(self.progress.checkpoint()));
+        let Transactions { session, settings, .. } = &self.transactions;
+        session.authority.commit_position(session, settings.open_deadline, &txn, &payload).await?;
+        Ok(self.enqueue(txn, None, Vec::new(), position))
+    }
+
+    /// Hands a decided transaction to the background task, which calls [`staged::publish`].
+    fn enqueue(&mut self, txn: TxnContext, handle: Option<Handle>, encoded: Vec<u8>, position: &[u8]) -> TxnId {
+        self.progress.record_commit(position);
+        self.share_position();
+        let txn_id = txn.txn_id;
+        let course = CommitStep::Apply(Acked::NotYet);
+        self.transactions.queue.enqueue([QueuedCommit { txn, handle, encoded, course, timer: PendingTimer::start() }]);
+        txn_id
+    }
+
+    pub(crate) fn report(&self) -> &OpenReport {
+        &self.report
+    }
+
+    pub(crate) fn position(&self) -> Option<&[u8]> {
+        self.progress.position()
+    }
+
+    pub(crate) fn finished(&self) -> Option<TxnId> {
+        self.transactions.session.status.now().finished
+    }
+
+    pub(crate) fn already_committed(&self) -> u64 {
+        self.transactions.session.status.now().already.saturating_sub(self.report.already_committed)
+    }
+
+    pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<(), RuntimeError>> {
+        boxed(self.transactions.session.status.until_fewer_than(1))
+    }
+
+    /// How many commits are decided and not visible and acknowledged.
+    pub(crate) fn unfinished(&self) -> usize {
+        self.transactions.session.status.now().queued
+    }
+
+    /// As [`Self::close`], without waiting for queued commits.
+    pub(crate) async fn close_at_once(mut self) -> Result<(), RuntimeError> {
+        self.transactions.settings.close_deadline = Duration::ZERO;
+        self.close().await
+    }
+
+    pub(crate) fn close(mut self) -> BoxFuture<'static, Result<(), RuntimeError>> {
+        boxed(async move { self.transactions.close().await })
+    }
+}
+
+/// For [`Job`](crate::job::Job), which batches and keeps its own records. Errors are not sticky here: the job
+/// follows each with `discard` or `fail`.
+impl DynJobSink {
+    pub(crate) fn check(&self) -> Result<(), RuntimeError> {
+        self.transactions.session.status.check()
+    }
+
+    pub(crate) fn sink(&self) -> &dyn DynSink {
+        &*self.transactions.sink
+    }
+
+    /// Whether any commit of the client has written to the sink.
+    pub(crate) fn has_written(&self) -> bool {
+        self.lineage.previous.is_some()
+    }
+
+    /// Outdates the dead letters of the last commit with output, because some of its input is read again.
+    pub(crate) fn replay_last_write(&mut self) {
+        if let Some(write) = &self.lineage.previous {
+            self.lineage.notes.replay_one(write.txn);
+        }
+    }
+
+    /// Notes the rows that the destination has before the job's first, which no reload restores. If the probe fails, it
+    /// may have some.
+    pub(crate) async fn note_other_rows(&mut self) {
+        let services = self.sink().capabilities().services;
+        if self.lineage.notes.has_other_input != Some(true) && services.has_output().await.unwrap_or(true) {
+            self.lineage.notes.has_other_input = Some(true);
+        }
+    }
+
+    /// Commits the action of a command, also if the position stays the same.
+    pub(crate) async fn commit_action(&mut self, position: &[u8]) -> Result<(), RuntimeError> {
+        self.commit_position(position).await?;
+        self.flush_commits().await
+    }
+
+    /// The next commit stores these.
+    pub(crate) fn notes(&mut self) -> &mut Notes {
+        &mut self.lineage.notes
+    }
+
+    /// The position in the destination's record of its last commit. Commits without output leave no record.
+    pub(crate) async fn published_position(&mut self) -> Result<Option<Vec<u8>>, RuntimeError> {
+        let Transactions { session, settings, .. } = &self.transactions;
+        Chain::new(session, &*session.required_claim()?, settings.open_limit()).published_position().await
+    }
+
+    /// Removes the client's records and markers from the destination.
+    pub(crate) async fn forget(&mut self) -> Result<(), RuntimeError> {
+        let Transactions { session, settings, .. } = &self.transactions;
+        let claim = session.required_claim()?;
+        session.retry_claims(settings.open_limit(), || claim.forget_commits(session)).await
+    }
+
+    pub(crate) fn batch_records(&self) -> usize {
+        self.transactions.settings.batch_records
+    }
+
+    pub(crate) fn bytes_per_record(&self) -> usize {
+        usize::try_from(self.transactions.bytes_per_record).unwrap_or(usize::MAX)
+    }
+
+    /// The bytes of the open transaction, as far as the sink reports them.
+    pub(crate) fn staged_bytes(&self) -> u64 {
+        self.transactions.staged_bytes()
+    }
+
+    /// Whether the next commit publishes a transaction of the sink. Valid after `seal`.
+    pub(crate) fn has_staged(&self) -> bool {
+        self.sealed.is_some()
+    }
+
+    /// The epoch and the number of the next commit.
+    pub(crate) fn next_sequence(&self) -> (u64, u64) {
+        (self.transactions.owner.epoch.as_u64(), self.progress.checkpoint().as_u64())
+    }
+
+    pub(crate) fn is_full(&mut self) -> bool {
+        self.transactions.is_full()
+    }
+
+    pub(crate) async fn begin(&mut self) -> Result<(), RuntimeError> {
+        self.transactions.ensure_open().await
+    }
+
+    /// See [`Transactions::reserve`].
+    pub(crate) async fn reserve(&mut self) -> Result<(), RuntimeError> {
+        self.check()?;
+        self.transactions.reserve().await
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.transactions.is_open()
+    }
+
+    /// Whether the sink's own transaction decides each commit.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.transactions.decider.is_some()
+    }
+
+    /// `is_last`: `seal` follows.
+    pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<(), RuntimeError> {
+        self.check()?;
+        self.transactions.stage(records, is_last).await
+    }
+
+    pub(crate) async fn try_stage(
+        &mut self,
+        records: &mut Batch,
+        checked: &mut usize,
+        rejected: Option<&mut Rejected>,
+    ) -> Result<Result<(), RuntimeError>, RuntimeError> {
+        self.check()?;
+        self.transactions.try_stage(records, checked, rejected).await
+    }
+
+    pub(crate) async fn seal(&mut self) -> Result<(), RuntimeError> {
+        self.check()?;
+        self.sealed = self.transactions.seal(Some(self.progress.checkpoint())).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn discard(&mut self) -> Result<(), RuntimeError> {
+        self.sealed = None;
+        self.transactions.discard().await
+    }
+
+    /// Stops the runtime. Returns its first error, or the fencing that caused this one.
+    pub(crate) async fn fail(&mut self, error: RuntimeError) -> RuntimeError {
+        if let Err(first) = self.check() {
+            return first;
+        }
+        self.transactions.leave::<()>(Err(error.clone())).await.err().unwrap_or(error)
+    }
+
+    /// The rows of a second copy make this one's look like duplicates. Returns the error that names that copy.
+    pub(crate) async fn displacement(&mut self) -> Option<RuntimeError> {
+        let session = &self.transactions.session;
+        boxed(rivals::displacement(session, &*session.claim()?)).await
+    }
+}
+
+/// Fails if a coordinator's position belongs to other tables, unless a command has checked that.
+fn note_targets(recovery: &mut Recovery, client: &ClientName) -> Result<(), RuntimeError> {
+    let OpenContext { session, settings, .. } = &recovery.context;
+    let lineage = &mut recovery.destination.lineage;
+    let is_checked = settings.action.is_some() || settings.repair.is_some() || settings.accept_unknown_data;
+    if let Some(fact) = session.new_targets(lineage).filter(|_| !is_checked) {
+        return Err(Conflict::NewTargets.error(client, fact));
+    }
+    let has_coordinator = session.authority.coordinator().is_some();
+    lineage.note_targets(if has_coordinator { &session.targets } else { &[] });
+    Ok(())
+}
+
+/// Opens and recovers the client. That is repeated if a prepared transaction turns out to be committed, because the
+/// position has then moved.
+async fn open_client(recovery: &mut Recovery, client: &ClientName) -> Result<Opened, RuntimeError> {
+    for _ in 0..MAX_RECOVERY_ATTEMPTS {
+        let may_create = recovery.context.settings.first_start;
+        let mut opened =
+            recovery.open_client(ClientToOpen { client: client.clone(), slot: Slot::new(0), may_create }).await?;
+        if recovery.recover(std::slice::from_mut(&mut opened), &[], RecoveryInput::default()).await? == Finished::Done {
+            return Ok(opened);
+        }
+    }
+    Err(RuntimeError::Contended { client: client.clone() })
+}

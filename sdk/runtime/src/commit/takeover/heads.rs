@@ -1,0 +1,270 @@
+//! Opens a client whose state is in its destination. This replaces the coordinator's `open` request.
+
+use std::time::Duration;
+
+use ratified_protocol::{ClientName, Epoch, LastCommitted, TxnId, describe_position};
+use tokio::time::sleep;
+
+use super::{Opened, Owner, builder::Settings, context::OpenContext, other_sink::OtherSink};
+use crate::{
+    backoff::{RetryLimit, jittered},
+    boxed::boxed,
+    commit::{
+        claims::{WriterClaim, rivals, store_error},
+        error::{Conflict, RuntimeError},
+        formats::{ClaimValue, Lineage, Liveness, Records},
+        recover::fence_sink,
+        rules::{Condition, HeadCommit, NO_STORE, Obstacle, Progress, are_disjoint},
+        settle::{HeadLog, HeadRecords, Outcomes, Recorded, heads_in, restored},
+        write::Session,
+    },
+    connector::{Key, Slot},
+    error::Cause,
+    pending::{MemoryStore, PendingStore as _},
+};
+
+/// Two processes that request the same epoch both lose it, and try again.
+const MAX_REQUESTS: usize = 20;
+const REQUEST_PAUSE: Duration = Duration::from_millis(50);
+
+/// The state that a job brings from its coordinator.
+#[derive(Debug, Clone)]
+pub(crate) struct Imported {
+    pub(crate) epoch: Epoch,
+    pub(crate) last: LastCommitted,
+}
+
+/// Says that the records are those of a job with other targets.
+pub(crate) fn other_job(found: &Recorded, session: &Session) -> Option<String> {
+    let own = &session.targets;
+    let payload = found.last.as_ref()?.payload.as_ref()?;
+    let position = describe_position(payload.as_bytes()).map(|text| format!(" up to {text}")).unwrap_or_default();
+    let stored = found.targets.join(", ");
+    let wanted = own.join(", ");
+    (are_disjoint(&found.targets, own) && !session.allows_new_targets)
+        .then(|| format!("a job of this name has written to {stored}{position}, and this one writes to {wanted}"))
+}
+
+/// The error of a job without a disk that has found output, but no state.
+pub(crate) fn lacks_state(client: &ClientName, place: &str) -> RuntimeError {
+    Conflict::NoState.error(client, format!("the job has no state in {place}, but its output is not empty"))
+}
+
+pub(crate) struct Takeover<'a> {
+    heads: &'a HeadRecords,
+    context: &'a OpenContext,
+    session: &'a Session,
+    settings: &'a Settings,
+    limit: RetryLimit,
+}
+
+impl<'a> Takeover<'a> {
+    pub(crate) fn new(heads: &'a HeadRecords, context: &'a OpenContext) -> Self {
+        Self { heads, context, session: &context.session, settings: &context.settings, limit: context.limit }
+    }
+
+    /// Takes the next epoch, fences earlier owners, and records their last commit again.
+    pub(crate) async fn run(&self, client: ClientName) -> Result<Opened, RuntimeError> {
+        let Self { session, limit, .. } = *self;
+        let opener = self.settings.opener.as_ref();
+        let condition = opener.map_or(Condition::Always, |opener| opener.condition());
+        let reader = WriterClaim::reader(session, &client);
+        if reader.records.is_incomplete() {
+            let why = "the sink stores no claims, so it cannot keep a job's state; use state_dir or a coordinator";
+            return Err(RuntimeError::Setup(Cause::new(why)));
+        }
+        let services = self.context.sink.capabilities().services;
+        let other = session.retry_claims(limit, || OtherSink::read(&services, &client)).await?;
+        let imported = self.settings.imported.as_ref().map(|imported| imported.epoch);
+        if self.settings.earlier_sink.is_some() && imported.is_some() && other.epoch > imported {
+            return Err(RuntimeError::Contended { client });
+        }
+        session.retry_claims(limit, || self.check_origin(&reader, &other)).await?;
+        let epoch =
+            session.retry_claims(limit, || self.win_epoch(&reader, condition, imported.max(other.epoch))).await?;
+        if let Some(opener) = opener {
+            opener.note_epoch(epoch);
+        }
+
+        let claim = self.context.new_claim(&client, epoch);
+        session.set_claim(claim.clone());
+        let mut may_repeat = true;
+        let (found, staged) = loop {
+            self.fence_earlier_owners(&claim).await?;
+            match session.retry_claims(limit, || self.adopt_last_commit(&claim, may_repeat)).await? {
+                Some(adopted) => break adopted,
+                None => may_repeat = false,
+            }
+        };
+
+        let last = found.last_txn();
+        match condition {
+            Condition::Owning(_) if last < self.heads.last_commit(&client) => return Err(restored(&client)),
+            Condition::Unchanged { last: previewed, .. } if previewed != last => {
+                return Err(RuntimeError::Contended { client });
+            }
+            _ => {}
+        }
+        session.retry_claims(limit, || self.resume_dead_letters(&client, last)).await?;
+        if let Some(last) = last {
+            self.heads.note_commit(&client, last);
+        }
+        if let Some(opener) = opener {
+            opener.note_open();
+        }
+        let pending = MemoryStore::new().open(&client).await?;
+        Ok(Opened {
+            unfinished: found.unfinished(&client)?,
+            owner: Owner { client, slot: Slot::new(0), epoch, pending },
+            newest: last,
+            floors: staged.iter().copied().chain(last).collect(),
+            abandoned: staged.into_iter().filter(|txn| Some(*txn) != last).collect(),
+            last_committed: found.last,
+        })
+    }
+
+    /// Dead-letter sinks get no head records, so nothing else tells them that a restore has moved the job back.
+    async fn resume_dead_letters(&self, client: &ClientName, last: Option<TxnId>) -> Result<(), RuntimeError> {
+        for claims in self.session.committer.claims(client).iter().filter(|claims| !claims.is_guarded) {
+            claims.store.resume_after(last).await.map_err(store_error)?;
+        }
+        Ok(())
+    }
+
+    /// Fails, before anything is written, if the records are not this job's to adopt. A command has checked that
+    /// itself.
+    async fn check_origin(&self, reader: &WriterClaim, other: &OtherSink) -> Result<(), RuntimeError> {
+        if self.settings.action.is_some() || self.settings.repair.is_some() || self.settings.accept_unknown_data {
+            return Ok(());
+        }
+        let found = HeadLog::new(self.session, reader).read(Outcomes::Observe).await?;
+        let client = reader.client();
+        other.check(client, heads_in(&found.lists).epoch())?;
+        Err(match other_job(&found, self.session) {
+            Some(fact) => Conflict::OtherTargets.error(client, fact),
+            None if self.has_coordinated_writer(reader, &found).await? => {
+                let fact =
+                    format!("a job with a state directory or a coordinator has written to {}", self.context.place());
+                Conflict::CoordinatedWriter.error(client, fact)
+            }
+            None if self.may_have_lost_state(reader, &found).await? => lacks_state(client, &self.context.place()),
+            None => return Ok(()),
+        })
+    }
+
+    async fn may_have_lost_state(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool, RuntimeError> {
+        let has_state = |lists: &[Records]| heads_in(lists).epoch().is_some();
+        let Settings { first_start, has_stated_start, imported, .. } = self.settings;
+        if has_state(&found.lists) || *first_start || *has_stated_start || imported.is_some() {
+            return Ok(false);
+        }
+        // A failover can lose the last head. Recovery then reports the commit records, which still have the position.
+        if self.settings.accepted_through.is_none() && found.lists.iter().any(|records| records.txns().next().is_some())
+        {
+            return Ok(false);
+        }
+        let services = self.context.sink.capabilities().services;
+        // Another copy may have started meanwhile.
+        Ok(services.has_output().await.map_err(store_error)? && !has_state(&reader.records.list().await?))
+    }
+
+    /// Such a writer's position may have moved without a record, and its staged data may be decided.
+    async fn has_coordinated_writer(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool, RuntimeError> {
+        let accepted = Lineage::after_last(found.last.as_ref())?.accepted.max(self.settings.accepted_through);
+        let known = found.last_txn().max(accepted);
+        for key in found.lists.iter().flat_map(|records| &records.0) {
+            let is_coordinated = match *key {
+                Key::Commit(txn) if Some(txn) > known => {
+                    reader.records.commit(txn).await?.is_some_and(|value| value.store != NO_STORE)
+                }
+                Key::Claim(claim) if claim.store != NO_STORE => {
+                    let process = reader.records.get::<ClaimValue>(*key).await?.and_then(|value| value.process);
+                    process.is_none_or(|process| process.liveness(claim.token) != Liveness::Ended)
+                        && !reader.records.staged(self.session).await?.is_empty()
+                }
+                _ => false,
+            };
+            if is_coordinated {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Writes a request for the next epoch, and wins it if the listing that follows has no competitor.
+    async fn win_epoch(
+        &self,
+        reader: &WriterClaim,
+        condition: Condition,
+        floor: Option<Epoch>,
+    ) -> Result<Epoch, RuntimeError> {
+        let client = reader.client().clone();
+        for _ in 0..MAX_REQUESTS {
+            let lists = reader.records.list().await?;
+            let request = match heads_in(&lists).request(self.heads.token, condition, floor) {
+                Ok(request) => request,
+                Err(Obstacle::Restored) => return Err(restored(&client)),
+                Err(Obstacle::Successor) if matches!(condition, Condition::Owning(_)) => {
+                    return Err(rivals::fenced(self.session, reader, &lists).await);
+                }
+                Err(Obstacle::Successor) => break,
+            };
+            reader.records.put(Key::Head(request), &[]).await?;
+            if heads_in(&reader.records.list().await?).grant(request) {
+                return Ok(Epoch::new(request.epoch));
+            }
+            sleep(jittered(REQUEST_PAUSE)).await;
+        }
+        Err(RuntimeError::Contended { client })
+    }
+
+    async fn fence_earlier_owners(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
+        let Self { session, limit, .. } = *self;
+        session.retry_claims(limit, || self.claim_epoch(claim)).await?;
+        let is_owner = async {
+            let lists = session.retry_claims(limit, || claim.records.list()).await?;
+            self.check_not_superseded(claim, &lists).await.map(|()| true)
+        };
+        fence_sink(self.context, claim.client(), claim.epoch, boxed(is_owner)).await
+    }
+
+    /// A later owner requests its epoch first, so it either shows in this listing or removes this claim.
+    async fn claim_epoch(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
+        let lists = claim.evict_others(self.session).await?;
+        self.check_not_superseded(claim, &lists).await
+    }
+
+    async fn check_not_superseded(&self, claim: &WriterClaim, lists: &[Records]) -> Result<(), RuntimeError> {
+        if claim.is_superseded(lists) { Err(rivals::fenced(self.session, claim, lists).await) } else { Ok(()) }
+    }
+
+    /// Also returns the staged transactions. They were listed before the new head was decided, so no later owner has
+    /// staged them, and only the last commit among them can ever be published.
+    ///
+    /// With `may_repeat`, returns `None` if an earlier owner must be fenced again.
+    async fn adopt_last_commit(
+        &self,
+        claim: &WriterClaim,
+        may_repeat: bool,
+    ) -> Result<Option<(Recorded, Vec<TxnId>)>, RuntimeError> {
+        let staged = claim.records.staged(self.session).await?;
+        let mut found = match HeadLog::new(self.session, claim).read(Outcomes::Settle(self.limit)).await {
+            // The operator has confirmed a repair from what the destination has now.
+            Err(error @ RuntimeError::Sink { .. }) if !error.is_temporary() && self.settings.repair.is_some() => {
+                HeadLog::new(self.session, claim).read(Outcomes::Observe).await?.without_undecided()
+            }
+            found => found?,
+        };
+        if let Some(imported) = self.settings.imported.as_ref().filter(|one| Some(one.last.txn_id) > found.last_txn()) {
+            found.last = Some(imported.last.clone());
+        }
+        claim.ledger().next_checkpoint = Progress::resumed(found.last.as_ref())?.checkpoint().as_u64();
+        let log = HeadLog::new(self.session, claim);
+        let commit = found.last.as_ref().and_then(HeadCommit::of);
+        if may_repeat {
+            return Ok(log.try_first_head(self.heads.token, commit).await?.then_some((found, staged)));
+        }
+        log.write_head(self.heads.token, commit).await?;
+        Ok(Some((found, staged)))
+    }
+}

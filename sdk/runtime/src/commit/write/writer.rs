@@ -1,0 +1,134 @@
+//! The sink's writer, which either stages or commits directly.
+
+use std::sync::Arc;
+
+use sync_wrapper::SyncWrapper;
+
+use super::{Sealed, Transactions, session::Session};
+use crate::{
+    backoff::{Retrier, RetryLimit},
+    beginning::beginning,
+    boxed::boxed,
+    commit::{
+        claims::{Chain, record_for},
+        error::RuntimeError,
+        metrics,
+        takeover::Settings,
+    },
+    connector::{
+        CommitRecord, Decider, TxnContext,
+        author::of_writer,
+        erased::{DynSink, DynWriter},
+    },
+    error::{Certainty, SinkError},
+};
+
+const CALL: &str = "sink.writer";
+/// The name shares each payload with the handle and the position.
+const MAX_NAME_BYTES: usize = 200;
+
+/// A method of the sink's writer. Its errors carry this, so that a job can tell whether a record may be the cause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriterCall {
+    Begin,
+    Write,
+    PreCommit,
+}
+
+impl WriterCall {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Begin => "sink.begin",
+            Self::Write => "sink.write",
+            Self::PreCommit => "sink.pre_commit",
+        }
+    }
+
+    pub(crate) fn error(self, error: SinkError) -> RuntimeError {
+        RuntimeError::Sink { call: self.name(), error: error.attach(self) }
+    }
+
+    /// Like [`error`](Self::error), for a failure that ends the writer.
+    pub(super) fn failed(self, error: SinkError) -> RuntimeError {
+        metrics::send_error();
+        self.error(of_writer(error))
+    }
+}
+
+pub(crate) struct Writer {
+    pub(crate) inner: SyncWrapper<Box<dyn DynWriter>>,
+    pub(crate) decider: Option<Decider<()>>,
+}
+
+impl Writer {
+    pub(crate) async fn create(
+        session: &Session,
+        sink: &dyn DynSink,
+        settings: &Settings,
+        limit: RetryLimit,
+    ) -> Result<Self, RuntimeError> {
+        if settings.commits_directly
+            && let Some(Decider { writer, name, record }) =
+                session.sink_call(CALL, limit, || sink.direct_writer()).await?
+        {
+            let name = beginning(&name, MAX_NAME_BYTES).to_owned();
+            return Ok(Self { inner: SyncWrapper::new(writer), decider: Some(Decider { writer: (), name, record }) });
+        }
+        let writer = session.sink_call(CALL, limit, || sink.writer()).await?;
+        Ok(Self { inner: SyncWrapper::new(writer), decider: None })
+    }
+}
+
+impl Transactions {
+    /// Rolls back whatever the writer holds open. The next transaction gets a new one.
+    pub(crate) fn drop_writer(&mut self) {
+        self.writer = None;
+        self.counted_bytes = 0;
+    }
+
+    pub(crate) fn has_other_parts(&mut self) -> bool {
+        self.writer.as_mut().is_some_and(|writer| writer.get_mut().has_other_parts())
+    }
+
+    /// Gives a transaction its commit record, if the writer maintains one.
+    pub(crate) async fn attach_record(&mut self, txn: &mut TxnContext) -> Result<(), RuntimeError> {
+        let place = self.decider.as_ref().and_then(|decider| decider.record.as_ref());
+        if let Some((place, claim)) = place.zip(self.session.claim()) {
+            txn.record = record_for(&self.session, &claim, place, txn.txn_id).await?.map(Arc::new);
+        }
+        Ok(())
+    }
+
+    /// Waits for another attempt if the failed call has changed nothing. Any other failure ends the writer.
+    pub(crate) async fn prepare_retry(
+        &mut self,
+        call: WriterCall,
+        retrier: &mut Retrier,
+        txn: &mut TxnContext,
+        error: SinkError,
+    ) -> Result<(), RuntimeError> {
+        let is_not_begun = CommitRecord::is_not_begun(&error);
+        let is_in_doubt = is_not_begun || (error.is_lost() && txn.record.is_some());
+        if is_in_doubt && let Some(claim) = self.session.claim() {
+            boxed(Chain::new(&self.session, &claim, self.settings.open_limit()).diagnose()).await?;
+        }
+        let (after, cause) = match error {
+            SinkError::Retry { after, certainty: Certainty::Determinate, cause }
+                if is_not_begun || call != WriterCall::Write =>
+            {
+                (after, cause)
+            }
+            error => return Err(call.failed(error)),
+        };
+        if is_not_begun {
+            self.attach_record(txn).await?;
+        }
+        retrier.back_off::<SinkError>(after, cause).await.map_err(|ended| call.failed(ended.into_sink_error()))?;
+        self.session.status.check()
+    }
+
+    pub(crate) async fn decide_in_sink(&mut self, sealed: &Sealed) -> Result<(), SinkError> {
+        let writer = self.writer.as_mut().ok_or_else(|| SinkError::determinate("the writer was closed"))?;
+        writer.get_mut().decide(&sealed.txn, &sealed.handle).await
+    }
+}
