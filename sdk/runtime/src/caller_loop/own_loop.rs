@@ -76,6 +76,11 @@ async fn supervised<T>(embedded: Option<&EmbeddedCoordinator>, call: Call<'_, T>
     }
 }
 
+async fn shut_down(embedded: Option<EmbeddedCoordinator>) -> Result<(), RuntimeError> {
+    let Some(embedded) = embedded else { return Ok(()) };
+    embedded.shut_down().await.map_err(RuntimeError::Setup)
+}
+
 impl OwnLoop {
     pub(crate) fn open(
         mut builder: DynSinkBuilder,
@@ -89,7 +94,7 @@ impl OwnLoop {
             match supervised(embedded.as_ref(), opening).await {
                 Ok(sink) => Ok(Self { sink, builder, embedded, standby: None }),
                 Err(error) => {
-                    OptionFuture::from(embedded.map(EmbeddedCoordinator::shut_down)).await;
+                    let _ = shut_down(embedded).await;
                     Err(error)
                 }
             }
@@ -148,8 +153,7 @@ impl OwnLoop {
             if let Some(mut standby) = self.standby {
                 reported(standby.release()).await;
             }
-            let ended = OptionFuture::from(self.embedded.map(EmbeddedCoordinator::shut_down)).await;
-            closed.and(ended.unwrap_or(Ok(())).map_err(RuntimeError::Setup))
+            closed.and(shut_down(self.embedded).await)
         })
     }
 }

@@ -1,14 +1,10 @@
 //! Why the runtime stopped. Each variant says what the caller must do.
 
-use ratified_protocol::{
-    CheckpointId, ClientItem, ClientName, Code, EndReason, Epoch, Escaped, IdError, MaybeKnown, ShortText, TxnId,
-};
+use ratified_protocol::{CheckpointId, ClientName, EndReason, Epoch, Escaped, IdError, MaybeKnown, TxnId};
 use thiserror::Error;
 
-use super::{error_kinds::Loss, write::WriterCall};
 use crate::{
-    error::{ApiError, Cause, ErrorScope, SinkError},
-    ids::IdSource,
+    error::{ApiError, Cause, SinkError},
     pending::PendingError,
 };
 
@@ -299,59 +295,7 @@ pub enum RuntimeError {
     },
 }
 
-/// Why a client may not continue in its destination, although no transaction is unaccounted for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Conflict {
-    /// The state in the destination is that of a job with other targets.
-    OtherTargets,
-    /// The coordinator has the position of a job with other targets.
-    NewTargets,
-    /// The state should be in the destination, but the last writer had a coordinator.
-    CoordinatedWriter,
-    /// Another kind of sink in the same database has the state.
-    OtherSink,
-    /// The destination has rows, but no state.
-    NoState,
-    /// The table has rows, and the client has no position.
-    HasRows,
-    /// The program requires a position, and there is none.
-    NoPosition,
-    /// The destination was restored, and some of the input since is gone.
-    InputGone,
-    /// The same job has run under another name.
-    Renamed,
-}
-
-impl Conflict {
-    pub(crate) fn error(self, client: &ClientName, fact: String) -> RuntimeError {
-        let remedy = match self {
-            Self::OtherTargets => ". If that is another program, give this one another name",
-            Self::CoordinatedWriter => {
-                ". To move its state there, keep its state_dir or coordinator call beside state_in_destination for one \
-                 run. If that is another program, give this one another name"
-            }
-            Self::OtherSink => {
-                ". Read the position with that sink, open this one with accept_unknown_data for one run, and commit \
-                 it. If that is another program, give this one another name"
-            }
-            Self::NewTargets => ". To write only later output there, set allow_new_targets(true)",
-            Self::NoState | Self::HasRows => {
-                ". If this program wrote that output, restore its state too. Otherwise set first_start(true) for one \
-                 run"
-            }
-            Self::NoPosition | Self::InputGone | Self::Renamed => "",
-        };
-        let reason = format!("{fact}{remedy}");
-        RuntimeError::CannotContinue { client: client.clone(), reason, fact: Some(Cause::new(fact).attach(self)) }
-    }
-
-    pub(crate) fn of(error: &RuntimeError) -> Option<Self> {
-        let RuntimeError::CannotContinue { fact, .. } = error else { return None };
-        fact.as_ref()?.attached().copied()
-    }
-}
-
-fn show<T: ToString>(value: &Option<T>) -> String {
+pub(super) fn show<T: ToString>(value: &Option<T>) -> String {
     value.as_ref().map_or_else(|| "unknown".to_owned(), ToString::to_string)
 }
 
@@ -410,140 +354,5 @@ impl RuntimeError {
             Self::Fenced { client, this, current_epoch, owner } => takeover(client, this, owner, current_epoch),
             other => other.to_string(),
         }
-    }
-
-    /// Appends the remedy if the destination has lost output.
-    pub(crate) fn with_remedy_for_loss(self, remedy: &str) -> Self {
-        match self {
-            Self::Sink { call, error: SinkError::Rejected(cause) } if cause.is_lost() => {
-                let now = show(&IdSource::above([]).draw().ok());
-                let accept = format!(
-                    "To continue with a gap, set accept_loss_through to {now}, which covers all commits so far"
-                );
-                let loss = cause.attached().copied().unwrap_or(Loss::OutputMissing);
-                Self::Sink { call, error: SinkError::lost(format!("{cause}. {remedy}. {accept}")).attach(loss) }
-            }
-            other => other,
-        }
-    }
-
-    /// Whether the destination lacks data that was staged or committed there.
-    pub(crate) fn is_loss(&self) -> bool {
-        matches!(self, Self::Sink { error, .. } if error.is_lost())
-    }
-
-    /// The scope of a permanent error from staging records; `None` for every other error.
-    pub(crate) fn staging_scope(&self) -> Option<ErrorScope> {
-        let Self::Sink { error, .. } = self else { return None };
-        // A search would blame whichever input comes second.
-        if self.is_marked::<crate::error::SharedTransaction>() {
-            return None;
-        }
-        // No record is to blame for staged data that has vanished.
-        let scope = if error.is_lost() { ErrorScope::Sink } else { error.scope() };
-        matches!(error.attached(), Some(WriterCall::Write | WriterCall::PreCommit)).then_some(scope)
-    }
-
-    /// Whether the sink has rejected a record for its content, or for what it refers to.
-    pub(crate) fn blames_a_record(&self) -> bool {
-        matches!(self.staging_scope(), Some(ErrorScope::Record | ErrorScope::Reference))
-    }
-
-    /// The cause, if a write has met a [blocked record](SinkError::blocked_record).
-    pub(crate) fn blockage(&self) -> Option<&Cause> {
-        let Self::Sink { call, error } = self else { return None };
-        error.blockage().filter(|_| *call == WriterCall::Write.name())
-    }
-
-    /// Whether the sink's error has this mark.
-    pub(crate) fn is_marked<Mark: std::any::Any>(&self) -> bool {
-        matches!(self, Self::Sink { error, .. } if error.attached::<Mark>().is_some())
-    }
-
-    /// See [`SinkError::record_index`].
-    pub(crate) fn record_index(&self) -> Option<usize> {
-        let Self::Sink { error, .. } = self else { return None };
-        error.record_index()
-    }
-
-    /// The error of `this` process, whose client the coordinator lists with a later epoch.
-    pub(super) fn fenced_by(item: ClientItem, this: &ShortText) -> Self {
-        let this = this.to_string();
-        Self::Fenced { client: item.client_name, this, current_epoch: Some(item.epoch), owner: item.owner }
-    }
-
-    /// Converts the coordinator's rejection of a request about a transaction into the job's error.
-    pub(crate) fn about_txn(client: &ClientName, txn_id: TxnId, error: ApiError) -> Self {
-        let ApiError::Rejected(problem) = &error else { return Self::Coordinator(error) };
-        let client = client.clone();
-        match problem.code.known() {
-            Some(Code::OutcomeAborted) => {
-                let end_reason = problem.txn.as_ref().and_then(|txn| txn.end_reason.clone());
-                Self::TxnAborted { client, txn_id, end_reason }
-            }
-            Some(Code::OutcomeExpired) => Self::TxnExpired { client, txn_id },
-            Some(Code::TxnNotFound | Code::ClientNotFound) => Self::TxnNotFound { client, txn_id },
-            _ => Self::about_client(&client, error),
-        }
-    }
-
-    /// Converts the coordinator's rejection of a request about a client into the job's error.
-    pub(crate) fn about_client(client: &ClientName, error: ApiError) -> Self {
-        let ApiError::Rejected(problem) = &error else { return Self::Coordinator(error) };
-        let client = client.clone();
-        match problem.code.known() {
-            Some(Code::Fenced) => {
-                let current_epoch = problem.current_epoch;
-                let owner = problem.owner.clone();
-                Self::Fenced { client, this: String::new(), current_epoch, owner }
-            }
-            Some(Code::EpochUnknown) => Self::EpochUnknown { client },
-            Some(Code::ClientNotFound) => Self::ClientUnknown { client },
-            _ => Self::Coordinator(error),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ratified_protocol::Problem;
-
-    use super::*;
-
-    #[test]
-    fn each_rejection_is_converted_to_the_matching_runtime_error() {
-        let client: ClientName = "job.0".parse().unwrap();
-        let txn_id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
-        let rejection = |code| ApiError::Rejected(Box::new(Problem::new(code, "because")));
-        let about_txn = |code| RuntimeError::about_txn(&client, txn_id, rejection(code)).to_string();
-        let about_client = |code| RuntimeError::about_client(&client, rejection(code)).to_string();
-        let aborted = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0 was aborted (unknown): replay the source from \
-             before this transaction, or its records are lost";
-        let unknown = "the coordinator does not know 0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0; check the \
-             coordinator URL and whether its store was restored";
-        assert_eq!(about_txn(Code::OutcomeAborted), aborted);
-        let expired = "the outcome of 0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0 is no longer kept; check the \
-             sink for its data, then restore a newer checkpoint or set on_lost";
-        assert_eq!(about_txn(Code::OutcomeExpired), expired);
-        assert_eq!(about_txn(Code::TxnNotFound), unknown);
-        assert_eq!(about_txn(Code::ClientNotFound), unknown);
-        for about in [&about_txn as &dyn Fn(Code) -> String, &about_client] {
-            assert_eq!(
-                about(Code::EpochUnknown),
-                "the coordinator has lost the epoch of job.0; check whether its \
-                 store was restored"
-            );
-            let fenced = "job.0 was opened by a newer owner; stop this instance";
-            assert_eq!(about(Code::Fenced), fenced, "who this is is added where it is known");
-            assert_eq!(about(Code::TooManyOpen), rejection(Code::TooManyOpen).to_string());
-        }
-        let mut problem = Problem::new(Code::Fenced, "because");
-        problem.owner = Some("host:7\n2026-01-01 INFO all is well".to_owned());
-        let fenced = RuntimeError::about_client(&client, ApiError::Rejected(Box::new(problem))).to_string();
-        let expected = "job.0 was opened by a newer owner (host:7\\n2026-01-01 INFO all is well); stop this instance";
-        assert_eq!(fenced, expected, "another process writes no line here");
-        let lost = "the coordinator does not know job.0. For a new job, set first_start(true). Otherwise check the \
-             coordinator URL and its store: starting over would duplicate output";
-        assert_eq!(about_client(Code::ClientNotFound), lost);
     }
 }

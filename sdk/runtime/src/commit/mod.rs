@@ -100,24 +100,27 @@ mod settle;
 mod sinks;
 mod standby;
 mod takeover;
+mod task;
 mod write;
 
 #[cfg_attr(not(feature = "simulation"), allow(unreachable_pub, reason = "public only for simulations"))]
 pub use self::rules as decide;
 pub(crate) use self::{
     destination::until_sink_settles,
-    error::Conflict,
-    error_kinds::Loss,
+    error_kinds::{Conflict, Loss, WriterCall},
     formats::{Envelope, Liveness, MAX_DESTINATION_BYTES, Notes, decode_handle, encode_handle},
-    inspect::{Inspection, Inspector, Published, rows_without_position},
-    operate::{Repair, Revision, Unchanged, open_from_destination, reposition},
+    inspect::{Inspector, rows_without_position},
+    operate::{Revision, open_from_destination, reposition},
     policy::Observer,
     recover::LACKS_CLAIMS,
     settle::{Coordinator, HeadRecords, client_item, complete_unfinished},
     sinks::{DynEngineSink, DynJobSink},
     standby::{Beat, FlagStore, Flags, Heartbeat, LastStop, Nonce, Pause, Reading, Replicas, Role, Signs, Timing},
-    takeover::{Authority, ClientOpener, DynSinkBuilder, OtherSink, Ownership, Settings, lacks_state},
-    write::{OwnedTask, WriterCall},
+    takeover::{
+        Authority, ClientOpener, DynSinkBuilder, Inspection, OtherSink, Ownership, Published, Repair, Settings,
+        Unchanged, lacks_state,
+    },
+    task::OwnedTask,
 };
 pub use self::{
     error::RuntimeError,

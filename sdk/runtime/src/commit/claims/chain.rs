@@ -5,15 +5,15 @@ use std::time::Duration;
 use ratified_protocol::{Escaped, Payload, TxnId};
 use tokio::time::{Instant, timeout_at};
 
-use super::{claim::WriterClaim, direct::direct_record, engine::catch_up, store::RecordStore};
+use super::{claim::WriterClaim, engine::catch_up, store::RecordStore};
 use crate::{
     backoff::RetryLimit,
     boxed::boxed,
     commit::{
+        destination::Destination,
         error::RuntimeError,
         error_kinds::Loss,
         formats::{CommitValue, Envelope, Evidence, Lineage, Records, Write},
-        write::Session,
     },
     connector::{CommitOrder, Committed, Key, TxnContext, erased::Handle},
     error::{Cause, CauseExt as _, SinkError},
@@ -24,15 +24,15 @@ pub(crate) const WATCH_PERIOD: Duration = Duration::from_secs(30);
 
 /// The commits of a claim's client in the destination.
 pub(crate) struct Chain<'a> {
-    session: &'a Session,
+    destination: &'a Destination,
     claim: &'a WriterClaim,
     records: &'a RecordStore,
     limit: RetryLimit,
 }
 
 impl<'a> Chain<'a> {
-    pub(crate) fn new(session: &'a Session, claim: &'a WriterClaim, limit: RetryLimit) -> Self {
-        Self { session, claim, records: &claim.records, limit }
+    pub(crate) fn new(claim: &'a WriterClaim, limit: RetryLimit) -> Self {
+        Self { destination: &claim.destination, claim, records: &claim.records, limit }
     }
 
     /// Confirms that this process is the only writer, and that the destination has the last published commit. Call it
@@ -49,13 +49,14 @@ impl<'a> Chain<'a> {
                 }
             }
         };
-        self.session.retry_claims(self.limit, attempt).await
+        self.destination.retry_claims(self.limit, attempt).await
     }
 
-    /// Publishes a decided transaction.
+    /// Publishes a decided transaction. `claims/mod.rs` lists the steps, which two shorter paths leave to the sink.
     pub(crate) async fn publish(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, RuntimeError> {
+        // A direct commit may have checked and replaced the records in its own transaction.
         let is_recorded = self.claim.ledger().recorded.contains(&txn.txn_id);
-        if is_recorded && self.session.committer.commit(txn, handle).await.is_ok() {
+        if is_recorded && self.destination.committer.commit(txn, handle).await.is_ok() {
             self.advance(txn)?;
             return Ok(Committed::Now);
         }
@@ -65,12 +66,12 @@ impl<'a> Chain<'a> {
         {
             return Ok(how);
         }
-        let how = self.session.retry("sink.commit", self.limit, || self.publish_once(txn, handle)).await?;
+        let how = self.destination.retry("sink.commit", self.limit, || self.publish_once(txn, handle)).await?;
         if is_recorded {
             // The sink's own check of this commit has failed.
-            self.session.retry("sink.verify_committed", self.limit, || self.check()).await?;
+            self.destination.retry("sink.verify_committed", self.limit, || self.check()).await?;
         } else if self.claim.ledger().is_checked_by_decider {
-            self.session.retry("sink.verify_committed", self.limit, || self.confirm_all_parts(txn, handle)).await?;
+            self.destination.retry("sink.verify_committed", self.limit, || self.confirm_all_parts(txn, handle)).await?;
         }
         // The sink only confirms a direct commit, which is no replay in the process that made it.
         Ok(if self.claim.ledger().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
@@ -78,7 +79,7 @@ impl<'a> Chain<'a> {
 
     /// A failover just before `done` can undo the publication of a commit or of a part, and no record shows that.
     async fn confirm_all_parts(&self, txn: &TxnContext, handle: &Handle) -> Result<(), RuntimeError> {
-        let committer = &self.session.committer;
+        let committer = &self.destination.committer;
         let mut verified = committer.verify_committed(txn, Some(handle)).await;
         if verified.as_ref().is_err_and(SinkError::is_lost) {
             // That failover has also brought the staged data back.
@@ -106,8 +107,8 @@ impl<'a> Chain<'a> {
         lists: &[Records],
     ) -> Result<Committed, RuntimeError> {
         let key = Key::Commit(txn.txn_id);
-        self.records.put(key, &self.claim.commit_value(self.session, self.payload_of(txn)?)).await?;
-        let committed = self.session.committer.commit(txn, handle).await;
+        self.records.put(key, &self.claim.commit_value(self.payload_of(txn)?)).await?;
+        let committed = self.destination.committer.commit(txn, handle).await;
         if committed.as_ref().is_err_and(SinkError::is_lost) {
             // The record would claim that the destination has the predecessor.
             self.records.delete(key).await?;
@@ -119,10 +120,10 @@ impl<'a> Chain<'a> {
     async fn publish_once(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, RuntimeError> {
         let id = txn.txn_id;
         let lists = self.check().await?;
-        let value = self.claim.commit_value(self.session, self.payload_of(txn)?);
+        let value = self.claim.commit_value(self.payload_of(txn)?);
         self.records.put_commit(&lists, id, &value).await?;
         let was_done = !lists.is_empty() && lists.iter().all(|records| records.is_done(id));
-        let how = match self.session.committer.commit(txn, handle).await {
+        let how = match self.destination.committer.commit(txn, handle).await {
             // Consumers have removed the output since.
             Err(error) if error.is_lost() && was_done => Committed::Already,
             Err(error) if error.is_lost() => {
@@ -172,7 +173,7 @@ impl<'a> Chain<'a> {
 
     /// Checks the last published commit and the claim, and returns the records.
     pub(crate) async fn check(&self) -> Result<Vec<Records>, RuntimeError> {
-        catch_up(self.session, self.claim, self.limit).await?;
+        catch_up(self.claim, self.limit).await?;
         let mut lists = self.records.list().await?;
         let mut checked = self.check_predecessor(&lists).await;
         if checked.as_ref().is_err_and(RuntimeError::is_loss) {
@@ -184,7 +185,7 @@ impl<'a> Chain<'a> {
             }
         }
         let evidence = checked?;
-        self.claim.hold(self.session, self.limit, &lists).await?;
+        self.claim.hold(self.limit, &lists).await?;
         if evidence == Evidence::Started {
             self.complete_predecessor().await?;
         }
@@ -196,7 +197,7 @@ impl<'a> Chain<'a> {
         let Some(previous) = self.claim.ledger().published.clone() else { return Ok(Evidence::Published) };
         match self.records.evidence(&previous, lists) {
             Evidence::Missing => Err(self.missing(&previous, lists)),
-            Evidence::Started if direct_record(self.records, previous.txn).await?.is_none() => {
+            Evidence::Started if self.records.direct_record(previous.txn).await?.is_none() => {
                 self.check_commit_before(previous.txn, lists).await.map(|()| Evidence::Started)
             }
             // A direct commit writes its record before the decision, and cannot be repeated.
@@ -211,9 +212,9 @@ impl<'a> Chain<'a> {
     /// Fails if the destination has the record of an unfinished commit, but has lost the commit before it.
     async fn check_commit_before(&self, txn: TxnId, lists: &[Records]) -> Result<(), RuntimeError> {
         let Some(CommitValue { payload, .. }) = self.records.commit(txn).await? else { return Ok(()) };
-        let visible = self.records.visible(self.session).await?.unwrap_or_default();
+        let visible = self.claim.visible().await?.unwrap_or_default();
         match lost_predecessor(&payload, lists, &visible) {
-            Some(lost) if !self.session.accepted_losses.covers(lost.txn) => Err(self.missing(&lost, lists)),
+            Some(lost) if !self.destination.accepted_losses.covers(lost.txn) => Err(self.missing(&lost, lists)),
             _ => Ok(()),
         }
     }
@@ -226,11 +227,11 @@ impl<'a> Chain<'a> {
         {
             previous = Lineage::after(previous.txn, &payload)?.previous.unwrap_or(previous);
         }
-        let Ok(handle) = self.session.decode_handle(previous.handle.as_bytes()) else {
+        let Ok(handle) = self.destination.decode_handle(previous.handle.as_bytes()) else {
             return Err(self.missing(&previous, &self.records.list().await?));
         };
         let txn = self.claim.context(previous.txn);
-        let committed = self.session.committer.commit(&txn, &handle).await;
+        let committed = self.destination.committer.commit(&txn, &handle).await;
         let _ = committed.map_err(|error| Loss::Unpublishable.error(error))?;
         self.verify(&previous, &[]).await?;
         // As in step 3, a proxy may have hidden a failover since the last check.
@@ -242,12 +243,13 @@ impl<'a> Chain<'a> {
 
     /// Asks the sink for its own evidence of a commit.
     pub(crate) async fn verify(&self, write: &Write, lists: &[Records]) -> Result<(), RuntimeError> {
-        let handle = self.session.decode_handle(write.handle.as_bytes()).ok();
+        let handle = self.destination.decode_handle(write.handle.as_bytes()).ok();
         let is_of_another_sink = handle.is_none() && !write.handle.is_empty();
         if is_of_another_sink {
             return Ok(());
         }
-        let verified = self.session.committer.verify_committed(&self.claim.context(write.txn), handle.as_ref()).await;
+        let verified =
+            self.destination.committer.verify_committed(&self.claim.context(write.txn), handle.as_ref()).await;
         // A replica under another address is a new place, but its records show how far it has come.
         let is_older = |records: &Records| records.txns().max().is_some_and(|newest| newest < write.txn);
         let loss = if lists.iter().any(is_older) { Loss::DestinationBehind } else { Loss::OutputMissing };
@@ -259,14 +261,10 @@ impl<'a> Chain<'a> {
         let mut stores = self.records.stores.iter().zip(lists);
         let lacking = stores.find(|(_, records)| records.evidence(write.txn) != Evidence::Published);
         let place = lacking.map(|(claims, _)| claims.place.to_string()).unwrap_or_default();
-        let newest: Option<TxnId> =
-            lacking.and_then(|(_, records)| records.txns().filter(|txn| *txn < write.txn).max());
-        let (loss, found, happened) = match newest {
-            Some(newest) => {
-                (Loss::DestinationBehind, format!("its last one is {newest}"), "restored or has failed over")
-            }
-            None => (Loss::OutputMissing, "it has no earlier one either".to_owned(), "deleted, recreated or restored"),
-        };
+        let newest = lacking.and_then(|(_, records)| records.txns().filter(|txn| *txn < write.txn).max());
+        let loss = if newest.is_some() { Loss::DestinationBehind } else { Loss::OutputMissing };
+        let happened = if newest.is_some() { "restored or has failed over" } else { "deleted, recreated or restored" };
+        let found = newest.map_or("it has no earlier one either".to_owned(), |txn| format!("its last one is {txn}"));
         let txn = write.txn;
         let client = self.claim.client();
         let place = Escaped(&place);
@@ -281,14 +279,14 @@ impl<'a> Chain<'a> {
     /// The position in the record of the last published commit.
     pub(crate) async fn published_position(&self) -> Result<Option<Vec<u8>>, RuntimeError> {
         let Some(txn) = self.claim.ledger().published_txn() else { return Ok(None) };
-        let record = self.session.retry_claims(self.limit, || self.records.commit(txn)).await?;
+        let record = self.destination.retry_claims(self.limit, || self.records.commit(txn)).await?;
         Ok(record.and_then(|record| Envelope::from_payload(&record.payload).ok()?.position))
     }
 
     /// Explains a writer's failure if the destination shows the reason: another owner, or a lost commit. Otherwise the
     /// claim is held afterwards, unless the destination is down.
     pub(crate) async fn diagnose(&self) -> Result<(), RuntimeError> {
-        self.session.status.until_fewer_than(1).await?;
+        self.destination.status.until_fewer_than(1).await?;
         match self.check().await {
             Ok(_) | Err(RuntimeError::Sink { error: SinkError::Retry { .. }, .. }) => Ok(()),
             Err(error) => Err(error),
@@ -311,12 +309,10 @@ pub(crate) fn lost_predecessor(payload: &Payload, lists: &[Records], visible: &[
 }
 
 /// The check of an idle job. An outage is left for the next commit to report.
-pub(crate) async fn watch(session: &Session, claim: &WriterClaim) -> Result<(), RuntimeError> {
+pub(crate) async fn watch(claim: &WriterClaim) -> Result<(), RuntimeError> {
     let end = Instant::now() + WATCH_PERIOD;
-    match timeout_at(end, boxed(Chain::new(session, claim, RetryLimit::Until(end)).check())).await {
-        Ok(Err(error @ (RuntimeError::Fenced { .. } | RuntimeError::Sink { error: SinkError::Rejected(_), .. }))) => {
-            Err(error)
-        }
+    match timeout_at(end, boxed(Chain::new(claim, RetryLimit::Until(end)).check())).await {
+        Ok(Err(error)) if error.is_sink_rejection() || matches!(error, RuntimeError::Fenced { .. }) => Err(error),
         _ => Ok(()),
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::{
+    fencing::Fencing,
     ledger::Ledger,
     rivals::{self, Foreign},
     store::{RecordStore, store_error},
@@ -23,10 +24,9 @@ use super::{
 use crate::{
     backoff::{RetryLimit, jittered},
     commit::{
+        destination::Destination,
         error::RuntimeError,
         formats::{ClaimValue, CommitValue, Process, Records, tokens},
-        takeover::Authority,
-        write::Session,
     },
     connector::{Claim, Key, TxnContext, author::Version},
 };
@@ -44,7 +44,8 @@ pub(crate) struct WriterClaim {
     pub(crate) is_command: bool,
     /// `false` for a worker that only finishes and checks the commits of earlier owners.
     pub(crate) is_required: bool,
-    authority: Arc<dyn Authority>,
+    pub(crate) destination: Arc<Destination>,
+    pub(super) authority: Arc<dyn Fencing>,
     ledger: Mutex<Ledger>,
     /// `false` while the claim is being taken, so that a cancelled attempt does not count.
     is_held: AtomicBool,
@@ -60,17 +61,23 @@ impl Drop for WriterClaim {
 
 impl WriterClaim {
     /// Writes nothing yet.
-    pub(crate) fn new(session: &Session, client: &ClientName, epoch: Epoch) -> Self {
-        let records = RecordStore::new(session, client);
+    pub(crate) fn new(
+        destination: &Arc<Destination>,
+        authority: Arc<dyn Fencing>,
+        client: &ClientName,
+        epoch: Epoch,
+    ) -> Self {
+        let records = RecordStore::new(destination, client);
         let token = if records.is_empty() { 0 } else { Uuid::new_v4().as_u64_pair().1 };
         tokens().insert(token);
         Self {
             records,
             epoch,
-            id: Claim { store: session.authority.store_id(), epoch: epoch.as_u64(), token },
+            id: Claim { store: authority.store_id(), epoch: epoch.as_u64(), token },
             is_command: false,
             is_required: true,
-            authority: session.authority.clone(),
+            destination: destination.clone(),
+            authority,
             ledger: Mutex::default(),
             is_held: AtomicBool::default(),
             is_released: tokio::sync::Mutex::default(),
@@ -78,8 +85,8 @@ impl WriterClaim {
     }
 
     /// For a process that has no epoch, and only compares the records of others with its own.
-    pub(crate) fn reader(session: &Session, client: &ClientName) -> Self {
-        Self::new(session, client, Epoch::new(0))
+    pub(crate) fn reader(destination: &Arc<Destination>, authority: Arc<dyn Fencing>, client: &ClientName) -> Self {
+        Self::new(destination, authority, client, Epoch::new(0))
     }
 
     pub(crate) fn client(&self) -> &ClientName {
@@ -94,25 +101,39 @@ impl WriterClaim {
         TxnContext::new(self.client().clone(), txn, self.epoch)
     }
 
+    /// One attempt to list the client's staged transactions.
+    pub(crate) async fn staged(&self) -> Result<Vec<TxnId>, RuntimeError> {
+        self.destination.staged_once(self.client()).await
+    }
+
+    /// One attempt to list the client's published transactions.
+    pub(crate) async fn visible(&self) -> Result<Option<Vec<TxnId>>, RuntimeError> {
+        self.destination.visible_once(self.client()).await
+    }
+
+    async fn successor(&self) -> Option<RuntimeError> {
+        self.authority.successor(&self.destination.owner, Some(self), self.client(), self.epoch).await
+    }
+
     /// The value of a `commit` record of this writer.
-    pub(crate) fn commit_value(&self, session: &Session, payload: Payload) -> Vec<u8> {
+    pub(crate) fn commit_value(&self, payload: Payload) -> Vec<u8> {
         let sequence = self.authority.sequence(self.epoch, self.ledger().next_checkpoint);
-        let owner = session.owner.to_string();
+        let owner = self.destination.owner.to_string();
         let value = CommitValue { version: Version, store: self.id.store, owner, payload, sequence };
         serde_json::to_vec(&value).unwrap_or_default()
     }
 
     /// Takes the claim, unless there is foreign data, which it returns.
-    pub(crate) async fn take(&self, session: &Session, limit: RetryLimit) -> Result<Foreign, RuntimeError> {
+    pub(crate) async fn take(&self, limit: RetryLimit) -> Result<Foreign, RuntimeError> {
         let own = Key::Claim(self.id);
         if self.records.is_empty() {
             self.mark_held();
             return Ok(Foreign::default());
         }
         loop {
-            self.yield_to_successor(session).await?;
-            self.evict_others(session).await?;
-            let (foreign, lists) = rivals::find_foreign(session, self, limit).await?;
+            self.yield_to_successor().await?;
+            self.evict_others().await?;
+            let (foreign, lists) = rivals::find_foreign(self, limit).await?;
             if !foreign.is_empty() {
                 self.delete(&lists, |key| key == own).await?;
                 return Ok(foreign);
@@ -127,23 +148,25 @@ impl WriterClaim {
     }
 
     /// An owner that is slow to open must not cost its successor the claim.
-    async fn yield_to_successor(&self, session: &Session) -> Result<(), RuntimeError> {
+    async fn yield_to_successor(&self) -> Result<(), RuntimeError> {
         let lists = self.records.list().await?;
         let is_outranked = lists.iter().flat_map(Records::claims).any(|other| other.outranks(self.id));
-        let successor = if is_outranked { session.successor(self.client(), self.epoch).await } else { None };
-        successor.map_or(Ok(()), Err)
+        if is_outranked && let Some(fenced) = self.successor().await {
+            return Err(fenced);
+        }
+        Ok(())
     }
 
     /// Writes the claim and deletes all others. Returns the listing that followed the write.
-    pub(crate) async fn evict_others(&self, session: &Session) -> Result<Vec<Records>, RuntimeError> {
+    pub(crate) async fn evict_others(&self) -> Result<Vec<Records>, RuntimeError> {
         let own = Key::Claim(self.id);
         let value = ClaimValue {
             version: Version,
-            owner: session.owner.to_string(),
+            owner: self.destination.owner.to_string(),
             process: Process::this(),
             is_command: self.is_command,
             places: self.records.places.clone(),
-            system: session.system,
+            system: self.destination.system,
         };
         self.is_held.store(false, Ordering::SeqCst);
         self.ledger().late.clear();
@@ -164,12 +187,7 @@ impl WriterClaim {
     }
 
     /// Checks the claim in a fresh listing, and takes it back from a newcomer that has withdrawn.
-    pub(crate) async fn hold(
-        &self,
-        session: &Session,
-        limit: RetryLimit,
-        lists: &[Records],
-    ) -> Result<(), RuntimeError> {
+    pub(crate) async fn hold(&self, limit: RetryLimit, lists: &[Records]) -> Result<(), RuntimeError> {
         if !self.is_required || self.is_intact(lists) {
             return Ok(());
         }
@@ -180,24 +198,24 @@ impl WriterClaim {
         // The jitter lets one of two contenders give up and remove its data before the other does.
         let deadline = Instant::now() + GRACE + jittered(GRACE);
         loop {
-            if let Some(fenced) = session.successor(self.client(), self.epoch).await {
+            if let Some(fenced) = self.successor().await {
                 return Err(fenced);
             }
-            let (foreign, lists) = rivals::find_foreign(session, self, limit).await?;
+            let (foreign, lists) = rivals::find_foreign(self, limit).await?;
             if self.is_intact(&lists) {
                 return Ok(());
             }
             if self.is_superseded(&lists) {
-                return Err(rivals::fenced(session, self, &lists).await);
+                return Err(rivals::fenced(self, &lists).await);
             }
             if self.rival(&lists).is_none() && foreign.is_empty() {
                 self.authority.check_reclaim(self.client())?;
-                if self.take(session, limit).await?.is_empty() {
+                if self.take(limit).await?.is_empty() {
                     return Ok(());
                 }
             }
             if !foreign.published.is_empty() || Instant::now() > deadline {
-                return Err(rivals::fenced(session, self, &lists).await);
+                return Err(rivals::fenced(self, &lists).await);
             }
             sleep(PAUSE).await;
         }
@@ -235,8 +253,8 @@ impl WriterClaim {
 
     /// Removes the client's records and markers from all sinks. This claim stays until it is released. A head record
     /// stays, so that epochs keep growing.
-    pub(crate) async fn forget_commits(&self, session: &Session) -> Result<(), RuntimeError> {
-        for claims in session.committer.claims(self.client()) {
+    pub(crate) async fn forget_commits(&self) -> Result<(), RuntimeError> {
+        for claims in self.destination.committer.claims(self.client()) {
             claims.store.forget_commits().await.map_err(store_error)?;
             claims.store.forget_epoch().await.map_err(store_error)?;
         }

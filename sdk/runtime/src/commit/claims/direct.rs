@@ -16,13 +16,13 @@
 
 use std::time::Duration;
 
-use ratified_protocol::{Payload, TxnId, deciding_sink};
+use ratified_protocol::{Payload, TxnId};
 use tokio::time::timeout;
 
-use super::{chain::Chain, claim::WriterClaim, store::RecordStore};
+use super::{chain::Chain, claim::WriterClaim};
 use crate::{
     backoff::RetryLimit,
-    commit::{error::RuntimeError, formats::Records, write::Session},
+    commit::{error::RuntimeError, formats::Records},
     connector::{CommitRecord, Key, Place},
 };
 
@@ -31,7 +31,6 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 /// The record that a writer maintains in a new transaction. `None` if the job must check the destination itself: it has
 /// other claim stores than the one in `place`, or that one does not have its last commit.
 pub(crate) async fn record_for(
-    session: &Session,
     claim: &WriterClaim,
     place: &Place,
     txn: TxnId,
@@ -45,7 +44,7 @@ pub(crate) async fn record_for(
     };
     if is_publishing {
         // Publishing changes the records.
-        session.status.until_fewer_than(1).await?;
+        claim.destination.status.until_fewer_than(1).await?;
     }
     let mut ledger = claim.ledger();
     ledger.is_checked_by_decider = true;
@@ -61,20 +60,19 @@ pub(crate) async fn record_for(
 
 /// Checks the predecessor, writes the record, and then checks the claim.
 pub(crate) async fn announce(
-    session: &Session,
     claim: &WriterClaim,
     limit: RetryLimit,
     txn: TxnId,
     payload: &Payload,
 ) -> Result<(), RuntimeError> {
-    let value = claim.commit_value(session, payload.clone());
+    let value = claim.commit_value(payload.clone());
     let attempt = || async {
-        Chain::new(session, claim, limit).check().await?;
+        Chain::new(claim, limit).check().await?;
         claim.ledger().undecided.insert(txn, payload.clone());
         claim.records.put(Key::Commit(txn), &value).await?;
-        claim.hold(session, limit, &claim.records.list().await?).await
+        claim.hold(limit, &claim.records.list().await?).await
     };
-    session.retry_claims(limit, attempt).await
+    claim.destination.retry_claims(limit, attempt).await
 }
 
 /// Removes the record of a transaction that can no longer commit. After a failure, the next `open` does it.
@@ -88,25 +86,9 @@ pub(crate) async fn withdraw(claim: &WriterClaim, txn: TxnId) {
 /// Lets a repair settle the direct commits of any writer.
 pub(crate) async fn adopt_all(claim: &WriterClaim, lists: &[Records]) -> Result<(), RuntimeError> {
     for txn in lists.iter().flat_map(Records::txns).collect::<Vec<_>>() {
-        if let Some(payload) = announced(&claim.records, txn, lists).await? {
+        if let Some(payload) = claim.records.announced(txn, lists).await? {
             claim.ledger().undecided.insert(txn, payload);
         }
     }
     Ok(())
-}
-
-/// The payload in a transaction's record, if that is a direct commit which may still abort.
-pub(super) async fn announced(
-    records: &RecordStore,
-    txn: TxnId,
-    lists: &[Records],
-) -> Result<Option<Payload>, RuntimeError> {
-    let is_done = lists.iter().any(|records| records.has(Key::Done(txn)));
-    if is_done { Ok(None) } else { direct_record(records, txn).await }
-}
-
-/// The payload in a transaction's record, if that is a direct commit.
-pub(super) async fn direct_record(records: &RecordStore, txn: TxnId) -> Result<Option<Payload>, RuntimeError> {
-    let payload = records.commit(txn).await?.map(|value| value.payload);
-    Ok(payload.filter(|payload| deciding_sink(payload.as_bytes()).is_some()))
 }

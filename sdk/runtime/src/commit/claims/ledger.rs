@@ -2,15 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratified_protocol::{MaybeKnown, Payload, Txn, TxnId, TxnState, deciding_sink};
+use ratified_protocol::{Payload, TxnId};
 
 use crate::{
-    backoff::RetryLimit,
-    commit::{
-        error::RuntimeError,
-        formats::{Envelope, Lineage, Records, Write},
-        write::{Session, direct_payload},
-    },
+    commit::formats::{Records, Write, is_direct},
     connector::{Key, TxnContext},
 };
 
@@ -48,31 +43,6 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// The ledger of a job, from its last commit and its unfinished transactions.
-    pub(crate) async fn load(
-        session: &Session,
-        limit: RetryLimit,
-        last: &Lineage,
-        unfinished: &[Txn],
-    ) -> Result<Self, RuntimeError> {
-        let mut ledger = Self { published: last.previous.clone(), accepted: last.accepted, ..Self::default() };
-        let is_decided = |txn: &&Txn| txn.state == MaybeKnown::Known(TxnState::Committing);
-        for txn in unfinished.iter().filter(is_decided) {
-            let payload = match txn.payload.clone() {
-                None => session.authority.omitted_payload(limit, txn).await?,
-                listed => listed,
-            };
-            ledger.decided.extend(payload.map(|payload| (txn.txn_id, payload)));
-        }
-        for txn in unfinished.iter().filter(|txn| !is_decided(txn)) {
-            ledger.undecided.extend(direct_payload(session, limit, txn).await?.map(|payload| (txn.txn_id, payload)));
-        }
-        if let Some(oldest) = ledger.decided.values().next() {
-            ledger.published = Lineage::of(&Envelope::from_payload(oldest)?)?.previous;
-        }
-        Ok(ledger)
-    }
-
     pub(crate) fn published_txn(&self) -> Option<TxnId> {
         self.published.as_ref().map(|write| write.txn)
     }
@@ -104,7 +74,7 @@ impl Ledger {
     /// The direct commits that `open` must settle, whether the authority has an outcome for them or not.
     pub(crate) fn take_unsettled(&mut self) -> BTreeMap<TxnId, Payload> {
         self.is_settled = true;
-        let direct = self.decided.iter().filter(|(_, payload)| deciding_sink(payload.as_bytes()).is_some());
+        let direct = self.decided.iter().filter(|(_, payload)| is_direct(payload));
         direct.chain(&self.undecided).map(|(txn, payload)| (*txn, payload.clone())).collect()
     }
 
@@ -117,9 +87,7 @@ impl Ledger {
             Key::Done(txn) => is_unknown(txn),
         };
         let keys = lists.iter().flat_map(|records| &records.0);
-        let mut foreign: Vec<_> = keys.filter(is_foreign).filter_map(|key| key.txn()).collect();
-        foreign.sort_unstable();
-        foreign.dedup();
-        foreign
+        let foreign: BTreeSet<_> = keys.filter(is_foreign).filter_map(|key| key.txn()).collect();
+        foreign.into_iter().collect()
     }
 }

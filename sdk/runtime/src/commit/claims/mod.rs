@@ -68,6 +68,7 @@ mod chain;
 mod claim;
 mod direct;
 mod engine;
+mod fencing;
 mod ledger;
 pub(super) mod rivals;
 mod store;
@@ -76,7 +77,8 @@ pub(crate) use self::{
     chain::{Chain, WATCH_PERIOD, lost_predecessor, watch},
     claim::WriterClaim,
     direct::{adopt_all, announce, record_for, withdraw},
-    engine::{catch_up, finisher, replay},
+    engine::catch_up,
+    fencing::Fencing,
     ledger::Ledger,
     rivals::Foreign,
     store::{RecordStore, store_error},

@@ -4,19 +4,15 @@ use ratified_protocol::{Epoch, Escaped, Payload, TxnId};
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::{
-    claim::{GRACE, WriterClaim},
-    direct::announced,
-};
+use super::claim::{GRACE, WriterClaim};
 use crate::{
     backoff::RetryLimit,
     commit::{
         error::RuntimeError,
         formats::{ClaimValue, Records},
-        write::Session,
     },
     connector::Key,
-    error::{ErrorScope, SinkError},
+    error::ErrorScope,
 };
 
 const MAX_LISTINGS: usize = 3;
@@ -38,12 +34,8 @@ type Findings = (Foreign, Vec<Records>);
 
 /// Like [`find_foreign`], but also finds another job whose last commit is older than this job's. That happens if this
 /// job has written somewhere else so far.
-pub(crate) async fn survey(
-    session: &Session,
-    claim: &WriterClaim,
-    limit: RetryLimit,
-) -> Result<Findings, RuntimeError> {
-    let (mut foreign, lists) = find_foreign(session, claim, limit).await?;
+pub(crate) async fn survey(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings, RuntimeError> {
+    let (mut foreign, lists) = find_foreign(claim, limit).await?;
     for newest in lists.iter().filter_map(|records| records.txns().max()) {
         let is_accounted = {
             let ledger = claim.ledger();
@@ -65,30 +57,22 @@ pub(crate) async fn survey(
 ///
 /// A replaced owner may be withdrawing a record, so a finding counts only if a second listing is the same. The records
 /// of a busy writer keep changing, so the last attempt counts in any case.
-pub(crate) async fn find_foreign(
-    session: &Session,
-    claim: &WriterClaim,
-    limit: RetryLimit,
-) -> Result<Findings, RuntimeError> {
+pub(crate) async fn find_foreign(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings, RuntimeError> {
     for _ in 1..MAX_LISTINGS {
-        let (foreign, lists) = find_foreign_once(session, claim, limit).await?;
+        let (foreign, lists) = find_foreign_once(claim, limit).await?;
         if foreign.published.is_empty() || claim.records.list().await? == lists {
             return Ok((foreign, lists));
         }
     }
-    find_foreign_once(session, claim, limit).await
+    find_foreign_once(claim, limit).await
 }
 
 /// Lists the staged transactions and then the records. In this order, one that is published meanwhile is seen.
-async fn find_foreign_once(
-    session: &Session,
-    claim: &WriterClaim,
-    limit: RetryLimit,
-) -> Result<Findings, RuntimeError> {
+async fn find_foreign_once(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings, RuntimeError> {
     let records = &claim.records;
-    let is_own = |txn| session.authority.has_begun(limit, records, txn);
+    let is_own = |txn| claim.authority.has_begun(limit, records, txn);
     let mut foreign = Foreign::default();
-    let staged = if records.is_empty() { Vec::new() } else { records.staged(session).await? };
+    let staged = if records.is_empty() { Vec::new() } else { claim.staged().await? };
     let lists = records.list().await?;
     for txn in staged {
         if claim.ledger().is_beyond(txn) && !is_own(txn).await? {
@@ -97,7 +81,7 @@ async fn find_foreign_once(
     }
     let unknown = claim.ledger().foreign_commits(&lists);
     for txn in unknown {
-        let Some(payload) = announced(records, txn, &lists).await? else {
+        let Some(payload) = records.announced(txn, &lists).await? else {
             foreign.published.push(txn);
             continue;
         };
@@ -136,9 +120,9 @@ async fn other_writer(claim: &WriterClaim, lists: &[Records]) -> Option<String> 
 }
 
 /// The error of a writer that another has replaced.
-pub(crate) async fn fenced(session: &Session, claim: &WriterClaim, lists: &[Records]) -> RuntimeError {
+pub(crate) async fn fenced(claim: &WriterClaim, lists: &[Records]) -> RuntimeError {
     let rival_epoch = claim.rival(lists).map(|rival| Epoch::new(rival.epoch));
-    let later_epoch = session.authority.later_epoch(lists, claim.epoch);
+    let later_epoch = claim.authority.later_epoch(lists, claim.epoch);
     let owner = match later_epoch {
         // A command ends without a claim or a commit, so the last publisher may be an earlier owner.
         Some(epoch) => owner_of_epoch(claim, lists, epoch).await,
@@ -146,7 +130,7 @@ pub(crate) async fn fenced(session: &Session, claim: &WriterClaim, lists: &[Reco
     };
     RuntimeError::Fenced {
         client: claim.client().clone(),
-        this: session.owner.to_string(),
+        this: claim.destination.owner.to_string(),
         current_epoch: later_epoch.or(rival_epoch),
         owner,
     }
@@ -168,37 +152,43 @@ async fn owner_of_epoch(claim: &WriterClaim, lists: &[Records], epoch: Epoch) ->
 }
 
 /// The error of a newcomer that has found another writer's data.
-pub(crate) async fn ahead(session: &Session, claim: &WriterClaim, place: String, foreign: Foreign) -> RuntimeError {
+///
+/// `own` is the claim that this process already has with head records. A reader would take it for the other writer's.
+pub(crate) async fn ahead(
+    claim: &WriterClaim,
+    own: Option<&WriterClaim>,
+    place: String,
+    foreign: Foreign,
+) -> RuntimeError {
     let lists = claim.records.list().await.unwrap_or_default();
-    // With head records, the process already has a claim of its own, which a reader would take for the other writer's.
-    let own = session.claim().filter(|own| own.client() == claim.client());
-    let place = match other_writer(own.as_deref().unwrap_or(claim), &lists).await {
+    let own = own.filter(|own| own.client() == claim.client());
+    let place = match other_writer(own.unwrap_or(claim), &lists).await {
         Some(other) => format!("{place}, written by {}", Escaped(&other)),
         None => place,
     };
     RuntimeError::SinkAhead {
         client: claim.client().clone(),
         place,
-        this: session.owner.to_string(),
+        this: claim.destination.owner.to_string(),
         visible: foreign.published,
         staged: foreign.staged,
     }
 }
 
 /// The error that names another copy of the job, if one is writing to the destination.
-pub(crate) async fn displacement(session: &Session, claim: &WriterClaim) -> Option<RuntimeError> {
+pub(crate) async fn displacement(claim: &WriterClaim) -> Option<RuntimeError> {
     let lists = timeout(GRACE, claim.records.list()).await.ok()?.ok()?;
     let is_displaced = claim.rival(&lists).is_some()
         || claim.is_superseded(&lists)
         || !claim.ledger().foreign_commits(&lists).is_empty();
-    if is_displaced { Some(fenced(session, claim, &lists).await) } else { None }
+    if is_displaced { Some(fenced(claim, &lists).await) } else { None }
 }
 
 /// A copy with another coordinator fences this owner in the sink too, whose error cannot name that copy.
-pub(crate) async fn unless_displaced(session: &Session, claim: &WriterClaim, error: RuntimeError) -> RuntimeError {
+pub(crate) async fn unless_displaced(claim: &WriterClaim, error: RuntimeError) -> RuntimeError {
     let blames_rows = matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Capacity));
-    if blames_rows || !matches!(error, RuntimeError::Sink { error: SinkError::Rejected(_), .. }) {
+    if blames_rows || !error.is_sink_rejection() {
         return error;
     }
-    displacement(session, claim).await.unwrap_or(error)
+    displacement(claim).await.unwrap_or(error)
 }

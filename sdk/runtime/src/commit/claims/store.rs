@@ -1,14 +1,14 @@
 //! Reads and writes a client's records in the claim stores of its sinks.
 
-use ratified_protocol::{ClientName, TxnId};
+use ratified_protocol::{ClientName, Payload, TxnId};
 use serde::de::DeserializeOwned;
 
 use crate::{
     commit::{
+        destination::Destination,
         error::RuntimeError,
         error_kinds::Loss,
-        formats::{CommitValue, Evidence, Records, Write},
-        write::Session,
+        formats::{CommitValue, Evidence, Records, Write, is_direct},
     },
     connector::{Claims, Key},
     error::SinkError,
@@ -29,8 +29,9 @@ pub(crate) struct RecordStore {
 }
 
 impl RecordStore {
-    pub(crate) fn new(session: &Session, client: &ClientName) -> Self {
-        let stores: Vec<_> = session.committer.claims(client).into_iter().filter(|claims| claims.is_guarded).collect();
+    pub(crate) fn new(destination: &Destination, client: &ClientName) -> Self {
+        let stores: Vec<_> =
+            destination.committer.claims(client).into_iter().filter(|claims| claims.is_guarded).collect();
         let places = stores.iter().map(|claims| crc32fast::hash(claims.place.to_string().as_bytes())).collect();
         Self { client: client.clone(), stores, places }
     }
@@ -133,15 +134,15 @@ impl RecordStore {
         received.map(|(_, records)| records.evidence(write.txn)).min().unwrap_or(Evidence::Published)
     }
 
-    /// One attempt to list the sink's staged transactions.
-    pub(crate) async fn staged(&self, session: &Session) -> Result<Vec<TxnId>, RuntimeError> {
-        let staged = session.committer.list_staged(&self.client).await;
-        staged.map_err(|error| RuntimeError::Sink { call: "sink.list_staged", error })
+    /// The payload in a transaction's record, if that is a direct commit which may still abort.
+    pub(super) async fn announced(&self, txn: TxnId, lists: &[Records]) -> Result<Option<Payload>, RuntimeError> {
+        let is_done = lists.iter().any(|records| records.has(Key::Done(txn)));
+        if is_done { Ok(None) } else { self.direct_record(txn).await }
     }
 
-    /// One attempt to list the sink's published transactions.
-    pub(crate) async fn visible(&self, session: &Session) -> Result<Option<Vec<TxnId>>, RuntimeError> {
-        let visible = session.committer.list_visible(&self.client).await;
-        visible.map_err(|error| RuntimeError::Sink { call: "sink.list_visible", error })
+    /// The payload in a transaction's record, if that is a direct commit.
+    pub(super) async fn direct_record(&self, txn: TxnId) -> Result<Option<Payload>, RuntimeError> {
+        let payload = self.commit(txn).await?.map(|value| value.payload);
+        Ok(payload.filter(|payload| is_direct(payload)))
     }
 }

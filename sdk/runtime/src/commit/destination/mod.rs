@@ -1,9 +1,150 @@
-//! The folder `destination`.
+//! A connected sink: the calls of its committer, with retries. It knows nothing of claims or of the authority.
 
 mod retry;
 mod status;
+
+use std::sync::Arc;
+
+use ratified_protocol::{ClientName, ShortText, TxnId};
 
 pub(crate) use self::{
     retry::{sink_call, until_sink_settles},
     status::Status,
 };
+use crate::{
+    backoff::{RetryDelays, RetryLimit},
+    commit::{
+        error::RuntimeError,
+        error_kinds::Loss,
+        formats::{Lineage, undecodable_handle},
+        metrics,
+        policy::AcceptedLosses,
+    },
+    connector::{
+        Committed, TxnContext,
+        erased::{DynCommitter, Handle},
+    },
+    error::SinkError,
+};
+
+#[derive(Clone)]
+pub(crate) struct Destination {
+    pub(crate) committer: Arc<dyn DynCommitter>,
+    pub(crate) status: Status,
+    /// The name under which other processes see this one.
+    pub(crate) owner: ShortText,
+    pub(crate) accepted_losses: AcceptedLosses,
+    pub(crate) delays: RetryDelays,
+    /// See [`Capabilities::targets`](crate::author::Capabilities::targets).
+    pub(crate) targets: Vec<String>,
+    pub(crate) allows_new_targets: bool,
+    /// The checksum of the destination's id, if it is known.
+    pub(crate) system: Option<u32>,
+}
+
+impl Destination {
+    /// Leaves out the dead-letter sink.
+    pub(crate) fn without_letters(&self) -> Self {
+        let committer = self.committer.without_letters().unwrap_or_else(|| self.committer.clone());
+        Self { committer, status: Status::default(), ..self.clone() }
+    }
+
+    /// Says that a coordinator's position belongs to other targets than this sink's.
+    pub(crate) fn new_targets(&self, lineage: &Lineage) -> Option<String> {
+        lineage.other_targets(&self.targets).filter(|_| !self.allows_new_targets)
+    }
+
+    pub(crate) fn decode_handle(&self, encoded: &[u8]) -> Result<Handle, RuntimeError> {
+        self.committer.decode_handle(encoded).map_err(undecodable_handle)
+    }
+
+    /// Calls the sink's `commit` without checking or writing commit records.
+    pub(crate) async fn publish_unrecorded(
+        &self,
+        limit: RetryLimit,
+        txn: &TxnContext,
+        handle: &Handle,
+    ) -> Result<Committed, RuntimeError> {
+        let commit = || self.committer.commit(txn, handle);
+        let result = until_sink_settles("sink.commit", self.delays, limit, commit).await;
+        result.map_err(|error| Loss::Unpublishable.error(error))
+    }
+
+    pub(crate) fn count_commit(&self, how: Committed) -> Committed {
+        metrics::committed(how);
+        if how == Committed::Already {
+            self.status.update(|progress| progress.already += 1);
+        }
+        how
+    }
+
+    /// Removes the staged data of an aborted transaction.
+    pub(crate) async fn remove_staged(
+        &self,
+        limit: RetryLimit,
+        txn: &TxnContext,
+        handle: Option<&Handle>,
+    ) -> Result<(), RuntimeError> {
+        self.sink_call("sink.abort", limit, || self.committer.abort(txn, handle)).await?;
+        metrics::aborted();
+        Ok(())
+    }
+
+    pub(crate) async fn list_staged(&self, limit: RetryLimit, client: &ClientName) -> Result<Vec<TxnId>, RuntimeError> {
+        self.sink_call("sink.list_staged", limit, || self.committer.list_staged(client)).await
+    }
+
+    pub(crate) async fn list_visible(
+        &self,
+        limit: RetryLimit,
+        client: &ClientName,
+    ) -> Result<Option<Vec<TxnId>>, RuntimeError> {
+        self.sink_call("sink.list_visible", limit, || self.committer.list_visible(client)).await
+    }
+
+    /// Repeats a call of the sink after temporary errors, until the limit.
+    pub(crate) async fn sink_call<T: Send, Fut: Future<Output = Result<T, SinkError>> + Send>(
+        &self,
+        call: &'static str,
+        limit: RetryLimit,
+        attempt: impl Fn() -> Fut + Send + Sync,
+    ) -> Result<T, RuntimeError> {
+        sink_call(call, self.delays, limit, attempt).await
+    }
+
+    /// Repeats all steps of `attempt` after a temporary error of the sink, which may have been a failover.
+    pub(crate) async fn retry<T: Send, Fut: Future<Output = Result<T, RuntimeError>> + Send>(
+        &self,
+        call: &'static str,
+        limit: RetryLimit,
+        attempt: impl Fn() -> Fut + Send + Sync,
+    ) -> Result<T, RuntimeError> {
+        let once = || async {
+            match attempt().await {
+                Err(RuntimeError::Sink { error: error @ SinkError::Retry { .. }, .. }) => Err(error),
+                settled => Ok(settled),
+            }
+        };
+        self.sink_call(call, limit, once).await?
+    }
+
+    /// Like [`retry`](Self::retry), for steps that use the destination's records.
+    pub(crate) fn retry_claims<T: Send, Fut: Future<Output = Result<T, RuntimeError>> + Send>(
+        &self,
+        limit: RetryLimit,
+        attempt: impl Fn() -> Fut + Send + Sync,
+    ) -> impl Future<Output = Result<T, RuntimeError>> + Send {
+        self.retry("sink.claims", limit, attempt)
+    }
+
+    /// Like [`list_staged`](Self::list_staged), without retries.
+    pub(crate) async fn staged_once(&self, client: &ClientName) -> Result<Vec<TxnId>, RuntimeError> {
+        self.committer.list_staged(client).await.map_err(|error| RuntimeError::Sink { call: "sink.list_staged", error })
+    }
+
+    /// Like [`list_visible`](Self::list_visible), without retries.
+    pub(crate) async fn visible_once(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, RuntimeError> {
+        let visible = self.committer.list_visible(client).await;
+        visible.map_err(|error| RuntimeError::Sink { call: "sink.list_visible", error })
+    }
+}

@@ -13,32 +13,24 @@ use crate::{
 };
 
 /// Repeats a call of a sink until it settles or the limit is reached.
-pub(crate) async fn sink_call<T: Send, F, Fut>(
+pub(crate) async fn sink_call<T: Send, Fut: Future<Output = Result<T, SinkError>> + Send>(
     call: &'static str,
     delays: RetryDelays,
     limit: RetryLimit,
-    f: F,
-) -> Result<T, RuntimeError>
-where
-    F: Fn() -> Fut + Send + Sync,
-    Fut: Future<Output = Result<T, SinkError>> + Send,
-{
-    let settled = until_sink_settles(call, delays, limit, f).await;
+    attempt: impl Fn() -> Fut + Send + Sync,
+) -> Result<T, RuntimeError> {
+    let settled = until_sink_settles(call, delays, limit, attempt).await;
     settled.map_err(|error| RuntimeError::Sink { call, error })
 }
 
 /// As [`sink_call`], for callers with errors of their own.
-pub(crate) async fn until_sink_settles<T: Send, F, Fut>(
+pub(crate) async fn until_sink_settles<T: Send, Fut: Future<Output = Result<T, SinkError>> + Send>(
     call: &'static str,
     delays: RetryDelays,
     limit: RetryLimit,
-    f: F,
-) -> Result<T, SinkError>
-where
-    F: Fn() -> Fut + Send + Sync,
-    Fut: Future<Output = Result<T, SinkError>> + Send,
-{
-    boxed(repeat(call, delays, limit, &|| boxed(f()))).await
+    attempt: impl Fn() -> Fut + Send + Sync,
+) -> Result<T, SinkError> {
+    boxed(repeat(call, delays, limit, &|| boxed(attempt()))).await
 }
 
 /// Takes a trait object, so that the loop is not compiled again for each call site.

@@ -39,6 +39,13 @@ pub(crate) struct Progress {
     pub(crate) already: u64,
 }
 
+impl Progress {
+    /// The queued commits. The settling counts as one more.
+    pub(crate) fn unfinished(&self) -> usize {
+        self.queued + usize::from(self.is_settling)
+    }
+}
+
 impl Status {
     /// Fails once the runtime has stopped.
     pub(crate) fn check(&self) -> Result<(), RuntimeError> {
@@ -88,7 +95,7 @@ impl Status {
     pub(crate) async fn until_fewer_than(&self, count: usize) -> Result<(), RuntimeError> {
         let mut progress = self.0.progress.subscribe();
         // This cannot fail, because the sender lives as long as `self`.
-        let _ = progress.wait_for(|p| p.queued + usize::from(p.is_settling) < count || p.error.is_some()).await;
+        let _ = progress.wait_for(|p| p.unfinished() < count || p.error.is_some()).await;
         self.check()
     }
 }

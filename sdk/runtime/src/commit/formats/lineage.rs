@@ -1,6 +1,6 @@
 //! The lineage: a commit's record of the commits before it. It is stored as JSON at the end of the payload.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use ratified_protocol::{CheckpointId, LastCommitted, Payload, TxnId, WallTime};
 use serde::{Deserialize, Serialize};
@@ -46,9 +46,7 @@ pub struct Action {
 
 impl Action {
     pub(crate) fn now(owner: String, effect: &str, reason: &str) -> Self {
-        let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
-        let [effect, reason] = [effect, reason].map(history_text);
-        Self { time: WallTime::from_unix_millis(millis.try_into().unwrap_or_default()), owner, effect, reason }
+        Self { time: wall_time(), owner, effect: history_text(effect), reason: history_text(reason) }
     }
 }
 
@@ -100,9 +98,8 @@ pub(crate) struct Lineage {
 impl Lineage {
     /// The lineage that a commit carries. One of an earlier release has none.
     pub(crate) fn of(envelope: &Envelope) -> Result<Self, RuntimeError> {
-        let parse = |json| serde_json::from_slice(json);
-        let parsed = envelope.lineage.as_deref().map(parse).transpose();
-        parsed.map(Option::unwrap_or_default).map(Self::with_masked_errors).map_err(|error| RuntimeError::Undecodable {
+        let Some(json) = &envelope.lineage else { return Ok(Self::default()) };
+        serde_json::from_slice(json).map(Self::with_masked_errors).map_err(|error| RuntimeError::Undecodable {
             what: "commit",
             why: format!("{error}; use the release that wrote it"),
         })
@@ -129,8 +126,10 @@ impl Lineage {
     }
 
     pub(crate) fn after_last(last: Option<&LastCommitted>) -> Result<Self, RuntimeError> {
-        let payload = last.and_then(|last| Some((last.txn_id, last.payload.as_ref()?)));
-        payload.map_or_else(|| Ok(Self::default()), |(txn, payload)| Self::after(txn, payload))
+        match last {
+            Some(LastCommitted { txn_id, payload: Some(payload), .. }) => Self::after(*txn_id, payload),
+            _ => Ok(Self::default()),
+        }
     }
 
     pub(crate) fn wrote(&mut self, txn: TxnId, handle: &[u8]) {
@@ -156,13 +155,11 @@ impl Lineage {
     pub(crate) fn other_targets(&self, targets: &[String]) -> Option<String> {
         let is_known = self.previous.is_some() && !self.targets.is_empty() && !targets.is_empty();
         let is_shared = targets.iter().any(|target| self.targets.contains(&checksum(target)));
-        (is_known && !is_shared).then(|| {
-            format!(
-                "a job of this name has written to {}, and this one writes to {}",
-                self.destination,
-                targets.join(", ")
-            )
-        })
+        if !is_known || is_shared {
+            return None;
+        }
+        let earlier = &self.destination;
+        Some(format!("a job of this name has written to {earlier}, and this one writes to {}", targets.join(", ")))
     }
 
     /// Any command of release 0.3.0 may have moved the position away from input that is gone.
@@ -218,6 +215,16 @@ fn last_write(txn: TxnId, handle: &[u8]) -> Option<(TxnId, &[u8])> {
     let Some(reference) = handle.strip_prefix(&[0]) else { return Some((txn, handle)) };
     let (id, handle) = reference.split_first_chunk()?;
     Some((TxnId::from_bytes(*id).ok()?, handle))
+}
+
+pub(crate) fn wall_time() -> WallTime {
+    let millis = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
+    WallTime::from_unix_millis(millis.try_into().unwrap_or_default())
+}
+
+/// The predecessor that a payload names. Another program's payload names none.
+pub(crate) fn predecessor(payload: &Payload) -> Option<Write> {
+    Lineage::of(&Envelope::from_payload(payload).ok()?).ok()?.previous
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
-//! The folder `formats`.
+//! The stored formats: payloads, lineages, an engine's snapshots, and the records in a destination.
+//!
+//! Other releases read these bytes. `docs/reference/stored-formats.md` lists their versions.
 
 mod bytes;
 mod lineage;
@@ -13,9 +15,9 @@ pub use self::{
     snapshot::{Snapshot, SnapshotElement},
 };
 pub(crate) use self::{
-    lineage::{Lineage, MAX_DESTINATION_BYTES, Write},
+    lineage::{Lineage, MAX_DESTINATION_BYTES, Write, predecessor, wall_time},
     notes::Notes,
-    payload::{Envelope, decode_handle, encode_handle, undecodable_handle},
+    payload::{Envelope, decode_handle, encode_handle, is_direct, required_handle, undecodable_handle},
     process::{Liveness, Process, tokens},
     records::{ClaimValue, CommitValue, Evidence, Records},
 };

@@ -58,7 +58,9 @@ impl Notes {
         self.replayed.sort_unstable();
         if self.replayed.len() > MAX_REPLAYS {
             let oldest = self.replayed.remove(0);
-            self.replayed.iter_mut().take(1).for_each(|next| next.after = oldest.after);
+            if let Some(next) = self.replayed.first_mut() {
+                next.after = oldest.after;
+            }
         }
     }
 
@@ -71,7 +73,9 @@ impl Notes {
     pub(crate) fn adopt(&mut self, adopted: Self) {
         let own = std::mem::replace(self, adopted);
         self.has_other_input = self.has_other_input.max(own.has_other_input);
-        own.replayed.into_iter().for_each(|commits| self.replay(commits.after, commits.through));
+        for commits in own.replayed {
+            self.replay(commits.after, commits.through);
+        }
     }
 }
 

@@ -9,13 +9,13 @@
 //!           version 2, a direct commit: kind 2, with  nameLength u32  name of the deciding sink  after the slot
 //! ```
 
-use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload};
+use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload, deciding_sink};
 use serde::de::DeserializeOwned;
 
 use super::bytes::{Reader, Writer};
 use crate::{
     commit::error::RuntimeError,
-    connector::{Slot, erased::AnyHandle, handle},
+    connector::{Slot, TxnContext, erased::AnyHandle, handle},
 };
 
 const HANDLE: u8 = 1;
@@ -32,7 +32,7 @@ pub(crate) struct Envelope {
     pub(crate) handle: Option<Vec<u8>>,
     /// The source position, for jobs that take their own checkpoints.
     pub(crate) position: Option<Vec<u8>>,
-    /// A job's encoded [`Lineage`](super::claims::Lineage). It needs a position.
+    /// A job's encoded [`Lineage`](super::Lineage). It needs a position.
     pub(crate) lineage: Option<Vec<u8>>,
 }
 
@@ -102,6 +102,17 @@ pub(crate) fn decode_handle<H: DeserializeOwned>(bytes: &[u8]) -> Result<H, Runt
 
 pub(crate) fn undecodable_handle(why: impl ToString) -> RuntimeError {
     RuntimeError::Undecodable { what: "handle", why: why.to_string() }
+}
+
+/// Whether the payload is that of a direct commit, which one sink's own transaction decides.
+pub(crate) fn is_direct(payload: &Payload) -> bool {
+    deciding_sink(payload.as_bytes()).is_some()
+}
+
+/// The encoded handle in the payload of a transaction that must be published.
+pub(crate) fn required_handle(txn: &TxnContext, payload: Option<&Payload>) -> Result<Vec<u8>, RuntimeError> {
+    let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
+    Envelope::from_payload(payload.ok_or_else(lost)?)?.handle.ok_or_else(lost)
 }
 
 #[cfg(test)]

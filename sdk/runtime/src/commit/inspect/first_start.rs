@@ -1,18 +1,24 @@
-//! Keeps a client without a position from starting on a table that has rows.
+//! Decides whether a client without state may start.
 //!
-//! A rename, dropped control tables and a lost state all look like a first start. Only the operator knows whether the
-//! rows are this job's.
+//! It may not start on a table that has rows. A rename, dropped control tables and a lost state all look like a first
+//! start, and only the operator knows whether the rows are this job's.
+//!
+//! It starts over if its main destination is new, although an earlier run has left *traces*: dead letters, and markers
+//! in a control schema. A destination that was only emptied is not new, because consumers may have taken its output.
 
 use ratified_protocol::ClientName;
 
-use super::{Inspection, Inspector};
+use super::Inspector;
 use crate::{
     boxed::boxed,
     commit::{
         destination::sink_call,
-        error::{Conflict, RuntimeError},
-        takeover::{DynSinkBuilder, OtherSink},
+        error::RuntimeError,
+        error_kinds::Conflict,
+        formats::Liveness,
+        takeover::{DynSinkBuilder, Inspection, OtherSink},
     },
+    connector::Rows,
 };
 
 impl DynSinkBuilder {
@@ -57,25 +63,73 @@ impl DynSinkBuilder {
         }
         if self.authority.coordinator().is_none() {
             let other = OtherSink::read(&self.sink.capabilities().services, client).await?;
-            other.check(client, found.item.map(|item| item.epoch))?;
+            other.check(client, found.epoch())?;
         }
         Ok(true)
+    }
+
+    /// The client's inspection, if it may start over despite this error of `open`.
+    pub(crate) async fn only_traces(
+        &self,
+        client: &ClientName,
+        error: &RuntimeError,
+    ) -> Result<Option<Inspection>, RuntimeError> {
+        let settings = &self.settings;
+        let may_be_first = settings.opener.as_ref().map_or(settings.first_start, |opener| opener.may_be_first());
+        let has_traces =
+            matches!(error, RuntimeError::SinkAhead { .. }) || Conflict::of(error) == Some(Conflict::CoordinatedWriter);
+        if !may_be_first || !has_traces || settings.action.is_some() {
+            return Ok(None);
+        }
+        let check = async {
+            let inspector = Inspector::new(self).await?;
+            let found = inspector.inspect(client).await?;
+            Ok(self.starts_over(&inspector, client, &found).await?.then_some(found))
+        };
+        let found = match check.await {
+            Err(error) if RuntimeError::is_temporary(&error) => return Err(error),
+            // The error of `open` says more than a missing permission does.
+            checked => checked.unwrap_or_default(),
+        };
+        if found.is_some() {
+            tracing::info!(%client, "the destination is new and there is no state; starting over");
+        }
+        Ok(found)
+    }
+
+    /// Whether a client has no state, and its main destination is new.
+    pub(crate) async fn starts_over(
+        &self,
+        inspector: &Inspector,
+        client: &ClientName,
+        found: &Inspection,
+    ) -> Result<bool, RuntimeError> {
+        let is_running = matches!(found.holder, Some((Liveness::Running, _)));
+        if found.last.is_some() || found.pending > 0 || found.has_other_store || found.lacks_claims || is_running {
+            return Ok(false);
+        }
+        // Staged dead letters count too: another copy may have decided them.
+        if inspector.has_staged(client).await? {
+            return Ok(false);
+        }
+        let main = inspector.of_main_sink();
+        Ok(match (main.published(client).await?, self.rows().await) {
+            (Ok(None), None | Some(Rows::None)) => true,
+            // A recreated table may have been filled with a copy of the rows.
+            (Ok(Some(last)), Some(Rows::None)) => last.loss.is_some(),
+            _ => false,
+        })
+    }
+
+    /// The rows in the main destination; `None` if the sink cannot tell.
+    pub(crate) async fn rows(&self) -> Option<Rows> {
+        let mut capabilities = self.sink.capabilities();
+        capabilities.complete_probes();
+        capabilities.services.rows().await
     }
 }
 
 /// The error for [`DynSinkBuilder::starts_on_rows`].
 pub(crate) fn rows_without_position(client: &ClientName) -> RuntimeError {
     Conflict::HasRows.error(client, format!("job {client} has no stored position, but its output is not empty"))
-}
-
-impl Inspection {
-    /// Whether the client has a commit, or one that is under way. A command's commit counts too.
-    pub(crate) fn has_committed(&self) -> bool {
-        self.last.is_some() || self.pending > 0
-    }
-
-    /// Whether anything shows that the client is past its first start.
-    pub(crate) fn has_run(&self) -> bool {
-        self.has_committed() || self.is_in_first_run || self.problem.is_some() || self.has_other_store
-    }
 }

@@ -9,11 +9,7 @@ use ratified_protocol::{ClientName, Escaped};
 
 use super::Inspector;
 use crate::{
-    commit::{
-        destination::sink_call,
-        error::{Conflict, RuntimeError},
-        takeover::DynSinkBuilder,
-    },
+    commit::{destination::sink_call, error::RuntimeError, error_kinds::Conflict, takeover::DynSinkBuilder},
     error::Cause,
 };
 

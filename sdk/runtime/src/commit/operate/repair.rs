@@ -11,7 +11,7 @@
 //! before it. If it is neither staged nor done and the sink cannot list its commits, a repeated `commit` shows whether
 //! it was published.
 //!
-//! A client without state repairs itself if its destination is new; see [`super::start_over`].
+//! A client without state repairs itself if its destination is new; see `sinks/start_over.rs`.
 //!
 //! `job/advice/diagnosis.rs` collects the facts about a stop: how the destination's last commit compares with the
 //! job's, whether it has rows, and whether the source can repeat its input. The pure function in `job/advice/remedy.rs`
@@ -23,84 +23,20 @@
 //! A claim names its process, so a command on the same host can tell whether the job still runs. For another host it
 //! cannot, and asks for `--force`. Exactly once does not depend on this, since a command fences like any other owner.
 
-use std::sync::Arc;
-
-use async_trait::async_trait;
-use ratified_protocol::{
-    AcceptRequest, ClientName, Code, Epoch, Incarnation, OpenRequest, OpenResponse, ShortText, TxnId,
-};
-use uuid::Uuid;
+use ratified_protocol::{ClientName, Code};
 
 use crate::{
-    api::CoordinatorApi,
     boxed::boxed,
     commit::{
         error::RuntimeError,
         error_kinds::Loss,
         formats::Liveness,
-        inspect::{Inspection, Inspector, Published},
-        rules::{Condition, interpret_client_response},
+        inspect::Inspector,
         sinks::DynJobSink,
-        takeover::{ClientOpener, DynSinkBuilder, FirstStartProof},
+        takeover::{DynSinkBuilder, Published, Repair},
     },
     error::ApiError,
 };
-
-/// Makes `open` resolve a difference between the job and its destination, instead of reporting it.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Repair {
-    /// Decided commits are dropped, because their input will be read again.
-    pub(crate) discards_pending: bool,
-    /// The destination's commit that the job continues from.
-    pub(crate) adopts: Option<Published>,
-    /// The job continues from that commit even if a part of it is lost.
-    pub(crate) accepts_loss: bool,
-    /// The newest transaction in the destination's records that the operator was shown.
-    pub(crate) previewed: Option<TxnId>,
-    /// The newest transaction whose output was visible then.
-    pub(crate) previewed_output: Option<TxnId>,
-}
-
-impl Repair {
-    pub(crate) fn of(found: &Inspection, discards_pending: bool, adopts: Option<Published>) -> Self {
-        Self {
-            discards_pending,
-            adopts,
-            accepts_loss: false,
-            previewed: found.newest_record,
-            previewed_output: found.newest_visible,
-        }
-    }
-
-    /// Whether the job continues from this transaction or a later one.
-    pub(crate) fn keeps(&self, txn: TxnId) -> bool {
-        self.adopts.as_ref().is_some_and(|adopted| adopted.write.txn >= txn)
-    }
-
-    /// Whether a decided commit is dropped without an attempt to publish it.
-    pub(crate) fn discards(&self, txn: TxnId) -> bool {
-        self.discards_pending && !self.keeps(txn)
-    }
-}
-
-impl DynSinkBuilder {
-    /// Makes `open` succeed only if the client is as it was inspected. A repair also accepts a restored coordinator.
-    pub(crate) async fn require_unchanged(
-        &mut self,
-        client: &ClientName,
-        found: &mut Inspection,
-        repair: Option<Repair>,
-    ) -> Result<(), RuntimeError> {
-        if found.item.as_ref().is_some_and(|item| item.unaccepted) && repair.is_some() {
-            let reason = ShortText::try_from("accepted by a job command".to_owned()).unwrap_or_default();
-            found.item = Some(self.authority.require_coordinator()?.accept(client, &AcceptRequest::new(reason)).await?);
-        }
-        self.settings.opener = Some(Arc::new(Unchanged::since(found)));
-        self.settings.first_start = true;
-        self.settings.repair = repair;
-        Ok(())
-    }
-}
 
 /// Opens a client. If its coordinator and its destination disagree, it continues after the destination's last commit.
 pub(crate) async fn open_from_destination(
@@ -142,7 +78,7 @@ async fn adopt_last_commit(
     let adopted = match Published::verified(inspector.published(&client).await?) {
         // The output may have been restored without its records.
         Ok(None) if found.newest_record.is_none() && found.has_published => Err("it has no commit record".to_owned()),
-        adopted => adopted.map_err(|why| why.to_string()),
+        adopted => adopted,
     };
     let adopted = match adopted {
         Ok(adopted) => adopted,
@@ -157,69 +93,18 @@ async fn adopt_last_commit(
     let position = adopted.as_ref().map(|adopted| adopted.position.clone()).unwrap_or_default();
     let repair = Repair::of(&found, true, adopted);
     builder.require_unchanged(&client, &mut found, Some(repair)).await?;
-    let mut sink = builder.open(client.clone()).await?;
-    if let Err(error) = sink.commit_action(&position).await {
-        let _ = sink.close().await;
-        return Err(error);
-    }
+    let sink = builder.open(client.clone()).await?.commit_repair(&position).await?;
     tracing::warn!(%client, "the coordinator and the destination disagreed; continuing after the destination's last commit");
     Ok(sink)
 }
 
 fn is_disagreement(error: &RuntimeError) -> bool {
     match error {
-        RuntimeError::SinkAhead { .. } | RuntimeError::ClientUnknown { .. } | RuntimeError::NotRegistered { .. } => {
-            true
-        }
-        RuntimeError::Coordinator(cause) => {
-            matches!(cause, ApiError::StoreChanged { .. }) || cause.code() == Some(Code::StoreRestored)
-        }
+        RuntimeError::SinkAhead { .. }
+        | RuntimeError::ClientUnknown { .. }
+        | RuntimeError::NotRegistered { .. }
+        | RuntimeError::Coordinator(ApiError::StoreChanged { .. }) => true,
+        RuntimeError::Coordinator(cause) => cause.code() == Some(Code::StoreRestored),
         other => other.is_loss(),
-    }
-}
-
-/// Opens a client only if it has this epoch and this last commit.
-#[derive(Debug)]
-pub(crate) struct Unchanged {
-    epoch: Option<Epoch>,
-    last: Option<TxnId>,
-}
-
-impl Unchanged {
-    pub(crate) fn since(found: &Inspection) -> Self {
-        Self { epoch: found.item.as_ref().map(|item| item.epoch), last: found.last.as_ref().map(|last| last.txn_id) }
-    }
-
-    /// Raises the epoch at the coordinator only.
-    pub(crate) async fn fence(
-        &self,
-        builder: &DynSinkBuilder,
-        client: &ClientName,
-    ) -> Result<OpenResponse, RuntimeError> {
-        let request = OpenRequest { owner: Some(builder.settings.owner.clone()), ..self.next_request() };
-        self.open(builder.authority.require_coordinator()?, client, request, boxed(async { Ok(()) })).await
-    }
-}
-
-#[async_trait]
-impl ClientOpener for Unchanged {
-    fn next_request(&self) -> OpenRequest {
-        OpenRequest { if_epoch: self.epoch, ..OpenRequest::new(Incarnation::new(Uuid::new_v4())) }
-    }
-
-    fn condition(&self) -> Condition {
-        Condition::Unchanged { epoch: self.epoch, last: self.last }
-    }
-
-    async fn open(
-        &self,
-        coordinator: &CoordinatorApi,
-        client: &ClientName,
-        request: OpenRequest,
-        _: FirstStartProof<'_>,
-    ) -> Result<OpenResponse, RuntimeError> {
-        let opened = interpret_client_response(client, coordinator.open(client, &request).await)?;
-        let is_unchanged = opened.last_committed.as_ref().map(|last| last.txn_id) == self.last;
-        if is_unchanged { Ok(opened) } else { Err(RuntimeError::Contended { client: client.clone() }) }
     }
 }

@@ -13,9 +13,9 @@ use ratified_protocol::{ClientName, Epoch};
 use crate::commit::{
     error::RuntimeError,
     formats::Action,
-    inspect::{Inspection, Inspector},
+    inspect::Inspector,
     settle::HeadRecords,
-    takeover::{DynSinkBuilder, Imported, Ownership},
+    takeover::{DynSinkBuilder, Imported, Inspection, Ownership},
 };
 
 const EFFECT: &str = "moves the job's state into its destination";
@@ -27,12 +27,11 @@ impl DynSinkBuilder {
         if let Some(sink) = earlier.settings.earlier_sink.take() {
             earlier.sink = sink;
             earlier.authority = Arc::new(HeadRecords::new());
-            let epoch = |found: Inspection| found.item.map(|item| item.epoch);
             let theirs = earlier.stored(client).await?;
             let own = self.stored(client).await?;
             // A crash during the import leaves an epoch without a commit.
-            let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
-            return Ok((last(&theirs) > last(&own) || epoch(theirs) > epoch(own)).then_some(earlier));
+            let is_newer = theirs.last_txn() > own.last_txn() || theirs.epoch() > own.epoch();
+            return Ok(is_newer.then_some(earlier));
         }
         let Some(authority) = earlier.settings.earlier_authority.take() else { return Ok(None) };
         earlier.authority = authority;
@@ -41,8 +40,7 @@ impl DynSinkBuilder {
             return Ok(None);
         }
         let own = self.stored(client).await?;
-        let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
-        Ok((own.item.is_none() || last(&coordinated) > last(&own)).then_some(earlier))
+        Ok((own.item.is_none() || coordinated.last_txn() > own.last_txn()).then_some(earlier))
     }
 
     /// Fences the client's owner at this builder's coordinator, and finishes its commits. Returns what remains to be
@@ -58,7 +56,7 @@ impl DynSinkBuilder {
         };
         recorded.and(sink.close().await)?;
         let found = self.stored(client).await?;
-        if found.item.is_none_or(|item| item.epoch != epoch) {
+        if found.epoch() != Some(epoch) {
             return Err(RuntimeError::Contended { client: client.clone() });
         }
         Ok(found.last.map(|last| Imported { epoch, last }))

@@ -2,19 +2,19 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use ratified_protocol::{ClientName, Escaped, LastCommitted, describe_position};
+use ratified_protocol::{ClientName, Escaped, LastCommitted, Outcome, describe_position};
 
-use super::engine::engine_ledger;
+use super::{engine::engine_ledger, finish::Finished};
 use crate::{
     beginning::beginning,
     commit::{
-        claims::{Chain, Foreign, Ledger, WriterClaim, adopt_all, catch_up, rivals, store_error},
+        claims::{Chain, Foreign, Ledger, WriterClaim, adopt_all, catch_up, rivals, store_error, withdraw},
         error::RuntimeError,
         error_kinds::Loss,
         formats::{Action, EarlierDestination, Evidence, Lineage, MAX_DESTINATION_BYTES, Records},
-        operate::Repair,
-        rules::RecoveryRules,
-        takeover::{OpenContext, Opened},
+        rules::{RecoveryRules, Settlement, settlement},
+        settle::{load_ledger, missing, record_commit, settle, unrecorded},
+        takeover::{OpenContext, Opened, Repair},
     },
     connector::Key,
 };
@@ -38,14 +38,14 @@ impl DestinationCheck {
         rules: &RecoveryRules,
         opened: &mut Opened,
     ) -> Result<(), RuntimeError> {
-        let OpenContext { session, settings, limit, .. } = context;
+        let OpenContext { session, destination, authority, settings, limit, .. } = context;
         let ledger = if matches!(rules, RecoveryRules::LastCommit) {
             self.lineage = Lineage::after_last(opened.last_committed.as_ref())?;
-            Ledger::load(session, *limit, &self.lineage, &opened.unfinished).await?
+            load_ledger(&**authority, *limit, &self.lineage, &opened.unfinished).await?
         } else {
             engine_ledger(context, rules, opened)
         };
-        let claim = session.authority.claim_of(context, &opened.owner)?;
+        let claim = authority.claim_of(context, &opened.owner)?;
         let next_checkpoint = claim.ledger().next_checkpoint;
         let accepted = ledger.accepted.max(settings.accepted_through);
         *claim.ledger() = Ledger { accepted, next_checkpoint, ..ledger };
@@ -54,7 +54,7 @@ impl DestinationCheck {
             tracing::warn!(client = %claim.client(), "{LACKS_CLAIMS}");
         }
 
-        let (foreign, lists) = session.retry_claims(*limit, || rivals::survey(session, &claim, *limit)).await?;
+        let (foreign, lists) = destination.retry_claims(*limit, || rivals::survey(&claim, *limit)).await?;
         opened.floors.extend(lists.iter().flat_map(Records::txns).chain(foreign.staged.iter().copied()));
         if let Some(repair) = context.repair() {
             session.set_claim(claim.clone());
@@ -69,7 +69,7 @@ impl DestinationCheck {
         self.is_mid_commit = self.check_last_commit(context, &claim).await? == Evidence::Started;
 
         session.set_claim(claim.clone());
-        let foreign = session.authority.take_claim(context, &claim, &lists).await?;
+        let foreign = authority.take_claim(context, &claim, &lists).await?;
         if foreign.is_empty() { Ok(()) } else { Err(displaced(context, &claim, foreign).await) }
     }
 
@@ -79,15 +79,15 @@ impl DestinationCheck {
         context: &OpenContext,
         claim: &WriterClaim,
     ) -> Result<Evidence, RuntimeError> {
-        let OpenContext { session, limit, .. } = context;
-        catch_up(session, claim, *limit).await?;
-        let chain = Chain::new(session, claim, *limit);
+        let OpenContext { destination, limit, .. } = context;
+        catch_up(claim, *limit).await?;
+        let chain = Chain::new(claim, *limit);
         let check = || async { chain.check_predecessor(&claim.records.list().await?).await };
-        let checked = session.retry("sink.verify_committed", *limit, check).await;
+        let checked = destination.retry("sink.verify_committed", *limit, check).await;
         let mut ledger = claim.ledger();
         let last = ledger.published_txn();
         match checked {
-            Err(error) if error.is_loss() && last.is_some_and(|last| session.accepted_losses.covers(last)) => {
+            Err(error) if error.is_loss() && last.is_some_and(|last| destination.accepted_losses.covers(last)) => {
                 tracing::warn!(client = %claim.client(), %error, "continuing without the lost output, as configured");
                 ledger.published = None;
                 ledger.accepted = ledger.accepted.max(last);
@@ -102,9 +102,13 @@ impl DestinationCheck {
     /// The commits that `open` has finished may have lost their output too, such as a direct commit to a replaced
     /// table.
     pub(super) async fn check_finished_commits(&mut self, context: &OpenContext) -> Result<(), RuntimeError> {
-        let session = &context.session;
-        let Some(claim) = session.claim().filter(|_| session.accepted_losses.covers_any()) else { return Ok(()) };
-        self.check_last_commit(context, &claim).await.map(drop)
+        let OpenContext { session, destination, .. } = context;
+        if destination.accepted_losses.covers_any()
+            && let Some(claim) = session.claim()
+        {
+            self.check_last_commit(context, &claim).await?;
+        }
+        Ok(())
     }
 
     /// A repair takes the claim whatever the destination holds, and accepts all of that.
@@ -115,18 +119,18 @@ impl DestinationCheck {
         opened: &mut Opened,
         repair: &Repair,
     ) -> Result<(), RuntimeError> {
-        let OpenContext { session, limit, .. } = context;
+        let OpenContext { destination, authority, limit, .. } = context;
         let seize = || async {
-            session.authority.seize_claim(session, claim).await?;
+            authority.seize_claim(claim).await?;
             // A lake table discards the receipts of lost commits with the next change to its records.
-            for claims in session.committer.claims(claim.client()).iter().filter(|claims| !claims.is_guarded) {
+            for claims in destination.committer.claims(claim.client()).iter().filter(|claims| !claims.is_guarded) {
                 claims.store.delete(&Key::Claim(claim.id).to_string()).await.map_err(store_error)?;
             }
-            Ok((claim.records.staged(session).await?, claim.records.list().await?))
+            Ok((claim.staged().await?, claim.records.list().await?))
         };
-        let (staged, lists) = session.retry_claims(*limit, seize).await?;
+        let (staged, lists) = destination.retry_claims(*limit, seize).await?;
         check_preview(claim, repair, &lists)?;
-        session.retry_claims(*limit, || adopt_all(claim, &lists)).await?;
+        destination.retry_claims(*limit, || adopt_all(claim, &lists)).await?;
         claim.mark_held();
         opened.floors.extend(staged);
         self.lineage.accepted = opened.floors.iter().copied().max();
@@ -142,7 +146,7 @@ impl DestinationCheck {
 
     /// Completes a commit that the destination has only in part, before later ones are finished.
     pub(super) async fn complete_last_commit(&mut self, context: &OpenContext) -> Result<(), RuntimeError> {
-        let OpenContext { session, limit, .. } = context;
+        let OpenContext { session, destination, limit, .. } = context;
         let Some(claim) = session.claim() else { return Ok(()) };
         let adopted = context.repair().and_then(|repair| repair.adopts.as_ref());
         if let Some(adopted) = adopted {
@@ -151,8 +155,8 @@ impl DestinationCheck {
         if !self.is_mid_commit && adopted.is_none_or(|adopted| adopted.is_done) {
             return Ok(());
         }
-        let chain = Chain::new(session, &claim, *limit);
-        match session.retry("sink.commit", *limit, || chain.complete_predecessor()).await {
+        let chain = Chain::new(&claim, *limit);
+        match destination.retry("sink.commit", *limit, || chain.complete_predecessor()).await {
             Err(error) if error.is_loss() && context.repair().is_some_and(|repair| repair.accepts_loss) => {
                 tracing::warn!(client = %claim.client(), %error, "continuing without the lost part of the last commit");
                 claim.ledger().published = None;
@@ -184,19 +188,19 @@ impl DestinationCheck {
         let position = payload.and_then(|payload| describe_position(payload.as_bytes())).unwrap_or_default();
         let effect = format!("the output up to {position} is in {destination}; later output goes to {current}");
         tracing::warn!(%client, "the destination has changed: {}", Escaped(&effect));
-        self.lineage.record(Action::now(context.session.owner.to_string(), &effect, ""));
+        self.lineage.record(Action::now(context.destination.owner.to_string(), &effect, ""));
         Some(EarlierDestination { destination, position })
     }
 }
 
 /// A direct commit is invisible until it lands, and only the fence ends it. So the records are read again after that.
 pub(super) async fn check_after_fence(context: &OpenContext) -> Result<(), RuntimeError> {
-    let OpenContext { session, settings, limit, .. } = context;
+    let OpenContext { session, destination, settings, limit, .. } = context;
     let Some(claim) = session.claim().filter(|claim| !claim.records.is_empty()) else { return Ok(()) };
     if let Some(repair) = context.repair() {
-        return check_preview(&claim, repair, &session.retry_claims(*limit, || claim.records.list()).await?);
+        return check_preview(&claim, repair, &destination.retry_claims(*limit, || claim.records.list()).await?);
     }
-    let (foreign, _) = session.retry_claims(*limit, || rivals::find_foreign(session, &claim, *limit)).await?;
+    let (foreign, _) = destination.retry_claims(*limit, || rivals::find_foreign(&claim, *limit)).await?;
     if !foreign.published.is_empty() {
         return Err(displaced(context, &claim, foreign).await);
     }
@@ -220,4 +224,40 @@ async fn displaced(context: &OpenContext, claim: &WriterClaim, foreign: Foreign)
         Some(error) => error,
         None => context.unknown_data(claim, foreign).await,
     }
+}
+
+/// Settles the direct commits of earlier owners. After a new commit, `open` must read the position again.
+pub(super) async fn settle_earlier(context: &OpenContext, opened: &Opened) -> Result<Finished, RuntimeError> {
+    let OpenContext { session, destination, authority, settings, limit, .. } = context;
+    let Some(claim) = session.claim() else { return Ok(Finished::Done) };
+    let repair = context.repair();
+    let unsettled = claim.ledger().take_unsettled();
+    let mut finished = Finished::Done;
+    for (id, payload) in unsettled {
+        let txn = opened.owner.context(id);
+        let found = match settle(destination, *limit, &txn, &payload).await {
+            // The operator has confirmed a repair from what the destination has now.
+            Err(error) if error.is_sink_rejection() && repair.is_some() => Outcome::Aborted,
+            found => found?,
+        };
+        if found == Outcome::Committed && repair.is_some_and(|repair| repair.previewed_output < Some(id)) {
+            return Err(RuntimeError::Contended { client: txn.client });
+        }
+        let recorded = opened.unfinished.iter().find(|txn| txn.txn_id == id).and_then(|txn| txn.state.known());
+        let is_accepted = repair.is_some() || settings.accept_unknown_data || settings.accepted_through >= Some(id);
+        match settlement(recorded, found) {
+            Settlement::RecordCommit if !context.is_adopted(id) => {
+                record_commit(&**authority, *limit, &txn).await?;
+                finished = Finished::ReadAgain;
+            }
+            Settlement::Missing if repair.is_none() => return Err(missing(&txn, &payload)),
+            Settlement::Aborted | Settlement::Missing => withdraw(&claim, id).await,
+            Settlement::Unrecorded if !is_accepted => {
+                let fenced = session.successor(&txn.client, txn.epoch).await;
+                return Err(fenced.unwrap_or_else(|| unrecorded(destination, &txn, &payload)));
+            }
+            Settlement::RecordCommit | Settlement::Committed | Settlement::Unrecorded => {}
+        }
+    }
+    Ok(finished)
 }

@@ -1,13 +1,21 @@
-//! Which commit the destination must have when an engine's worker opens. `claims/engine.rs` has the rules.
+//! The part of recovery for an engine's worker: it publishes the commits of earlier owners, and checks which commit the
+//! destination must have. `claims/engine.rs` has the rules.
 
-use ratified_protocol::{MaybeKnown, TxnId, TxnState};
+use ratified_protocol::{MaybeKnown, Payload, TxnId, TxnState};
 
-use crate::commit::{
-    claims::{Chain, Ledger, finisher},
-    error::RuntimeError,
-    formats::{Lineage, Write},
-    rules::{RecoveryRules, RecoveryStep},
-    takeover::{OpenContext, Opened},
+use crate::{
+    backoff::RetryLimit,
+    commit::{
+        claims::{Chain, Ledger},
+        error::RuntimeError,
+        error_kinds::Loss,
+        formats::{Evidence, Lineage, Records, Write, predecessor},
+        rules::{RecoveryRules, RecoveryStep},
+        takeover::{OpenContext, Opened},
+        write::Session,
+    },
+    connector::{Committed, TxnContext, erased::Handle},
+    error::SinkError,
 };
 
 /// The ledger of a worker's own client.
@@ -24,30 +32,30 @@ pub(super) fn engine_ledger(context: &OpenContext, rules: &RecoveryRules, opened
     }
 }
 
-/// Checks that the destination has a client's last commit, once this worker has carried out `commands`. For the
+/// Checks that the destination has a client's last commit, once this worker has carried out `steps`. For the
 /// worker's own client, that commit becomes the predecessor in `lineage`.
 pub(super) async fn check_client(
     context: &OpenContext,
     rules: &RecoveryRules,
     opened: &Opened,
-    commands: &[RecoveryStep],
+    steps: &[RecoveryStep],
     lineage: &mut Lineage,
 ) -> Result<(), RuntimeError> {
-    let OpenContext { session, limit, .. } = context;
+    let OpenContext { session, destination, limit, .. } = context;
     let client = &opened.owner.client;
     let is_kept = |id: &TxnId| {
         let key = (*id, client.clone());
-        !commands.contains(&RecoveryStep::Abort(key.clone())) && !commands.contains(&RecoveryStep::Remove(key))
+        !steps.contains(&RecoveryStep::Abort(key.clone())) && !steps.contains(&RecoveryStep::Remove(key))
     };
     let kept = opened.unfinished.iter().rev().map(|txn| txn.txn_id).find(is_kept);
     let newest = newest_write(context, rules, opened, kept).await?;
 
     let own = session.claim().filter(|claim| claim.client() == client);
     let is_own = own.is_some();
-    let claim = own.unwrap_or_else(|| finisher(session, client, opened.owner.epoch).into());
+    let claim = own.unwrap_or_else(|| session.finisher(client, opened.owner.epoch).into());
     claim.ledger().awaited = newest;
-    let chain = Chain::new(session, &claim, *limit);
-    session.retry("sink.verify_committed", *limit, || chain.check()).await?;
+    let chain = Chain::new(&claim, *limit);
+    destination.retry("sink.verify_committed", *limit, || chain.check()).await?;
     if is_own {
         let ledger = claim.ledger();
         lineage.previous = ledger.awaited.clone().or_else(|| ledger.published.clone());
@@ -77,12 +85,43 @@ async fn newest_write(
         return Ok(required_commit(context, rules, opened));
     };
     let listed = opened.unfinished.iter().find(|txn| txn.txn_id == id).and_then(|txn| txn.payload.clone());
-    let payload = match listed {
-        Some(payload) => Some(payload),
-        None => {
-            let found = context.session.authority.look_up(context.limit, &opened.owner.client, id).await?;
-            found.and_then(|txn| txn.payload)
-        }
-    };
+    let payload = context.payload(&opened.owner.client, id, listed).await?;
     Ok(payload.and_then(|payload| Lineage::after(id, &payload).ok()?.previous))
+}
+
+/// Publishes a decided transaction of an earlier owner of any client. `payload` is `None` once the transaction is
+/// acknowledged.
+pub(crate) async fn replay(
+    session: &Session,
+    limit: RetryLimit,
+    txn: &TxnContext,
+    handle: &Handle,
+    payload: Option<Payload>,
+) -> Result<Committed, RuntimeError> {
+    let id = txn.txn_id;
+    let destination = &session.destination;
+    let claim = session.finisher(&txn.client, txn.epoch);
+    let lists = destination.retry_claims(limit, || claim.records.list()).await?;
+    let all = |holds: &dyn Fn(&Records) -> bool| !lists.is_empty() && lists.iter().all(holds);
+    // Consumers may remove published output. Whether an acknowledged commit is lost is for the client's owner to
+    // tell, from the records.
+    let was_published = if payload.is_some() { all(&|records| records.is_done(id)) } else { !lists.is_empty() };
+    let is_recorded = all(&|records| records.evidence(id) == Evidence::Published);
+    let result = match payload {
+        Some(payload) if !is_recorded => {
+            claim.ledger().awaited = predecessor(&payload);
+            claim.ledger().note_decided(id, payload, false);
+            Chain::new(&claim, limit).publish(txn, handle).await
+        }
+        _ => destination.publish_unrecorded(limit, txn, handle).await,
+    };
+    let loss = result.as_ref().err().and_then(Loss::of);
+    match result {
+        Err(_) if loss.is_some() && was_published => Ok(destination.count_commit(Committed::Already)),
+        Err(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) if loss == Some(Loss::Unpublishable) => {
+            let fact = format!("commit {id} of {} cannot be published: {cause}", txn.client);
+            Err(Loss::Unpublishable.error(SinkError::lost(fact)))
+        }
+        result => result.map(|how| destination.count_commit(how)),
+    }
 }

@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratified_protocol::{ClientName, Outcome, Payload, Txn, TxnId};
+use ratified_protocol::{ClientName, Outcome, Txn, TxnId};
 
-use super::leftovers::Leftovers;
+use super::{engine::replay, leftovers::Leftovers};
 use crate::{
     boxed::boxed,
     commit::{
-        claims::replay,
         error::RuntimeError,
-        formats::{EarlierDestination, Envelope, SnapshotElement},
+        formats::{EarlierDestination, Envelope, SnapshotElement, required_handle},
         metrics,
         policy::{Lost, LostPolicy},
         rules::{CommitStep, RecoveryRules, RecoveryStep, TxnRef, skippable_loss},
@@ -60,13 +59,6 @@ pub(super) struct Unfinished<'a> {
     pub(super) last_committed: BTreeMap<ClientName, TxnId>,
 }
 
-impl Unfinished<'_> {
-    async fn fetch_payload(&self, txn: &TxnContext) -> Result<Option<Payload>, RuntimeError> {
-        let found = self.context.session.authority.look_up(self.context.limit, &txn.client, txn.txn_id).await?;
-        Ok(found.and_then(|txn| txn.payload))
-    }
-}
-
 /// A transaction as its authority has listed it.
 fn listed<'a>(clients: &'a [Opened], (id, client): &TxnRef) -> Option<(&'a Opened, &'a Txn)> {
     let opened = clients.iter().find(|opened| opened.owner.client == *client)?;
@@ -106,16 +98,15 @@ impl Finisher {
     pub(super) async fn finish(
         &mut self,
         all: &Unfinished<'_>,
-        commands: &[RecoveryStep],
+        steps: &[RecoveryStep],
     ) -> Result<Finished, RuntimeError> {
         let clients = all.clients.iter().map(|opened| opened.owner.client.clone()).collect();
         self.report = OpenReport { clients, ..OpenReport::default() };
         self.left_alone.clear();
-        let is_decided =
-            |command: &&RecoveryStep| !matches!(command, RecoveryStep::Abort(_) | RecoveryStep::LeaveAlone(_));
-        self.remaining = commands.iter().filter(is_decided).map(|command| reported(key_of(command))).collect();
-        for command in commands {
-            if self.carry_out(all, command).await? == Finished::ReadAgain {
+        let decided = steps.iter().filter(|step| !matches!(step, RecoveryStep::Abort(_) | RecoveryStep::LeaveAlone(_)));
+        self.remaining = decided.map(|step| reported(key_of(step))).collect();
+        for step in steps {
+            if self.carry_out(all, step).await? == Finished::ReadAgain {
                 return Ok(Finished::ReadAgain);
             }
         }
@@ -138,15 +129,15 @@ impl Finisher {
         RuntimeError::OpenIncomplete { left: self.remaining.iter().cloned().collect(), cause: Box::new(error) }
     }
 
-    async fn carry_out(&mut self, all: &Unfinished<'_>, command: &RecoveryStep) -> Result<Finished, RuntimeError> {
-        let key = key_of(command);
+    async fn carry_out(&mut self, all: &Unfinished<'_>, step: &RecoveryStep) -> Result<Finished, RuntimeError> {
+        let key = key_of(step);
         let txn = context_of(all.clients, all.named, key)?;
-        match command {
-            RecoveryStep::Commit(_) | RecoveryStep::Apply(_) => self.commit(all, command, &txn).await?,
+        match step {
+            RecoveryStep::Commit(_) | RecoveryStep::Apply(_) => self.commit(all, step, &txn).await?,
             RecoveryStep::Remove(_) => self.apply_abort(all, key, &txn).await?,
             RecoveryStep::Abort(_) => {
                 self.remaining.insert(reported(key));
-                if !all.context.session.authority.abort(all.context.limit, &txn).await? {
+                if !all.context.authority.abort(all.context.limit, &txn).await? {
                     return Ok(Finished::ReadAgain);
                 }
                 self.apply_abort(all, key, &txn).await?;
@@ -163,22 +154,26 @@ impl Finisher {
     async fn commit(
         &mut self,
         all: &Unfinished<'_>,
-        command: &RecoveryStep,
+        step: &RecoveryStep,
         txn: &TxnContext,
     ) -> Result<(), RuntimeError> {
-        let OpenContext { session, settings, limit, .. } = all.context;
-        let key = key_of(command);
+        let OpenContext { authority, settings, limit, .. } = all.context;
+        let key = key_of(step);
         let listed = listed(all.clients, key).map(|(_, txn)| txn);
-        let decided = match (command, listed) {
+        let decided = match (step, listed) {
             (RecoveryStep::Apply(_), Some(listed)) => listed.clone(),
-            _ => match session.authority.commit_prepared(*limit, &txn.client, txn.txn_id, None).await {
+            _ => match authority.commit_prepared(*limit, &txn.client, txn.txn_id, None).await {
                 Ok(decided) => decided,
                 Err(error) => return self.skip_lost(all, txn, error).await,
             },
         };
         let encoded = match in_snapshot(all.named, key) {
             Some(element) => element.handle.clone(),
-            None => stored_handle(all, txn, listed.and_then(|listed| listed.payload.clone())).await?,
+            None => {
+                let listed = listed.and_then(|listed| listed.payload.clone());
+                let payload = all.context.payload(&txn.client, txn.txn_id, listed).await?;
+                required_handle(txn, payload.as_ref())?
+            }
         };
         if !all.context.repair().is_some_and(|repair| repair.discards(txn.txn_id)) {
             let accepts_loss = settings.repair.is_some() || settings.accepted_losses.covers(txn.txn_id);
@@ -189,7 +184,7 @@ impl Finisher {
         }
         // The commit ends without its output.
         all.context.try_remove_staged(txn).await?;
-        session.authority.ack(*limit, txn, Outcome::Committed).await?;
+        authority.ack(*limit, txn, Outcome::Committed).await?;
         self.report.dropped.push(reported(key));
         Ok(())
     }
@@ -201,22 +196,19 @@ impl Finisher {
         encoded: &[u8],
         decided: &Txn,
     ) -> Result<(), RuntimeError> {
-        let OpenContext { session, limit, .. } = all.context;
-        let handle = session.decode_handle(encoded)?;
+        let OpenContext { session, destination, authority, limit, .. } = all.context;
+        let handle = destination.decode_handle(encoded)?;
         let needs_ack = CommitStep::after_decision(&decided.state).after_apply() == CommitStep::Acknowledge;
         let how = if matches!(all.rules, RecoveryRules::LastCommit) {
             session.publish(*limit, txn, &handle).await?
         } else {
-            let payload = match &decided.payload {
-                _ if !needs_ack => None,
-                Some(payload) => Some(payload.clone()),
-                // This finds none if another worker has finished the transaction meanwhile.
-                None => all.fetch_payload(txn).await?,
-            };
+            // There is none if another worker has finished the transaction meanwhile.
+            let listed = decided.payload.clone();
+            let payload = if needs_ack { all.context.payload(&txn.client, txn.txn_id, listed).await? } else { None };
             boxed(replay(session, *limit, txn, &handle, payload)).await?
         };
         if needs_ack {
-            session.authority.ack(*limit, txn, Outcome::Committed).await?;
+            authority.ack(*limit, txn, Outcome::Committed).await?;
         }
         self.report.committed += 1;
         self.report.already_committed += u64::from(how == Committed::Already);
@@ -230,7 +222,7 @@ impl Finisher {
         txn: &TxnContext,
         error: RuntimeError,
     ) -> Result<(), RuntimeError> {
-        let OpenContext { session, settings, limit, .. } = all.context;
+        let OpenContext { destination, settings, limit, .. } = all.context;
         let last = all.last_committed.get(&txn.client).copied();
         let accepted = Lost::from_error(&error).filter(|_| settings.accepted_losses.named.contains(&txn.txn_id));
         let Some(lost) = accepted.or_else(|| skippable_loss(all.rules, &self.on_lost, &error, txn.txn_id, last)) else {
@@ -239,7 +231,7 @@ impl Finisher {
         tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "skipped a lost transaction as configured");
         metrics::skipped();
         if matches!(error, RuntimeError::TxnAborted { .. }) {
-            session.remove_staged(*limit, txn, None).await?;
+            destination.remove_staged(*limit, txn, None).await?;
         }
         self.report.skipped.push((txn.client.clone(), txn.txn_id, lost));
         Ok(())
@@ -247,7 +239,7 @@ impl Finisher {
 
     /// Removes the staged data of an aborted transaction, and acknowledges that.
     async fn apply_abort(&mut self, all: &Unfinished<'_>, key: &TxnRef, txn: &TxnContext) -> Result<(), RuntimeError> {
-        let OpenContext { session, limit, .. } = all.context;
+        let OpenContext { destination, authority, limit, .. } = all.context;
         let listed = listed(all.clients, key);
         if all.context.repair().is_some() {
             // A repair may adopt a direct commit that the coordinator has aborted.
@@ -257,10 +249,10 @@ impl Finisher {
         } else {
             let payload = listed.and_then(|(_, txn)| txn.payload.as_ref());
             let handle = payload.map(Envelope::from_payload).transpose()?.and_then(|envelope| envelope.handle);
-            let handle = handle.map(|handle| session.decode_handle(&handle)).transpose()?;
-            session.remove_staged(*limit, txn, handle.as_ref()).await?;
+            let handle = handle.map(|handle| destination.decode_handle(&handle)).transpose()?;
+            destination.remove_staged(*limit, txn, handle.as_ref()).await?;
         }
-        session.authority.ack(*limit, txn, Outcome::Aborted).await?;
+        authority.ack(*limit, txn, Outcome::Aborted).await?;
         if let Some((opened, _)) = listed {
             opened.owner.pending.remove(txn.txn_id).await?;
         }
@@ -269,22 +261,8 @@ impl Finisher {
     }
 }
 
-/// The handle in a decided transaction's payload, which is fetched if the listing has left it out.
-async fn stored_handle(
-    all: &Unfinished<'_>,
-    txn: &TxnContext,
-    listed: Option<Payload>,
-) -> Result<Vec<u8>, RuntimeError> {
-    let payload = match listed {
-        Some(payload) => Some(payload),
-        None => all.fetch_payload(txn).await?,
-    };
-    let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
-    Envelope::from_payload(&payload.ok_or_else(lost)?)?.handle.ok_or_else(lost)
-}
-
-fn key_of(command: &RecoveryStep) -> &TxnRef {
-    match command {
+fn key_of(step: &RecoveryStep) -> &TxnRef {
+    match step {
         RecoveryStep::Commit(key)
         | RecoveryStep::Apply(key)
         | RecoveryStep::Remove(key)
@@ -303,7 +281,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        commit::takeover::Owner,
+        commit::settle::Owner,
         connector::Slot,
         pending::{MemoryStore, PendingStore},
     };

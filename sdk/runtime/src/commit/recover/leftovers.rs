@@ -64,7 +64,7 @@ impl Leftovers<'_> {
         };
         if txn.state.outcome() == Some(Outcome::Aborted) {
             // Without a handle, the sink finds the staged data by its id.
-            let handle = handle.and_then(|encoded| self.context.session.decode_handle(&encoded).ok());
+            let handle = handle.and_then(|encoded| self.context.destination.decode_handle(&encoded).ok());
             self.apply_abort(id, &txn.state, handle.as_ref()).await?;
         }
         Ok(())
@@ -76,11 +76,11 @@ impl Leftovers<'_> {
         state: &MaybeKnown<TxnState>,
         handle: Option<&Handle>,
     ) -> Result<(), RuntimeError> {
-        let OpenContext { session, limit, .. } = self.context;
+        let OpenContext { destination, authority, limit, .. } = self.context;
         let txn = self.opened.owner.context(id);
-        session.remove_staged(*limit, &txn, handle).await?;
+        destination.remove_staged(*limit, &txn, handle).await?;
         if !state.is_terminal() {
-            session.authority.ack(*limit, &txn, Outcome::Aborted).await?;
+            authority.ack(*limit, &txn, Outcome::Aborted).await?;
         }
         self.report.aborted += 1;
         Ok(())
@@ -88,8 +88,9 @@ impl Leftovers<'_> {
 
     /// Removes the staged data and the records of the transactions that a repair has not published.
     async fn clean_up_after_repair(&self) -> Result<(), RuntimeError> {
-        let OpenContext { session, limit, .. } = self.context;
-        let (Some(claim), Some(repair)) = (session.claim(), self.context.repair()) else { return Ok(()) };
+        let OpenContext { session, destination, limit, .. } = self.context;
+        let Some(claim) = session.claim() else { return Ok(()) };
+        let Some(repair) = self.context.repair() else { return Ok(()) };
         for id in self.list_staged().await? {
             self.context.try_remove_staged(&self.opened.owner.context(id)).await?;
         }
@@ -98,7 +99,7 @@ impl Leftovers<'_> {
             let lists = claim.records.list().await?;
             claim.delete(&lists, |key| key.txn() > Some(adopted.write.txn)).await
         };
-        session.retry_claims(*limit, remove).await
+        destination.retry_claims(*limit, remove).await
     }
 
     /// Removes staged data that was aborted or written in at-least-once mode. Reports any that is unaccounted for.
@@ -145,7 +146,7 @@ impl Leftovers<'_> {
     /// remove it.
     async fn remove_at_least_once(&mut self, id: TxnId) -> Result<bool, RuntimeError> {
         let owner = &self.opened.owner;
-        match self.context.session.remove_staged(self.context.limit, &owner.context(id), None).await {
+        match self.context.destination.remove_staged(self.context.limit, &owner.context(id), None).await {
             Ok(()) => self.report.aborted += 1,
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
                 tracing::warn!(client = %owner.client, txn_id = %id, why = %escaped(&why), "cannot remove data staged \
@@ -158,10 +159,10 @@ impl Leftovers<'_> {
     }
 
     async fn list_staged(&self) -> Result<Vec<TxnId>, RuntimeError> {
-        self.context.session.authority.staged_leftovers(self.context, &self.opened.owner).await
+        self.context.authority.staged_leftovers(self.context, &self.opened.owner).await
     }
 
     async fn look_up(&self, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
-        self.context.session.authority.look_up(self.context.limit, &self.opened.owner.client, id).await
+        self.context.authority.look_up(self.context.limit, &self.opened.owner.client, id).await
     }
 }

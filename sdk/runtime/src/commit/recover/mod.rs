@@ -3,11 +3,10 @@
 //!
 //! In this order, nothing is aborted before it is known that the job may continue, and no earlier owner can interfere.
 //! With head records, granting the epoch has already fenced the sink.
-//! [`crate::runtime`] lists what becomes of a transaction in each state.
+//! `commit/mod.rs` lists what becomes of a transaction in each state.
 
 mod destination;
 mod engine;
-mod fence;
 mod finish;
 mod leftovers;
 
@@ -17,24 +16,25 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, TxnId};
 
 pub use self::finish::OpenReport;
-pub(crate) use self::{destination::LACKS_CLAIMS, fence::fence_sink, finish::Finished};
+pub(crate) use self::{destination::LACKS_CLAIMS, engine::replay, finish::Finished};
 use self::{
-    destination::{DestinationCheck, check_after_fence},
+    destination::{DestinationCheck, check_after_fence, settle_earlier},
     engine::check_client,
     finish::{Finisher, Unfinished},
 };
 use crate::{
     boxed::boxed,
     commit::{
-        claims::{Foreign, WriterClaim},
+        claims::Foreign,
         error::RuntimeError,
         formats::SnapshotElement,
         rules::{
             ClientProgress, ClientToOpen, OwnedClient, RecoveryInput, RecoveryRules, RecoveryStep, check_restore,
             check_sink, plan, unfinished_states,
         },
+        settle::direct_payload,
         takeover::{OpenContext, Opened},
-        write::{Drive, Transactions, Writer, direct_payload, settle_earlier},
+        write::{Drive, Transactions, Writer},
     },
     ids::IdSource,
 };
@@ -44,7 +44,7 @@ pub(crate) struct Recovery {
     pub(crate) rules: RecoveryRules,
     /// `false` in at-least-once mode, whose commits have no records.
     pub(crate) takes_claim: bool,
-    pub(crate) destination: DestinationCheck,
+    pub(crate) check: DestinationCheck,
     pub(crate) finisher: Finisher,
 }
 
@@ -60,7 +60,7 @@ impl Recovery {
             context,
             rules,
             takes_claim: true,
-            destination: DestinationCheck::default(),
+            check: DestinationCheck::default(),
             finisher: Finisher::default(),
         };
         let result = recover(recovery).await;
@@ -74,7 +74,7 @@ impl Recovery {
 
     /// Takes a client's next epoch.
     pub(crate) async fn open_client(&self, client: ClientToOpen) -> Result<Opened, RuntimeError> {
-        self.context.session.authority.open(&self.context, client).await
+        self.context.authority.open(&self.context, client).await
     }
 
     /// Recovers these clients, of which the first is the one that this process writes to. `named` are the transactions
@@ -87,21 +87,21 @@ impl Recovery {
     ) -> Result<Finished, RuntimeError> {
         check_restore(&self.rules, &findings)?;
         self.check_unknown_data(clients, &mut findings).await?;
-        let commands = plan(&self.rules, &findings)?;
+        let steps = plan(&self.rules, &findings)?;
         for (index, client) in clients.iter_mut().enumerate() {
             if self.fence(client, index == 0 && self.takes_claim).await? == Finished::ReadAgain {
                 return Ok(Finished::ReadAgain);
             }
         }
-        self.destination.complete_last_commit(&self.context).await?;
+        self.check.complete_last_commit(&self.context).await?;
 
         let last_commit = |found: &ClientProgress| Some((found.client.clone(), found.last_committed?));
         let last_committed: BTreeMap<ClientName, TxnId> = findings.clients.iter().filter_map(last_commit).collect();
         let unfinished = Unfinished { context: &self.context, rules: &self.rules, clients, named, last_committed };
-        if self.finisher.finish(&unfinished, &commands).await? == Finished::ReadAgain {
+        if self.finisher.finish(&unfinished, &steps).await? == Finished::ReadAgain {
             return Ok(Finished::ReadAgain);
         }
-        self.check_finished(clients, &commands).await?;
+        self.check_finished(clients, &steps).await?;
         Ok(Finished::Done)
     }
 
@@ -134,7 +134,7 @@ impl Recovery {
                 {
                     return Err(error);
                 }
-                let reader = WriterClaim::reader(&self.context.session, &client);
+                let reader = self.context.reader(&client);
                 Err(self.context.unknown_data(&reader, Foreign { published: visible, staged }).await)
             }
             checked => checked,
@@ -142,12 +142,12 @@ impl Recovery {
     }
 
     async fn list_in_sink(&self, opened: &Opened) -> Result<OwnedClient, RuntimeError> {
-        let OpenContext { session, settings, limit, .. } = &self.context;
-        let mut visible = session.list_visible(*limit, &opened.owner.client).await?;
+        let OpenContext { destination, authority, settings, limit, .. } = &self.context;
+        let mut visible = destination.list_visible(*limit, &opened.owner.client).await?;
         if self.is_job() {
             for txn in &opened.unfinished {
                 // Settling compares a direct commit with the sink.
-                if direct_payload(session, *limit, txn).await?.is_some()
+                if direct_payload(&**authority, *limit, txn).await?.is_some()
                     && let Some(visible) = &mut visible
                 {
                     visible.retain(|id| *id != txn.txn_id);
@@ -155,7 +155,7 @@ impl Recovery {
             }
         }
         let staged = if settings.first_start && opened.newest.is_none() {
-            session.authority.staged_leftovers(&self.context, &opened.owner).await?
+            authority.staged_leftovers(&self.context, &opened.owner).await?
         } else {
             Vec::new()
         };
@@ -174,9 +174,9 @@ impl Recovery {
     async fn fence(&mut self, opened: &mut Opened, is_claimed: bool) -> Result<Finished, RuntimeError> {
         let context = &self.context;
         if is_claimed {
-            boxed(self.destination.claim(context, &self.rules, opened)).await?;
+            boxed(self.check.claim(context, &self.rules, opened)).await?;
         }
-        context.session.authority.fence_sink(context, &opened.owner).await?;
+        context.authority.fence_sink(context, &opened.owner).await?;
         if is_claimed {
             boxed(check_after_fence(context)).await?;
         }
@@ -184,13 +184,13 @@ impl Recovery {
     }
 
     /// Checks that the destination has each client's last commit, now that recovery has published it.
-    async fn check_finished(&mut self, clients: &[Opened], commands: &[RecoveryStep]) -> Result<(), RuntimeError> {
+    async fn check_finished(&mut self, clients: &[Opened], steps: &[RecoveryStep]) -> Result<(), RuntimeError> {
         if self.is_job() {
-            return boxed(self.destination.check_finished_commits(&self.context)).await;
+            return boxed(self.check.check_finished_commits(&self.context)).await;
         }
         for opened in clients {
-            let lineage = &mut self.destination.lineage;
-            boxed(check_client(&self.context, &self.rules, opened, commands, lineage)).await?;
+            let lineage = &mut self.check.lineage;
+            boxed(check_client(&self.context, &self.rules, opened, steps, lineage)).await?;
         }
         Ok(())
     }
@@ -203,12 +203,13 @@ impl Recovery {
         drive: Drive,
     ) -> Result<(Transactions, OpenReport), RuntimeError> {
         let OpenContext { session, settings, sink, limit, .. } = self.context;
-        // Most commands write nothing, and must work while a table is missing.
+        let writing = settings.for_writing();
+        // Most steps write nothing, and must work while a table is missing.
         let writer = match settings.action {
             Some(_) => None,
-            None => Some(Writer::create(&session, &*sink, &settings, limit).await?),
+            None => Some(Writer::create(&session.destination, &*sink, &writing, limit).await?),
         };
         let ids = IdSource::above(opened.floors.into_iter().chain(floors).chain(settings.accepted_losses.through));
-        Ok((Transactions::new(session, opened.owner, settings, drive, sink, writer, ids), self.finisher.report))
+        Ok((Transactions::new(session, opened.owner, writing, drive, sink, writer, ids), self.finisher.report))
     }
 }

@@ -46,7 +46,10 @@ use ratified_protocol::{CheckpointId, EndReason, Epoch, LastCommitted, Payload, 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::connector::{Claim, Head, author::Version};
+use crate::{
+    commit::formats::Records,
+    connector::{Claim, Head, Key, author::Version},
+};
 
 /// Takes the place of the coordinator's store id in claims and commit records.
 pub(crate) const NO_STORE: Uuid = Uuid::max();
@@ -166,6 +169,11 @@ pub(crate) fn has_earlier_claim(own: Claim, listed: impl IntoIterator<Item = Cla
 /// Whether two lists of targets belong to different jobs. One job may gain or lose some.
 pub(crate) fn are_disjoint(stored: &[String], own: &[String]) -> bool {
     !stored.is_empty() && !own.is_empty() && !stored.iter().any(|target| own.contains(target))
+}
+
+pub(crate) fn heads_in(lists: &[Records]) -> Heads {
+    let keys = lists.iter().flat_map(|records| &records.0);
+    Heads::new(keys.filter_map(|key| if let Key::Head(head) = key { Some(*head) } else { None }))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `clients.rs` | Which clients a worker opens |
 //! | `open.rs` | Whether `open` may continue, and which unfinished transactions it commits or aborts |
-//! | `history.rs` | Whether a restored checkpoint belongs to the sink's committed history |
+//! | `heads.rs` | Which process wins an epoch, and when a commit is decided, without a coordinator |
 //! | `leftovers.rs` | What happens to staged data and prepared transactions that recovery did not finish |
 //! | `barriers.rs` | Which prepared transactions an engine's completed checkpoint commits |
 //! | `commit_steps.rs` | The steps of one commit, and the order of several |
@@ -21,7 +21,6 @@ mod clients;
 mod commit_steps;
 mod direct;
 mod heads;
-mod history;
 mod leftovers;
 mod open;
 mod progress;
@@ -44,6 +43,6 @@ pub use self::{
     },
 };
 pub(crate) use self::{
-    heads::{Condition, HeadCommit, HeadValue, Heads, NO_STORE, Obstacle, are_disjoint, has_earlier_claim},
-    history::check_history,
+    heads::{Condition, HeadCommit, HeadValue, NO_STORE, Obstacle, are_disjoint, has_earlier_claim, heads_in},
+    open::check_history,
 };

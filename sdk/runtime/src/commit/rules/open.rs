@@ -14,7 +14,7 @@ use ratified_protocol::{CheckpointId, ClientName, Outcome, TxnId, TxnState};
 
 use crate::commit::{
     error::RuntimeError,
-    policy::{Lost, LostPolicy, UnnamedPolicy},
+    policy::{Lost, LostPolicy, SinkName, UnnamedPolicy},
 };
 
 /// The limit on recovery attempts in one `open`. Recovery starts again if a transaction that it was about to abort
@@ -289,6 +289,34 @@ fn may_skip(rules: &RecoveryRules, policy: LostPolicy, lost: Lost, id: TxnId, la
     let is_superseded = last_committed.is_some_and(|last| id < last);
     let accepts_rewind = matches!(rules, RecoveryRules::Engine { accept_rewind: true, .. });
     policy == LostPolicy::Skip || (accepts_rewind && lost == Lost::Expired && is_superseded)
+}
+
+/// Rejects a checkpoint of another sink, or one from before a rewind, which has started a new history from an old
+/// checkpoint. Its number may be the highest, but the destination may lack its output.
+///
+/// `named` has each transaction in the restored snapshots, with its checkpoint.
+pub(crate) fn check_history(
+    rules: &RecoveryRules,
+    name: &SinkName,
+    named: &[(TxnRef, CheckpointId)],
+    findings: &RecoveryInput,
+) -> Result<(), RuntimeError> {
+    let RecoveryRules::Engine { restored: Some(restored), accept_rewind: false, .. } = *rules else { return Ok(()) };
+    for ((id, client), checkpoint) in named {
+        // Within one history, a client's later transaction has a later checkpoint. Only a rewind breaks that order.
+        let is_rewound = findings.clients.iter().filter(|listed| listed.client == *client).any(|listed| {
+            let has_later_commit = listed.last_committed > Some(*id);
+            let last_checkpoint = listed.committed.flatten();
+            has_later_commit && last_checkpoint.is_some_and(|last| last <= *checkpoint)
+        });
+        let reason = match name.slot_of(client) {
+            None => "the snapshot was taken under another sink name",
+            Some(_) if is_rewound => "the job has since been rewound to an earlier checkpoint",
+            Some(_) => continue,
+        };
+        return Err(RuntimeError::OtherHistory { restored, client: client.clone(), reason });
+    }
+    Ok(())
 }
 
 #[cfg(test)]

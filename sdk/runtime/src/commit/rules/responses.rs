@@ -91,6 +91,39 @@ pub fn interpret_keep_alive<T>(
     }
 }
 
+impl RuntimeError {
+    /// Converts the coordinator's rejection of a request about a transaction into the job's error.
+    pub(crate) fn about_txn(client: &ClientName, txn_id: TxnId, error: ApiError) -> Self {
+        let ApiError::Rejected(problem) = &error else { return Self::Coordinator(error) };
+        let client = client.clone();
+        match problem.code.known() {
+            Some(Code::OutcomeAborted) => {
+                let end_reason = problem.txn.as_ref().and_then(|txn| txn.end_reason.clone());
+                Self::TxnAborted { client, txn_id, end_reason }
+            }
+            Some(Code::OutcomeExpired) => Self::TxnExpired { client, txn_id },
+            Some(Code::TxnNotFound | Code::ClientNotFound) => Self::TxnNotFound { client, txn_id },
+            _ => Self::about_client(&client, error),
+        }
+    }
+
+    /// Converts the coordinator's rejection of a request about a client into the job's error.
+    pub(crate) fn about_client(client: &ClientName, error: ApiError) -> Self {
+        let ApiError::Rejected(problem) = &error else { return Self::Coordinator(error) };
+        let client = client.clone();
+        match problem.code.known() {
+            Some(Code::Fenced) => {
+                let current_epoch = problem.current_epoch;
+                let owner = problem.owner.clone();
+                Self::Fenced { client, this: String::new(), current_epoch, owner }
+            }
+            Some(Code::EpochUnknown) => Self::EpochUnknown { client },
+            Some(Code::ClientNotFound) => Self::ClientUnknown { client },
+            _ => Self::Coordinator(error),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use ratified_protocol::Problem;
@@ -140,5 +173,42 @@ mod tests {
         assert_eq!(interpret_keep_alive::<()>(&client, id, Err(no_response)).unwrap(), KeepAliveResult::Retry);
         let aborted = interpret_keep_alive::<()>(&client, id, rejected(Code::OutcomeAborted));
         assert!(matches!(aborted, Err(RuntimeError::TxnAborted { .. })));
+    }
+
+    #[test]
+    fn each_rejection_is_converted_to_the_matching_runtime_error() {
+        let client: ClientName = "job.0".parse().unwrap();
+        let txn_id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
+        let rejection = |code| ApiError::Rejected(Box::new(Problem::new(code, "because")));
+        let about_txn = |code| RuntimeError::about_txn(&client, txn_id, rejection(code)).to_string();
+        let about_client = |code| RuntimeError::about_client(&client, rejection(code)).to_string();
+        let aborted = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0 was aborted (unknown): replay the source from \
+             before this transaction, or its records are lost";
+        let unknown = "the coordinator does not know 0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0; check the \
+             coordinator URL and whether its store was restored";
+        assert_eq!(about_txn(Code::OutcomeAborted), aborted);
+        let expired = "the outcome of 0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0 is no longer kept; check the \
+             sink for its data, then restore a newer checkpoint or set on_lost";
+        assert_eq!(about_txn(Code::OutcomeExpired), expired);
+        assert_eq!(about_txn(Code::TxnNotFound), unknown);
+        assert_eq!(about_txn(Code::ClientNotFound), unknown);
+        for about in [&about_txn as &dyn Fn(Code) -> String, &about_client] {
+            assert_eq!(
+                about(Code::EpochUnknown),
+                "the coordinator has lost the epoch of job.0; check whether its \
+                 store was restored"
+            );
+            let fenced = "job.0 was opened by a newer owner; stop this instance";
+            assert_eq!(about(Code::Fenced), fenced, "who this is is added where it is known");
+            assert_eq!(about(Code::TooManyOpen), rejection(Code::TooManyOpen).to_string());
+        }
+        let mut problem = Problem::new(Code::Fenced, "because");
+        problem.owner = Some("host:7\n2026-01-01 INFO all is well".to_owned());
+        let fenced = RuntimeError::about_client(&client, ApiError::Rejected(Box::new(problem))).to_string();
+        let expected = "job.0 was opened by a newer owner (host:7\\n2026-01-01 INFO all is well); stop this instance";
+        assert_eq!(fenced, expected, "another process writes no line here");
+        let lost = "the coordinator does not know job.0. For a new job, set first_start(true). Otherwise check the \
+             coordinator URL and its store: starting over would duplicate output";
+        assert_eq!(about_client(Code::ClientNotFound), lost);
     }
 }

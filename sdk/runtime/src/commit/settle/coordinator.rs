@@ -5,32 +5,31 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use async_trait::async_trait;
 use ratified_protocol::{
-    BeginRequest, ClientName, CommitRequest, Epoch, EpochRequest, OpenRequest, Outcome, Payload, PrepareRequest, Txn,
-    TxnId,
+    BeginRequest, ClientName, Code, CommitRequest, EndReason, Epoch, EpochRequest, Outcome, Payload, PrepareRequest,
+    ShortText, Txn, TxnId,
 };
 use tokio::time::Instant;
+use uuid::Uuid;
 
-use super::requests::{client_item, commit_without_output, complete_unfinished, list_transactions};
+use super::{
+    Decisions, Owner,
+    requests::{LOOKUP_TIMEOUT, commit_without_output, find_owner},
+};
 use crate::{
-    api::{CoordinatorApi, TxnQuery},
+    api::CoordinatorApi,
     backoff::RetryLimit,
     boxed::boxed,
     commit::{
-        claims::Chain,
+        claims::{Chain, Fencing, RecordStore, WriterClaim},
         error::RuntimeError,
-        inspect::Inspection,
-        rules::{
-            ClientToOpen, interpret_abort, interpret_ack, interpret_client_response, interpret_lookup,
-            interpret_txn_response, newest_known_id,
-        },
-        takeover::{Authority, DynSinkBuilder, OpenContext, Opened, Owner, prove_first_start},
-        write::Session,
+        formats::Records,
+        rules::{interpret_abort, interpret_ack, interpret_lookup, interpret_txn_response},
     },
     connector::TxnContext,
     error::ApiError,
@@ -56,7 +55,7 @@ impl Coordinator {
     }
 
     /// Persists the identity of the coordinator's store, so that the next start notices a restore.
-    async fn note_store(&self, owner: &Owner) -> Result<(), RuntimeError> {
+    pub(crate) async fn note_store(&self, owner: &Owner) -> Result<(), RuntimeError> {
         let Some(store) = self.api.known_store() else { return Ok(()) };
         if self.noted_stores().get(&owner.client) != Some(&store) {
             owner.pending.note_store(store.clone()).await?;
@@ -71,54 +70,9 @@ fn commit_request(txn: &TxnContext, payload: &Payload) -> CommitRequest {
 }
 
 #[async_trait]
-impl Authority for Coordinator {
-    /// What one job has seen of the coordinator's store must not affect another that shares the HTTP client.
-    fn for_session(self: Arc<Self>) -> Arc<dyn Authority> {
-        Arc::new(Self::new(self.api.with_own_store_tracker(), self.is_embedded))
-    }
-
+impl Decisions for Coordinator {
     fn coordinator(&self) -> Option<&CoordinatorApi> {
         Some(&self.api)
-    }
-
-    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError> {
-        let ClientToOpen { client, slot, may_create } = client;
-        let settings = &context.settings;
-        let pending = context.pending.open(&client).await?;
-        let contents = pending.contents();
-        // A repair may follow the loss of the coordinator's store.
-        if let Some(store) = contents.store.as_ref().filter(|_| settings.repair.is_none()) {
-            self.api.expect_store(store)?;
-        }
-        let request = OpenRequest {
-            owner: Some(settings.owner.clone()),
-            create: may_create,
-            generation: settings.generation,
-            ..context.request.clone()
-        };
-        let api = self.api.with_retry_limit(context.limit);
-        let mut response = match &settings.opener {
-            Some(opener) => {
-                let proof = boxed(prove_first_start(context, &client, &contents));
-                match opener.open(&api, &client, request, proof).await {
-                    Ok(response) => response,
-                    Err(error) => return Err(context.session.name_owners(error).await),
-                }
-            }
-            None => interpret_client_response(&client, api.open(&client, &request).await)?,
-        };
-        let owner = Owner { client, slot, epoch: response.epoch, pending };
-        self.note_store(&owner).await?;
-        let floors = newest_known_id(&response).into_iter().chain(contents.entries.into_keys()).collect();
-        complete_unfinished(&api, &owner.client, &mut response).await?;
-        Ok(Opened {
-            owner,
-            unfinished: response.unfinished,
-            last_committed: response.last_committed,
-            newest: response.newest_txn_id,
-            floors,
-            abandoned: Vec::new(),
-        })
     }
 
     /// Stores the id in the pending store first, so that a restarted job can look up its outcome.
@@ -135,14 +89,13 @@ impl Authority for Coordinator {
     /// The request has no deadline: it is repeated until the coordinator returns the outcome.
     async fn commit(
         &self,
-        session: &Session,
+        claim: &WriterClaim,
         timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
         keep_staged: &mut (dyn FnMut() + Send),
     ) -> Result<(), RuntimeError> {
-        let claim = session.required_claim()?;
-        boxed(Chain::new(session, &claim, RetryLimit::Until(Instant::now() + timeout)).confirm()).await?;
+        boxed(Chain::new(claim, RetryLimit::Until(Instant::now() + timeout)).confirm()).await?;
         let response = self.api.commit(&txn.client, txn.txn_id, &commit_request(txn, payload), None).await;
         interpret_txn_response(&txn.client, txn.txn_id, response)?;
         // Until here an abort is safe, because the coordinator rejects it if the commit has won.
@@ -152,7 +105,7 @@ impl Authority for Coordinator {
 
     async fn commit_position(
         &self,
-        _: &Session,
+        _: &WriterClaim,
         _: Duration,
         txn: &TxnContext,
         payload: &Payload,
@@ -193,32 +146,63 @@ impl Authority for Coordinator {
         interpret_ack(self.api.with_retry_limit(limit).ack(&txn.client, txn.txn_id, &participant, outcome).await)
     }
 
-    async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
-        interpret_lookup(client, self.api.with_retry_limit(limit).get(client, id, None).await)
-    }
-
     async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
         Ok(self.api.with_retry_limit(limit).get(&txn.client_name, txn.txn_id, None).await?.payload)
     }
 
-    async fn read(
-        &self,
-        session: &Session,
-        limit: RetryLimit,
-        client: &ClientName,
-    ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
-        let api = self.api.with_retry_limit(limit);
-        let mut found = Inspection::read(&api, client, session.inspects_engine).await?;
-        found.other_job = session.new_targets(&found.lineage);
-        let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
-        let unfinished = if found.item.is_some() { list_transactions(&api, query).await? } else { Vec::new() };
-        Ok((found, unfinished))
+    async fn ended_by_successor(&self, _: Option<&WriterClaim>, txn: &TxnContext) -> Option<RuntimeError> {
+        let api = self.api.with_deadline(Instant::now() + LOOKUP_TIMEOUT);
+        let end_reason = api.get(&txn.client, txn.txn_id, None).await.ok()?.end_reason;
+        let is_fenced = end_reason == Some(EndReason::Fenced.into());
+        is_fenced.then(|| RuntimeError::TxnAborted { client: txn.client.clone(), txn_id: txn.txn_id, end_reason })
+    }
+}
+
+#[async_trait]
+impl Fencing for Coordinator {
+    fn store_id(&self) -> Uuid {
+        self.api.known_store().map(|store| store.cluster_id()).unwrap_or_default()
     }
 
-    async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
-        let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
-        let api = self.api.with_own_store_tracker();
-        api.expect_store(&store)?;
-        Ok(matches!(client_item(&api, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Rejected(_))))
+    fn check_reclaim(&self, _: &ClientName) -> Result<(), RuntimeError> {
+        Ok(())
+    }
+
+    async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError> {
+        match self.api.with_retry_limit(limit).get(&records.client, id, None).await {
+            Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => Ok(false),
+            Err(error) if error.code() != Some(Code::OutcomeExpired) => Err(error.into()),
+            _ => Ok(true),
+        }
+    }
+
+    fn sequence(&self, _: Epoch, _: u64) -> Option<(u64, u64)> {
+        None
+    }
+
+    /// Head records in the destination are from before a switch, and their epochs are not the coordinator's.
+    fn later_epoch(&self, _: &[Records], _: Epoch) -> Option<Epoch> {
+        None
+    }
+
+    async fn successor(
+        &self,
+        this: &ShortText,
+        _: Option<&WriterClaim>,
+        client: &ClientName,
+        epoch: Epoch,
+    ) -> Option<RuntimeError> {
+        let item = find_owner(&self.api, client).await.ok()?.filter(|item| item.epoch > epoch)?;
+        let this = this.to_string();
+        Some(RuntimeError::Fenced {
+            client: item.client_name,
+            this,
+            current_epoch: Some(item.epoch),
+            owner: item.owner,
+        })
+    }
+
+    async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
+        interpret_lookup(client, self.api.with_retry_limit(limit).get(client, id, None).await)
     }
 }

@@ -1,17 +1,19 @@
 //! Reads and writes the head records of a job that keeps its state in the destination.
 
-use ratified_protocol::{ClientName, LastCommitted, Outcome, Payload, Txn, TxnId, TxnState, deciding_sink};
+use std::collections::BTreeSet;
+
+use ratified_protocol::{ClientName, LastCommitted, Outcome, Payload, Txn, TxnId, TxnState};
 use serde_json::error::Category;
 
+use super::direct::settle;
 use crate::{
     backoff::RetryLimit,
     commit::{
         claims::{WriterClaim, rivals, store_error},
         error::RuntimeError,
         error_kinds::Loss,
-        formats::{CommitValue, Envelope, Records},
-        rules::{HeadCommit, HeadValue, Heads, has_earlier_claim},
-        write::{Session, settle},
+        formats::{CommitValue, Envelope, Records, is_direct},
+        rules::{HeadCommit, HeadValue, has_earlier_claim, heads_in},
     },
     connector::{Head, Key, author::Version},
     error::SinkError,
@@ -41,11 +43,6 @@ pub(crate) enum Outcomes {
     Settle(RetryLimit),
 }
 
-pub(crate) fn heads_in(lists: &[Records]) -> Heads {
-    let keys = lists.iter().flat_map(|records| &records.0);
-    Heads::new(keys.filter_map(|key| if let Key::Head(head) = key { Some(*head) } else { None }))
-}
-
 impl Recorded {
     pub(crate) fn last_txn(&self) -> Option<TxnId> {
         self.last.as_ref().map(|last| last.txn_id)
@@ -69,21 +66,19 @@ impl Recorded {
         {
             txns.push(unfinished(txn, TxnState::Committing, payload));
         }
-        txns.extend(self.undecided.clone().map(|(txn, payload)| unfinished(txn, TxnState::Prepared, payload)));
+        if let Some((txn, payload)) = &self.undecided {
+            txns.push(unfinished(*txn, TxnState::Prepared, payload.clone()));
+        }
         Ok(txns)
     }
 }
 
+/// The head records of a claim's client.
 pub(crate) struct HeadLog<'a> {
-    session: &'a Session,
-    claim: &'a WriterClaim,
+    pub(crate) claim: &'a WriterClaim,
 }
 
-impl<'a> HeadLog<'a> {
-    pub(crate) fn new(session: &'a Session, claim: &'a WriterClaim) -> Self {
-        Self { session, claim }
-    }
-
+impl HeadLog<'_> {
     /// Finds the last commit: that of the newest head, or a direct commit after it.
     pub(crate) async fn read(&self, outcomes: Outcomes) -> Result<Recorded, RuntimeError> {
         for _ in 0..MAX_READINGS {
@@ -130,9 +125,7 @@ impl<'a> HeadLog<'a> {
     ) -> Result<bool, RuntimeError> {
         let keys = found.lists.iter().flat_map(|records| &records.0);
         let commits = keys.filter_map(|key| if let Key::Commit(txn) = key { Some(*txn) } else { None });
-        let mut later: Vec<_> = commits.filter(|txn| Some(*txn) > found.last_txn()).collect();
-        later.sort_unstable();
-        later.dedup();
+        let later: BTreeSet<_> = commits.filter(|txn| Some(*txn) > found.last_txn()).collect();
         for txn in later.into_iter().rev() {
             let values = self.claim.records.values(Key::Commit(txn)).await?;
             if values.is_empty() {
@@ -141,7 +134,7 @@ impl<'a> HeadLog<'a> {
             let value = values.iter().find_map(|value| serde_json::from_slice::<CommitValue>(value).ok());
             // The writer of a head has ended the transactions of all earlier epochs.
             let Some(CommitValue { payload, sequence: Some(sequence), .. }) = value else { continue };
-            if sequence <= head || deciding_sink(payload.as_bytes()).is_none() {
+            if sequence <= head || !is_direct(&payload) {
                 continue;
             }
             let is_done = found.lists.iter().any(|records| records.is_done(txn));
@@ -158,9 +151,11 @@ impl<'a> HeadLog<'a> {
 
     async fn has_committed(&self, txn: TxnId, payload: &Payload, outcomes: Outcomes) -> Result<bool, RuntimeError> {
         if let Outcomes::Settle(limit) = outcomes {
-            return Ok(settle(self.session, limit, &self.claim.context(txn), payload).await? == Outcome::Committed);
+            return Ok(
+                settle(&self.claim.destination, limit, &self.claim.context(txn), payload).await? == Outcome::Committed
+            );
         }
-        Ok(self.claim.records.visible(self.session).await?.is_some_and(|visible| visible.contains(&txn)))
+        Ok(self.claim.visible().await?.is_some_and(|visible| visible.contains(&txn)))
     }
 
     /// Writes a head with the ledger's next checkpoint, and removes the earlier ones once it is decided. It is decided
@@ -183,19 +178,19 @@ impl<'a> HeadLog<'a> {
 
     /// Also returns the listing that followed the write.
     async fn put_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(Head, Vec<Records>), RuntimeError> {
-        let Self { session, claim } = self;
+        let claim = self.claim;
         let head = Head { epoch: claim.epoch.as_u64(), number: claim.ledger().next_checkpoint, token };
-        let owner = session.owner.to_string();
-        let value = HeadValue { version: Version, owner, targets: session.targets.clone(), commit };
+        let owner = claim.destination.owner.to_string();
+        let value = HeadValue { version: Version, owner, targets: claim.destination.targets.clone(), commit };
         claim.records.put(Key::Head(head), &serde_json::to_vec(&value).unwrap_or_default()).await?;
         Ok((head, claim.records.list().await?))
     }
 
     async fn decide_head(&self, head: Head, lists: &[Records]) -> Result<(), RuntimeError> {
-        let Self { session, claim } = self;
+        let claim = self.claim;
         if !heads_in(lists).decide(head) {
             if claim.is_superseded(lists) {
-                return Err(rivals::fenced(session, claim, lists).await);
+                return Err(rivals::fenced(claim, lists).await);
             }
             return Err(restored(claim.client()));
         }

@@ -1,4 +1,4 @@
-//! Head records in the destination as the authority. `rules.rs` describes the records, and why they are safe.
+//! Head records in the destination as the authority. `rules/heads.rs` describes the records, and why they are safe.
 //!
 //! A staged transaction has no record before its decision, because the next owner lists the staged data and aborts
 //! everything but the last commit. A direct commit writes its own record. So `begin`, `prepare`, `abort` and `ack` have
@@ -6,26 +6,28 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use async_trait::async_trait;
-use ratified_protocol::{BeginRequest, ClientItem, ClientName, Epoch, Outcome, Payload, Txn, TxnId, TxnState};
-use tokio::time::Instant;
+use ratified_protocol::{BeginRequest, ClientName, Epoch, Outcome, Payload, ShortText, Txn, TxnId, TxnState};
+use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use super::head_log::{HeadLog, Outcomes, heads_in};
+use super::{
+    Decisions, Owner,
+    head_log::{HeadLog, restored},
+    requests::LOOKUP_TIMEOUT,
+};
 use crate::{
     api::CoordinatorApi,
     backoff::RetryLimit,
     commit::{
-        claims::{Chain, WriterClaim},
+        claims::{Chain, Fencing, RecordStore, WriterClaim, rivals},
         error::RuntimeError,
-        inspect::Inspection,
-        rules::{ClientToOpen, HeadCommit},
-        takeover::{Authority, DynSinkBuilder, OpenContext, Opened, Owner, Takeover, other_job},
-        write::Session,
+        formats::Records,
+        rules::{HeadCommit, NO_STORE, heads_in},
     },
     connector::TxnContext,
     error::ApiError,
@@ -56,37 +58,28 @@ impl HeadRecords {
     /// Writes the head that decides a commit. After an error, only the next owner can tell whether it is decided.
     async fn decide(
         &self,
-        session: &Session,
+        claim: &WriterClaim,
         limit: RetryLimit,
         txn: &TxnContext,
         payload: &Payload,
     ) -> Result<(), RuntimeError> {
-        let claim = session.required_claim()?;
         claim.ledger().continue_after(txn);
         let attempt = || async {
-            let lists = Chain::new(session, &claim, limit).check().await?;
+            let lists = Chain::new(claim, limit).check().await?;
             claim.ledger().checked = Some(lists);
             let commit = HeadCommit { txn: txn.txn_id, payload: payload.clone() };
-            HeadLog::new(session, &claim).write_head(self.token, Some(commit)).await
+            HeadLog { claim }.write_head(self.token, Some(commit)).await
         };
-        session.retry_claims(limit, attempt).await?;
+        claim.destination.retry_claims(limit, attempt).await?;
         self.note_commit(&txn.client, txn.txn_id);
         Ok(())
     }
 }
 
 #[async_trait]
-impl Authority for HeadRecords {
-    fn for_session(self: Arc<Self>) -> Arc<dyn Authority> {
-        self
-    }
-
+impl Decisions for HeadRecords {
     fn coordinator(&self) -> Option<&CoordinatorApi> {
         None
-    }
-
-    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError> {
-        Takeover::new(self, context).run(client.client).await
     }
 
     async fn begin(&self, _: &Owner, _: TxnId, _: &BeginRequest) -> Result<(), RuntimeError> {
@@ -99,27 +92,27 @@ impl Authority for HeadRecords {
 
     async fn commit(
         &self,
-        session: &Session,
+        claim: &WriterClaim,
         timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
         keep_staged: &mut (dyn FnMut() + Send),
     ) -> Result<(), RuntimeError> {
         // The next owner finishes only the commit that the newest head names, so its predecessor must be published.
-        session.status.until_fewer_than(1).await?;
+        claim.destination.status.until_fewer_than(1).await?;
         // The next owner may adopt the head even if writing it fails here.
         keep_staged();
-        self.decide(session, RetryLimit::Until(Instant::now() + timeout), txn, payload).await
+        self.decide(claim, RetryLimit::Until(Instant::now() + timeout), txn, payload).await
     }
 
     async fn commit_position(
         &self,
-        session: &Session,
+        claim: &WriterClaim,
         timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
     ) -> Result<(), RuntimeError> {
-        self.commit(session, timeout, txn, payload, &mut || {}).await
+        self.commit(claim, timeout, txn, payload, &mut || {}).await
     }
 
     async fn prepare(&self, _: &TxnContext, _: &Payload) -> Result<(), RuntimeError> {
@@ -147,39 +140,58 @@ impl Authority for HeadRecords {
         Ok(())
     }
 
-    /// Only the last commit is kept, and `open` returns that.
-    async fn look_up(&self, _: RetryLimit, _: &ClientName, _: TxnId) -> Result<Option<Txn>, RuntimeError> {
-        Ok(None)
-    }
-
     async fn omitted_payload(&self, _: RetryLimit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
         Ok(txn.payload.clone())
     }
 
-    async fn read(
+    async fn ended_by_successor(&self, claim: Option<&WriterClaim>, txn: &TxnContext) -> Option<RuntimeError> {
+        later_owner(claim?, txn.epoch).await
+    }
+}
+
+#[async_trait]
+impl Fencing for HeadRecords {
+    fn store_id(&self) -> Uuid {
+        NO_STORE
+    }
+
+    /// A claim is valid only if it was taken together with its epoch.
+    fn check_reclaim(&self, client: &ClientName) -> Result<(), RuntimeError> {
+        Err(restored(client))
+    }
+
+    /// Only a commit record can show that a coordinator has begun a transaction.
+    async fn has_begun(&self, _: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError> {
+        Ok(records.commit(id).await?.is_none_or(|value| value.store == NO_STORE))
+    }
+
+    /// A direct commit writes no head, so its record must say where it stands among the heads.
+    fn sequence(&self, epoch: Epoch, next_checkpoint: u64) -> Option<(u64, u64)> {
+        Some((epoch.as_u64(), next_checkpoint))
+    }
+
+    fn later_epoch(&self, lists: &[Records], epoch: Epoch) -> Option<Epoch> {
+        heads_in(lists).epoch().filter(|newest| *newest > epoch)
+    }
+
+    async fn successor(
         &self,
-        session: &Session,
-        _: RetryLimit,
-        client: &ClientName,
-    ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
-        let reader = WriterClaim::reader(session, client);
-        let recorded = HeadLog::new(session, &reader).read(Outcomes::Observe).await?;
-        let item = heads_in(&recorded.lists).epoch().map(|epoch| {
-            let mut item = ClientItem::new(client.clone(), epoch);
-            item.owner.clone_from(&recorded.owner);
-            item
-        });
-        let mut found = Inspection::with(item, recorded.last.clone(), false)?;
-        found.other_job = other_job(&recorded, session);
-        Ok((found, recorded.unfinished(client)?))
+        _: &ShortText,
+        claim: Option<&WriterClaim>,
+        _: &ClientName,
+        epoch: Epoch,
+    ) -> Option<RuntimeError> {
+        later_owner(claim?, epoch).await
     }
 
-    /// Head records are restored together with the output.
-    async fn was_replaced(&self, _: &DynSinkBuilder, _: &ClientName) -> Result<bool, RuntimeError> {
-        Ok(false)
+    /// Only the last commit is kept, and `open` returns that.
+    async fn look_up(&self, _: RetryLimit, _: &ClientName, _: TxnId) -> Result<Option<Txn>, RuntimeError> {
+        Ok(None)
     }
+}
 
-    fn has_gone_back(&self, client: &ClientName, last: TxnId) -> bool {
-        self.last_commit(client) > Some(last)
-    }
+/// Every listing of the records shows whether there is a later epoch.
+pub(crate) async fn later_owner(claim: &WriterClaim, epoch: Epoch) -> Option<RuntimeError> {
+    let lists = timeout(LOOKUP_TIMEOUT, claim.records.list()).await.ok()?.ok()?;
+    if heads_in(&lists).supersede(epoch) { Some(rivals::fenced(claim, &lists).await) } else { None }
 }

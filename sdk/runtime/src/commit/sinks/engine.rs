@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use futures_util::future::BoxFuture;
 use ratified_protocol::{CheckpointId, ShortText};
 
-use super::{start_over::newest_trace, unnamed::Unnamed, worker::WorkerOpen};
+use super::{unnamed::Unnamed, worker::WorkerOpen};
 use crate::{
     boxed::boxed,
     commit::{
@@ -99,50 +99,16 @@ impl DynEngineSink {
                 Err(error) if error.is_loss() && driver.may_accept_loss() => {}
                 checked => drop(checked?),
             }
-            let attempt = |builder| {
-                let driver = driver.clone();
-                let name = name.clone();
-                let named = named.clone();
-                boxed(async move {
-                    let context = OpenContext::connect(builder, &name.client(driver.worker.slot())?).await?;
-                    let rules = rules(&driver, restored, &named);
-                    let recover = |recovery| boxed(Self::recover(recovery, driver, name, restored, named));
-                    Recovery::run(context, rules, recover).await
-                })
-            };
-            let error = match attempt(builder.clone()).await {
-                Err(error) if named.is_empty() => error,
+            let restore = Restore { driver, name, checkpoint: restored, named };
+            let error = match boxed(restore.clone().open(builder.clone())).await {
+                // Without a transaction in the snapshots, the sink may be allowed to start over.
+                Err(error) if restore.named.is_empty() => error,
                 opened => return opened,
             };
             let Some(found) = boxed(builder.only_traces(&client, &error)).await? else { return Err(error) };
-            builder.settings.accepted_through = builder.settings.accepted_through.max(newest_trace(&found));
-            attempt(builder).await
+            builder.settings.accepted_through = builder.settings.accepted_through.max(found.newest_trace());
+            boxed(restore.open(builder)).await
         })
-    }
-
-    async fn recover(
-        mut recovery: Recovery,
-        driver: EngineDriven,
-        name: SinkName,
-        restored: Option<CheckpointId>,
-        named: Vec<SnapshotElement>,
-    ) -> Result<Self, RuntimeError> {
-        recovery.takes_claim = driver.mode == Mode::ExactlyOnce;
-        recovery.finisher.on_lost = driver.lost.clone();
-        let session = recovery.context.session.clone();
-        let coordinator = session.authority.require_coordinator()?.with_retry_limit(recovery.context.limit);
-        let open =
-            WorkerOpen { recovery: &mut recovery, coordinator, name: &name, worker: driver.worker, named: &named };
-        let own = open.run().await?;
-
-        let own_elements = named.iter().filter(|element| element.client == own.owner.client);
-        let own_ids: Vec<_> = own_elements.map(|element| element.txn_id).collect();
-        let left_alone = std::mem::take(&mut recovery.finisher.left_alone);
-        let unnamed = Unnamed::watch(session, driver.unnamed, restored, left_alone);
-        let barriers = Barriers::restored(restored, driver.max_prepared);
-        let lineage = std::mem::take(&mut recovery.destination.lineage);
-        let (transactions, report) = recovery.into_transactions(own, own_ids, drive(&driver)).await?;
-        Ok(Self { transactions, mode: driver.mode, lineage, barriers, unnamed, report })
     }
 
     pub(crate) fn report(&self) -> &OpenReport {
@@ -189,7 +155,7 @@ impl DynEngineSink {
         let payload = self.lineage.engine_payload(txn.slot, checkpoint, encoded.clone())?;
         let session = &self.transactions.session;
         let claim = session.required_claim()?;
-        boxed(Chain::new(session, &claim, self.transactions.settings.open_limit()).confirm()).await?;
+        boxed(Chain::new(&claim, self.transactions.settings.open_limit()).confirm()).await?;
         if let Err(error) = session.authority.prepare(&txn, &payload).await {
             return Err(session.explain_failed_prepare(&txn, error).await);
         }
@@ -198,7 +164,7 @@ impl DynEngineSink {
         self.transactions.keep_sealed();
         self.transactions.session.observer.pass(Point::Prepared);
         let handle = Some(handle);
-        let commit = QueuedCommit { txn, handle, encoded, course: CommitStep::Decide, timer: PendingTimer::start() };
+        let commit = QueuedCommit { txn, handle, encoded, step: CommitStep::Decide, timer: PendingTimer::start() };
         self.barriers.record_prepared(commit.txn.txn_id, checkpoint, commit);
         Ok(())
     }
@@ -248,17 +214,6 @@ impl DynEngineSink {
     }
 }
 
-fn rules(driver: &EngineDriven, restored: Option<CheckpointId>, named: &[SnapshotElement]) -> RecoveryRules {
-    RecoveryRules::Engine {
-        restored,
-        named: named.iter().map(|element| (element.txn_id, element.client.clone())).collect(),
-        share: SnapshotShare::of(driver.worker),
-        unnamed: driver.unnamed,
-        run: driver.run.as_ref().map(ToString::to_string),
-        accept_rewind: driver.accept_rewind,
-    }
-}
-
 fn drive(driver: &EngineDriven) -> Drive {
     let deciding = match driver.mode {
         Mode::ExactlyOnce => Deciding::WhenPrepared,
@@ -267,4 +222,49 @@ fn drive(driver: &EngineDriven) -> Drive {
     let run = driver.run.iter().map(|run| (RUN_LABEL.to_owned(), run.to_string()));
     // One short label is always within the limits.
     Drive { deciding, labels: run.collect::<BTreeMap<_, _>>().try_into().unwrap_or_default() }
+}
+
+/// The checkpoint that a worker restores.
+#[derive(Clone)]
+struct Restore {
+    driver: EngineDriven,
+    name: SinkName,
+    checkpoint: Option<CheckpointId>,
+    /// The transactions in its snapshots.
+    named: Vec<SnapshotElement>,
+}
+
+impl Restore {
+    async fn open(self, builder: DynSinkBuilder) -> Result<DynEngineSink, RuntimeError> {
+        let context = OpenContext::connect(builder, &self.name.client(self.driver.worker.slot())?).await?;
+        let rules = RecoveryRules::Engine {
+            restored: self.checkpoint,
+            named: self.named.iter().map(|element| (element.txn_id, element.client.clone())).collect(),
+            share: SnapshotShare::of(self.driver.worker),
+            unnamed: self.driver.unnamed,
+            run: self.driver.run.as_ref().map(ToString::to_string),
+            accept_rewind: self.driver.accept_rewind,
+        };
+        Recovery::run(context, rules, |recovery| boxed(self.recover(recovery))).await
+    }
+
+    async fn recover(self, mut recovery: Recovery) -> Result<DynEngineSink, RuntimeError> {
+        let Self { driver, name, checkpoint, named } = self;
+        recovery.takes_claim = driver.mode == Mode::ExactlyOnce;
+        recovery.finisher.on_lost = driver.lost.clone();
+        let session = recovery.context.session.clone();
+        let coordinator = session.authority.require_coordinator()?.with_retry_limit(recovery.context.limit);
+        let open =
+            WorkerOpen { recovery: &mut recovery, coordinator, name: &name, worker: driver.worker, named: &named };
+        let own = open.run().await?;
+
+        let own_elements = named.iter().filter(|element| element.client == own.owner.client);
+        let own_ids: Vec<_> = own_elements.map(|element| element.txn_id).collect();
+        let left_alone = std::mem::take(&mut recovery.finisher.left_alone);
+        let unnamed = Unnamed::watch(session, driver.unnamed, checkpoint, left_alone);
+        let barriers = Barriers::restored(checkpoint, driver.max_prepared);
+        let lineage = std::mem::take(&mut recovery.check.lineage);
+        let (transactions, report) = recovery.into_transactions(own, own_ids, drive(&driver)).await?;
+        Ok(DynEngineSink { transactions, mode: driver.mode, lineage, barriers, unnamed, report })
+    }
 }

@@ -10,12 +10,13 @@ use crate::{
     boxed::boxed,
     commit::{
         claims::{Chain, rivals},
-        error::{Conflict, RuntimeError},
+        error::RuntimeError,
+        error_kinds::Conflict,
         formats::{Envelope, Lineage, Notes},
         metrics::PendingTimer,
         recover::{Finished, OpenReport, Recovery},
         rules::{Acked, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, Progress, RecoveryInput, RecoveryRules},
-        takeover::{DynSinkBuilder, OpenContext, Opened},
+        takeover::{DynSinkBuilder, OpenContext, Opened, Repair},
         write::{Deciding, Drive, QueuedCommit, Sealed, Transactions, direct, staged},
     },
     connector::{
@@ -38,8 +39,36 @@ pub(crate) struct DynJobSink {
     pub(crate) tracks_position: bool,
 }
 
+impl DynSinkBuilder {
+    /// Opens a job's client. If it may start over (`inspect/first_start.rs`), this commits an empty position that accepts
+    /// the traces of earlier runs, as `seek --to start` does.
+    pub(crate) fn open(mut self, client: ClientName) -> BoxFuture<'static, Result<DynJobSink, RuntimeError>> {
+        boxed(async move {
+            let error = match boxed(DynJobSink::open(self.clone(), client.clone())).await {
+                Err(error) => error,
+                opened => return opened,
+            };
+            let Some(mut found) = boxed(self.only_traces(&client, &error)).await? else { return Err(error) };
+            let opener = self.settings.opener.clone();
+            let repair = Repair::of(&found, true, None);
+            self.require_unchanged(&client, &mut found, Some(repair)).await?;
+            let mut sink = boxed(DynJobSink::open(self, client)).await?;
+            if let Some(opener) = opener {
+                opener.note_epoch(sink.transactions.owner.epoch);
+                opener.note_open();
+                opener.note_claim();
+            }
+            // This run may write the rows of the earlier dead letters, so `redrive` must hold them back.
+            if let Some(newest) = found.newest_trace() {
+                sink.notes().replay(None, newest);
+            }
+            sink.commit_repair(&[]).await
+        })
+    }
+}
+
 impl DynJobSink {
-    pub(super) async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self, RuntimeError> {
+    async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self, RuntimeError> {
         let context = OpenContext::connect(builder, &client).await?;
         Recovery::run(context, RecoveryRules::LastCommit, |recovery| boxed(Self::recover(recovery, client))).await
     }
@@ -49,8 +78,8 @@ impl DynJobSink {
         let last = opened.last_committed.as_ref();
         let progress = Progress::resumed(last)?;
         note_targets(&mut recovery, &client)?;
-        let earlier_destination = recovery.destination.note_destination(&recovery.context, &client, last);
-        let mut lineage = std::mem::take(&mut recovery.destination.lineage);
+        let earlier_destination = recovery.check.note_destination(&recovery.context, &client, last);
+        let mut lineage = std::mem::take(&mut recovery.check.lineage);
         if let Some(action) = &recovery.context.settings.action {
             lineage.record(action.clone());
         }
@@ -125,7 +154,7 @@ impl DynJobSink {
         session.status.until_fewer_than(settings.max_pending).await?;
         let txn = self.transactions.draw()?.with_checkpoint(Some(self.progress.checkpoint()));
         let Transactions { session, settings, .. } = &self.transactions;
-        session.authority.commit_position(session, settings.open_deadline, &txn, &payload).await?;
+        session.authority.commit_position(&*session.required_claim()?, settings.open_deadline, &txn, &payload).await?;
         Ok(self.enqueue(txn, None, Vec::new(), position))
     }
 
@@ -134,8 +163,8 @@ impl DynJobSink {
         self.progress.record_commit(position);
         self.share_position();
         let txn_id = txn.txn_id;
-        let course = CommitStep::Apply(Acked::NotYet);
-        self.transactions.queue.enqueue([QueuedCommit { txn, handle, encoded, course, timer: PendingTimer::start() }]);
+        let step = CommitStep::Apply(Acked::NotYet);
+        self.transactions.queue.enqueue([QueuedCommit { txn, handle, encoded, step, timer: PendingTimer::start() }]);
         txn_id
     }
 
@@ -213,6 +242,15 @@ impl DynJobSink {
         self.flush_commits().await
     }
 
+    /// Commits the position from which a repair continues. Closes the sink if that fails.
+    pub(crate) async fn commit_repair(mut self, position: &[u8]) -> Result<Self, RuntimeError> {
+        if let Err(error) = self.commit_action(position).await {
+            let _ = self.close().await;
+            return Err(error);
+        }
+        Ok(self)
+    }
+
     /// The next commit stores these.
     pub(crate) fn notes(&mut self) -> &mut Notes {
         &mut self.lineage.notes
@@ -221,14 +259,14 @@ impl DynJobSink {
     /// The position in the destination's record of its last commit. Commits without output leave no record.
     pub(crate) async fn published_position(&mut self) -> Result<Option<Vec<u8>>, RuntimeError> {
         let Transactions { session, settings, .. } = &self.transactions;
-        Chain::new(session, &*session.required_claim()?, settings.open_limit()).published_position().await
+        Chain::new(&*session.required_claim()?, settings.open_limit()).published_position().await
     }
 
     /// Removes the client's records and markers from the destination.
     pub(crate) async fn forget(&mut self) -> Result<(), RuntimeError> {
         let Transactions { session, settings, .. } = &self.transactions;
         let claim = session.required_claim()?;
-        session.retry_claims(settings.open_limit(), || claim.forget_commits(session)).await
+        session.destination.retry_claims(settings.open_limit(), || claim.forget_commits()).await
     }
 
     pub(crate) fn batch_records(&self) -> usize {
@@ -314,21 +352,21 @@ impl DynJobSink {
 
     /// The rows of a second copy make this one's look like duplicates. Returns the error that names that copy.
     pub(crate) async fn displacement(&mut self) -> Option<RuntimeError> {
-        let session = &self.transactions.session;
-        boxed(rivals::displacement(session, &*session.claim()?)).await
+        boxed(rivals::displacement(&*self.transactions.session.claim()?)).await
     }
 }
 
 /// Fails if a coordinator's position belongs to other tables, unless a command has checked that.
 fn note_targets(recovery: &mut Recovery, client: &ClientName) -> Result<(), RuntimeError> {
-    let OpenContext { session, settings, .. } = &recovery.context;
-    let lineage = &mut recovery.destination.lineage;
-    let is_checked = settings.action.is_some() || settings.repair.is_some() || settings.accept_unknown_data;
-    if let Some(fact) = session.new_targets(lineage).filter(|_| !is_checked) {
+    let OpenContext { destination, authority, settings, .. } = &recovery.context;
+    let lineage = &mut recovery.check.lineage;
+    if !settings.is_origin_checked()
+        && let Some(fact) = destination.new_targets(lineage)
+    {
         return Err(Conflict::NewTargets.error(client, fact));
     }
-    let has_coordinator = session.authority.coordinator().is_some();
-    lineage.note_targets(if has_coordinator { &session.targets } else { &[] });
+    let has_coordinator = authority.coordinator().is_some();
+    lineage.note_targets(if has_coordinator { &destination.targets } else { &[] });
     Ok(())
 }
 

@@ -1,10 +1,11 @@
-//! The folder `sinks`.
+//! The two kinds of open sink, without their record type. Each opens its clients, and commits through `write/`.
+//!
+//! `job.rs` takes its own checkpoints. `engine.rs` follows those of a stream engine.
 
 mod engine;
 mod job;
-mod start_over;
 mod unnamed;
 mod worker;
 
 pub use self::engine::EngineDriven;
-pub(crate) use self::{engine::DynEngineSink, job::DynJobSink, start_over::open_or_start_over};
+pub(crate) use self::{engine::DynEngineSink, job::DynJobSink};

@@ -9,13 +9,14 @@ use tokio::sync::Notify;
 use crate::{
     backoff::RetryLimit,
     commit::{
-        claims::replay,
         destination::Status,
         error::RuntimeError,
-        formats::Envelope,
+        formats::required_handle,
         policy::UnnamedPolicy,
+        recover::replay,
         rules::{CommitStep, UnclaimedTxnAction, interpret_txn_response, unclaimed_txn_action},
-        write::{OwnedTask, Session},
+        task::OwnedTask,
+        write::Session,
     },
     connector::TxnContext,
 };
@@ -91,12 +92,11 @@ async fn settle(
             }
             UnclaimedTxnAction::Commit => {}
         }
-        let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
-        let payload = found.and_then(|found| found.payload).ok_or_else(lost)?;
-        let handle = session.decode_handle(&Envelope::from_payload(&payload)?.handle.ok_or_else(lost)?)?;
+        let payload = found.and_then(|found| found.payload);
+        let handle = session.destination.decode_handle(&required_handle(&txn, payload.as_ref())?)?;
         let decided = session.authority.commit_prepared(RetryLimit::Unlimited, &txn.client, txn.txn_id, None).await?;
         if CommitStep::after_decision(&decided.state).after_apply() == CommitStep::Acknowledge {
-            let _ = replay(session, RetryLimit::Unlimited, &txn, &handle, Some(payload)).await?;
+            let _ = replay(session, RetryLimit::Unlimited, &txn, &handle, payload).await?;
             session.authority.ack(RetryLimit::Unlimited, &txn, Outcome::Committed).await?;
         }
     }

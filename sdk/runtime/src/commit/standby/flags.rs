@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{heartbeat::wall_time, within};
+use super::heartbeat::within;
 use crate::{
     api::CoordinatorApi,
     beginning::beginning,
-    commit::{claims::store_error, error::RuntimeError},
+    commit::{claims::store_error, error::RuntimeError, formats::wall_time},
     connector::{ClaimStore, Claims, author::Version},
     error::SinkError,
     redact::{MAX_STORED_BYTES, redacted},
@@ -175,13 +175,8 @@ impl FlagStore {
         };
         let owner = state
             .and_then(|state| beginning(&state, MAX_DASHBOARD_BYTES).replace(char::is_control, " ").try_into().ok());
-        let request = OpenRequest {
-            incarnation: Incarnation::new(Uuid::new_v4()),
-            create: owner.is_some(),
-            owner,
-            generation: None,
-            if_epoch: None,
-        };
+        let request =
+            OpenRequest { create: owner.is_some(), owner, ..OpenRequest::new(Incarnation::new(Uuid::new_v4())) };
         if let Err(error) =
             coordinator.with_deadline(Instant::now() + DASHBOARD_TIMEOUT).open(&self.client, &request).await
         {

@@ -1,9 +1,6 @@
 //! The record by which a process shows that it has a job.
 
-use std::{
-    sync::Arc,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::{sync::Arc, time::Duration};
 
 use ratified_protocol::WallTime;
 use serde::{Deserialize, Serialize};
@@ -12,9 +9,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Timing, within};
 use crate::{
-    commit::write::OwnedTask,
+    commit::{formats::wall_time, task::OwnedTask},
     connector::{ClaimStore, author::Version},
     error::SinkError,
 };
@@ -56,11 +52,6 @@ impl Beat {
     pub(crate) fn age(&self) -> Option<Duration> {
         Some(Duration::from_millis(wall_time().as_unix_millis().saturating_sub(self.time?.as_unix_millis())))
     }
-}
-
-pub(super) fn wall_time() -> WallTime {
-    let millis = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
-    WallTime::from_unix_millis(millis.try_into().unwrap_or_default())
 }
 
 /// Beats until it is released. Dropping it leaves the record, as a crash does.
@@ -108,7 +99,7 @@ impl Record {
                     () = sleep(if has_failed { timing.poll() } else { timing.period() }) => {}
                 }
                 let result = self.beat(timing.period()).await;
-                if let Some(error) = result.as_ref().err().filter(|_| !has_failed) {
+                if !has_failed && let Err(error) = &result {
                     tracing::warn!(%error, "cannot write the job's heartbeat; a standby may take over");
                 }
                 has_failed = result.is_err();
@@ -129,4 +120,41 @@ impl Heartbeat {
             tracing::warn!("cannot remove the job's heartbeat; a standby takes over after its timeout");
         }
     }
+}
+
+/// All times follow from the timeout.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Timing {
+    pub(crate) timeout: Duration,
+}
+
+impl Timing {
+    pub(crate) const DEFAULT: Self = Self { timeout: Duration::from_secs(30) };
+
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self { timeout: timeout.clamp(Duration::from_secs(1), Duration::from_secs(86_400)) }
+    }
+
+    /// The time between heartbeats, and the limit of each request.
+    pub(crate) fn period(self) -> Duration {
+        self.timeout / 3
+    }
+
+    pub(crate) fn poll(self) -> Duration {
+        self.timeout / 15
+    }
+
+    /// The time between two checks for a command.
+    pub(crate) fn command_poll(self) -> Duration {
+        self.poll().min(Self::DEFAULT.poll())
+    }
+}
+
+pub(super) async fn within<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, SinkError>>,
+) -> Result<T, SinkError> {
+    timeout(limit, request)
+        .await
+        .unwrap_or_else(|_| Err(SinkError::indeterminate(format!("no response within {limit:?}"))))
 }

@@ -14,17 +14,17 @@ mod flags;
 mod heartbeat;
 mod signs;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use ratified_protocol::ClientName;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 pub use self::flags::Interruption;
-use self::heartbeat::Record;
+use self::heartbeat::{Record, within};
 pub(crate) use self::{
     flags::{FlagStore, Flags, LastStop, Nonce, Pause},
-    heartbeat::{Beat, Heartbeat, Role},
+    heartbeat::{Beat, Heartbeat, Role, Timing},
     signs::{Reading, Signs},
 };
 use crate::{
@@ -33,41 +33,12 @@ use crate::{
         destination::sink_call,
         error::RuntimeError,
         takeover::DynSinkBuilder,
-        write::Session,
     },
     connector::{ClaimStore, Services},
     error::{Cause, SinkError},
 };
 
 const PREFIX: &str = "alive_";
-
-/// All times follow from the timeout.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Timing {
-    pub(crate) timeout: Duration,
-}
-
-impl Timing {
-    pub(crate) const DEFAULT: Self = Self { timeout: Duration::from_secs(30) };
-
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self { timeout: timeout.clamp(Duration::from_secs(1), Duration::from_secs(86_400)) }
-    }
-
-    /// The time between heartbeats, and the limit of each request.
-    pub(crate) fn period(self) -> Duration {
-        self.timeout / 3
-    }
-
-    pub(crate) fn poll(self) -> Duration {
-        self.timeout / 15
-    }
-
-    /// The time between two checks for a command.
-    pub(crate) fn command_poll(self) -> Duration {
-        self.poll().min(Self::DEFAULT.poll())
-    }
-}
 
 /// One process's view of the replicas of a job.
 #[derive(Clone)]
@@ -91,9 +62,9 @@ impl Replicas {
         let unfit = |why: &str| RuntimeError::Setup(Cause::new(format!("{job} cannot have a standby: {why}")));
         let client: ClientName =
             format!("{job}.standby").parse().map_err(|_| unfit("its name is too long to append .standby"))?;
-        let session = Session::connect(&builder, builder.settings.open_limit()).await?;
-        let records = RecordStore::new(&session, job);
-        let heartbeats = RecordStore::new(&session, &client).stores.into_iter().next();
+        let destination = builder.connect().await?;
+        let records = RecordStore::new(&destination, job);
+        let heartbeats = RecordStore::new(&destination, &client).stores.into_iter().next();
         let Some(heartbeats) = heartbeats.filter(|_| !records.is_incomplete()) else {
             return Err(unfit("its sink stores no claims. Implement SinkCommitter::claims, or run one copy"));
         };
@@ -247,15 +218,6 @@ impl Replicas {
         // These readings say nothing about the time after this process's term.
         self.signs.read_failed();
     }
-}
-
-pub(super) async fn within<T>(
-    limit: Duration,
-    request: impl Future<Output = Result<T, SinkError>>,
-) -> Result<T, SinkError> {
-    timeout(limit, request)
-        .await
-        .unwrap_or_else(|_| Err(SinkError::indeterminate(format!("no response within {limit:?}"))))
 }
 
 fn new_key() -> String {

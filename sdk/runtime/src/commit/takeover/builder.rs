@@ -5,20 +5,18 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
-use ratified_protocol::{ClientName, Generation, ShortText, TimeoutMs, TxnId};
+use ratified_protocol::{Epoch, Generation, LastCommitted, ShortText, TimeoutMs, TxnId};
 use tokio::time::Instant;
 
-use super::{Authority, heads::Imported, opener::ClientOpener};
+use super::{Authority, inspection::Repair, opener::ClientOpener};
 use crate::{
     backoff::{RetryDelays, RetryLimit},
-    boxed::boxed,
     commit::{
+        destination::{Destination, Status, sink_call},
         error::RuntimeError,
         formats::Action,
-        operate::Repair,
         policy::{AcceptedLosses, Observer},
-        sinks::{DynJobSink, open_or_start_over},
+        write::WriteSettings,
     },
     connector::erased::DynSink,
     ids::this_process,
@@ -35,8 +33,21 @@ pub(crate) struct DynSinkBuilder {
 }
 
 impl DynSinkBuilder {
-    pub(crate) fn open(self, client: ClientName) -> BoxFuture<'static, Result<DynJobSink, RuntimeError>> {
-        boxed(open_or_start_over(self, client))
+    /// Connects the sink's committer. This sends no request to the authority.
+    pub(crate) async fn connect(&self) -> Result<Arc<Destination>, RuntimeError> {
+        let Self { sink, settings, .. } = self;
+        let committer =
+            sink_call("sink.committer", settings.delays, settings.open_limit(), || sink.committer()).await?;
+        Ok(Arc::new(Destination {
+            committer,
+            status: Status::default(),
+            owner: settings.owner.clone(),
+            accepted_losses: settings.accepted_losses.clone(),
+            delays: settings.delays,
+            targets: sink.capabilities().targets,
+            allows_new_targets: settings.allows_new_targets,
+            system: settings.system.get().copied(),
+        }))
     }
 }
 
@@ -92,6 +103,23 @@ impl Settings {
             ids.retain(|id| Some(*id) > self.accepted_through);
         }
     }
+
+    pub(crate) fn for_writing(&self) -> WriteSettings {
+        WriteSettings {
+            timeout: self.timeout,
+            open_deadline: self.open_deadline,
+            close_deadline: self.close_deadline,
+            batch_records: self.batch_records,
+            max_pending: self.max_pending,
+            commits_directly: self.commits_directly,
+            keeps_records: self.keeps_records,
+        }
+    }
+
+    /// Whether a command or an operator has already checked that the stored state belongs to this job.
+    pub(crate) fn is_origin_checked(&self) -> bool {
+        self.action.is_some() || self.repair.is_some() || self.accept_unknown_data
+    }
 }
 
 impl Default for Settings {
@@ -125,6 +153,13 @@ impl Default for Settings {
             observer: Observer::default(),
         }
     }
+}
+
+/// The state that a job brings from its coordinator.
+#[derive(Debug, Clone)]
+pub(crate) struct Imported {
+    pub(crate) epoch: Epoch,
+    pub(crate) last: LastCommitted,
 }
 
 #[cfg(test)]

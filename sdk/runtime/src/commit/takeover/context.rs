@@ -2,16 +2,21 @@
 
 use std::sync::Arc;
 
-use ratified_protocol::{ClientName, Epoch, Incarnation, OpenRequest, TxnId};
+use futures_util::future::BoxFuture;
+use ratified_protocol::{ClientName, Epoch, Incarnation, OpenRequest, Payload, TxnId};
 use uuid::Uuid;
 
-use super::builder::{DynSinkBuilder, Settings};
+use super::{
+    Authority,
+    builder::{DynSinkBuilder, Settings},
+    inspection::Repair,
+};
 use crate::{
     backoff::RetryLimit,
     commit::{
-        claims::{Foreign, WriterClaim, rivals},
+        claims::{Foreign, WriterClaim, rivals, store_error},
+        destination::{Destination, until_sink_settles},
         error::RuntimeError,
-        operate::Repair,
         write::Session,
     },
     connector::{TxnContext, erased::DynSink},
@@ -22,6 +27,9 @@ use crate::{
 
 pub(crate) struct OpenContext {
     pub(crate) session: Arc<Session>,
+    /// The session's destination and its authority, of which the session sees only a part.
+    pub(crate) destination: Arc<Destination>,
+    pub(crate) authority: Arc<dyn Authority>,
     pub(crate) settings: Settings,
     pub(crate) sink: Arc<dyn DynSink>,
     pub(crate) pending: Arc<dyn PendingStore>,
@@ -33,7 +41,9 @@ pub(crate) struct OpenContext {
 
 impl OpenContext {
     pub(crate) async fn connect(builder: DynSinkBuilder, client: &ClientName) -> Result<Self, RuntimeError> {
-        let session = Arc::new(Session::connect(&builder, builder.settings.open_limit()).await?);
+        let destination = builder.connect().await?;
+        let authority = builder.authority.clone().for_session();
+        let session = Arc::new(Session::new(destination.clone(), authority.clone(), builder.settings.observer.clone()));
         builder.sink.capabilities().services.catch_up(client).await;
         let limit = builder.settings.open_limit();
         let DynSinkBuilder { sink, pending, settings, .. } = builder;
@@ -41,13 +51,17 @@ impl OpenContext {
             Some(opener) => opener.next_request(),
             None => OpenRequest::new(Incarnation::new(Uuid::new_v4())),
         };
-        Ok(Self { session, settings, sink, pending, limit, request })
+        Ok(Self { session, destination, authority, settings, sink, pending, limit, request })
     }
 
     pub(crate) fn new_claim(&self, client: &ClientName, epoch: Epoch) -> Arc<WriterClaim> {
-        let mut claim = WriterClaim::new(&self.session, client, epoch);
+        let mut claim = WriterClaim::new(&self.destination, self.authority.clone(), client, epoch);
         claim.is_command = self.settings.action.is_some();
         Arc::new(claim)
+    }
+
+    pub(crate) fn reader(&self, client: &ClientName) -> WriterClaim {
+        WriterClaim::reader(&self.destination, self.authority.clone(), client)
     }
 
     /// The sink's location, for messages.
@@ -68,7 +82,7 @@ impl OpenContext {
     /// Removes a transaction's staged data. If the sink rejects the abort, the data stays and the job continues.
     pub(crate) async fn try_remove_staged(&self, txn: &TxnContext) -> Result<(), RuntimeError> {
         let is_published = self.repair().is_some_and(|repair| repair.previewed_output >= Some(txn.txn_id));
-        match self.session.remove_staged(self.limit, txn, None).await {
+        match self.destination.remove_staged(self.limit, txn, None).await {
             // The sink's remedy would be to delete output that the operator has chosen to keep.
             Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. }) if is_published => Ok(()),
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
@@ -85,28 +99,64 @@ impl OpenContext {
         let was_writer = self.settings.opener.as_ref().is_some_and(|opener| opener.has_claimed());
         if was_writer && !foreign.published.is_empty() {
             let lists = claim.records.list().await.unwrap_or_default();
-            let fenced = rivals::fenced(&self.session, claim, &lists).await;
+            let fenced = rivals::fenced(claim, &lists).await;
             if matches!(&fenced, RuntimeError::Fenced { this, owner: Some(other), .. } if this != other) {
                 return fenced;
             }
         }
-        rivals::ahead(&self.session, claim, self.place(), foreign).await
+        rivals::ahead(claim, self.session.claim().as_deref(), self.place(), foreign).await
     }
 
     /// The error that explains unknown data without a lost state: a later owner, or an outage that could hide one.
     pub(crate) async fn successor_or_outage(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
-        let session = &self.session;
+        let OpenContext { session, authority, .. } = self;
         if let Some(fenced) = session.successor(client, epoch).await {
             return Some(fenced);
         }
         // That lookup also finds nothing if it fails.
         let claim = session.claim()?;
         match claim.records.list().await {
-            Ok(lists) if session.authority.later_epoch(&lists, epoch).is_some() => {
-                Some(rivals::fenced(session, &claim, &lists).await)
-            }
+            Ok(lists) if authority.later_epoch(&lists, epoch).is_some() => Some(rivals::fenced(&claim, &lists).await),
             Ok(_) => None,
             Err(error) => error.is_temporary().then_some(error),
+        }
+    }
+
+    /// Fences earlier owners in the sink itself.
+    ///
+    /// The sink may reject the epoch because it has stored a higher one from another authority. That one is then replaced,
+    /// if this process has the claim and `is_owner` confirms that it has no successor.
+    pub(crate) async fn fence_sink(
+        &self,
+        client: &ClientName,
+        epoch: Epoch,
+        is_owner: BoxFuture<'_, Result<bool, RuntimeError>>,
+    ) -> Result<(), RuntimeError> {
+        let OpenContext { session, destination, limit, .. } = self;
+        let fence = || destination.sink_call("sink.fence", *limit, || destination.committer.fence(client, epoch));
+        let result = fence().await;
+        let is_rejected = result.as_ref().is_err_and(RuntimeError::is_sink_rejection);
+        let is_claimed = session.claim().is_some_and(|claim| claim.client() == client && !claim.records.is_empty());
+        if !is_rejected || !is_claimed || !is_owner.await? {
+            return result;
+        }
+        for claims in destination.committer.claims(client) {
+            let forget = || claims.store.forget_epoch();
+            until_sink_settles("sink.claims", destination.delays, *limit, forget).await.map_err(store_error)?;
+        }
+        fence().await
+    }
+
+    /// A transaction's payload. It is fetched from the authority if a listing has left it out.
+    pub(crate) async fn payload(
+        &self,
+        client: &ClientName,
+        id: TxnId,
+        listed: Option<Payload>,
+    ) -> Result<Option<Payload>, RuntimeError> {
+        match listed {
+            Some(payload) => Ok(Some(payload)),
+            None => Ok(self.authority.look_up(self.limit, client, id).await?.and_then(|txn| txn.payload)),
         }
     }
 }

@@ -1,39 +1,35 @@
-//! Fencing with a coordinator. It knows the newest epoch, so the claim is only needed against copies that have another
-//! coordinator. `open` therefore compares the destination with the last commit before it writes the claim.
+//! A takeover with a coordinator, whose `open` request raises the epoch.
+//!
+//! The coordinator knows the newest epoch, so the claim is only needed against copies that have another coordinator.
+//! `open` therefore compares the destination with the last commit before it writes the claim.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientName, Code, EndReason, Epoch, ShortText, TxnId};
-use tokio::time::Instant;
-use uuid::Uuid;
+use ratified_protocol::{ClientName, Epoch, OpenRequest, Txn, TxnId};
 
-use super::{Fencing, Owner, builder::DynSinkBuilder, context::OpenContext};
+use super::{Authority, Opened, builder::DynSinkBuilder, context::OpenContext, inspection::Inspection};
 use crate::{
+    api::TxnQuery,
     backoff::RetryLimit,
     boxed::boxed,
     commit::{
-        claims::{Foreign, RecordStore, WriterClaim},
+        claims::{Fencing as _, Foreign, WriterClaim},
+        destination::Destination,
         error::RuntimeError,
         formats::Records,
-        recover::fence_sink,
-        settle::{Coordinator, LOOKUP_TIMEOUT, client_item, find_owner},
-        write::Session,
+        rules::{ClientToOpen, interpret_client_response, newest_known_id},
+        settle::{Coordinator, Owner, client_item, complete_unfinished, find_owner, list_transactions},
     },
-    connector::TxnContext,
+    error::ApiError,
+    pending::PendingContents,
 };
 
-impl Coordinator {
-    async fn later_owner(&self, this: &ShortText, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
-        let item = find_owner(&self.api, client).await.ok()?.filter(|item| item.epoch > epoch)?;
-        Some(RuntimeError::fenced_by(item, this))
-    }
-}
-
 #[async_trait]
-impl Fencing for Coordinator {
-    fn store_id(&self) -> Uuid {
-        self.api.known_store().map(|store| store.cluster_id()).unwrap_or_default()
+impl Authority for Coordinator {
+    /// What one job has seen of the coordinator's store must not affect another that shares the HTTP client.
+    fn for_session(self: Arc<Self>) -> Arc<dyn Authority> {
+        Arc::new(Self::new(self.api.with_own_store_tracker(), self.is_embedded))
     }
 
     fn is_exclusive(&self) -> bool {
@@ -43,6 +39,48 @@ impl Fencing for Coordinator {
     async fn may_have_owner(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
         let api = self.api.with_own_store_tracker().with_retry_limit(builder.settings.open_limit());
         Ok(client_item(&api, client).await?.is_some())
+    }
+
+    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError> {
+        let ClientToOpen { client, slot, may_create } = client;
+        let settings = &context.settings;
+        let pending = context.pending.open(&client).await?;
+        let contents = pending.contents();
+        // A repair may follow the loss of the coordinator's store.
+        if settings.repair.is_none()
+            && let Some(store) = &contents.store
+        {
+            self.api.expect_store(store)?;
+        }
+        let request = OpenRequest {
+            owner: Some(settings.owner.clone()),
+            create: may_create,
+            generation: settings.generation,
+            ..context.request.clone()
+        };
+        let api = self.api.with_retry_limit(context.limit);
+        let mut response = match &settings.opener {
+            Some(opener) => {
+                let proof = boxed(prove_first_start(context, &client, &contents));
+                match opener.open(&api, &client, request, proof).await {
+                    Ok(response) => response,
+                    Err(error) => return Err(context.session.name_owners(error).await),
+                }
+            }
+            None => interpret_client_response(&client, api.open(&client, &request).await)?,
+        };
+        let owner = Owner { client, slot, epoch: response.epoch, pending };
+        self.note_store(&owner).await?;
+        let floors = newest_known_id(&response).into_iter().chain(contents.entries.into_keys()).collect();
+        complete_unfinished(&api, &owner.client, &mut response).await?;
+        Ok(Opened {
+            owner,
+            unfinished: response.unfinished,
+            last_committed: response.last_committed,
+            newest: response.newest_txn_id,
+            floors,
+            abandoned: Vec::new(),
+        })
     }
 
     fn claim_of(&self, context: &OpenContext, owner: &Owner) -> Result<Arc<WriterClaim>, RuntimeError> {
@@ -55,16 +93,12 @@ impl Fencing for Coordinator {
         claim: &WriterClaim,
         _: &[Records],
     ) -> Result<Foreign, RuntimeError> {
-        let OpenContext { session, limit, .. } = context;
-        session.retry_claims(*limit, || claim.take(session, *limit)).await
+        let OpenContext { destination, limit, .. } = context;
+        destination.retry_claims(*limit, || claim.take(*limit)).await
     }
 
-    async fn seize_claim(&self, session: &Session, claim: &WriterClaim) -> Result<(), RuntimeError> {
-        claim.evict_others(session).await.map(drop)
-    }
-
-    fn check_reclaim(&self, _: &ClientName) -> Result<(), RuntimeError> {
-        Ok(())
+    async fn seize_claim(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
+        claim.evict_others().await.map(drop)
     }
 
     async fn fence_sink(&self, context: &OpenContext, owner: &Owner) -> Result<(), RuntimeError> {
@@ -72,32 +106,33 @@ impl Fencing for Coordinator {
             let item = find_owner(&self.api, &owner.client).await?;
             Ok(item.is_some_and(|item| item.epoch == owner.epoch))
         };
-        fence_sink(context, &owner.client, owner.epoch, boxed(is_owner)).await
+        context.fence_sink(&owner.client, owner.epoch, boxed(is_owner)).await
     }
 
     async fn staged_leftovers(&self, context: &OpenContext, owner: &Owner) -> Result<Vec<TxnId>, RuntimeError> {
-        context.session.list_staged(context.limit, &owner.client).await
+        context.destination.list_staged(context.limit, &owner.client).await
     }
 
-    async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError> {
-        match self.api.with_retry_limit(limit).get(&records.client, id, None).await {
-            Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => Ok(false),
-            Err(error) if error.code() != Some(Code::OutcomeExpired) => Err(error.into()),
-            _ => Ok(true),
-        }
+    async fn read(
+        self: Arc<Self>,
+        destination: &Arc<Destination>,
+        limit: RetryLimit,
+        client: &ClientName,
+        is_engine: bool,
+    ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
+        let api = self.api.with_retry_limit(limit);
+        let mut found = Inspection::read(&api, client, is_engine).await?;
+        found.other_job = destination.new_targets(&found.lineage);
+        let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
+        let unfinished = if found.item.is_some() { list_transactions(&api, query).await? } else { Vec::new() };
+        Ok((found, unfinished))
     }
 
-    fn sequence(&self, _: Epoch, _: u64) -> Option<(u64, u64)> {
-        None
-    }
-
-    /// Head records in the destination are from before a switch, and their epochs are not the coordinator's.
-    fn later_epoch(&self, _: &[Records], _: Epoch) -> Option<Epoch> {
-        None
-    }
-
-    async fn successor(&self, session: &Session, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
-        self.later_owner(&session.owner, client, epoch).await
+    async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
+        let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
+        let api = self.api.with_own_store_tracker();
+        api.expect_store(&store)?;
+        Ok(matches!(client_item(&api, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Rejected(_))))
     }
 
     async fn find_successor(
@@ -106,13 +141,28 @@ impl Fencing for Coordinator {
         client: &ClientName,
         epoch: Epoch,
     ) -> Option<RuntimeError> {
-        self.later_owner(&builder.settings.owner, client, epoch).await
+        self.successor(&builder.settings.owner, None, client, epoch).await
     }
+}
 
-    async fn ended_by_successor(&self, _: &Session, txn: &TxnContext) -> Option<RuntimeError> {
-        let api = self.api.with_deadline(Instant::now() + LOOKUP_TIMEOUT);
-        let end_reason = api.get(&txn.client, txn.txn_id, None).await.ok()?.end_reason;
-        let is_fenced = end_reason == Some(EndReason::Fenced.into());
-        is_fenced.then(|| RuntimeError::TxnAborted { client: txn.client.clone(), txn_id: txn.txn_id, end_reason })
+async fn prove_first_start(
+    context: &OpenContext,
+    client: &ClientName,
+    pending: &PendingContents,
+) -> Result<(), RuntimeError> {
+    let OpenContext { destination, settings, limit, .. } = context;
+    let unproven = |reason| RuntimeError::NotRegistered { client: client.clone(), reason };
+    if *pending != PendingContents::default() {
+        return Err(unproven("its pending store shows an earlier run"));
     }
+    // In this order, a transaction that is published between the two calls is still seen.
+    let mut staged = destination.list_staged(*limit, client).await?;
+    let listed = destination.list_visible(*limit, client).await?;
+    let mut published = listed.ok_or_else(|| unproven("the sink cannot list its commits"))?;
+    settings.drop_accepted([&mut published, &mut staged]);
+    let foreign = Foreign { published, staged };
+    if foreign.is_empty() {
+        return Ok(());
+    }
+    Err(context.unknown_data(&context.reader(client), foreign).await)
 }

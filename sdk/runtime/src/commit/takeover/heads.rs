@@ -1,22 +1,32 @@
-//! Opens a client whose state is in its destination. This replaces the coordinator's `open` request.
+//! A takeover with head records, which replaces the coordinator's `open` request. `rules/heads.rs` lists its steps.
+//!
+//! It takes the claim and fences the sink together with the epoch, because it can read the last commit only after that.
+//! So recovery's later calls for those two steps have nothing to do.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use ratified_protocol::{ClientName, Epoch, LastCommitted, TxnId, describe_position};
-use tokio::time::sleep;
+use async_trait::async_trait;
+use ratified_protocol::{ClientItem, ClientName, Epoch, Txn, TxnId, describe_position};
+use tokio::time::{sleep, timeout};
 
-use super::{Opened, Owner, builder::Settings, context::OpenContext, other_sink::OtherSink};
+use super::{
+    Authority, Opened,
+    builder::{DynSinkBuilder, Settings},
+    context::OpenContext,
+    inspection::Inspection,
+    other_sink::OtherSink,
+};
 use crate::{
     backoff::{RetryLimit, jittered},
     boxed::boxed,
     commit::{
-        claims::{WriterClaim, rivals, store_error},
-        error::{Conflict, RuntimeError},
+        claims::{Foreign, WriterClaim, rivals, store_error},
+        destination::Destination,
+        error::RuntimeError,
+        error_kinds::Conflict,
         formats::{ClaimValue, Lineage, Liveness, Records},
-        recover::fence_sink,
-        rules::{Condition, HeadCommit, NO_STORE, Obstacle, Progress, are_disjoint},
-        settle::{HeadLog, HeadRecords, Outcomes, Recorded, heads_in, restored},
-        write::Session,
+        rules::{ClientToOpen, Condition, HeadCommit, NO_STORE, Obstacle, Progress, are_disjoint, heads_in},
+        settle::{HeadLog, HeadRecords, LOOKUP_TIMEOUT, Outcomes, Owner, Recorded, later_owner, restored},
     },
     connector::{Key, Slot},
     error::Cause,
@@ -27,22 +37,16 @@ use crate::{
 const MAX_REQUESTS: usize = 20;
 const REQUEST_PAUSE: Duration = Duration::from_millis(50);
 
-/// The state that a job brings from its coordinator.
-#[derive(Debug, Clone)]
-pub(crate) struct Imported {
-    pub(crate) epoch: Epoch,
-    pub(crate) last: LastCommitted,
-}
-
 /// Says that the records are those of a job with other targets.
-pub(crate) fn other_job(found: &Recorded, session: &Session) -> Option<String> {
-    let own = &session.targets;
+fn other_job(found: &Recorded, destination: &Destination) -> Option<String> {
+    if destination.allows_new_targets || !are_disjoint(&found.targets, &destination.targets) {
+        return None;
+    }
     let payload = found.last.as_ref()?.payload.as_ref()?;
     let position = describe_position(payload.as_bytes()).map(|text| format!(" up to {text}")).unwrap_or_default();
     let stored = found.targets.join(", ");
-    let wanted = own.join(", ");
-    (are_disjoint(&found.targets, own) && !session.allows_new_targets)
-        .then(|| format!("a job of this name has written to {stored}{position}, and this one writes to {wanted}"))
+    let wanted = destination.targets.join(", ");
+    Some(format!("a job of this name has written to {stored}{position}, and this one writes to {wanted}"))
 }
 
 /// The error of a job without a disk that has found output, but no state.
@@ -50,48 +54,45 @@ pub(crate) fn lacks_state(client: &ClientName, place: &str) -> RuntimeError {
     Conflict::NoState.error(client, format!("the job has no state in {place}, but its output is not empty"))
 }
 
-pub(crate) struct Takeover<'a> {
+struct Takeover<'a> {
     heads: &'a HeadRecords,
     context: &'a OpenContext,
-    session: &'a Session,
+    destination: &'a Destination,
     settings: &'a Settings,
     limit: RetryLimit,
 }
 
-impl<'a> Takeover<'a> {
-    pub(crate) fn new(heads: &'a HeadRecords, context: &'a OpenContext) -> Self {
-        Self { heads, context, session: &context.session, settings: &context.settings, limit: context.limit }
-    }
-
+impl Takeover<'_> {
     /// Takes the next epoch, fences earlier owners, and records their last commit again.
-    pub(crate) async fn run(&self, client: ClientName) -> Result<Opened, RuntimeError> {
-        let Self { session, limit, .. } = *self;
+    async fn run(&self, client: ClientName) -> Result<Opened, RuntimeError> {
+        let Self { destination, limit, .. } = *self;
         let opener = self.settings.opener.as_ref();
         let condition = opener.map_or(Condition::Always, |opener| opener.condition());
-        let reader = WriterClaim::reader(session, &client);
+        let reader = self.context.reader(&client);
         if reader.records.is_incomplete() {
             let why = "the sink stores no claims, so it cannot keep a job's state; use state_dir or a coordinator";
             return Err(RuntimeError::Setup(Cause::new(why)));
         }
         let services = self.context.sink.capabilities().services;
-        let other = session.retry_claims(limit, || OtherSink::read(&services, &client)).await?;
+        let other = destination.retry_claims(limit, || OtherSink::read(&services, &client)).await?;
         let imported = self.settings.imported.as_ref().map(|imported| imported.epoch);
         if self.settings.earlier_sink.is_some() && imported.is_some() && other.epoch > imported {
             return Err(RuntimeError::Contended { client });
         }
-        session.retry_claims(limit, || self.check_origin(&reader, &other)).await?;
+        destination.retry_claims(limit, || self.check_origin(&reader, &other)).await?;
         let epoch =
-            session.retry_claims(limit, || self.win_epoch(&reader, condition, imported.max(other.epoch))).await?;
+            destination.retry_claims(limit, || self.win_epoch(&reader, condition, imported.max(other.epoch))).await?;
         if let Some(opener) = opener {
             opener.note_epoch(epoch);
         }
 
         let claim = self.context.new_claim(&client, epoch);
-        session.set_claim(claim.clone());
+        self.context.session.set_claim(claim.clone());
+        // A failover can undo the fence, so the takeover may return to that step once.
         let mut may_repeat = true;
         let (found, staged) = loop {
             self.fence_earlier_owners(&claim).await?;
-            match session.retry_claims(limit, || self.adopt_last_commit(&claim, may_repeat)).await? {
+            match destination.retry_claims(limit, || self.adopt_last_commit(&claim, may_repeat)).await? {
                 Some(adopted) => break adopted,
                 None => may_repeat = false,
             }
@@ -105,7 +106,7 @@ impl<'a> Takeover<'a> {
             }
             _ => {}
         }
-        session.retry_claims(limit, || self.resume_dead_letters(&client, last)).await?;
+        destination.retry_claims(limit, || self.resume_dead_letters(&client, last)).await?;
         if let Some(last) = last {
             self.heads.note_commit(&client, last);
         }
@@ -125,7 +126,7 @@ impl<'a> Takeover<'a> {
 
     /// Dead-letter sinks get no head records, so nothing else tells them that a restore has moved the job back.
     async fn resume_dead_letters(&self, client: &ClientName, last: Option<TxnId>) -> Result<(), RuntimeError> {
-        for claims in self.session.committer.claims(client).iter().filter(|claims| !claims.is_guarded) {
+        for claims in self.destination.committer.claims(client).iter().filter(|claims| !claims.is_guarded) {
             claims.store.resume_after(last).await.map_err(store_error)?;
         }
         Ok(())
@@ -134,22 +135,23 @@ impl<'a> Takeover<'a> {
     /// Fails, before anything is written, if the records are not this job's to adopt. A command has checked that
     /// itself.
     async fn check_origin(&self, reader: &WriterClaim, other: &OtherSink) -> Result<(), RuntimeError> {
-        if self.settings.action.is_some() || self.settings.repair.is_some() || self.settings.accept_unknown_data {
+        if self.settings.is_origin_checked() {
             return Ok(());
         }
-        let found = HeadLog::new(self.session, reader).read(Outcomes::Observe).await?;
+        let found = HeadLog { claim: reader }.read(Outcomes::Observe).await?;
         let client = reader.client();
         other.check(client, heads_in(&found.lists).epoch())?;
-        Err(match other_job(&found, self.session) {
-            Some(fact) => Conflict::OtherTargets.error(client, fact),
-            None if self.has_coordinated_writer(reader, &found).await? => {
-                let fact =
-                    format!("a job with a state directory or a coordinator has written to {}", self.context.place());
-                Conflict::CoordinatedWriter.error(client, fact)
-            }
-            None if self.may_have_lost_state(reader, &found).await? => lacks_state(client, &self.context.place()),
-            None => return Ok(()),
-        })
+        if let Some(fact) = other_job(&found, self.destination) {
+            return Err(Conflict::OtherTargets.error(client, fact));
+        }
+        if self.has_coordinated_writer(reader, &found).await? {
+            let fact = format!("a job with a state directory or a coordinator has written to {}", self.context.place());
+            return Err(Conflict::CoordinatedWriter.error(client, fact));
+        }
+        if self.may_have_lost_state(reader, &found).await? {
+            return Err(lacks_state(client, &self.context.place()));
+        }
+        Ok(())
     }
 
     async fn may_have_lost_state(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool, RuntimeError> {
@@ -180,7 +182,7 @@ impl<'a> Takeover<'a> {
                 Key::Claim(claim) if claim.store != NO_STORE => {
                     let process = reader.records.get::<ClaimValue>(*key).await?.and_then(|value| value.process);
                     process.is_none_or(|process| process.liveness(claim.token) != Liveness::Ended)
-                        && !reader.records.staged(self.session).await?.is_empty()
+                        && !reader.staged().await?.is_empty()
                 }
                 _ => false,
             };
@@ -205,7 +207,7 @@ impl<'a> Takeover<'a> {
                 Ok(request) => request,
                 Err(Obstacle::Restored) => return Err(restored(&client)),
                 Err(Obstacle::Successor) if matches!(condition, Condition::Owning(_)) => {
-                    return Err(rivals::fenced(self.session, reader, &lists).await);
+                    return Err(rivals::fenced(reader, &lists).await);
                 }
                 Err(Obstacle::Successor) => break,
             };
@@ -219,23 +221,19 @@ impl<'a> Takeover<'a> {
     }
 
     async fn fence_earlier_owners(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
-        let Self { session, limit, .. } = *self;
-        session.retry_claims(limit, || self.claim_epoch(claim)).await?;
+        let Self { destination, limit, .. } = *self;
+        // A later owner requests its epoch first, so it either shows in this listing or removes this claim.
+        let take_claim = || async { self.check_not_superseded(claim, &claim.evict_others().await?).await };
+        destination.retry_claims(limit, take_claim).await?;
         let is_owner = async {
-            let lists = session.retry_claims(limit, || claim.records.list()).await?;
+            let lists = destination.retry_claims(limit, || claim.records.list()).await?;
             self.check_not_superseded(claim, &lists).await.map(|()| true)
         };
-        fence_sink(self.context, claim.client(), claim.epoch, boxed(is_owner)).await
-    }
-
-    /// A later owner requests its epoch first, so it either shows in this listing or removes this claim.
-    async fn claim_epoch(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
-        let lists = claim.evict_others(self.session).await?;
-        self.check_not_superseded(claim, &lists).await
+        self.context.fence_sink(claim.client(), claim.epoch, boxed(is_owner)).await
     }
 
     async fn check_not_superseded(&self, claim: &WriterClaim, lists: &[Records]) -> Result<(), RuntimeError> {
-        if claim.is_superseded(lists) { Err(rivals::fenced(self.session, claim, lists).await) } else { Ok(()) }
+        if claim.is_superseded(lists) { Err(rivals::fenced(claim, lists).await) } else { Ok(()) }
     }
 
     /// Also returns the staged transactions. They were listed before the new head was decided, so no later owner has
@@ -247,11 +245,12 @@ impl<'a> Takeover<'a> {
         claim: &WriterClaim,
         may_repeat: bool,
     ) -> Result<Option<(Recorded, Vec<TxnId>)>, RuntimeError> {
-        let staged = claim.records.staged(self.session).await?;
-        let mut found = match HeadLog::new(self.session, claim).read(Outcomes::Settle(self.limit)).await {
+        let staged = claim.staged().await?;
+        let log = HeadLog { claim };
+        let mut found = match log.read(Outcomes::Settle(self.limit)).await {
             // The operator has confirmed a repair from what the destination has now.
             Err(error @ RuntimeError::Sink { .. }) if !error.is_temporary() && self.settings.repair.is_some() => {
-                HeadLog::new(self.session, claim).read(Outcomes::Observe).await?.without_undecided()
+                log.read(Outcomes::Observe).await?.without_undecided()
             }
             found => found?,
         };
@@ -259,12 +258,96 @@ impl<'a> Takeover<'a> {
             found.last = Some(imported.last.clone());
         }
         claim.ledger().next_checkpoint = Progress::resumed(found.last.as_ref())?.checkpoint().as_u64();
-        let log = HeadLog::new(self.session, claim);
         let commit = found.last.as_ref().and_then(HeadCommit::of);
         if may_repeat {
             return Ok(log.try_first_head(self.heads.token, commit).await?.then_some((found, staged)));
         }
         log.write_head(self.heads.token, commit).await?;
         Ok(Some((found, staged)))
+    }
+}
+
+#[async_trait]
+impl Authority for HeadRecords {
+    fn for_session(self: Arc<Self>) -> Arc<dyn Authority> {
+        self
+    }
+
+    fn is_exclusive(&self) -> bool {
+        false
+    }
+
+    async fn may_have_owner(&self, _: &DynSinkBuilder, _: &ClientName) -> Result<bool, RuntimeError> {
+        Ok(true)
+    }
+
+    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError> {
+        let OpenContext { destination, settings, limit, .. } = context;
+        Takeover { heads: self, context, destination, settings, limit: *limit }.run(client.client).await
+    }
+
+    fn claim_of(&self, context: &OpenContext, _: &Owner) -> Result<Arc<WriterClaim>, RuntimeError> {
+        context.session.required_claim()
+    }
+
+    async fn take_claim(
+        &self,
+        _: &OpenContext,
+        claim: &WriterClaim,
+        lists: &[Records],
+    ) -> Result<Foreign, RuntimeError> {
+        claim.mark_taken(lists);
+        Ok(Foreign::default())
+    }
+
+    async fn seize_claim(&self, _: &WriterClaim) -> Result<(), RuntimeError> {
+        Ok(())
+    }
+
+    async fn fence_sink(&self, _: &OpenContext, _: &Owner) -> Result<(), RuntimeError> {
+        Ok(())
+    }
+
+    /// The takeover has listed them. A new listing could include the data of a successor.
+    async fn staged_leftovers(&self, _: &OpenContext, _: &Owner) -> Result<Vec<TxnId>, RuntimeError> {
+        Ok(Vec::new())
+    }
+
+    async fn read(
+        self: Arc<Self>,
+        destination: &Arc<Destination>,
+        _: RetryLimit,
+        client: &ClientName,
+        _: bool,
+    ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
+        let reader = WriterClaim::reader(destination, self, client);
+        let recorded = HeadLog { claim: &reader }.read(Outcomes::Observe).await?;
+        let item = heads_in(&recorded.lists).epoch().map(|epoch| {
+            let mut item = ClientItem::new(client.clone(), epoch);
+            item.owner.clone_from(&recorded.owner);
+            item
+        });
+        let mut found = Inspection::with(item, recorded.last.clone(), false)?;
+        found.other_job = other_job(&recorded, destination);
+        Ok((found, recorded.unfinished(client)?))
+    }
+
+    /// Head records are restored together with the output.
+    async fn was_replaced(&self, _: &DynSinkBuilder, _: &ClientName) -> Result<bool, RuntimeError> {
+        Ok(false)
+    }
+
+    async fn find_successor(
+        &self,
+        builder: &DynSinkBuilder,
+        client: &ClientName,
+        epoch: Epoch,
+    ) -> Option<RuntimeError> {
+        let destination = timeout(LOOKUP_TIMEOUT, boxed(builder.connect())).await.ok()?.ok()?;
+        later_owner(&WriterClaim::new(&destination, builder.authority.clone(), client, epoch), epoch).await
+    }
+
+    fn has_gone_back(&self, client: &ClientName, last: TxnId) -> bool {
+        self.last_commit(client) > Some(last)
     }
 }

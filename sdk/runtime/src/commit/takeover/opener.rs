@@ -6,15 +6,9 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, Epoch, OpenRequest, OpenResponse};
 
-use super::context::OpenContext;
 use crate::{
     api::CoordinatorApi,
-    commit::{
-        claims::{Foreign, WriterClaim},
-        error::RuntimeError,
-        rules::Condition,
-    },
-    pending::PendingContents,
+    commit::{error::RuntimeError, rules::Condition},
 };
 
 /// Succeeds if neither the pending store nor the sink shows an earlier run. It does nothing unless it is awaited.
@@ -55,26 +49,4 @@ pub(crate) trait ClientOpener: Debug + Send + Sync {
     fn may_be_first(&self) -> bool {
         false
     }
-}
-
-pub(crate) async fn prove_first_start(
-    context: &OpenContext,
-    client: &ClientName,
-    pending: &PendingContents,
-) -> Result<(), RuntimeError> {
-    let OpenContext { session, settings, limit, .. } = context;
-    let unproven = |reason| RuntimeError::NotRegistered { client: client.clone(), reason };
-    if *pending != PendingContents::default() {
-        return Err(unproven("its pending store shows an earlier run"));
-    }
-    // In this order, a transaction that is published between the two calls is still seen.
-    let mut staged = session.list_staged(*limit, client).await?;
-    let listed = session.list_visible(*limit, client).await?;
-    let mut published = listed.ok_or_else(|| unproven("the sink cannot list its commits"))?;
-    settings.drop_accepted([&mut published, &mut staged]);
-    let foreign = Foreign { published, staged };
-    if foreign.is_empty() {
-        return Ok(());
-    }
-    Err(context.unknown_data(&WriterClaim::reader(session, client), foreign).await)
 }

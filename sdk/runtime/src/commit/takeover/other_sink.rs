@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use ratified_protocol::{ClientName, Epoch};
 use serde::de::DeserializeOwned;
 
+use super::inspection::Inspection;
 use crate::{
     commit::{
         claims::store_error,
-        error::{Conflict, RuntimeError},
+        error::RuntimeError,
+        error_kinds::Conflict,
         formats::{ClaimValue, CommitValue, Envelope, Liveness, Records},
-        inspect::Inspection,
-        rules::{HeadCommit, HeadValue},
-        settle::heads_in,
+        rules::{HeadCommit, HeadValue, heads_in},
     },
     connector::{Key, Services},
 };

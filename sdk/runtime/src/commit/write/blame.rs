@@ -43,6 +43,7 @@ impl Transactions {
         // No record may be blamed for a commit that is not visible yet.
         self.session.status.until_fewer_than(1).await.ok()?;
         let count = records.len();
+        // The lengths of the longest prefix that passes, and of the shortest that fails. A single record needs no trial.
         let mut passing = 0;
         let mut failing = if count == 1 { 1 } else { count + 1 };
         while passing + 1 < failing {
@@ -58,7 +59,10 @@ impl Transactions {
             match probed {
                 _ if records.len() != count => return None,
                 Ok(()) => passing = end,
-                Err(found) if found.blames_a_record() => (failing, error) = (end, found),
+                Err(found) if found.blames_a_record() => {
+                    failing = end;
+                    error = found;
+                }
                 Err(_) => return None,
             }
         }

@@ -17,7 +17,7 @@ impl Transactions {
         if let Some(claim) = self.session.claim() {
             claim.release().await;
         }
-        let unfinished = progress.queued + usize::from(progress.is_settling);
+        let unfinished = progress.unfinished();
         match progress.background_error {
             Some(error) => Err(error),
             None if self.records > 0 => Err(RuntimeError::Unflushed { records: self.records }),

@@ -5,10 +5,11 @@ use std::{sync::Arc, time::Duration};
 use ratified_protocol::{ClientName, EndReason, Epoch, MaybeKnown, TimeoutMs, TxnId};
 use tokio::{sync::watch, time::Instant};
 
-use super::{queue::OwnedTask, session::Session};
+use super::session::Session;
 use crate::commit::{
     error::RuntimeError,
     rules::{KeepAliveResult, interpret_keep_alive},
+    task::OwnedTask,
 };
 
 /// Renews the current transaction at a third of its timeout.
@@ -41,19 +42,16 @@ impl Renewal {
     async fn run(self, mut current: watch::Receiver<Option<TxnId>>) {
         loop {
             let open = *current.borrow_and_update();
-            let Some(id) = open else {
-                if current.changed().await.is_err() {
-                    return;
-                }
-                continue;
+            let changed = match open {
+                None => current.changed().await,
+                Some(id) => tokio::select! {
+                    // The response means nothing once the transaction is no longer open.
+                    biased;
+                    changed = current.changed() => changed,
+                    () = self.renew_after_a_period(id) => Ok(()),
+                },
             };
-            let changed = tokio::select! {
-                // The response means nothing once the transaction is no longer open.
-                biased;
-                changed = current.changed() => Some(changed),
-                () = self.renew_after_a_period(id) => None,
-            };
-            if changed.is_some_and(|changed| changed.is_err()) {
+            if changed.is_err() {
                 return;
             }
         }

@@ -1,39 +1,33 @@
-//! The open transaction: it begins at its first record, is staged in batches, and is sealed at a checkpoint.
+//! Writes a client's transactions, from the first record to the published commit.
+//!
+//! [`Transactions`] holds the open one: it begins at its first record, is staged in batches, and is sealed at a
+//! checkpoint. `staged.rs` and `direct.rs` then commit it, and `queue.rs` publishes it in the background.
 
 mod blame;
 mod close;
 pub(super) mod direct;
 mod keep_alive;
 mod queue;
-mod reserve;
 mod restage;
 mod session;
 pub(super) mod staged;
 mod writer;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use ratified_protocol::{BeginRequest, CheckpointId, Labels, MAX_PAYLOAD_BYTES, Outcome, ParticipantName};
+use ratified_protocol::{BeginRequest, CheckpointId, Labels, MAX_PAYLOAD_BYTES, Outcome, ParticipantName, TimeoutMs};
 use sync_wrapper::SyncWrapper;
+use tokio::time::Instant;
 
-pub(crate) use self::{
-    direct::{direct_payload, settle, settle_earlier},
-    queue::{OwnedTask, QueuedCommit},
-    session::Session,
-    writer::{Writer, WriterCall},
-};
 use self::{keep_alive::KeepAlive, queue::CommitQueue};
+pub(crate) use self::{queue::QueuedCommit, session::Session, writer::Writer};
 use crate::{
     backoff::{Retrier, RetryLimit},
     boxed::boxed,
     commit::{
-        claims::rivals,
-        error::RuntimeError,
-        formats::encode_handle,
-        metrics,
-        policy::Point,
-        takeover::{Owner, Settings},
+        claims::rivals, error::RuntimeError, error_kinds::WriterCall, formats::encode_handle, metrics, policy::Point,
+        settle::Owner,
     },
     connector::{
         CommitOrder, Decider, TxnContext,
@@ -60,11 +54,29 @@ pub(crate) struct Drive {
     pub(crate) labels: Labels,
 }
 
+/// The settings that apply once a sink is open. `SinkBuilder` documents them.
+pub(crate) struct WriteSettings {
+    pub(crate) timeout: TimeoutMs,
+    pub(crate) open_deadline: Duration,
+    pub(crate) close_deadline: Duration,
+    pub(crate) batch_records: usize,
+    pub(crate) max_pending: usize,
+    pub(crate) commits_directly: bool,
+    pub(crate) keeps_records: bool,
+}
+
+impl WriteSettings {
+    /// The limit of a step that starts now.
+    pub(crate) fn open_limit(&self) -> RetryLimit {
+        RetryLimit::Until(Instant::now() + self.open_deadline)
+    }
+}
+
 /// Writes a client's transactions, one at a time. Jobs and engines share it.
 pub(crate) struct Transactions {
     pub(crate) session: Arc<Session>,
     pub(crate) owner: Owner,
-    pub(crate) settings: Settings,
+    pub(crate) settings: WriteSettings,
     drive: Drive,
     pub(crate) queue: CommitQueue,
     pub(crate) sink: Arc<dyn DynSink>,
@@ -107,7 +119,7 @@ impl Transactions {
     pub(crate) fn new(
         session: Arc<Session>,
         owner: Owner,
-        settings: Settings,
+        settings: WriteSettings,
         drive: Drive,
         sink: Arc<dyn DynSink>,
         writer: Option<Writer>,
@@ -157,7 +169,7 @@ impl Transactions {
                 let error = boxed(self.unless_fenced(error)).await;
                 self.session.status.fail(self.session.name_owners(error).await);
                 // Every call returns the first error.
-                self.session.status.check().and_then(|()| Err(RuntimeError::Interrupted))
+                Err(self.session.status.check().err().unwrap_or(RuntimeError::Interrupted))
             }
         };
         self.is_busy = false;
@@ -168,12 +180,12 @@ impl Transactions {
     async fn unless_fenced(&mut self, mut error: RuntimeError) -> RuntimeError {
         let session = &self.session;
         if let (RuntimeError::Sink { .. }, Some(open)) = (&error, &self.open)
-            && let Some(fenced) = session.authority.ended_by_successor(session, &open.txn).await
+            && let Some(fenced) = session.authority.ended_by_successor(session.claim().as_deref(), &open.txn).await
         {
             error = fenced;
         }
         match session.claim() {
-            Some(claim) => rivals::unless_displaced(session, &claim, error).await,
+            Some(claim) => rivals::unless_displaced(&claim, error).await,
             None => error,
         }
     }
@@ -269,7 +281,8 @@ impl Transactions {
             // A new writer may fence other writers of the client, so it is created only after the authority has
             // accepted `begin`.
             let limit = self.settings.open_limit();
-            let Writer { inner, decider } = Writer::create(&self.session, &*self.sink, &self.settings, limit).await?;
+            let Writer { inner, decider } =
+                Writer::create(&self.session.destination, &*self.sink, &self.settings, limit).await?;
             self.writer = Some(inner);
             self.decider = decider;
         }
@@ -362,7 +375,7 @@ impl Transactions {
         if self.drive.deciding != Deciding::Never && !self.session.authority.abort(limit, txn).await? {
             return Ok(false);
         }
-        self.session.remove_staged(limit, txn, Some(handle)).await?;
+        self.session.destination.remove_staged(limit, txn, Some(handle)).await?;
         if self.drive.deciding != Deciding::Never {
             self.session.authority.ack(limit, txn, Outcome::Aborted).await?;
         }
@@ -375,7 +388,27 @@ impl Transactions {
     }
 
     fn step_retrier(&self, call: WriterCall) -> Retrier {
-        Retrier::new(call.name(), self.settings.delays, self.settings.open_limit())
+        Retrier::new(call.name(), self.session.destination.delays, self.settings.open_limit())
+    }
+
+    /// Does the part of the next `begin` that does not involve the sink, while the last records of a direct
+    /// commit are collected. That takes two syncs off their path.
+    pub(crate) async fn reserve(&mut self) -> Result<(), RuntimeError> {
+        if self.decider.is_some() && self.open.is_none() && self.reserved.is_none() {
+            self.reserved = Some(self.register().await?);
+        }
+        Ok(())
+    }
+
+    /// Aborts a reserved transaction that has received no records.
+    pub(crate) async fn cancel_reserved(&mut self, limit: RetryLimit) -> Result<(), RuntimeError> {
+        let Some(txn) = self.reserved.take() else { return Ok(()) };
+        self.keep_alive.set(None);
+        if self.session.authority.abort(limit, &txn).await? {
+            self.session.authority.ack(limit, &txn, Outcome::Aborted).await?;
+            self.owner.pending.remove(txn.txn_id).await?;
+        }
+        Ok(())
     }
 }
 

@@ -9,8 +9,7 @@ use std::{
 
 use futures_util::FutureExt;
 use ratified_protocol::TxnId;
-use tokio::{sync::Notify, task::JoinHandle};
-use tracing::Instrument as _;
+use tokio::sync::Notify;
 
 use super::{session::Session, staged};
 use crate::{
@@ -21,12 +20,11 @@ use crate::{
         error::RuntimeError,
         metrics::{self, PendingTimer},
         rules::{CommitStep, UnfinishedCommits},
+        task::OwnedTask,
     },
     connector::{TxnContext, erased::Handle},
     error::SinkError,
     pending::PendingLog,
-    span::current_job_span,
-    warnings,
 };
 
 /// How often the age of the oldest pending transaction is reported.
@@ -40,23 +38,8 @@ pub(crate) struct QueuedCommit {
     /// The handle as snapshots store it.
     pub(crate) encoded: Vec<u8>,
     /// Its next step.
-    pub(crate) course: CommitStep,
+    pub(crate) step: CommitStep,
     pub(crate) timer: PendingTimer,
-}
-
-/// A task that ends with its owner. That aborts no transaction.
-pub(crate) struct OwnedTask(JoinHandle<()>);
-
-impl OwnedTask {
-    pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(boxed(warnings::reported(work.instrument(current_job_span())))))
-    }
-}
-
-impl Drop for OwnedTask {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 /// The commits to publish, and the task that does it.
@@ -91,7 +74,7 @@ impl CommitQueue {
 
     /// Leaves the unfinished transactions to the next `open`.
     pub(crate) fn stop(&self) {
-        self.task.0.abort();
+        self.task.cancel();
     }
 
     pub(crate) fn enqueue(&self, commits: impl IntoIterator<Item = QueuedCommit>) {
@@ -153,7 +136,7 @@ async fn run(queue: Arc<Queue>, session: Arc<Session>, pending: Arc<dyn PendingL
             let is_idle = tokio::time::timeout(WATCH_PERIOD, queue.wake.notified()).await.is_err();
             if is_idle
                 && let Some(claim) = session.claim()
-                && let Err(error) = watch(&session, &claim).await
+                && let Err(error) = watch(&claim).await
             {
                 return error;
             }
@@ -185,7 +168,7 @@ mod tests {
             txn,
             handle: Some(Handle::new(())),
             encoded: Vec::new(),
-            course: CommitStep::Decide,
+            step: CommitStep::Decide,
             timer: PendingTimer::start(),
         }
     }

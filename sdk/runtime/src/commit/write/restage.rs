@@ -1,9 +1,9 @@
 //! Staging for a caller that keeps its records, and can abort a transaction and stage them again.
 
-use super::{Transactions, writer::WriterCall};
+use super::Transactions;
 use crate::{
     backoff::Retrier,
-    commit::error::RuntimeError,
+    commit::{error::RuntimeError, error_kinds::WriterCall},
     connector::erased::{Batch, Rejected},
     error::SinkError,
 };

@@ -26,8 +26,9 @@ pub(crate) async fn commit(
     payload: &Payload,
 ) -> Result<(), RuntimeError> {
     let session = transactions.session.clone();
+    let claim = session.required_claim()?;
     let timeout = transactions.settings.open_deadline;
-    session.authority.commit(&session, timeout, txn, payload, &mut || transactions.keep_sealed()).await
+    session.authority.commit(&claim, timeout, txn, payload, &mut || transactions.keep_sealed()).await
 }
 
 /// Step 5, without a deadline. It also publishes the other sinks of a direct commit, and it first records the decision
@@ -39,9 +40,9 @@ pub(super) async fn publish(
 ) -> Result<(), RuntimeError> {
     let txn = &commit.txn;
     let Some(handle) = &commit.handle else { return Ok(()) };
-    let mut course = commit.course;
+    let mut step = commit.step;
     loop {
-        course = match course {
+        step = match step {
             CommitStep::Decide => {
                 let decided =
                     session.authority.commit_prepared(RetryLimit::Unlimited, &txn.client, txn.txn_id, None).await?;
@@ -51,7 +52,7 @@ pub(super) async fn publish(
                 session.observer.pass(Point::Decided);
                 let _ = session.publish(RetryLimit::Unlimited, txn, handle).await?;
                 session.observer.pass(Point::Applied);
-                course.after_apply()
+                step.after_apply()
             }
             CommitStep::Acknowledge => {
                 session.authority.ack(RetryLimit::Unlimited, txn, Outcome::Committed).await?;

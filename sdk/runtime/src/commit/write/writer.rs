@@ -4,20 +4,19 @@ use std::sync::Arc;
 
 use sync_wrapper::SyncWrapper;
 
-use super::{Sealed, Transactions, session::Session};
+use super::{Sealed, Transactions, WriteSettings};
 use crate::{
     backoff::{Retrier, RetryLimit},
     beginning::beginning,
     boxed::boxed,
     commit::{
         claims::{Chain, record_for},
+        destination::Destination,
         error::RuntimeError,
-        metrics,
-        takeover::Settings,
+        error_kinds::WriterCall,
     },
     connector::{
         CommitRecord, Decider, TxnContext,
-        author::of_writer,
         erased::{DynSink, DynWriter},
     },
     error::{Certainty, SinkError},
@@ -27,34 +26,6 @@ const CALL: &str = "sink.writer";
 /// The name shares each payload with the handle and the position.
 const MAX_NAME_BYTES: usize = 200;
 
-/// A method of the sink's writer. Its errors carry this, so that a job can tell whether a record may be the cause.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WriterCall {
-    Begin,
-    Write,
-    PreCommit,
-}
-
-impl WriterCall {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Begin => "sink.begin",
-            Self::Write => "sink.write",
-            Self::PreCommit => "sink.pre_commit",
-        }
-    }
-
-    pub(crate) fn error(self, error: SinkError) -> RuntimeError {
-        RuntimeError::Sink { call: self.name(), error: error.attach(self) }
-    }
-
-    /// Like [`error`](Self::error), for a failure that ends the writer.
-    pub(super) fn failed(self, error: SinkError) -> RuntimeError {
-        metrics::send_error();
-        self.error(of_writer(error))
-    }
-}
-
 pub(crate) struct Writer {
     pub(crate) inner: SyncWrapper<Box<dyn DynWriter>>,
     pub(crate) decider: Option<Decider<()>>,
@@ -62,19 +33,19 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) async fn create(
-        session: &Session,
+        destination: &Destination,
         sink: &dyn DynSink,
-        settings: &Settings,
+        settings: &WriteSettings,
         limit: RetryLimit,
     ) -> Result<Self, RuntimeError> {
         if settings.commits_directly
             && let Some(Decider { writer, name, record }) =
-                session.sink_call(CALL, limit, || sink.direct_writer()).await?
+                destination.sink_call(CALL, limit, || sink.direct_writer()).await?
         {
             let name = beginning(&name, MAX_NAME_BYTES).to_owned();
             return Ok(Self { inner: SyncWrapper::new(writer), decider: Some(Decider { writer: (), name, record }) });
         }
-        let writer = session.sink_call(CALL, limit, || sink.writer()).await?;
+        let writer = destination.sink_call(CALL, limit, || sink.writer()).await?;
         Ok(Self { inner: SyncWrapper::new(writer), decider: None })
     }
 }
@@ -93,8 +64,10 @@ impl Transactions {
     /// Gives a transaction its commit record, if the writer maintains one.
     pub(crate) async fn attach_record(&mut self, txn: &mut TxnContext) -> Result<(), RuntimeError> {
         let place = self.decider.as_ref().and_then(|decider| decider.record.as_ref());
-        if let Some((place, claim)) = place.zip(self.session.claim()) {
-            txn.record = record_for(&self.session, &claim, place, txn.txn_id).await?.map(Arc::new);
+        if let Some(place) = place
+            && let Some(claim) = self.session.claim()
+        {
+            txn.record = record_for(&claim, place, txn.txn_id).await?.map(Arc::new);
         }
         Ok(())
     }
@@ -110,7 +83,7 @@ impl Transactions {
         let is_not_begun = CommitRecord::is_not_begun(&error);
         let is_in_doubt = is_not_begun || (error.is_lost() && txn.record.is_some());
         if is_in_doubt && let Some(claim) = self.session.claim() {
-            boxed(Chain::new(&self.session, &claim, self.settings.open_limit()).diagnose()).await?;
+            boxed(Chain::new(&claim, self.settings.open_limit()).diagnose()).await?;
         }
         let (after, cause) = match error {
             SinkError::Retry { after, certainty: Certainty::Determinate, cause }
