@@ -2,7 +2,7 @@
 //!
 //! A job stores a binary *payload* with each commit, from which it recovers after a crash. The coordinator otherwise
 //! treats payloads as opaque, and none of its rules depends on the result. The runtime defines the format in
-//! `commit/payload.rs` and `connector/position/`. A payload in any other format has no position.
+//! `commit/formats/payload.rs` and `connector/position/`. A payload in any other format has no position.
 //!
 //! A payload starts with these fields, in order. Each of the last three begins with its length as a little-endian u32.
 //!

@@ -8,6 +8,8 @@ use crate::{
     pending::PendingError,
 };
 
+pub(crate) type Result<T, E = RuntimeError> = std::result::Result<T, E>;
+
 /// Why a runtime failed to open or stopped. Errors of `write`, `pre_commit` and background commits are sticky: every
 /// later call returns them. If the error [is temporary](Self::is_temporary), reopen the sink and replay from the last
 /// checkpoint.

@@ -1,43 +1,54 @@
 //! The commit protocol: a stable client name, a pending id, a retried commit and a preserved outcome.
 //!
 //! 1. **Open.** The process opens its client by name and gets a new epoch, which fences earlier owners. It learns their
-//!    last commit, and finishes what they left ([`recover`]).
+//!    last commit, and finishes what they left (`recover/`).
 //! 2. **Begin.** The first record draws a transaction id, which names everything that the sink stages
-//!    ([`transaction`]).
+//!    (`write/`).
 //! 3. **Decide.** One durable write decides the transaction, together with the source position. If the response is
 //!    lost, the outcome is learned by that id, and never guessed.
-//! 4. **Publish.** A background task makes the output visible and acknowledges it ([`queue`]). After a crash, the next
-//!    `open` does that.
+//! 4. **Publish.** A background task makes the output visible and acknowledges it (`write/queue.rs`). After a crash,
+//!    the next `open` does that.
 //!
-//! Start reading at [`DynJobSink::commit`](job::DynJobSink::commit), which `JobSink::commit` calls. The sink's writer
-//! determines the protocol. The program's configuration determines the [`Authority`], which grants epochs and keeps
-//! outcomes.
+//! Start reading at `DynJobSink::commit` in `sinks/job.rs`, which `JobSink::commit` calls. A folder imports only from
+//! the rows below its own, which `tests/tests/module_order.rs` checks.
 //!
-//! | Protocol | What decides | After a lost response | File |
-//! |---|---|---|---|
-//! | Staged commit | The authority, after the sinks have staged | The decision is repeated | `staged.rs` |
-//! | Direct commit | One sink's own transaction | `settle` asks that sink | `direct.rs` |
-//! | Engine commit | The engine's completed checkpoint, recorded at the coordinator | The request is repeated | `engine/mod.rs` |
+//! | Folder | Job |
+//! |---|---|
+//! | `operate/` | Repairs or moves a client that is not running |
+//! | `sinks/` | The open sink of a job and of an engine |
+//! | `inspect/` | Reads a client without opening it, and checks whether this process should open it |
+//! | `recover/` | Finishes the transactions of earlier owners |
+//! | `standby/` | Tells the replicas of a job when to try a takeover |
+//! | `takeover/` | Decides whether this process gets the client's next epoch |
+//! | `write/` | Takes a transaction from its first record to its published commit |
+//! | `settle/` | Decides a transaction, and learns its outcome after a lost response |
+//! | `claims/` | Keeps one writer per destination, and each commit on top of its predecessor |
+//! | `destination/` | Calls the sink's committer, with retries |
+//! | `rules/` | Rules without I/O |
+//! | `formats/` | The stored bytes |
+//! | `*.rs` | Errors, policies, metrics and tasks |
 //!
-//! | | Coordinator: files in `authority/coordinator/` | Head records: files in `authority/heads/` |
+//! The sink's writer determines the protocol:
+//!
+//! | Protocol | What decides | File |
+//! |---|---|---|
+//! | Staged commit | The authority, after the sinks have staged | `write/staged.rs` |
+//! | Direct commit | One sink's own transaction | `write/direct.rs` |
+//! | Engine commit | The engine's completed checkpoint, recorded at the coordinator | `sinks/engine.rs` |
+//!
+//! The program's configuration determines the [`Authority`], which grants epochs and keeps outcomes. Each kind has one
+//! file in `takeover/` and one in `settle/`:
+//!
+//! | | Coordinator (`coordinator.rs`) | Head records (`heads.rs`) |
 //! |---|---|---|
 //! | Chosen by | `.coordinator(url)`, `.state_dir(path)` or a `SinkBuilder` | `.state_in_destination()` |
-//! | A pending id | `Coordinator::begin` writes it to the pending store, which may be in memory, and then to the coordinator | Only the sink has it: in its staged data, or in the record of a direct commit |
-//! | An outcome | The coordinator's preserver, its table of finished transactions | The newest head record, or the record of a later direct commit (`log.rs`) |
-//! | A repeated decision | `Coordinator::commit` sends the request until it has the outcome | `HeadRecords::decide` writes the same head again, until its deadline |
-//! | After a crash | `Coordinator::open` receives the unfinished transactions | `adopt_last_commit` in `takeover.rs` reads the records and lists the staged data |
-//! | A second copy | `Coordinator::open` raises the epoch, and the coordinator rejects the old one | `win_epoch` in `takeover.rs` writes a later epoch. The old copy sees it before or in `write_head` in `log.rs` |
+//! | A pending id | `begin` writes it to the pending store, which may be in memory, and then to the coordinator | Only the sink has it: in its staged data, or in the record of a direct commit |
+//! | An outcome | The coordinator's preserver, its table of finished transactions | The newest head record, or the record of a later direct commit |
+//! | After a crash | `open` receives the unfinished transactions | `adopt_last_commit` reads the records and lists the staged data |
+//! | A second copy | `open` raises the epoch, and the coordinator rejects the old one | `win_epoch` writes a later epoch. The old copy sees it before or in `write_head` |
 //!
-//! Under both, `open` also takes a claim in the destination ([`claims`]) and fences the sink (`recover/fence.rs`). That
-//! fence ends an old copy's direct commit. The claim stops a copy that has another authority, and the commit records
-//! beside it reveal a restored destination (`claims/chain.rs`).
-//!
-//! | Other modules | Job |
-//! |---|---|
-//! | [`ownership`], [`opener`], [`preflight`], [`start_over`], [`switch`] | Decide whether and how a client may be opened |
-//! | [`inspect`], [`repair`], [`reposition`] | Read or change a client that is not running |
-//! | [`session`], [`status`] | Hold what an open client shares with its background tasks |
-//! | [`decide`] | Rules without I/O |
+//! Under both, `open` also takes a claim in the destination and fences the sink. That fence ends an old copy's direct
+//! commit. The claim stops a copy that has another authority, and the commit records reveal a restored destination.
 //!
 //! # Rules
 //!
@@ -69,20 +80,6 @@
 //!     and compared before the decision.
 //! 15. **Metrics** use the `metrics` facade, and count every dropped or replaced record. Only
 //!     `ratified_job_restarts_total` and `ratified_job_fenced` have a `client` label.
-//!
-//! # Recovery
-//!
-//! `open` treats the transactions of earlier owners as follows:
-//!
-//! * `COMMITTING` or `ABORTING`: it applies the outcome and acknowledges it.
-//! * `PREPARED`, and in a snapshot: it commits the transaction.
-//! * `PREPARED`, and newer than the restored checkpoint: it aborts these, newest first. If one was committed meanwhile,
-//!   it validates again.
-//! * Any other `PREPARED`: it applies `on_unnamed`. With several workers, this waits for the first completed
-//!   checkpoint, because another worker may hold the snapshot.
-//! * Staged and aborted: it removes the data.
-//! * Staged and unknown to the coordinator: it keeps the data, and reports it in `OpenReport::unaccounted`. A job with
-//!   claims stops if the transaction is newer than its last commit, because another copy may have decided it.
 
 mod claims;
 mod destination;

@@ -11,7 +11,7 @@ use crate::{
     boxed::boxed,
     commit::{
         destination::Destination,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Loss,
         formats::{CommitValue, Envelope, Evidence, Lineage, Records, Write},
     },
@@ -37,7 +37,7 @@ impl<'a> Chain<'a> {
 
     /// Confirms that this process is the only writer, and that the destination has the last published commit. Call it
     /// between staging a transaction and deciding it, so that nothing is decided that was staged in a replaced table.
-    pub(crate) async fn confirm(&self) -> Result<(), RuntimeError> {
+    pub(crate) async fn confirm(&self) -> Result<()> {
         let published = || self.claim.ledger().published_txn();
         let attempt = || async {
             loop {
@@ -53,7 +53,7 @@ impl<'a> Chain<'a> {
     }
 
     /// Publishes a decided transaction. `claims/mod.rs` lists the steps, which two shorter paths leave to the sink.
-    pub(crate) async fn publish(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, RuntimeError> {
+    pub(crate) async fn publish(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed> {
         // A direct commit may have checked and replaced the records in its own transaction.
         let is_recorded = self.claim.ledger().recorded.contains(&txn.txn_id);
         if is_recorded && self.destination.committer.commit(txn, handle).await.is_ok() {
@@ -78,7 +78,7 @@ impl<'a> Chain<'a> {
     }
 
     /// A failover just before `done` can undo the publication of a commit or of a part, and no record shows that.
-    async fn confirm_all_parts(&self, txn: &TxnContext, handle: &Handle) -> Result<(), RuntimeError> {
+    async fn confirm_all_parts(&self, txn: &TxnContext, handle: &Handle) -> Result<()> {
         let committer = &self.destination.committer;
         let mut verified = committer.verify_committed(txn, Some(handle)).await;
         if verified.as_ref().is_err_and(SinkError::is_lost) {
@@ -100,12 +100,7 @@ impl<'a> Chain<'a> {
     }
 
     /// After an error, [`publish_once`](Self::publish_once) finds the cause.
-    async fn publish_after_check(
-        &self,
-        txn: &TxnContext,
-        handle: &Handle,
-        lists: &[Records],
-    ) -> Result<Committed, RuntimeError> {
+    async fn publish_after_check(&self, txn: &TxnContext, handle: &Handle, lists: &[Records]) -> Result<Committed> {
         let key = Key::Commit(txn.txn_id);
         self.records.put(key, &self.claim.commit_value(self.payload_of(txn)?)).await?;
         let committed = self.destination.committer.commit(txn, handle).await;
@@ -117,7 +112,7 @@ impl<'a> Chain<'a> {
         self.replace_predecessor(txn, lists).await.map(|()| how)
     }
 
-    async fn publish_once(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, RuntimeError> {
+    async fn publish_once(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed> {
         let id = txn.txn_id;
         let lists = self.check().await?;
         let value = self.claim.commit_value(self.payload_of(txn)?);
@@ -145,7 +140,7 @@ impl<'a> Chain<'a> {
     }
 
     /// Marks a published commit as done, and removes the earlier ones in this listing.
-    async fn replace_predecessor(&self, txn: &TxnContext, lists: &[Records]) -> Result<(), RuntimeError> {
+    async fn replace_predecessor(&self, txn: &TxnContext, lists: &[Records]) -> Result<()> {
         let id = txn.txn_id;
         self.records.put(Key::Done(id), &[]).await?;
         self.advance(txn)?;
@@ -155,13 +150,13 @@ impl<'a> Chain<'a> {
         Ok(())
     }
 
-    fn payload_of(&self, txn: &TxnContext) -> Result<Payload, RuntimeError> {
+    fn payload_of(&self, txn: &TxnContext) -> Result<Payload> {
         let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
         self.claim.ledger().decided.get(&txn.txn_id).cloned().ok_or_else(lost)
     }
 
     /// Makes a published commit the predecessor of the next.
-    fn advance(&self, txn: &TxnContext) -> Result<(), RuntimeError> {
+    fn advance(&self, txn: &TxnContext) -> Result<()> {
         let write = Lineage::after(txn.txn_id, &self.payload_of(txn)?)?.previous;
         let mut ledger = self.claim.ledger();
         ledger.decided.remove(&txn.txn_id);
@@ -172,7 +167,7 @@ impl<'a> Chain<'a> {
     }
 
     /// Checks the last published commit and the claim, and returns the records.
-    pub(crate) async fn check(&self) -> Result<Vec<Records>, RuntimeError> {
+    pub(crate) async fn check(&self) -> Result<Vec<Records>> {
         catch_up(self.claim, self.limit).await?;
         let mut lists = self.records.list().await?;
         let mut checked = self.check_predecessor(&lists).await;
@@ -193,7 +188,7 @@ impl<'a> Chain<'a> {
     }
 
     /// Fails if the destination has lost the last published commit. This changes nothing.
-    pub(crate) async fn check_predecessor(&self, lists: &[Records]) -> Result<Evidence, RuntimeError> {
+    pub(crate) async fn check_predecessor(&self, lists: &[Records]) -> Result<Evidence> {
         let Some(previous) = self.claim.ledger().published.clone() else { return Ok(Evidence::Published) };
         match self.records.evidence(&previous, lists) {
             Evidence::Missing => Err(self.missing(&previous, lists)),
@@ -210,7 +205,7 @@ impl<'a> Chain<'a> {
     }
 
     /// Fails if the destination has the record of an unfinished commit, but has lost the commit before it.
-    async fn check_commit_before(&self, txn: TxnId, lists: &[Records]) -> Result<(), RuntimeError> {
+    async fn check_commit_before(&self, txn: TxnId, lists: &[Records]) -> Result<()> {
         let Some(CommitValue { payload, .. }) = self.records.commit(txn).await? else { return Ok(()) };
         let visible = self.claim.visible().await?.unwrap_or_default();
         match lost_predecessor(&payload, lists, &visible) {
@@ -220,7 +215,7 @@ impl<'a> Chain<'a> {
     }
 
     /// Repeats the last commit, for a destination that was copied in the middle of it.
-    pub(crate) async fn complete_predecessor(&self) -> Result<(), RuntimeError> {
+    pub(crate) async fn complete_predecessor(&self) -> Result<()> {
         let Some(mut previous) = self.claim.ledger().published.clone() else { return Ok(()) };
         if previous.handle.is_empty()
             && let Some(CommitValue { payload, .. }) = self.records.commit(previous.txn).await?
@@ -242,7 +237,7 @@ impl<'a> Chain<'a> {
     }
 
     /// Asks the sink for its own evidence of a commit.
-    pub(crate) async fn verify(&self, write: &Write, lists: &[Records]) -> Result<(), RuntimeError> {
+    pub(crate) async fn verify(&self, write: &Write, lists: &[Records]) -> Result<()> {
         let handle = self.destination.decode_handle(write.handle.as_bytes()).ok();
         let is_of_another_sink = handle.is_none() && !write.handle.is_empty();
         if is_of_another_sink {
@@ -277,7 +272,7 @@ impl<'a> Chain<'a> {
     }
 
     /// The position in the record of the last published commit.
-    pub(crate) async fn published_position(&self) -> Result<Option<Vec<u8>>, RuntimeError> {
+    pub(crate) async fn published_position(&self) -> Result<Option<Vec<u8>>> {
         let Some(txn) = self.claim.ledger().published_txn() else { return Ok(None) };
         let record = self.destination.retry_claims(self.limit, || self.records.commit(txn)).await?;
         Ok(record.and_then(|record| Envelope::from_payload(&record.payload).ok()?.position))
@@ -285,7 +280,7 @@ impl<'a> Chain<'a> {
 
     /// Explains a writer's failure if the destination shows the reason: another owner, or a lost commit. Otherwise the
     /// claim is held afterwards, unless the destination is down.
-    pub(crate) async fn diagnose(&self) -> Result<(), RuntimeError> {
+    pub(crate) async fn diagnose(&self) -> Result<()> {
         self.destination.status.until_fewer_than(1).await?;
         match self.check().await {
             Ok(_) | Err(RuntimeError::Sink { error: SinkError::Retry { .. }, .. }) => Ok(()),
@@ -309,7 +304,7 @@ pub(crate) fn lost_predecessor(payload: &Payload, lists: &[Records], visible: &[
 }
 
 /// The check of an idle job. An outage is left for the next commit to report.
-pub(crate) async fn watch(claim: &WriterClaim) -> Result<(), RuntimeError> {
+pub(crate) async fn watch(claim: &WriterClaim) -> Result<()> {
     let end = Instant::now() + WATCH_PERIOD;
     match timeout_at(end, boxed(Chain::new(claim, RetryLimit::Until(end)).check())).await {
         Ok(Err(error)) if error.is_sink_rejection() || matches!(error, RuntimeError::Fenced { .. }) => Err(error),

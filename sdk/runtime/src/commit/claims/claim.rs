@@ -25,7 +25,7 @@ use crate::{
     backoff::{RetryLimit, jittered},
     commit::{
         destination::Destination,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::{ClaimValue, CommitValue, Process, Records, tokens},
     },
     connector::{Claim, Key, TxnContext, author::Version},
@@ -102,12 +102,13 @@ impl WriterClaim {
     }
 
     /// One attempt to list the client's staged transactions.
-    pub(crate) async fn staged(&self) -> Result<Vec<TxnId>, RuntimeError> {
-        self.destination.staged_once(self.client()).await
+    pub(crate) async fn staged(&self) -> Result<Vec<TxnId>> {
+        let staged = self.destination.committer.list_staged(self.client()).await;
+        staged.map_err(|error| RuntimeError::Sink { call: "sink.list_staged", error })
     }
 
     /// One attempt to list the client's published transactions.
-    pub(crate) async fn visible(&self) -> Result<Option<Vec<TxnId>>, RuntimeError> {
+    pub(crate) async fn visible(&self) -> Result<Option<Vec<TxnId>>> {
         self.destination.visible_once(self.client()).await
     }
 
@@ -124,7 +125,7 @@ impl WriterClaim {
     }
 
     /// Takes the claim, unless there is foreign data, which it returns.
-    pub(crate) async fn take(&self, limit: RetryLimit) -> Result<Foreign, RuntimeError> {
+    pub(crate) async fn take(&self, limit: RetryLimit) -> Result<Foreign> {
         let own = Key::Claim(self.id);
         if self.records.is_empty() {
             self.mark_held();
@@ -148,7 +149,7 @@ impl WriterClaim {
     }
 
     /// An owner that is slow to open must not cost its successor the claim.
-    async fn yield_to_successor(&self) -> Result<(), RuntimeError> {
+    async fn yield_to_successor(&self) -> Result<()> {
         let lists = self.records.list().await?;
         let is_outranked = lists.iter().flat_map(Records::claims).any(|other| other.outranks(self.id));
         if is_outranked && let Some(fenced) = self.successor().await {
@@ -158,7 +159,7 @@ impl WriterClaim {
     }
 
     /// Writes the claim and deletes all others. Returns the listing that followed the write.
-    pub(crate) async fn evict_others(&self) -> Result<Vec<Records>, RuntimeError> {
+    pub(crate) async fn evict_others(&self) -> Result<Vec<Records>> {
         let own = Key::Claim(self.id);
         let value = ClaimValue {
             version: Version,
@@ -187,7 +188,7 @@ impl WriterClaim {
     }
 
     /// Checks the claim in a fresh listing, and takes it back from a newcomer that has withdrawn.
-    pub(crate) async fn hold(&self, limit: RetryLimit, lists: &[Records]) -> Result<(), RuntimeError> {
+    pub(crate) async fn hold(&self, limit: RetryLimit, lists: &[Records]) -> Result<()> {
         if !self.is_required || self.is_intact(lists) {
             return Ok(());
         }
@@ -205,9 +206,7 @@ impl WriterClaim {
             if self.is_intact(&lists) {
                 return Ok(());
             }
-            if self.is_superseded(&lists) {
-                return Err(rivals::fenced(self, &lists).await);
-            }
+            self.check_not_superseded(&lists).await?;
             if self.rival(&lists).is_none() && foreign.is_empty() {
                 self.authority.check_reclaim(self.client())?;
                 if self.take(limit).await?.is_empty() {
@@ -239,12 +238,12 @@ impl WriterClaim {
         self.authority.later_epoch(lists, self.epoch).is_some()
     }
 
+    pub(crate) async fn check_not_superseded(&self, lists: &[Records]) -> Result<()> {
+        if self.is_superseded(lists) { Err(rivals::fenced(self, lists).await) } else { Ok(()) }
+    }
+
     /// Removes records of a listing, unless that shows a successor, whose records it may include.
-    pub(crate) async fn delete(
-        &self,
-        lists: &[Records],
-        is_obsolete: impl Fn(Key) -> bool + Send,
-    ) -> Result<(), RuntimeError> {
+    pub(crate) async fn delete(&self, lists: &[Records], is_obsolete: impl Fn(Key) -> bool + Send) -> Result<()> {
         if self.is_superseded(lists) {
             return Ok(());
         }
@@ -253,7 +252,7 @@ impl WriterClaim {
 
     /// Removes the client's records and markers from all sinks. This claim stays until it is released. A head record
     /// stays, so that epochs keep growing.
-    pub(crate) async fn forget_commits(&self) -> Result<(), RuntimeError> {
+    pub(crate) async fn forget_commits(&self) -> Result<()> {
         for claims in self.destination.committer.claims(self.client()) {
             claims.store.forget_commits().await.map_err(store_error)?;
             claims.store.forget_epoch().await.map_err(store_error)?;

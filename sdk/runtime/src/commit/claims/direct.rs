@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::{chain::Chain, claim::WriterClaim};
 use crate::{
     backoff::RetryLimit,
-    commit::{error::RuntimeError, formats::Records},
+    commit::{error::Result, formats::Records},
     connector::{CommitRecord, Key, Place},
 };
 
@@ -30,11 +30,7 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The record that a writer maintains in a new transaction. `None` if the job must check the destination itself: it has
 /// other claim stores than the one in `place`, or that one does not have its last commit.
-pub(crate) async fn record_for(
-    claim: &WriterClaim,
-    place: &Place,
-    txn: TxnId,
-) -> Result<Option<CommitRecord>, RuntimeError> {
+pub(crate) async fn record_for(claim: &WriterClaim, place: &Place, txn: TxnId) -> Result<Option<CommitRecord>> {
     if !matches!(&claim.records.stores[..], [only] if only.place == *place) {
         return Ok(None);
     }
@@ -59,12 +55,7 @@ pub(crate) async fn record_for(
 }
 
 /// Checks the predecessor, writes the record, and then checks the claim.
-pub(crate) async fn announce(
-    claim: &WriterClaim,
-    limit: RetryLimit,
-    txn: TxnId,
-    payload: &Payload,
-) -> Result<(), RuntimeError> {
+pub(crate) async fn announce(claim: &WriterClaim, limit: RetryLimit, txn: TxnId, payload: &Payload) -> Result<()> {
     let value = claim.commit_value(payload.clone());
     let attempt = || async {
         Chain::new(claim, limit).check().await?;
@@ -84,7 +75,7 @@ pub(crate) async fn withdraw(claim: &WriterClaim, txn: TxnId) {
 }
 
 /// Lets a repair settle the direct commits of any writer.
-pub(crate) async fn adopt_all(claim: &WriterClaim, lists: &[Records]) -> Result<(), RuntimeError> {
+pub(crate) async fn adopt_all(claim: &WriterClaim, lists: &[Records]) -> Result<()> {
     for txn in lists.iter().flat_map(Records::txns).collect::<Vec<_>>() {
         if let Some(payload) = claim.records.announced(txn, lists).await? {
             claim.ledger().undecided.insert(txn, payload);

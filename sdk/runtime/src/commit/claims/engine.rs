@@ -27,13 +27,13 @@ use super::claim::WriterClaim;
 use crate::{
     backoff::RetryLimit,
     commit::{
-        error::RuntimeError,
+        error::Result,
         formats::{Lineage, Records, Write, predecessor},
     },
 };
 
 /// Learns which of the commits that other workers may publish the destination must have by now.
-pub(crate) async fn catch_up(claim: &WriterClaim, limit: RetryLimit) -> Result<(), RuntimeError> {
+pub(crate) async fn catch_up(claim: &WriterClaim, limit: RetryLimit) -> Result<()> {
     let Some(awaited) = claim.ledger().awaited.clone() else { return Ok(()) };
     let Some(found) = newest_acknowledged(claim, limit, awaited).await? else { return Ok(()) };
     let acknowledged = found.txn;
@@ -47,11 +47,7 @@ pub(crate) async fn catch_up(claim: &WriterClaim, limit: RetryLimit) -> Result<(
 }
 
 /// The destination's last commit, if it is older than `expected` but has the checkpoint that the engine has rewound to.
-async fn sufficient_after_rewind(
-    claim: &WriterClaim,
-    limit: RetryLimit,
-    expected: TxnId,
-) -> Result<Option<Write>, RuntimeError> {
+async fn sufficient_after_rewind(claim: &WriterClaim, limit: RetryLimit, expected: TxnId) -> Result<Option<Write>> {
     let Some(restored) = claim.destination.accepted_losses.after else { return Ok(None) };
     let lists = claim.destination.retry_claims(limit, || claim.records.list()).await?;
     let done: fn(&Records) -> Option<TxnId> = |records| records.txns().filter(|txn| records.is_done(*txn)).max();
@@ -68,11 +64,7 @@ async fn sufficient_after_rewind(
 }
 
 /// Follows the predecessors from `write` on. The coordinator forgets only finished transactions.
-async fn newest_acknowledged(
-    claim: &WriterClaim,
-    limit: RetryLimit,
-    write: Write,
-) -> Result<Option<Write>, RuntimeError> {
+async fn newest_acknowledged(claim: &WriterClaim, limit: RetryLimit, write: Write) -> Result<Option<Write>> {
     let mut next = Some(write);
     while let Some(write) = &next {
         let found = claim.authority.look_up(limit, claim.client(), write.txn).await?;

@@ -9,7 +9,10 @@ use uuid::Uuid;
 use super::{claim::WriterClaim, store::RecordStore};
 use crate::{
     backoff::RetryLimit,
-    commit::{error::RuntimeError, formats::Records},
+    commit::{
+        error::{Result, RuntimeError},
+        formats::Records,
+    },
 };
 
 #[async_trait]
@@ -18,10 +21,10 @@ pub(crate) trait Fencing: Debug + Send + Sync {
     fn store_id(&self) -> Uuid;
 
     /// Fails if a claim that has vanished may not be written again under the same epoch.
-    fn check_reclaim(&self, client: &ClientName) -> Result<(), RuntimeError>;
+    fn check_reclaim(&self, client: &ClientName) -> Result<()>;
 
     /// Whether a transaction in the destination was begun under this authority.
-    async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError>;
+    async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool>;
 
     /// The order of a commit, if its record in the destination must state that.
     fn sequence(&self, epoch: Epoch, next_checkpoint: u64) -> Option<(u64, u64)>;
@@ -40,5 +43,5 @@ pub(crate) trait Fencing: Debug + Send + Sync {
     ) -> Option<RuntimeError>;
 
     /// Finds a transaction by its id. `None` if no state is kept for it.
-    async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError>;
+    async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>>;
 }

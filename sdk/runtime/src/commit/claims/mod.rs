@@ -2,8 +2,8 @@
 //! predecessor.
 //!
 //! The coordinator alone cannot do this. A second copy of the job may have another coordinator, and a destination can
-//! be restored without it. So each commit names its predecessor ([`Lineage`]), and the destination holds a few
-//! [records](records) of its own.
+//! be restored without it. So each commit names its predecessor (`formats/lineage.rs`), and the destination holds a
+//! few records of its own (`formats/records.rs`).
 //!
 //! `sdk/tests/runtime/interleavings.rs` tests their rules. An engine's sink adapts them, as `engine.rs` describes.
 //!

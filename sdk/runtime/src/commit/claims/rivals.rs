@@ -8,7 +8,7 @@ use super::claim::{GRACE, WriterClaim};
 use crate::{
     backoff::RetryLimit,
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::{ClaimValue, Records},
     },
     connector::Key,
@@ -34,7 +34,7 @@ type Findings = (Foreign, Vec<Records>);
 
 /// Like [`find_foreign`], but also finds another job whose last commit is older than this job's. That happens if this
 /// job has written somewhere else so far.
-pub(crate) async fn survey(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings, RuntimeError> {
+pub(crate) async fn survey(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings> {
     let (mut foreign, lists) = find_foreign(claim, limit).await?;
     for newest in lists.iter().filter_map(|records| records.txns().max()) {
         let is_accounted = {
@@ -57,7 +57,7 @@ pub(crate) async fn survey(claim: &WriterClaim, limit: RetryLimit) -> Result<Fin
 ///
 /// A replaced owner may be withdrawing a record, so a finding counts only if a second listing is the same. The records
 /// of a busy writer keep changing, so the last attempt counts in any case.
-pub(crate) async fn find_foreign(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings, RuntimeError> {
+pub(crate) async fn find_foreign(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings> {
     for _ in 1..MAX_LISTINGS {
         let (foreign, lists) = find_foreign_once(claim, limit).await?;
         if foreign.published.is_empty() || claim.records.list().await? == lists {
@@ -68,7 +68,7 @@ pub(crate) async fn find_foreign(claim: &WriterClaim, limit: RetryLimit) -> Resu
 }
 
 /// Lists the staged transactions and then the records. In this order, one that is published meanwhile is seen.
-async fn find_foreign_once(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings, RuntimeError> {
+async fn find_foreign_once(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings> {
     let records = &claim.records;
     let is_own = |txn| claim.authority.has_begun(limit, records, txn);
     let mut foreign = Foreign::default();

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use crate::{
     commit::{
         destination::Destination,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Loss,
         formats::{CommitValue, Evidence, Records, Write, is_direct},
     },
@@ -47,7 +47,7 @@ impl RecordStore {
     }
 
     /// One listing per store.
-    pub(crate) async fn list(&self) -> Result<Vec<Records>, RuntimeError> {
+    pub(crate) async fn list(&self) -> Result<Vec<Records>> {
         self.try_list().await.map_err(store_error)
     }
 
@@ -60,7 +60,7 @@ impl RecordStore {
         Ok(lists)
     }
 
-    pub(crate) async fn put(&self, key: Key, value: &[u8]) -> Result<(), RuntimeError> {
+    pub(crate) async fn put(&self, key: Key, value: &[u8]) -> Result<()> {
         for claims in &self.stores {
             claims.store.put(&key.to_string(), value).await.map_err(store_error)?;
         }
@@ -68,7 +68,7 @@ impl RecordStore {
     }
 
     /// Writes a commit's record. A complete one is left alone, since a crash could cut the new one short.
-    pub(crate) async fn put_commit(&self, lists: &[Records], id: TxnId, value: &[u8]) -> Result<(), RuntimeError> {
+    pub(crate) async fn put_commit(&self, lists: &[Records], id: TxnId, value: &[u8]) -> Result<()> {
         let key = Key::Commit(id).to_string();
         for (claims, records) in self.stores.iter().zip(lists) {
             if records.has(Key::Done(id)) && !records.is_done(id) {
@@ -83,7 +83,7 @@ impl RecordStore {
         Ok(())
     }
 
-    pub(crate) async fn delete(&self, key: Key) -> Result<(), RuntimeError> {
+    pub(crate) async fn delete(&self, key: Key) -> Result<()> {
         for claims in &self.stores {
             claims.store.delete(&key.to_string()).await.map_err(store_error)?;
         }
@@ -94,7 +94,7 @@ impl RecordStore {
         &self,
         lists: &[Records],
         is_obsolete: impl Fn(Key) -> bool + Send,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         for (claims, records) in self.stores.iter().zip(lists) {
             let obsolete: Vec<_> = records.0.iter().copied().filter(|key| is_obsolete(*key)).collect();
             for key in obsolete {
@@ -105,7 +105,7 @@ impl RecordStore {
     }
 
     /// The first complete value of this key in any store.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, key: Key) -> Result<Option<T>, RuntimeError> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, key: Key) -> Result<Option<T>> {
         for claims in &self.stores {
             let value = claims.store.get(&key.to_string()).await.map_err(store_error)?;
             if let Some(value) = value.and_then(|value| serde_json::from_slice(&value).ok()) {
@@ -115,12 +115,12 @@ impl RecordStore {
         Ok(None)
     }
 
-    pub(crate) async fn commit(&self, id: TxnId) -> Result<Option<CommitValue>, RuntimeError> {
+    pub(crate) async fn commit(&self, id: TxnId) -> Result<Option<CommitValue>> {
         self.get(Key::Commit(id)).await
     }
 
     /// The value of this key in each store that has it, complete or not.
-    pub(crate) async fn values(&self, key: Key) -> Result<Vec<Vec<u8>>, RuntimeError> {
+    pub(crate) async fn values(&self, key: Key) -> Result<Vec<Vec<u8>>> {
         let mut values = Vec::new();
         for claims in &self.stores {
             values.extend(claims.store.get(&key.to_string()).await.map_err(store_error)?);
@@ -135,13 +135,13 @@ impl RecordStore {
     }
 
     /// The payload in a transaction's record, if that is a direct commit which may still abort.
-    pub(super) async fn announced(&self, txn: TxnId, lists: &[Records]) -> Result<Option<Payload>, RuntimeError> {
+    pub(super) async fn announced(&self, txn: TxnId, lists: &[Records]) -> Result<Option<Payload>> {
         let is_done = lists.iter().any(|records| records.has(Key::Done(txn)));
         if is_done { Ok(None) } else { self.direct_record(txn).await }
     }
 
     /// The payload in a transaction's record, if that is a direct commit.
-    pub(super) async fn direct_record(&self, txn: TxnId) -> Result<Option<Payload>, RuntimeError> {
+    pub(super) async fn direct_record(&self, txn: TxnId) -> Result<Option<Payload>> {
         let payload = self.commit(txn).await?.map(|value| value.payload);
         Ok(payload.filter(|payload| is_direct(payload)))
     }

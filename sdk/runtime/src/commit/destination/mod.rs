@@ -14,7 +14,7 @@ pub(crate) use self::{
 use crate::{
     backoff::{RetryDelays, RetryLimit},
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Loss,
         formats::{Lineage, undecodable_handle},
         metrics,
@@ -54,7 +54,7 @@ impl Destination {
         lineage.other_targets(&self.targets).filter(|_| !self.allows_new_targets)
     }
 
-    pub(crate) fn decode_handle(&self, encoded: &[u8]) -> Result<Handle, RuntimeError> {
+    pub(crate) fn decode_handle(&self, encoded: &[u8]) -> Result<Handle> {
         self.committer.decode_handle(encoded).map_err(undecodable_handle)
     }
 
@@ -64,7 +64,7 @@ impl Destination {
         limit: RetryLimit,
         txn: &TxnContext,
         handle: &Handle,
-    ) -> Result<Committed, RuntimeError> {
+    ) -> Result<Committed> {
         let commit = || self.committer.commit(txn, handle);
         let result = until_sink_settles("sink.commit", self.delays, limit, commit).await;
         result.map_err(|error| Loss::Unpublishable.error(error))
@@ -84,21 +84,17 @@ impl Destination {
         limit: RetryLimit,
         txn: &TxnContext,
         handle: Option<&Handle>,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         self.sink_call("sink.abort", limit, || self.committer.abort(txn, handle)).await?;
         metrics::aborted();
         Ok(())
     }
 
-    pub(crate) async fn list_staged(&self, limit: RetryLimit, client: &ClientName) -> Result<Vec<TxnId>, RuntimeError> {
+    pub(crate) async fn list_staged(&self, limit: RetryLimit, client: &ClientName) -> Result<Vec<TxnId>> {
         self.sink_call("sink.list_staged", limit, || self.committer.list_staged(client)).await
     }
 
-    pub(crate) async fn list_visible(
-        &self,
-        limit: RetryLimit,
-        client: &ClientName,
-    ) -> Result<Option<Vec<TxnId>>, RuntimeError> {
+    pub(crate) async fn list_visible(&self, limit: RetryLimit, client: &ClientName) -> Result<Option<Vec<TxnId>>> {
         self.sink_call("sink.list_visible", limit, || self.committer.list_visible(client)).await
     }
 
@@ -108,17 +104,17 @@ impl Destination {
         call: &'static str,
         limit: RetryLimit,
         attempt: impl Fn() -> Fut + Send + Sync,
-    ) -> Result<T, RuntimeError> {
+    ) -> Result<T> {
         sink_call(call, self.delays, limit, attempt).await
     }
 
     /// Repeats all steps of `attempt` after a temporary error of the sink, which may have been a failover.
-    pub(crate) async fn retry<T: Send, Fut: Future<Output = Result<T, RuntimeError>> + Send>(
+    pub(crate) async fn retry<T: Send, Fut: Future<Output = Result<T>> + Send>(
         &self,
         call: &'static str,
         limit: RetryLimit,
         attempt: impl Fn() -> Fut + Send + Sync,
-    ) -> Result<T, RuntimeError> {
+    ) -> Result<T> {
         let once = || async {
             match attempt().await {
                 Err(RuntimeError::Sink { error: error @ SinkError::Retry { .. }, .. }) => Err(error),
@@ -129,21 +125,16 @@ impl Destination {
     }
 
     /// Like [`retry`](Self::retry), for steps that use the destination's records.
-    pub(crate) fn retry_claims<T: Send, Fut: Future<Output = Result<T, RuntimeError>> + Send>(
+    pub(crate) fn retry_claims<T: Send, Fut: Future<Output = Result<T>> + Send>(
         &self,
         limit: RetryLimit,
         attempt: impl Fn() -> Fut + Send + Sync,
-    ) -> impl Future<Output = Result<T, RuntimeError>> + Send {
+    ) -> impl Future<Output = Result<T>> + Send {
         self.retry("sink.claims", limit, attempt)
     }
 
-    /// Like [`list_staged`](Self::list_staged), without retries.
-    pub(crate) async fn staged_once(&self, client: &ClientName) -> Result<Vec<TxnId>, RuntimeError> {
-        self.committer.list_staged(client).await.map_err(|error| RuntimeError::Sink { call: "sink.list_staged", error })
-    }
-
     /// Like [`list_visible`](Self::list_visible), without retries.
-    pub(crate) async fn visible_once(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, RuntimeError> {
+    pub(crate) async fn visible_once(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>> {
         let visible = self.committer.list_visible(client).await;
         visible.map_err(|error| RuntimeError::Sink { call: "sink.list_visible", error })
     }

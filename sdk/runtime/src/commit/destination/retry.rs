@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::{
     backoff::{AttemptResult, RetryDelays, RetryError, RetryLimit, retry_until_done},
     boxed::boxed,
-    commit::error::RuntimeError,
+    commit::error::{Result, RuntimeError},
     error::{Cause, Certainty, SinkError, tried},
 };
 
@@ -18,7 +18,7 @@ pub(crate) async fn sink_call<T: Send, Fut: Future<Output = Result<T, SinkError>
     delays: RetryDelays,
     limit: RetryLimit,
     attempt: impl Fn() -> Fut + Send + Sync,
-) -> Result<T, RuntimeError> {
+) -> Result<T> {
     let settled = until_sink_settles(call, delays, limit, attempt).await;
     settled.map_err(|error| RuntimeError::Sink { call, error })
 }

@@ -9,7 +9,10 @@ use ratified_protocol::TxnId;
 use tokio::sync::watch;
 
 use crate::{
-    commit::{error::RuntimeError, metrics},
+    commit::{
+        error::{Result, RuntimeError},
+        metrics,
+    },
     redact::escaped,
 };
 
@@ -48,7 +51,7 @@ impl Progress {
 
 impl Status {
     /// Fails once the runtime has stopped.
-    pub(crate) fn check(&self) -> Result<(), RuntimeError> {
+    pub(crate) fn check(&self) -> Result<()> {
         if !self.0.has_failed.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -92,7 +95,7 @@ impl Status {
     }
 
     /// Waits until fewer than `count` commits are queued, or the runtime has stopped.
-    pub(crate) async fn until_fewer_than(&self, count: usize) -> Result<(), RuntimeError> {
+    pub(crate) async fn until_fewer_than(&self, count: usize) -> Result<()> {
         let mut progress = self.0.progress.subscribe();
         // This cannot fail, because the sender lives as long as `self`.
         let _ = progress.wait_for(|p| p.unfinished() < count || p.error.is_some()).await;

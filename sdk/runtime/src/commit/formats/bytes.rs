@@ -1,8 +1,7 @@
 //! Reading and writing of explicit little-endian formats.
 
-use crate::commit::error::RuntimeError;
+use crate::commit::error::{Result, RuntimeError};
 
-/// Appends fields.
 #[derive(Debug, Default)]
 pub(crate) struct Writer(Vec<u8>);
 
@@ -49,13 +48,8 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads the version byte, which must be 1.
-    pub(crate) fn new(what: &'static str, bytes: &'a [u8]) -> Result<Self, RuntimeError> {
-        Ok(Self::up_to(1, what, bytes)?.1)
-    }
-
     /// Reads the version byte, which must be from 1 to `newest`.
-    pub(crate) fn up_to(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Self), RuntimeError> {
+    pub(crate) fn up_to(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Self)> {
         let mut reader = Self { what, rest: bytes };
         match reader.u8()? {
             version if (1..=newest).contains(&version) => Ok((version, reader)),
@@ -64,7 +58,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Like [`Self::up_to`], for bytes that end with their checksum.
-    pub(crate) fn with_checksum(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Self), RuntimeError> {
+    pub(crate) fn with_checksum(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Self)> {
         // Check the version first, because a newer version may not end with this checksum.
         Self::up_to(newest, what, bytes)?;
         let mut whole = Self { what, rest: bytes };
@@ -76,7 +70,7 @@ impl<'a> Reader<'a> {
         Self::up_to(newest, what, checked)
     }
 
-    pub(crate) fn take(&mut self, length: usize) -> Result<&'a [u8], RuntimeError> {
+    pub(crate) fn take(&mut self, length: usize) -> Result<&'a [u8]> {
         let (taken, rest) = self.rest.split_at_checked(length).ok_or_else(|| self.undecodable("it is cut short"))?;
         self.rest = rest;
         Ok(taken)
@@ -86,29 +80,29 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], RuntimeError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         let taken = self.take(N)?;
         taken.try_into().map_err(|_| self.undecodable("it is cut short"))
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, RuntimeError> {
+    pub(crate) fn u8(&mut self) -> Result<u8> {
         self.array().map(|[byte]| byte)
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32, RuntimeError> {
+    pub(crate) fn u32(&mut self) -> Result<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
-    pub(crate) fn u64(&mut self) -> Result<u64, RuntimeError> {
+    pub(crate) fn u64(&mut self) -> Result<u64> {
         self.array().map(u64::from_le_bytes)
     }
 
-    pub(crate) fn counted(&mut self) -> Result<&'a [u8], RuntimeError> {
+    pub(crate) fn counted(&mut self) -> Result<&'a [u8]> {
         let length = self.u32()?;
         self.take(length as usize)
     }
 
-    pub(crate) fn end(self) -> Result<(), RuntimeError> {
+    pub(crate) fn end(self) -> Result<()> {
         if self.rest.is_empty() { Ok(()) } else { Err(self.undecodable("something follows its end")) }
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{notes::Notes, payload::Envelope};
 use crate::{
     beginning::beginning,
-    commit::error::RuntimeError,
+    commit::error::{Result, RuntimeError},
     connector::{Slot, author::Version},
     redact::{MAX_STORED_BYTES, redacted},
 };
@@ -97,7 +97,7 @@ pub(crate) struct Lineage {
 
 impl Lineage {
     /// The lineage that a commit carries. One of an earlier release has none.
-    pub(crate) fn of(envelope: &Envelope) -> Result<Self, RuntimeError> {
+    pub(crate) fn of(envelope: &Envelope) -> Result<Self> {
         let Some(json) = &envelope.lineage else { return Ok(Self::default()) };
         serde_json::from_slice(json).map(Self::with_masked_errors).map_err(|error| RuntimeError::Undecodable {
             what: "commit",
@@ -116,7 +116,7 @@ impl Lineage {
     }
 
     /// The lineage that the successor of this commit inherits.
-    pub(crate) fn after(txn: TxnId, payload: &Payload) -> Result<Self, RuntimeError> {
+    pub(crate) fn after(txn: TxnId, payload: &Payload) -> Result<Self> {
         let envelope = Envelope::from_payload(payload)?;
         let mut lineage = Self::of(&envelope)?;
         if let Some((txn, handle)) = envelope.handle.as_deref().and_then(|handle| last_write(txn, handle)) {
@@ -125,7 +125,7 @@ impl Lineage {
         Ok(lineage)
     }
 
-    pub(crate) fn after_last(last: Option<&LastCommitted>) -> Result<Self, RuntimeError> {
+    pub(crate) fn after_last(last: Option<&LastCommitted>) -> Result<Self> {
         match last {
             Some(LastCommitted { txn_id, payload: Some(payload), .. }) => Self::after(*txn_id, payload),
             _ => Ok(Self::default()),
@@ -174,7 +174,7 @@ impl Lineage {
     }
 
     /// Adds as much of the lineage to a commit as fits. A commit that fits without it never fails because of it.
-    pub(crate) fn payload(&self, mut envelope: Envelope) -> Result<Payload, RuntimeError> {
+    pub(crate) fn payload(&self, mut envelope: Envelope) -> Result<Payload> {
         let without_handle = || self.previous.clone().map(|write| Write { handle: String::new(), ..write });
         let Self { accepted, is_engine, .. } = *self;
         let least = || Self { previous: without_handle(), accepted, is_engine, ..Self::default() };
@@ -191,12 +191,7 @@ impl Lineage {
     }
 
     /// The payload of an engine's transaction. It has a lineage only if the sink has claims.
-    pub(crate) fn engine_payload(
-        &self,
-        slot: Slot,
-        checkpoint: CheckpointId,
-        handle: Vec<u8>,
-    ) -> Result<Payload, RuntimeError> {
+    pub(crate) fn engine_payload(&self, slot: Slot, checkpoint: CheckpointId, handle: Vec<u8>) -> Result<Payload> {
         if self.places.is_empty() {
             return Envelope::new(slot, Some(handle), None).to_payload();
         }

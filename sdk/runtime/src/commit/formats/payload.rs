@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use super::bytes::{Reader, Writer};
 use crate::{
-    commit::error::RuntimeError,
+    commit::error::{Result, RuntimeError},
     connector::{Slot, TxnContext, erased::AnyHandle, handle},
 };
 
@@ -42,7 +42,7 @@ impl Envelope {
     }
 
     /// Encodes the payload, or fails if it is too large.
-    pub(crate) fn to_payload(&self) -> Result<Payload, RuntimeError> {
+    pub(crate) fn to_payload(&self) -> Result<Payload> {
         let mut writer = Writer::default();
         let kind = match (&self.handle, &self.position) {
             (None, _) => POSITION,
@@ -64,7 +64,7 @@ impl Envelope {
         Ok(Payload::new(bytes))
     }
 
-    pub(crate) fn from_payload(payload: &Payload) -> Result<Self, RuntimeError> {
+    pub(crate) fn from_payload(payload: &Payload) -> Result<Self> {
         let (version, mut reader) = Reader::up_to(2, "payload", payload.as_bytes())?;
         let kind = reader.u8()?;
         let slot = Slot::new(reader.u32()?);
@@ -90,13 +90,12 @@ impl Envelope {
 
 /// Encodes a handle and verifies the round trip. A handle that another process would decode wrongly, or not at all,
 /// thus fails before the commit decision.
-pub(crate) fn encode_handle(handle: &dyn AnyHandle) -> Result<Vec<u8>, RuntimeError> {
+pub(crate) fn encode_handle(handle: &dyn AnyHandle) -> Result<Vec<u8>> {
     let encoded: Box<str> = handle::encode(handle).map_err(undecodable_handle)?.into();
     Ok(encoded.into_boxed_bytes().into_vec())
 }
 
-/// Decodes a handle.
-pub(crate) fn decode_handle<H: DeserializeOwned>(bytes: &[u8]) -> Result<H, RuntimeError> {
+pub(crate) fn decode_handle<H: DeserializeOwned>(bytes: &[u8]) -> Result<H> {
     handle::decode(bytes).map_err(undecodable_handle)
 }
 
@@ -110,7 +109,7 @@ pub(crate) fn is_direct(payload: &Payload) -> bool {
 }
 
 /// The encoded handle in the payload of a transaction that must be published.
-pub(crate) fn required_handle(txn: &TxnContext, payload: Option<&Payload>) -> Result<Vec<u8>, RuntimeError> {
+pub(crate) fn required_handle(txn: &TxnContext, payload: Option<&Payload>) -> Result<Vec<u8>> {
     let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
     Envelope::from_payload(payload.ok_or_else(lost)?)?.handle.ok_or_else(lost)
 }

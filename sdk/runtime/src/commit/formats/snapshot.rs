@@ -54,7 +54,7 @@ impl Snapshot {
     /// # Errors
     /// [`RuntimeError::Undecodable`] if the bytes are corrupt or of a newer version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, RuntimeError> {
-        let mut reader = Reader::new("snapshot", bytes)?;
+        let (_, mut reader) = Reader::up_to(1, "snapshot", bytes)?;
         let count = reader.u32()?;
         let mut elements = Vec::new();
         for _ in 0..count {

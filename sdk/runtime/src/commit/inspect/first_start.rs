@@ -13,7 +13,7 @@ use crate::{
     boxed::boxed,
     commit::{
         destination::sink_call,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Conflict,
         formats::Liveness,
         takeover::{DynSinkBuilder, Inspection, OtherSink},
@@ -29,7 +29,7 @@ impl DynSinkBuilder {
         !is_waived && !self.sink.capabilities().services.position_probes.is_empty()
     }
 
-    pub(crate) async fn needs_position(&self) -> Result<bool, RuntimeError> {
+    pub(crate) async fn needs_position(&self) -> Result<bool> {
         let services = self.sink.capabilities().services;
         let limit = self.settings.open_limit();
         match sink_call("sink.needs_position", self.settings.delays, limit, || services.needs_position()).await {
@@ -40,7 +40,7 @@ impl DynSinkBuilder {
     }
 
     /// Whether the table has rows, and nothing shows that this client has run. `open` explains any other mismatch.
-    pub(crate) async fn starts_on_rows(&self, client: &ClientName) -> Result<bool, RuntimeError> {
+    pub(crate) async fn starts_on_rows(&self, client: &ClientName) -> Result<bool> {
         if !self.guards_rows() {
             return Ok(false);
         }
@@ -51,7 +51,7 @@ impl DynSinkBuilder {
         }
     }
 
-    async fn finds_only_rows(&self, client: &ClientName) -> Result<bool, RuntimeError> {
+    async fn finds_only_rows(&self, client: &ClientName) -> Result<bool> {
         let inspector = Inspector::new(self).await?;
         if inspector.glance(client).await?.has_committed() || !self.needs_position().await? {
             return Ok(false);
@@ -69,11 +69,7 @@ impl DynSinkBuilder {
     }
 
     /// The client's inspection, if it may start over despite this error of `open`.
-    pub(crate) async fn only_traces(
-        &self,
-        client: &ClientName,
-        error: &RuntimeError,
-    ) -> Result<Option<Inspection>, RuntimeError> {
+    pub(crate) async fn only_traces(&self, client: &ClientName, error: &RuntimeError) -> Result<Option<Inspection>> {
         let settings = &self.settings;
         let may_be_first = settings.opener.as_ref().map_or(settings.first_start, |opener| opener.may_be_first());
         let has_traces =
@@ -103,7 +99,7 @@ impl DynSinkBuilder {
         inspector: &Inspector,
         client: &ClientName,
         found: &Inspection,
-    ) -> Result<bool, RuntimeError> {
+    ) -> Result<bool> {
         let is_running = matches!(found.holder, Some((Liveness::Running, _)));
         if found.last.is_some() || found.pending > 0 || found.has_other_store || found.lacks_claims || is_running {
             return Ok(false);

@@ -14,7 +14,7 @@ use crate::{
     commit::{
         claims::{Chain, Foreign, RecordStore, WriterClaim, rivals, store_error},
         destination::Destination,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Loss,
         formats::{ClaimValue, Evidence, Liveness, Records},
         settle::load_ledger,
@@ -37,7 +37,7 @@ pub(crate) struct Inspector {
 }
 
 impl Inspector {
-    pub(crate) async fn new(builder: &DynSinkBuilder) -> Result<Self, RuntimeError> {
+    pub(crate) async fn new(builder: &DynSinkBuilder) -> Result<Self> {
         let destination = builder.connect().await?;
         let capabilities = builder.sink.capabilities();
         let place = capabilities.described().join(", ");
@@ -53,7 +53,7 @@ impl Inspector {
     }
 
     /// For a command, which knows that no job runs on a coordinator that it has embedded itself.
-    pub(crate) async fn for_command(builder: &DynSinkBuilder) -> Result<Self, RuntimeError> {
+    pub(crate) async fn for_command(builder: &DynSinkBuilder) -> Result<Self> {
         Ok(Self { is_exclusive: builder.authority.is_exclusive(), ..Self::new(builder).await? })
     }
 
@@ -66,7 +66,7 @@ impl Inspector {
         WriterClaim::new(&self.destination, self.authority.clone(), client, epoch.unwrap_or(Epoch::new(0)))
     }
 
-    async fn read(&self, limit: RetryLimit, client: &ClientName) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
+    async fn read(&self, limit: RetryLimit, client: &ClientName) -> Result<(Inspection, Vec<Txn>)> {
         self.authority.clone().read(&self.destination, limit, client, self.settings.inspects_engine).await
     }
 
@@ -76,20 +76,20 @@ impl Inspector {
         self.limit()
     }
 
-    pub(crate) async fn inspect(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
+    pub(crate) async fn inspect(&self, client: &ClientName) -> Result<Inspection> {
         let limit = self.limit_for(client).await;
         self.destination.retry_claims(limit, || self.inspect_once(client, limit)).await
     }
 
     /// Whether the destination keeps records, and has none for this client. This is much cheaper than an inspection.
-    pub(crate) async fn lacks_records(&self, client: &ClientName) -> Result<bool, RuntimeError> {
+    pub(crate) async fn lacks_records(&self, client: &ClientName) -> Result<bool> {
         let claim = self.claim_at(client, None);
         let lists = self.destination.retry_claims(self.limit(), || claim.records.list()).await?;
         Ok(!lists.is_empty() && lists.iter().all(|records| records.txns().next().is_none()))
     }
 
     /// The client's newest commit record, and a process that may be running it. This needs no state of the client.
-    pub(crate) async fn traces(&self, client: &ClientName) -> Result<(Option<TxnId>, Option<String>), RuntimeError> {
+    pub(crate) async fn traces(&self, client: &ClientName) -> Result<(Option<TxnId>, Option<String>)> {
         let claim = self.claim_at(client, None);
         let attempt = || async {
             let lists = claim.records.list().await?;
@@ -100,7 +100,7 @@ impl Inspector {
     }
 
     /// A process that runs the client on this host, and whose claim was copied here from another destination.
-    pub(super) async fn owner_of_original(&self, client: &ClientName) -> Result<Option<String>, RuntimeError> {
+    pub(super) async fn owner_of_original(&self, client: &ClientName) -> Result<Option<String>> {
         let records = RecordStore::new(&self.destination, client);
         let attempt = || async {
             for (place, list) in records.places.iter().zip(records.list().await?) {
@@ -120,7 +120,7 @@ impl Inspector {
     }
 
     /// The job's own state, and whether a process may be running it. This does not compare it with the output.
-    pub(crate) async fn glance(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
+    pub(crate) async fn glance(&self, client: &ClientName) -> Result<Inspection> {
         let limit = self.limit_for(client).await;
         let attempt = || async {
             let (mut found, unfinished) = self.read(limit, client).await?;
@@ -132,7 +132,7 @@ impl Inspector {
         self.destination.retry_claims(limit, attempt).await
     }
 
-    async fn inspect_once(&self, client: &ClientName, limit: RetryLimit) -> Result<Inspection, RuntimeError> {
+    async fn inspect_once(&self, client: &ClientName, limit: RetryLimit) -> Result<Inspection> {
         let (mut found, unfinished) = self.read(limit, client).await?;
         let mut ledger = load_ledger(&*self.authority, limit, &found.lineage, &unfinished).await?;
         ledger.accepted = ledger.accepted.max(self.settings.accepted_through);
@@ -174,7 +174,7 @@ impl Inspector {
         claim: &WriterClaim,
         item: Option<&ClientItem>,
         lists: &[Records],
-    ) -> Result<Option<(Liveness, String)>, RuntimeError> {
+    ) -> Result<Option<(Liveness, String)>> {
         let mut holders = Vec::new();
         for other in lists.iter().flat_map(Records::claims).collect::<Vec<_>>() {
             let Some(ClaimValue { owner, process, is_command: false, .. }) =
@@ -209,7 +209,7 @@ impl Inspector {
         lists: &[Records],
         staged: &[TxnId],
         visible: Option<&[TxnId]>,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         let newest = found.last_txn().max(found.undecided);
         let is_unknown = |txn: &&TxnId| claim.ledger().is_beyond(**txn) && Some(**txn) > newest;
         let is_visible = |txn: &mut TxnId| visible.is_some_and(|visible| visible.contains(txn));
@@ -234,7 +234,7 @@ impl Inspector {
     }
 
     /// The other clients that have records beside this one's, as far as the sink can list them.
-    pub(crate) async fn neighbours(&self, client: &ClientName) -> Result<BTreeSet<ClientName>, RuntimeError> {
+    pub(crate) async fn neighbours(&self, client: &ClientName) -> Result<BTreeSet<ClientName>> {
         let mut clients = BTreeSet::new();
         for claims in self.destination.committer.claims(client).iter().filter(|claims| claims.is_guarded) {
             let list = || async { claims.store.clients().await.map_err(store_error) };
@@ -248,7 +248,7 @@ impl Inspector {
         Ok(clients)
     }
 
-    pub(crate) async fn has_staged(&self, client: &ClientName) -> Result<bool, RuntimeError> {
+    pub(crate) async fn has_staged(&self, client: &ClientName) -> Result<bool> {
         Ok(!self.destination.list_staged(self.limit(), client).await?.is_empty())
     }
 

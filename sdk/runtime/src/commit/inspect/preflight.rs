@@ -9,26 +9,32 @@ use ratified_protocol::{ClientName, Escaped};
 
 use super::Inspector;
 use crate::{
-    commit::{destination::sink_call, error::RuntimeError, error_kinds::Conflict, takeover::DynSinkBuilder},
+    commit::{
+        destination::sink_call,
+        error::{Result, RuntimeError},
+        error_kinds::Conflict,
+        settle::client_item,
+        takeover::DynSinkBuilder,
+    },
     error::Cause,
 };
 
 impl DynSinkBuilder {
     /// Runs the sink's [start checks](crate::author::Capabilities::start_check).
-    pub(crate) async fn check_start(&self, client: &ClientName) -> Result<(), RuntimeError> {
+    pub(crate) async fn check_start(&self, client: &ClientName) -> Result<()> {
         let services = self.sink.capabilities().services;
         let check = || services.check_start(client, self.settings.commits_directly);
         sink_call("sink.start_check", self.settings.delays, self.settings.open_limit(), check).await
     }
 
     /// The destination by the ids of its systems, if all sinks know them.
-    pub(crate) async fn destination_id(&self) -> Result<Option<String>, RuntimeError> {
+    pub(crate) async fn destination_id(&self) -> Result<Option<String>> {
         let systems = self.system_ids().await?;
         let targets = self.sink.capabilities().targets;
         Ok(systems.map(|ids| format!("{} in {}", targets.join(", "), ids.join(", "))))
     }
 
-    pub(crate) async fn target_ids(&self) -> Result<Vec<String>, RuntimeError> {
+    pub(crate) async fn target_ids(&self) -> Result<Vec<String>> {
         let targets = self.sink.capabilities().targets;
         let systems = self.system_ids().await?.unwrap_or_default();
         Ok(systems
@@ -37,14 +43,14 @@ impl DynSinkBuilder {
             .collect())
     }
 
-    async fn system_ids(&self) -> Result<Option<Vec<String>>, RuntimeError> {
+    async fn system_ids(&self) -> Result<Option<Vec<String>>> {
         let services = self.sink.capabilities().services;
         sink_call("sink.system_id", self.settings.delays, self.settings.open_limit(), || services.identify()).await
     }
 
     /// Checks the sink if another copy may be running, and then returns an inspector for further checks. Otherwise
     /// `open` goes first: it finishes pending commits, and explains a missing table as lost output.
-    pub(crate) async fn check_before_takeover(&self, client: &ClientName) -> Result<Option<Inspector>, RuntimeError> {
+    pub(crate) async fn check_before_takeover(&self, client: &ClientName) -> Result<Option<Inspector>> {
         self.check_before_takeover_within(client, self.settings.open_deadline).await
     }
 
@@ -53,7 +59,7 @@ impl DynSinkBuilder {
         &self,
         client: &ClientName,
         deadline: Duration,
-    ) -> Result<Option<Inspector>, RuntimeError> {
+    ) -> Result<Option<Inspector>> {
         // The lock of a state directory excludes other copies.
         if self.authority.is_exclusive() {
             return Ok(None);
@@ -70,7 +76,7 @@ impl DynSinkBuilder {
         }
     }
 
-    async fn running_copy(&self, client: &ClientName) -> Result<Option<Inspector>, RuntimeError> {
+    async fn running_copy(&self, client: &ClientName) -> Result<Option<Inspector>> {
         let has_coordinator = self.authority.coordinator().is_some();
         if has_coordinator
             && self.settings.system.get().is_none()
@@ -78,8 +84,12 @@ impl DynSinkBuilder {
         {
             self.settings.system.get_or_init(|| crc32fast::hash(id.as_bytes()));
         }
-        if !self.authority.may_have_owner(self, client).await? {
-            return Ok(None);
+        // A client that its coordinator does not know has no owner, which shows without connecting the sink.
+        if let Some(api) = self.authority.coordinator() {
+            let api = api.with_own_store_tracker().with_retry_limit(self.settings.open_limit());
+            if client_item(&api, client).await?.is_none() {
+                return Ok(None);
+            }
         }
         let inspector = Inspector::new(self).await?;
         let found = inspector.glance(client).await?;
@@ -113,7 +123,7 @@ impl DynSinkBuilder {
 }
 
 /// A running copy replaces its records between the reads of an inspection, so a loss counts only if nothing moves.
-async fn lasting_loss(inspector: &Inspector, client: &ClientName) -> Result<Option<RuntimeError>, RuntimeError> {
+async fn lasting_loss(inspector: &Inspector, client: &ClientName) -> Result<Option<RuntimeError>> {
     let first = inspector.inspect(client).await?;
     if !first.problem.as_ref().is_some_and(RuntimeError::is_loss) {
         return Ok(None);

@@ -8,7 +8,7 @@ use super::Inspector;
 use crate::{
     commit::{
         claims::{Chain, WriterClaim, lost_predecessor},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::{Envelope, Evidence, Lineage, Records, is_direct},
         settle::{HeadLog, Outcomes},
         takeover::Published,
@@ -26,7 +26,7 @@ impl Inspector {
     ///
     /// Returns `true` if none of its output is visible. [`published`](Self::published) then returns the commit before
     /// it.
-    pub(crate) async fn disregard_lost_commit(&mut self, client: &ClientName) -> Result<bool, RuntimeError> {
+    pub(crate) async fn disregard_lost_commit(&mut self, client: &ClientName) -> Result<bool> {
         let main = self.of_main_sink();
         let Ok(Some(last)) = main.published(client).await? else { return Ok(false) };
         if last.is_visible || main.destination.list_visible(self.limit(), client).await?.is_none() {
@@ -36,7 +36,7 @@ impl Inspector {
         Ok(true)
     }
 
-    pub(crate) async fn published(&self, client: &ClientName) -> Result<LastPublished, RuntimeError> {
+    pub(crate) async fn published(&self, client: &ClientName) -> Result<LastPublished> {
         let claim = self.claim_at(client, None);
         let attempt = || async {
             let mut published = self.published_once(&claim).await?;
@@ -55,7 +55,7 @@ impl Inspector {
     }
 
     /// A job that kept its state in the destination has also recorded where it moved without output.
-    async fn follow_head(&self, claim: &WriterClaim, published: &mut Published) -> Result<(), RuntimeError> {
+    async fn follow_head(&self, claim: &WriterClaim, published: &mut Published) -> Result<()> {
         let last = HeadLog { claim }.read(Outcomes::Observe).await?.last;
         let Some(payload) = last.and_then(|last| last.payload) else { return Ok(()) };
         let envelope = Envelope::from_payload(&payload)?;
@@ -70,7 +70,7 @@ impl Inspector {
         Ok(())
     }
 
-    async fn published_once(&self, claim: &WriterClaim) -> Result<LastPublished, RuntimeError> {
+    async fn published_once(&self, claim: &WriterClaim) -> Result<LastPublished> {
         if claim.records.is_empty() {
             return Ok(Err("the sink keeps no commit records".to_owned()));
         }
@@ -131,12 +131,7 @@ impl Inspector {
 
     /// Whether a commit that is neither staged nor marked as done was published by a sink that cannot list its commits.
     /// Only a repeated `commit` tells that from a loss. With nothing staged, that call publishes nothing.
-    async fn has_unlisted_output(
-        &self,
-        claim: &WriterClaim,
-        txn: TxnId,
-        payload: &Payload,
-    ) -> Result<bool, RuntimeError> {
+    async fn has_unlisted_output(&self, claim: &WriterClaim, txn: TxnId, payload: &Payload) -> Result<bool> {
         let main = self.destination.without_letters();
         // The listing of a composite leaves out such members.
         let may_be_unlisted = claim.records.stores.len() > 1 || main.visible_once(claim.client()).await?.is_none();

@@ -28,7 +28,7 @@ use ratified_protocol::{ClientName, Code};
 use crate::{
     boxed::boxed,
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Loss,
         formats::Liveness,
         inspect::Inspector,
@@ -39,10 +39,7 @@ use crate::{
 };
 
 /// Opens a client. If its coordinator and its destination disagree, it continues after the destination's last commit.
-pub(crate) async fn open_from_destination(
-    builder: DynSinkBuilder,
-    client: ClientName,
-) -> Result<DynJobSink, RuntimeError> {
+pub(crate) async fn open_from_destination(builder: DynSinkBuilder, client: ClientName) -> Result<DynJobSink> {
     let error = match builder.clone().open(client.clone()).await {
         Err(error) if is_disagreement(&error) => error,
         opened => return opened,
@@ -65,7 +62,7 @@ async fn adopt_last_commit(
     inspector: &Inspector,
     client: ClientName,
     error: RuntimeError,
-) -> Result<DynJobSink, RuntimeError> {
+) -> Result<DynJobSink> {
     let mut found = inspector.inspect(&client).await?;
     let has_other_store = found.has_other_store || builder.authority.was_replaced(&builder, &client).await?;
     let cannot_continue = |reason| RuntimeError::CannotContinue { client: client.clone(), reason, fact: None };

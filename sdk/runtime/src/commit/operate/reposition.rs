@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use crate::{
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::{Envelope, Lineage},
         rules::{Progress, interpret_ack, interpret_client_response, newest_known_id},
         settle::commit_without_output,
@@ -29,7 +29,7 @@ pub(crate) async fn reposition(
     client: &ClientName,
     expected: Revision,
     position: Vec<u8>,
-) -> Result<Revision, RuntimeError> {
+) -> Result<Revision> {
     let DynSinkBuilder { sink, authority, settings, .. } = builder;
     let coordinator = authority.require_coordinator()?;
     let incarnation = Incarnation::new(Uuid::new_v4());

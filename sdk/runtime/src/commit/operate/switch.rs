@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ratified_protocol::{ClientName, Epoch};
 
 use crate::commit::{
-    error::RuntimeError,
+    error::{Result, RuntimeError},
     formats::Action,
     inspect::Inspector,
     settle::HeadRecords,
@@ -22,7 +22,7 @@ const EFFECT: &str = "moves the job's state into its destination";
 
 impl DynSinkBuilder {
     /// The builder for the earlier coordinator, if that has newer state than the destination.
-    pub(crate) async fn before_switch(&self, client: &ClientName) -> Result<Option<Self>, RuntimeError> {
+    pub(crate) async fn before_switch(&self, client: &ClientName) -> Result<Option<Self>> {
         let mut earlier = self.clone();
         if let Some(sink) = earlier.settings.earlier_sink.take() {
             earlier.sink = sink;
@@ -45,7 +45,7 @@ impl DynSinkBuilder {
 
     /// Fences the client's owner at this builder's coordinator, and finishes its commits. Returns what remains to be
     /// [imported](Self::import), if the client has a position.
-    pub(crate) async fn export(mut self, client: &ClientName) -> Result<Option<Imported>, RuntimeError> {
+    pub(crate) async fn export(mut self, client: &ClientName) -> Result<Option<Imported>> {
         self.settings.action = Some(self.switch_action());
         self.settings.opener = Some(Arc::new(Ownership::new(Arc::default(), None)));
         let mut sink = self.clone().open(client.clone()).await?;
@@ -63,7 +63,7 @@ impl DynSinkBuilder {
     }
 
     /// Writes the first head record.
-    pub(crate) async fn import(mut self, client: &ClientName, imported: Imported) -> Result<(), RuntimeError> {
+    pub(crate) async fn import(mut self, client: &ClientName, imported: Imported) -> Result<()> {
         self.settings.action = Some(self.switch_action());
         self.settings.opener = None;
         self.settings.imported = Some(imported);
@@ -74,7 +74,7 @@ impl DynSinkBuilder {
         Action::now(self.settings.owner.to_string(), EFFECT, "")
     }
 
-    async fn stored(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
+    async fn stored(&self, client: &ClientName) -> Result<Inspection> {
         match self.authority.coordinator() {
             Some(api) => {
                 Inspection::of(&api.with_own_store_tracker().with_retry_limit(self.settings.open_limit()), client).await

@@ -9,7 +9,7 @@ use crate::{
     beginning::beginning,
     commit::{
         claims::{Chain, Foreign, Ledger, WriterClaim, adopt_all, catch_up, rivals, store_error, withdraw},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Loss,
         formats::{Action, EarlierDestination, Evidence, Lineage, MAX_DESTINATION_BYTES, Records},
         rules::{RecoveryRules, Settlement, settlement},
@@ -37,7 +37,7 @@ impl DestinationCheck {
         context: &OpenContext,
         rules: &RecoveryRules,
         opened: &mut Opened,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         let OpenContext { session, destination, authority, settings, limit, .. } = context;
         let ledger = if matches!(rules, RecoveryRules::LastCommit) {
             self.lineage = Lineage::after_last(opened.last_committed.as_ref())?;
@@ -74,11 +74,7 @@ impl DestinationCheck {
     }
 
     /// Fails if the destination has lost the last published commit, unless the program accepts that.
-    async fn check_last_commit(
-        &mut self,
-        context: &OpenContext,
-        claim: &WriterClaim,
-    ) -> Result<Evidence, RuntimeError> {
+    async fn check_last_commit(&mut self, context: &OpenContext, claim: &WriterClaim) -> Result<Evidence> {
         let OpenContext { destination, limit, .. } = context;
         catch_up(claim, *limit).await?;
         let chain = Chain::new(claim, *limit);
@@ -101,7 +97,7 @@ impl DestinationCheck {
 
     /// The commits that `open` has finished may have lost their output too, such as a direct commit to a replaced
     /// table.
-    pub(super) async fn check_finished_commits(&mut self, context: &OpenContext) -> Result<(), RuntimeError> {
+    pub(super) async fn check_finished_commits(&mut self, context: &OpenContext) -> Result<()> {
         let OpenContext { session, destination, .. } = context;
         if destination.accepted_losses.covers_any()
             && let Some(claim) = session.claim()
@@ -118,7 +114,7 @@ impl DestinationCheck {
         claim: &WriterClaim,
         opened: &mut Opened,
         repair: &Repair,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         let OpenContext { destination, authority, limit, .. } = context;
         let seize = || async {
             authority.seize_claim(claim).await?;
@@ -145,7 +141,7 @@ impl DestinationCheck {
     }
 
     /// Completes a commit that the destination has only in part, before later ones are finished.
-    pub(super) async fn complete_last_commit(&mut self, context: &OpenContext) -> Result<(), RuntimeError> {
+    pub(super) async fn complete_last_commit(&mut self, context: &OpenContext) -> Result<()> {
         let OpenContext { session, destination, limit, .. } = context;
         let Some(claim) = session.claim() else { return Ok(()) };
         let adopted = context.repair().and_then(|repair| repair.adopts.as_ref());
@@ -194,7 +190,7 @@ impl DestinationCheck {
 }
 
 /// A direct commit is invisible until it lands, and only the fence ends it. So the records are read again after that.
-pub(super) async fn check_after_fence(context: &OpenContext) -> Result<(), RuntimeError> {
+pub(super) async fn check_after_fence(context: &OpenContext) -> Result<()> {
     let OpenContext { session, destination, settings, limit, .. } = context;
     let Some(claim) = session.claim().filter(|claim| !claim.records.is_empty()) else { return Ok(()) };
     if let Some(repair) = context.repair() {
@@ -211,7 +207,7 @@ pub(super) async fn check_after_fence(context: &OpenContext) -> Result<(), Runti
 }
 
 /// Fails if the destination has changed since an operator confirmed a repair.
-fn check_preview(claim: &WriterClaim, repair: &Repair, lists: &[Records]) -> Result<(), RuntimeError> {
+fn check_preview(claim: &WriterClaim, repair: &Repair, lists: &[Records]) -> Result<()> {
     if lists.iter().flat_map(Records::txns).max() == repair.previewed {
         return Ok(());
     }
@@ -227,7 +223,7 @@ async fn displaced(context: &OpenContext, claim: &WriterClaim, foreign: Foreign)
 }
 
 /// Settles the direct commits of earlier owners. After a new commit, `open` must read the position again.
-pub(super) async fn settle_earlier(context: &OpenContext, opened: &Opened) -> Result<Finished, RuntimeError> {
+pub(super) async fn settle_earlier(context: &OpenContext, opened: &Opened) -> Result<Finished> {
     let OpenContext { session, destination, authority, settings, limit, .. } = context;
     let Some(claim) = session.claim() else { return Ok(Finished::Done) };
     let repair = context.repair();

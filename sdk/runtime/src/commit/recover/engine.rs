@@ -7,7 +7,7 @@ use crate::{
     backoff::RetryLimit,
     commit::{
         claims::{Chain, Ledger},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Loss,
         formats::{Evidence, Lineage, Records, Write, predecessor},
         rules::{RecoveryRules, RecoveryStep},
@@ -40,7 +40,7 @@ pub(super) async fn check_client(
     opened: &Opened,
     steps: &[RecoveryStep],
     lineage: &mut Lineage,
-) -> Result<(), RuntimeError> {
+) -> Result<()> {
     let OpenContext { session, destination, limit, .. } = context;
     let client = &opened.owner.client;
     let is_kept = |id: &TxnId| {
@@ -79,7 +79,7 @@ async fn newest_write(
     rules: &RecoveryRules,
     opened: &Opened,
     kept: Option<TxnId>,
-) -> Result<Option<Write>, RuntimeError> {
+) -> Result<Option<Write>> {
     let last = opened.last_committed.as_ref();
     let Some(id) = kept.filter(|id| last.is_none_or(|last| last.txn_id < *id)) else {
         return Ok(required_commit(context, rules, opened));
@@ -97,7 +97,7 @@ pub(crate) async fn replay(
     txn: &TxnContext,
     handle: &Handle,
     payload: Option<Payload>,
-) -> Result<Committed, RuntimeError> {
+) -> Result<Committed> {
     let id = txn.txn_id;
     let destination = &session.destination;
     let claim = session.finisher(&txn.client, txn.epoch);

@@ -8,7 +8,7 @@ use super::{engine::replay, leftovers::Leftovers};
 use crate::{
     boxed::boxed,
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::{EarlierDestination, Envelope, SnapshotElement, required_handle},
         metrics,
         policy::{Lost, LostPolicy},
@@ -69,7 +69,7 @@ fn in_snapshot<'a>(named: &'a [SnapshotElement], (id, client): &TxnRef) -> Optio
     named.iter().find(|element| element.txn_id == *id && element.client == *client)
 }
 
-fn context_of(clients: &[Opened], named: &[SnapshotElement], key: &TxnRef) -> Result<TxnContext, RuntimeError> {
+fn context_of(clients: &[Opened], named: &[SnapshotElement], key: &TxnRef) -> Result<TxnContext> {
     let (id, client) = key;
     if let Some(element) = in_snapshot(named, key) {
         // The transaction of another worker's client keeps the epoch that it was begun with.
@@ -95,11 +95,7 @@ pub(crate) struct Finisher {
 
 impl Finisher {
     /// Carries out the plan, and then cleans up what only the pending store or the sink remembers.
-    pub(super) async fn finish(
-        &mut self,
-        all: &Unfinished<'_>,
-        steps: &[RecoveryStep],
-    ) -> Result<Finished, RuntimeError> {
+    pub(super) async fn finish(&mut self, all: &Unfinished<'_>, steps: &[RecoveryStep]) -> Result<Finished> {
         let clients = all.clients.iter().map(|opened| opened.owner.client.clone()).collect();
         self.report = OpenReport { clients, ..OpenReport::default() };
         self.left_alone.clear();
@@ -129,7 +125,7 @@ impl Finisher {
         RuntimeError::OpenIncomplete { left: self.remaining.iter().cloned().collect(), cause: Box::new(error) }
     }
 
-    async fn carry_out(&mut self, all: &Unfinished<'_>, step: &RecoveryStep) -> Result<Finished, RuntimeError> {
+    async fn carry_out(&mut self, all: &Unfinished<'_>, step: &RecoveryStep) -> Result<Finished> {
         let key = key_of(step);
         let txn = context_of(all.clients, all.named, key)?;
         match step {
@@ -151,12 +147,7 @@ impl Finisher {
         Ok(Finished::Done)
     }
 
-    async fn commit(
-        &mut self,
-        all: &Unfinished<'_>,
-        step: &RecoveryStep,
-        txn: &TxnContext,
-    ) -> Result<(), RuntimeError> {
+    async fn commit(&mut self, all: &Unfinished<'_>, step: &RecoveryStep, txn: &TxnContext) -> Result<()> {
         let OpenContext { authority, settings, limit, .. } = all.context;
         let key = key_of(step);
         let listed = listed(all.clients, key).map(|(_, txn)| txn);
@@ -195,7 +186,7 @@ impl Finisher {
         txn: &TxnContext,
         encoded: &[u8],
         decided: &Txn,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         let OpenContext { session, destination, authority, limit, .. } = all.context;
         let handle = destination.decode_handle(encoded)?;
         let needs_ack = CommitStep::after_decision(&decided.state).after_apply() == CommitStep::Acknowledge;
@@ -216,12 +207,7 @@ impl Finisher {
     }
 
     /// Continues without a lost transaction, if the program allows that.
-    async fn skip_lost(
-        &mut self,
-        all: &Unfinished<'_>,
-        txn: &TxnContext,
-        error: RuntimeError,
-    ) -> Result<(), RuntimeError> {
+    async fn skip_lost(&mut self, all: &Unfinished<'_>, txn: &TxnContext, error: RuntimeError) -> Result<()> {
         let OpenContext { destination, settings, limit, .. } = all.context;
         let last = all.last_committed.get(&txn.client).copied();
         let accepted = Lost::from_error(&error).filter(|_| settings.accepted_losses.named.contains(&txn.txn_id));
@@ -238,7 +224,7 @@ impl Finisher {
     }
 
     /// Removes the staged data of an aborted transaction, and acknowledges that.
-    async fn apply_abort(&mut self, all: &Unfinished<'_>, key: &TxnRef, txn: &TxnContext) -> Result<(), RuntimeError> {
+    async fn apply_abort(&mut self, all: &Unfinished<'_>, key: &TxnRef, txn: &TxnContext) -> Result<()> {
         let OpenContext { destination, authority, limit, .. } = all.context;
         let listed = listed(all.clients, key);
         if all.context.repair().is_some() {

@@ -8,7 +8,7 @@ use ratified_protocol::{MaybeKnown, Outcome, Txn, TxnId, TxnState};
 use super::finish::OpenReport;
 use crate::{
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::SnapshotElement,
         metrics,
         rules::{StagedDataAction, staged_data_action},
@@ -26,7 +26,7 @@ pub(super) struct Leftovers<'a> {
 }
 
 impl Leftovers<'_> {
-    pub(super) async fn clean_up(&mut self, named: &[SnapshotElement]) -> Result<(), RuntimeError> {
+    pub(super) async fn clean_up(&mut self, named: &[SnapshotElement]) -> Result<()> {
         self.settle_pending(named).await?;
         self.clean_up_after_repair().await?;
         for id in self.opened.abandoned.iter().filter(|id| !self.context.is_adopted(**id)) {
@@ -36,7 +36,7 @@ impl Leftovers<'_> {
     }
 
     /// Applies the outcome of each pending id, and removes the id.
-    async fn settle_pending(&mut self, named: &[SnapshotElement]) -> Result<(), RuntimeError> {
+    async fn settle_pending(&mut self, named: &[SnapshotElement]) -> Result<()> {
         let owner = &self.opened.owner;
         let is_named = |id: TxnId| named.iter().any(|element| element.txn_id == id && element.client == owner.client);
         let finished: BTreeSet<_> = self.opened.unfinished.iter().map(|txn| txn.txn_id).collect();
@@ -53,7 +53,7 @@ impl Leftovers<'_> {
         Ok(())
     }
 
-    async fn apply_outcome(&mut self, id: TxnId, handle: Option<Vec<u8>>) -> Result<(), RuntimeError> {
+    async fn apply_outcome(&mut self, id: TxnId, handle: Option<Vec<u8>>) -> Result<()> {
         let client = &self.opened.owner.client;
         let Some(txn) = self.look_up(id).await? else {
             tracing::warn!(%client, txn_id = %id, "dropped a pending id that the coordinator does not know; this is \
@@ -70,12 +70,7 @@ impl Leftovers<'_> {
         Ok(())
     }
 
-    async fn apply_abort(
-        &mut self,
-        id: TxnId,
-        state: &MaybeKnown<TxnState>,
-        handle: Option<&Handle>,
-    ) -> Result<(), RuntimeError> {
+    async fn apply_abort(&mut self, id: TxnId, state: &MaybeKnown<TxnState>, handle: Option<&Handle>) -> Result<()> {
         let OpenContext { destination, authority, limit, .. } = self.context;
         let txn = self.opened.owner.context(id);
         destination.remove_staged(*limit, &txn, handle).await?;
@@ -87,7 +82,7 @@ impl Leftovers<'_> {
     }
 
     /// Removes the staged data and the records of the transactions that a repair has not published.
-    async fn clean_up_after_repair(&self) -> Result<(), RuntimeError> {
+    async fn clean_up_after_repair(&self) -> Result<()> {
         let OpenContext { session, destination, limit, .. } = self.context;
         let Some(claim) = session.claim() else { return Ok(()) };
         let Some(repair) = self.context.repair() else { return Ok(()) };
@@ -103,7 +98,7 @@ impl Leftovers<'_> {
     }
 
     /// Removes staged data that was aborted or written in at-least-once mode. Reports any that is unaccounted for.
-    async fn clean_up_staged(&mut self) -> Result<(), RuntimeError> {
+    async fn clean_up_staged(&mut self) -> Result<()> {
         let owner = &self.opened.owner;
         let at_least_once = owner.pending.contents().at_least_once;
         let mut unaccounted = BTreeSet::new();
@@ -144,7 +139,7 @@ impl Leftovers<'_> {
 
     /// The transaction's barrier did not finish, so its records are read again. Returns `false` if the sink fails to
     /// remove it.
-    async fn remove_at_least_once(&mut self, id: TxnId) -> Result<bool, RuntimeError> {
+    async fn remove_at_least_once(&mut self, id: TxnId) -> Result<bool> {
         let owner = &self.opened.owner;
         match self.context.destination.remove_staged(self.context.limit, &owner.context(id), None).await {
             Ok(()) => self.report.aborted += 1,
@@ -158,11 +153,11 @@ impl Leftovers<'_> {
         Ok(true)
     }
 
-    async fn list_staged(&self) -> Result<Vec<TxnId>, RuntimeError> {
+    async fn list_staged(&self) -> Result<Vec<TxnId>> {
         self.context.authority.staged_leftovers(self.context, &self.opened.owner).await
     }
 
-    async fn look_up(&self, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
+    async fn look_up(&self, id: TxnId) -> Result<Option<Txn>> {
         self.context.authority.look_up(self.context.limit, &self.opened.owner.client, id).await
     }
 }

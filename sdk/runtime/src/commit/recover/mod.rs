@@ -3,7 +3,18 @@
 //!
 //! In this order, nothing is aborted before it is known that the job may continue, and no earlier owner can interfere.
 //! With head records, granting the epoch has already fenced the sink.
-//! `commit/mod.rs` lists what becomes of a transaction in each state.
+//!
+//! `open` treats the transactions of earlier owners as follows:
+//!
+//! * `COMMITTING` or `ABORTING`: it applies the outcome and acknowledges it.
+//! * `PREPARED`, and in a snapshot: it commits the transaction.
+//! * `PREPARED`, and newer than the restored checkpoint: it aborts these, newest first. If one was committed meanwhile,
+//!   it validates again.
+//! * Any other `PREPARED`: it applies `on_unnamed`. With several workers, this waits for the first completed
+//!   checkpoint, because another worker may hold the snapshot.
+//! * Staged and aborted: it removes the data.
+//! * Staged and unknown to the coordinator: it keeps the data, and reports it in `OpenReport::unaccounted`. A job with
+//!   claims stops if the transaction is newer than its last commit, because another copy may have decided it.
 
 mod destination;
 mod engine;
@@ -26,7 +37,7 @@ use crate::{
     boxed::boxed,
     commit::{
         claims::Foreign,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::SnapshotElement,
         rules::{
             ClientProgress, ClientToOpen, OwnedClient, RecoveryInput, RecoveryRules, RecoveryStep, check_restore,
@@ -53,16 +64,11 @@ impl Recovery {
     pub(crate) async fn run<T>(
         context: OpenContext,
         rules: RecoveryRules,
-        recover: impl FnOnce(Self) -> BoxFuture<'static, Result<T, RuntimeError>>,
-    ) -> Result<T, RuntimeError> {
+        recover: impl FnOnce(Self) -> BoxFuture<'static, Result<T>>,
+    ) -> Result<T> {
         let session = context.session.clone();
-        let recovery = Self {
-            context,
-            rules,
-            takes_claim: true,
-            check: DestinationCheck::default(),
-            finisher: Finisher::default(),
-        };
+        let check = DestinationCheck::default();
+        let recovery = Self { context, rules, takes_claim: true, check, finisher: Finisher::default() };
         let result = recover(recovery).await;
         if result.is_err()
             && let Some(claim) = session.claim()
@@ -73,7 +79,7 @@ impl Recovery {
     }
 
     /// Takes a client's next epoch.
-    pub(crate) async fn open_client(&self, client: ClientToOpen) -> Result<Opened, RuntimeError> {
+    pub(crate) async fn open_client(&self, client: ClientToOpen) -> Result<Opened> {
         self.context.authority.open(&self.context, client).await
     }
 
@@ -84,7 +90,7 @@ impl Recovery {
         clients: &mut [Opened],
         named: &[SnapshotElement],
         mut findings: RecoveryInput,
-    ) -> Result<Finished, RuntimeError> {
+    ) -> Result<Finished> {
         check_restore(&self.rules, &findings)?;
         self.check_unknown_data(clients, &mut findings).await?;
         let steps = plan(&self.rules, &findings)?;
@@ -110,11 +116,7 @@ impl Recovery {
     }
 
     /// Fails if the sink has transactions that the authority does not know.
-    async fn check_unknown_data(
-        &self,
-        clients: &mut [Opened],
-        findings: &mut RecoveryInput,
-    ) -> Result<(), RuntimeError> {
+    async fn check_unknown_data(&self, clients: &mut [Opened], findings: &mut RecoveryInput) -> Result<()> {
         let settings = &self.context.settings;
         for client in &mut *clients {
             let mut listed = self.list_in_sink(client).await?;
@@ -141,7 +143,7 @@ impl Recovery {
         }
     }
 
-    async fn list_in_sink(&self, opened: &Opened) -> Result<OwnedClient, RuntimeError> {
+    async fn list_in_sink(&self, opened: &Opened) -> Result<OwnedClient> {
         let OpenContext { destination, authority, settings, limit, .. } = &self.context;
         let mut visible = destination.list_visible(*limit, &opened.owner.client).await?;
         if self.is_job() {
@@ -171,7 +173,7 @@ impl Recovery {
 
     /// Fences earlier owners in the sink, and settles their direct commits. An engine's worker claims only its own
     /// client.
-    async fn fence(&mut self, opened: &mut Opened, is_claimed: bool) -> Result<Finished, RuntimeError> {
+    async fn fence(&mut self, opened: &mut Opened, is_claimed: bool) -> Result<Finished> {
         let context = &self.context;
         if is_claimed {
             boxed(self.check.claim(context, &self.rules, opened)).await?;
@@ -184,7 +186,7 @@ impl Recovery {
     }
 
     /// Checks that the destination has each client's last commit, now that recovery has published it.
-    async fn check_finished(&mut self, clients: &[Opened], steps: &[RecoveryStep]) -> Result<(), RuntimeError> {
+    async fn check_finished(&mut self, clients: &[Opened], steps: &[RecoveryStep]) -> Result<()> {
         if self.is_job() {
             return boxed(self.check.check_finished_commits(&self.context)).await;
         }
@@ -201,7 +203,7 @@ impl Recovery {
         opened: Opened,
         floors: impl IntoIterator<Item = TxnId>,
         drive: Drive,
-    ) -> Result<(Transactions, OpenReport), RuntimeError> {
+    ) -> Result<(Transactions, OpenReport)> {
         let OpenContext { session, settings, sink, limit, .. } = self.context;
         let writing = settings.for_writing();
         // Most steps write nothing, and must work while a table is missing.

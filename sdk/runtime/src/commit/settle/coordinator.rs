@@ -27,7 +27,7 @@ use crate::{
     boxed::boxed,
     commit::{
         claims::{Chain, Fencing, RecordStore, WriterClaim},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::Records,
         rules::{interpret_abort, interpret_ack, interpret_lookup, interpret_txn_response},
     },
@@ -55,7 +55,7 @@ impl Coordinator {
     }
 
     /// Persists the identity of the coordinator's store, so that the next start notices a restore.
-    pub(crate) async fn note_store(&self, owner: &Owner) -> Result<(), RuntimeError> {
+    pub(crate) async fn note_store(&self, owner: &Owner) -> Result<()> {
         let Some(store) = self.api.known_store() else { return Ok(()) };
         if self.noted_stores().get(&owner.client) != Some(&store) {
             owner.pending.note_store(store.clone()).await?;
@@ -76,7 +76,7 @@ impl Decisions for Coordinator {
     }
 
     /// Stores the id in the pending store first, so that a restarted job can look up its outcome.
-    async fn begin(&self, owner: &Owner, id: TxnId, request: &BeginRequest) -> Result<(), RuntimeError> {
+    async fn begin(&self, owner: &Owner, id: TxnId, request: &BeginRequest) -> Result<()> {
         self.note_store(owner).await?;
         owner.pending.begin(id).await?;
         interpret_txn_response(&owner.client, id, self.api.begin(&owner.client, id, request).await).map(drop)
@@ -94,7 +94,7 @@ impl Decisions for Coordinator {
         txn: &TxnContext,
         payload: &Payload,
         keep_staged: &mut (dyn FnMut() + Send),
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         boxed(Chain::new(claim, RetryLimit::Until(Instant::now() + timeout)).confirm()).await?;
         let response = self.api.commit(&txn.client, txn.txn_id, &commit_request(txn, payload), None).await;
         interpret_txn_response(&txn.client, txn.txn_id, response)?;
@@ -103,17 +103,11 @@ impl Decisions for Coordinator {
         Ok(())
     }
 
-    async fn commit_position(
-        &self,
-        _: &WriterClaim,
-        _: Duration,
-        txn: &TxnContext,
-        payload: &Payload,
-    ) -> Result<(), RuntimeError> {
+    async fn commit_position(&self, _: &WriterClaim, _: Duration, txn: &TxnContext, payload: &Payload) -> Result<()> {
         commit_without_output(&self.api, &txn.client, txn.txn_id, commit_request(txn, payload)).await
     }
 
-    async fn prepare(&self, txn: &TxnContext, payload: &Payload) -> Result<(), RuntimeError> {
+    async fn prepare(&self, txn: &TxnContext, payload: &Payload) -> Result<()> {
         let request = PrepareRequest {
             epoch: Some(txn.epoch),
             checkpoint_id: txn.checkpoint,
@@ -130,23 +124,23 @@ impl Decisions for Coordinator {
         client: &ClientName,
         id: TxnId,
         epoch: Option<Epoch>,
-    ) -> Result<Txn, RuntimeError> {
+    ) -> Result<Txn> {
         let request = CommitRequest { epoch, ..CommitRequest::default() };
         interpret_txn_response(client, id, self.api.with_retry_limit(limit).commit(client, id, &request, None).await)
     }
 
-    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<bool, RuntimeError> {
+    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<bool> {
         let request = EpochRequest { epoch: Some(txn.epoch) };
         let response = self.api.with_retry_limit(limit).abort(&txn.client, txn.txn_id, &request, None).await;
         Ok(interpret_abort(&txn.client, txn.txn_id, response)?.is_some())
     }
 
-    async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<(), RuntimeError> {
+    async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<()> {
         let participant = (&txn.client).into();
         interpret_ack(self.api.with_retry_limit(limit).ack(&txn.client, txn.txn_id, &participant, outcome).await)
     }
 
-    async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
+    async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>> {
         Ok(self.api.with_retry_limit(limit).get(&txn.client_name, txn.txn_id, None).await?.payload)
     }
 
@@ -164,11 +158,11 @@ impl Fencing for Coordinator {
         self.api.known_store().map(|store| store.cluster_id()).unwrap_or_default()
     }
 
-    fn check_reclaim(&self, _: &ClientName) -> Result<(), RuntimeError> {
+    fn check_reclaim(&self, _: &ClientName) -> Result<()> {
         Ok(())
     }
 
-    async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError> {
+    async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool> {
         match self.api.with_retry_limit(limit).get(&records.client, id, None).await {
             Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => Ok(false),
             Err(error) if error.code() != Some(Code::OutcomeExpired) => Err(error.into()),
@@ -202,7 +196,7 @@ impl Fencing for Coordinator {
         })
     }
 
-    async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
+    async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>> {
         interpret_lookup(client, self.api.with_retry_limit(limit).get(client, id, None).await)
     }
 }

@@ -21,7 +21,7 @@ use crate::{
     commit::{
         claims::Ledger,
         destination::Destination,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Loss,
         formats::{Envelope, Lineage, is_direct},
     },
@@ -37,7 +37,7 @@ pub(crate) async fn settle(
     limit: RetryLimit,
     txn: &TxnContext,
     payload: &Payload,
-) -> Result<Outcome, RuntimeError> {
+) -> Result<Outcome> {
     let handle = Envelope::from_payload(payload)?.handle.and_then(|handle| destination.decode_handle(&handle).ok());
     let found = match &handle {
         Some(handle) => destination.sink_call(SETTLE, limit, || destination.committer.settle(txn, handle)).await?,
@@ -51,20 +51,12 @@ pub(crate) async fn settle(
     })
 }
 
-pub(crate) async fn record_commit(
-    authority: &dyn Decisions,
-    limit: RetryLimit,
-    txn: &TxnContext,
-) -> Result<(), RuntimeError> {
+pub(crate) async fn record_commit(authority: &dyn Decisions, limit: RetryLimit, txn: &TxnContext) -> Result<()> {
     authority.commit_prepared(limit, &txn.client, txn.txn_id, Some(txn.epoch)).await.map(drop)
 }
 
 /// The payload of a transaction that a sink decides; `None` for any other.
-pub(crate) async fn direct_payload(
-    authority: &dyn Decisions,
-    limit: RetryLimit,
-    txn: &Txn,
-) -> Result<Option<Payload>, RuntimeError> {
+pub(crate) async fn direct_payload(authority: &dyn Decisions, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>> {
     let payload = if txn.payload_omitted { authority.omitted_payload(limit, txn).await? } else { txn.payload.clone() };
     Ok(payload.filter(|payload| is_direct(payload)))
 }
@@ -100,7 +92,7 @@ pub(crate) async fn load_ledger(
     limit: RetryLimit,
     last: &Lineage,
     unfinished: &[Txn],
-) -> Result<Ledger, RuntimeError> {
+) -> Result<Ledger> {
     let mut ledger = Ledger { published: last.previous.clone(), accepted: last.accepted, ..Ledger::default() };
     let is_decided = |txn: &&Txn| txn.state == MaybeKnown::Known(TxnState::Committing);
     for txn in unfinished.iter().filter(is_decided) {

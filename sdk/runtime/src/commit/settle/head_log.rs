@@ -9,8 +9,8 @@ use super::direct::settle;
 use crate::{
     backoff::RetryLimit,
     commit::{
-        claims::{WriterClaim, rivals, store_error},
-        error::RuntimeError,
+        claims::{WriterClaim, store_error},
+        error::{Result, RuntimeError},
         error_kinds::Loss,
         formats::{CommitValue, Envelope, Records, is_direct},
         rules::{HeadCommit, HeadValue, has_earlier_claim, heads_in},
@@ -53,7 +53,7 @@ impl Recorded {
     }
 
     /// The transactions that a coordinator would report as unfinished. Only the last commit can be unpublished.
-    pub(crate) fn unfinished(&self, client: &ClientName) -> Result<Vec<Txn>, RuntimeError> {
+    pub(crate) fn unfinished(&self, client: &ClientName) -> Result<Vec<Txn>> {
         let unfinished = |txn, state, payload| {
             let mut txn = Txn::new(client.clone(), txn, state);
             txn.payload = Some(payload);
@@ -80,7 +80,7 @@ pub(crate) struct HeadLog<'a> {
 
 impl HeadLog<'_> {
     /// Finds the last commit: that of the newest head, or a direct commit after it.
-    pub(crate) async fn read(&self, outcomes: Outcomes) -> Result<Recorded, RuntimeError> {
+    pub(crate) async fn read(&self, outcomes: Outcomes) -> Result<Recorded> {
         for _ in 0..MAX_READINGS {
             let mut found = Recorded { lists: self.claim.records.list().await?, ..Recorded::default() };
             let Some(sequence) = self.read_head(&mut found).await? else { continue };
@@ -92,7 +92,7 @@ impl HeadLog<'_> {
     }
 
     /// Returns the head's epoch and number, or `None` if it was replaced meanwhile.
-    async fn read_head(&self, found: &mut Recorded) -> Result<Option<(u64, u64)>, RuntimeError> {
+    async fn read_head(&self, found: &mut Recorded) -> Result<Option<(u64, u64)>> {
         for (head, may_be_torn) in heads_in(&found.lists).written() {
             let values = self.claim.records.values(Key::Head(head)).await?;
             if values.is_empty() {
@@ -117,12 +117,7 @@ impl HeadLog<'_> {
     }
 
     /// Returns `false` if a record was replaced meanwhile.
-    async fn read_direct_commits(
-        &self,
-        found: &mut Recorded,
-        head: (u64, u64),
-        outcomes: Outcomes,
-    ) -> Result<bool, RuntimeError> {
+    async fn read_direct_commits(&self, found: &mut Recorded, head: (u64, u64), outcomes: Outcomes) -> Result<bool> {
         let keys = found.lists.iter().flat_map(|records| &records.0);
         let commits = keys.filter_map(|key| if let Key::Commit(txn) = key { Some(*txn) } else { None });
         let later: BTreeSet<_> = commits.filter(|txn| Some(*txn) > found.last_txn()).collect();
@@ -149,7 +144,7 @@ impl HeadLog<'_> {
         Ok(true)
     }
 
-    async fn has_committed(&self, txn: TxnId, payload: &Payload, outcomes: Outcomes) -> Result<bool, RuntimeError> {
+    async fn has_committed(&self, txn: TxnId, payload: &Payload, outcomes: Outcomes) -> Result<bool> {
         if let Outcomes::Settle(limit) = outcomes {
             return Ok(
                 settle(&self.claim.destination, limit, &self.claim.context(txn), payload).await? == Outcome::Committed
@@ -160,13 +155,13 @@ impl HeadLog<'_> {
 
     /// Writes a head with the ledger's next checkpoint, and removes the earlier ones once it is decided. It is decided
     /// unless the listing that follows has a later epoch.
-    pub(crate) async fn write_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(), RuntimeError> {
+    pub(crate) async fn write_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<()> {
         let (head, lists) = self.put_head(token, commit).await?;
         self.decide_head(head, &lists).await
     }
 
     /// Like `write_head`, for a takeover. Removes the head and returns `false` if an earlier owner has its claim again.
-    pub(crate) async fn try_first_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<bool, RuntimeError> {
+    pub(crate) async fn try_first_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<bool> {
         let claim = self.claim;
         let (head, lists) = self.put_head(token, commit).await?;
         if claim.is_superseded(&lists) || !has_earlier_claim(claim.id, lists.iter().flat_map(Records::claims)) {
@@ -177,7 +172,7 @@ impl HeadLog<'_> {
     }
 
     /// Also returns the listing that followed the write.
-    async fn put_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(Head, Vec<Records>), RuntimeError> {
+    async fn put_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(Head, Vec<Records>)> {
         let claim = self.claim;
         let head = Head { epoch: claim.epoch.as_u64(), number: claim.ledger().next_checkpoint, token };
         let owner = claim.destination.owner.to_string();
@@ -186,12 +181,10 @@ impl HeadLog<'_> {
         Ok((head, claim.records.list().await?))
     }
 
-    async fn decide_head(&self, head: Head, lists: &[Records]) -> Result<(), RuntimeError> {
+    async fn decide_head(&self, head: Head, lists: &[Records]) -> Result<()> {
         let claim = self.claim;
         if !heads_in(lists).decide(head) {
-            if claim.is_superseded(lists) {
-                return Err(rivals::fenced(claim, lists).await);
-            }
+            claim.check_not_superseded(lists).await?;
             return Err(restored(claim.client()));
         }
         let is_earlier = |key| matches!(key, Key::Head(other) if other < head);

@@ -25,7 +25,7 @@ use crate::{
     backoff::RetryLimit,
     commit::{
         claims::{Chain, Fencing, RecordStore, WriterClaim, rivals},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::Records,
         rules::{HeadCommit, NO_STORE, heads_in},
     },
@@ -56,13 +56,7 @@ impl HeadRecords {
     }
 
     /// Writes the head that decides a commit. After an error, only the next owner can tell whether it is decided.
-    async fn decide(
-        &self,
-        claim: &WriterClaim,
-        limit: RetryLimit,
-        txn: &TxnContext,
-        payload: &Payload,
-    ) -> Result<(), RuntimeError> {
+    async fn decide(&self, claim: &WriterClaim, limit: RetryLimit, txn: &TxnContext, payload: &Payload) -> Result<()> {
         claim.ledger().continue_after(txn);
         let attempt = || async {
             let lists = Chain::new(claim, limit).check().await?;
@@ -82,7 +76,7 @@ impl Decisions for HeadRecords {
         None
     }
 
-    async fn begin(&self, _: &Owner, _: TxnId, _: &BeginRequest) -> Result<(), RuntimeError> {
+    async fn begin(&self, _: &Owner, _: TxnId, _: &BeginRequest) -> Result<()> {
         Ok(())
     }
 
@@ -97,7 +91,7 @@ impl Decisions for HeadRecords {
         txn: &TxnContext,
         payload: &Payload,
         keep_staged: &mut (dyn FnMut() + Send),
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         // The next owner finishes only the commit that the newest head names, so its predecessor must be published.
         claim.destination.status.until_fewer_than(1).await?;
         // The next owner may adopt the head even if writing it fails here.
@@ -111,36 +105,30 @@ impl Decisions for HeadRecords {
         timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         self.commit(claim, timeout, txn, payload, &mut || {}).await
     }
 
-    async fn prepare(&self, _: &TxnContext, _: &Payload) -> Result<(), RuntimeError> {
+    async fn prepare(&self, _: &TxnContext, _: &Payload) -> Result<()> {
         Ok(())
     }
 
     /// A direct commit has written its own record.
-    async fn commit_prepared(
-        &self,
-        _: RetryLimit,
-        client: &ClientName,
-        id: TxnId,
-        _: Option<Epoch>,
-    ) -> Result<Txn, RuntimeError> {
+    async fn commit_prepared(&self, _: RetryLimit, client: &ClientName, id: TxnId, _: Option<Epoch>) -> Result<Txn> {
         self.note_commit(client, id);
         Ok(Txn::new(client.clone(), id, TxnState::Committing))
     }
 
     /// Nobody else can decide a transaction for which its owner has written no head.
-    async fn abort(&self, _: RetryLimit, _: &TxnContext) -> Result<bool, RuntimeError> {
+    async fn abort(&self, _: RetryLimit, _: &TxnContext) -> Result<bool> {
         Ok(true)
     }
 
-    async fn ack(&self, _: RetryLimit, _: &TxnContext, _: Outcome) -> Result<(), RuntimeError> {
+    async fn ack(&self, _: RetryLimit, _: &TxnContext, _: Outcome) -> Result<()> {
         Ok(())
     }
 
-    async fn omitted_payload(&self, _: RetryLimit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
+    async fn omitted_payload(&self, _: RetryLimit, txn: &Txn) -> Result<Option<Payload>> {
         Ok(txn.payload.clone())
     }
 
@@ -156,12 +144,12 @@ impl Fencing for HeadRecords {
     }
 
     /// A claim is valid only if it was taken together with its epoch.
-    fn check_reclaim(&self, client: &ClientName) -> Result<(), RuntimeError> {
+    fn check_reclaim(&self, client: &ClientName) -> Result<()> {
         Err(restored(client))
     }
 
     /// Only a commit record can show that a coordinator has begun a transaction.
-    async fn has_begun(&self, _: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError> {
+    async fn has_begun(&self, _: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool> {
         Ok(records.commit(id).await?.is_none_or(|value| value.store == NO_STORE))
     }
 
@@ -185,7 +173,7 @@ impl Fencing for HeadRecords {
     }
 
     /// Only the last commit is kept, and `open` returns that.
-    async fn look_up(&self, _: RetryLimit, _: &ClientName, _: TxnId) -> Result<Option<Txn>, RuntimeError> {
+    async fn look_up(&self, _: RetryLimit, _: &ClientName, _: TxnId) -> Result<Option<Txn>> {
         Ok(None)
     }
 }

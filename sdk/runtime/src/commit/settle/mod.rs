@@ -1,4 +1,5 @@
-//! Decides each transaction, and settles it if the response is lost. An outcome is learned by its id, and never guessed.
+//! Decides each transaction, and settles it if the response is lost. An outcome is learned by its id, and never
+//! guessed.
 //!
 //! | What decides | After a lost response | File |
 //! |---|---|---|
@@ -34,7 +35,7 @@ use crate::{
     backoff::RetryLimit,
     commit::{
         claims::{Fencing, WriterClaim},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
     },
     connector::{Slot, TxnContext},
     error::{ApiError, Cause},
@@ -63,13 +64,13 @@ pub(crate) trait Decisions: Fencing {
     fn coordinator(&self) -> Option<&CoordinatorApi>;
 
     /// The coordinator, for a feature that cannot work without one.
-    fn require_coordinator(&self) -> Result<&CoordinatorApi, RuntimeError> {
+    fn require_coordinator(&self) -> Result<&CoordinatorApi> {
         let none = || Cause::new("the job keeps its state in its destination, and has no coordinator");
         self.coordinator().ok_or_else(|| RuntimeError::Setup(none()))
     }
 
     /// Records a new id before the sink sees it, if this authority keeps undecided transactions.
-    async fn begin(&self, owner: &Owner, id: TxnId, request: &BeginRequest) -> Result<(), RuntimeError>;
+    async fn begin(&self, owner: &Owner, id: TxnId, request: &BeginRequest) -> Result<()>;
 
     /// Extends the timeout of an open transaction. The request ends at `end`.
     async fn keep_alive(&self, end: Instant, client: &ClientName, id: TxnId, epoch: Epoch) -> Result<(), ApiError>;
@@ -83,7 +84,7 @@ pub(crate) trait Decisions: Fencing {
         txn: &TxnContext,
         payload: &Payload,
         keep_staged: &mut (dyn FnMut() + Send),
-    ) -> Result<(), RuntimeError>;
+    ) -> Result<()>;
 
     /// Decides a transaction that has a position and no output. It needs no `begin`.
     async fn commit_position(
@@ -92,10 +93,10 @@ pub(crate) trait Decisions: Fencing {
         timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
-    ) -> Result<(), RuntimeError>;
+    ) -> Result<()>;
 
     /// Records a transaction that a sink or an engine will decide.
-    async fn prepare(&self, txn: &TxnContext, payload: &Payload) -> Result<(), RuntimeError>;
+    async fn prepare(&self, txn: &TxnContext, payload: &Payload) -> Result<()>;
 
     /// Records the commit of a prepared transaction. An engine passes no epoch, because any worker that has the
     /// snapshot of a completed checkpoint may commit.
@@ -105,16 +106,16 @@ pub(crate) trait Decisions: Fencing {
         client: &ClientName,
         id: TxnId,
         epoch: Option<Epoch>,
-    ) -> Result<Txn, RuntimeError>;
+    ) -> Result<Txn>;
 
     /// Aborts a transaction. Returns `false` if it is already committed.
-    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<bool, RuntimeError>;
+    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<bool>;
 
     /// Reports that the sink has applied the outcome, so that the payload is no longer needed.
-    async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<(), RuntimeError>;
+    async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<()>;
 
     /// Fetches the payload that a listing has left out.
-    async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>, RuntimeError>;
+    async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>>;
 
     /// The fencing error, if a successor has ended this transaction. That explains a failure of the sink's writer.
     async fn ended_by_successor(&self, claim: Option<&WriterClaim>, txn: &TxnContext) -> Option<RuntimeError>;

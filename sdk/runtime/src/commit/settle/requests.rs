@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{
     api::{ClientQuery, CoordinatorApi, TxnQuery},
-    commit::error::RuntimeError,
+    commit::error::{Result, RuntimeError},
     error::ApiError,
 };
 
@@ -72,7 +72,7 @@ pub(crate) async fn commit_without_output(
     client: &ClientName,
     txn_id: TxnId,
     commit: CommitRequest,
-) -> Result<(), RuntimeError> {
+) -> Result<()> {
     let begin = BeginRequest { epoch: commit.epoch, ..BeginRequest::default() };
     let item = |op| BatchItem { txn_id, op };
     let batch = BatchRequest::new(&[item(BatchOp::Begin(begin)), item(BatchOp::Commit(commit))], true);

@@ -17,7 +17,7 @@ use crate::{
     boxed::boxed,
     commit::{
         claims::Chain,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::{Lineage, Snapshot, SnapshotElement},
         metrics::PendingTimer,
         policy::{Barrier, Lost, LostPolicy, Mode, Point, SinkName, UnnamedPolicy, Worker},
@@ -80,7 +80,7 @@ impl DynEngineSink {
         name: SinkName,
         restored: Option<CheckpointId>,
         snapshots: Vec<Snapshot>,
-    ) -> BoxFuture<'static, Result<Self, RuntimeError>> {
+    ) -> BoxFuture<'static, Result<Self>> {
         boxed(async move {
             let elements = snapshots.into_iter().flat_map(Snapshot::into_elements);
             let named = Snapshot::from_elements(elements).into_elements();
@@ -115,16 +115,16 @@ impl DynEngineSink {
         &self.report
     }
 
-    pub(crate) fn may_write(&self) -> Result<(), RuntimeError> {
+    pub(crate) fn may_write(&self) -> Result<()> {
         self.barriers.check_write()
     }
 
     /// Ends a call with an error that stops the runtime.
-    pub(crate) fn stop(&mut self, error: RuntimeError) -> BoxFuture<'_, Result<(), RuntimeError>> {
+    pub(crate) fn stop(&mut self, error: RuntimeError) -> BoxFuture<'_, Result<()>> {
         boxed(self.transactions.leave(Err(error)))
     }
 
-    pub(crate) fn pre_commit(&mut self, barrier: Barrier) -> BoxFuture<'_, Result<Snapshot, RuntimeError>> {
+    pub(crate) fn pre_commit(&mut self, barrier: Barrier) -> BoxFuture<'_, Result<Snapshot>> {
         boxed(async move {
             self.transactions.enter()?;
             let result = self.prepare(barrier).await;
@@ -132,7 +132,7 @@ impl DynEngineSink {
         })
     }
 
-    async fn prepare(&mut self, barrier: Barrier) -> Result<Snapshot, RuntimeError> {
+    async fn prepare(&mut self, barrier: Barrier) -> Result<Snapshot> {
         self.barriers.check_barrier(barrier)?;
         if let Some(sealed) = self.transactions.seal(Some(barrier.checkpoint)).await? {
             match self.mode {
@@ -150,7 +150,7 @@ impl DynEngineSink {
         self.snapshot()
     }
 
-    async fn prepare_sealed(&mut self, sealed: Sealed, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
+    async fn prepare_sealed(&mut self, sealed: Sealed, checkpoint: CheckpointId) -> Result<()> {
         let Sealed { txn, handle, encoded } = sealed;
         let payload = self.lineage.engine_payload(txn.slot, checkpoint, encoded.clone())?;
         let session = &self.transactions.session;
@@ -169,7 +169,7 @@ impl DynEngineSink {
         Ok(())
     }
 
-    fn snapshot(&self) -> Result<Snapshot, RuntimeError> {
+    fn snapshot(&self) -> Result<Snapshot> {
         let queued = self.transactions.queue.unfinished();
         let unfinished = queued.iter().map(|commit| &**commit).chain(self.barriers.uncovered());
         let store = self.transactions.session.authority.require_coordinator()?.known_store();
@@ -191,7 +191,7 @@ impl DynEngineSink {
         elements.map(Snapshot::from_elements).ok_or_else(undecodable)
     }
 
-    pub(crate) fn checkpoint_completed(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
+    pub(crate) fn checkpoint_completed(&mut self, checkpoint: CheckpointId) -> Result<()> {
         self.transactions.session.status.check()?;
         self.transactions.queue.enqueue(self.barriers.take_covered(checkpoint));
         if let Some(unnamed) = &mut self.unnamed {
@@ -200,16 +200,16 @@ impl DynEngineSink {
         Ok(())
     }
 
-    pub(crate) fn checkpoint_aborted(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
+    pub(crate) fn checkpoint_aborted(&mut self, checkpoint: CheckpointId) -> Result<()> {
         tracing::debug!(%checkpoint, "a checkpoint was aborted");
         self.transactions.session.status.check()
     }
 
-    pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<(), RuntimeError>> {
+    pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<()>> {
         boxed(self.transactions.session.status.until_fewer_than(1))
     }
 
-    pub(crate) fn close(mut self) -> BoxFuture<'static, Result<(), RuntimeError>> {
+    pub(crate) fn close(mut self) -> BoxFuture<'static, Result<()>> {
         boxed(async move { self.transactions.close().await })
     }
 }
@@ -235,7 +235,7 @@ struct Restore {
 }
 
 impl Restore {
-    async fn open(self, builder: DynSinkBuilder) -> Result<DynEngineSink, RuntimeError> {
+    async fn open(self, builder: DynSinkBuilder) -> Result<DynEngineSink> {
         let context = OpenContext::connect(builder, &self.name.client(self.driver.worker.slot())?).await?;
         let rules = RecoveryRules::Engine {
             restored: self.checkpoint,
@@ -248,7 +248,7 @@ impl Restore {
         Recovery::run(context, rules, |recovery| boxed(self.recover(recovery))).await
     }
 
-    async fn recover(self, mut recovery: Recovery) -> Result<DynEngineSink, RuntimeError> {
+    async fn recover(self, mut recovery: Recovery) -> Result<DynEngineSink> {
         let Self { driver, name, checkpoint, named } = self;
         recovery.takes_claim = driver.mode == Mode::ExactlyOnce;
         recovery.finisher.on_lost = driver.lost.clone();

@@ -10,7 +10,7 @@ use crate::{
     boxed::boxed,
     commit::{
         claims::{Chain, rivals},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Conflict,
         formats::{Envelope, Lineage, Notes},
         metrics::PendingTimer,
@@ -40,9 +40,9 @@ pub(crate) struct DynJobSink {
 }
 
 impl DynSinkBuilder {
-    /// Opens a job's client. If it may start over (`inspect/first_start.rs`), this commits an empty position that accepts
-    /// the traces of earlier runs, as `seek --to start` does.
-    pub(crate) fn open(mut self, client: ClientName) -> BoxFuture<'static, Result<DynJobSink, RuntimeError>> {
+    /// Opens a job's client. If it may start over (`inspect/first_start.rs`), this commits an empty position that
+    /// accepts the traces of earlier runs, as `seek --to start` does.
+    pub(crate) fn open(mut self, client: ClientName) -> BoxFuture<'static, Result<DynJobSink>> {
         boxed(async move {
             let error = match boxed(DynJobSink::open(self.clone(), client.clone())).await {
                 Err(error) => error,
@@ -68,12 +68,12 @@ impl DynSinkBuilder {
 }
 
 impl DynJobSink {
-    async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self, RuntimeError> {
+    async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self> {
         let context = OpenContext::connect(builder, &client).await?;
         Recovery::run(context, RecoveryRules::LastCommit, |recovery| boxed(Self::recover(recovery, client))).await
     }
 
-    async fn recover(mut recovery: Recovery, client: ClientName) -> Result<Self, RuntimeError> {
+    async fn recover(mut recovery: Recovery, client: ClientName) -> Result<Self> {
         let opened = open_client(&mut recovery, &client).await.map_err(|error| recovery.finisher.explain(error))?;
         let last = opened.last_committed.as_ref();
         let progress = Progress::resumed(last)?;
@@ -100,7 +100,7 @@ impl DynJobSink {
     }
 
     /// Returns once the transaction is decided. It is published in the background.
-    pub(crate) fn commit<'a>(&'a mut self, position: &'a [u8]) -> BoxFuture<'a, Result<Option<TxnId>, RuntimeError>> {
+    pub(crate) fn commit<'a>(&'a mut self, position: &'a [u8]) -> BoxFuture<'a, Result<Option<TxnId>>> {
         boxed(async move {
             self.transactions.enter()?;
             let result = self.seal_and_commit(position).await;
@@ -108,7 +108,7 @@ impl DynJobSink {
         })
     }
 
-    async fn seal_and_commit(&mut self, position: &[u8]) -> Result<Option<TxnId>, RuntimeError> {
+    async fn seal_and_commit(&mut self, position: &[u8]) -> Result<Option<TxnId>> {
         let positions = self.tracks_position.then(|| Positions {
             previous: self.position().map(<[u8]>::to_vec),
             next: position.to_vec(),
@@ -131,7 +131,7 @@ impl DynJobSink {
         }
     }
 
-    async fn commit_output(&mut self, mut sealed: Sealed, position: &[u8]) -> Result<TxnId, RuntimeError> {
+    async fn commit_output(&mut self, mut sealed: Sealed, position: &[u8]) -> Result<TxnId> {
         let mut envelope = Envelope::new(sealed.txn.slot, Some(sealed.encoded.clone()), Some(position.to_vec()));
         envelope.decider = self.transactions.decider.as_ref().map(|decider| decider.name.clone());
         let payload = self.lineage.payload(envelope)?;
@@ -148,7 +148,7 @@ impl DynJobSink {
     }
 
     /// Commits a position without output. The sink does not see this transaction.
-    async fn commit_position(&mut self, position: &[u8]) -> Result<TxnId, RuntimeError> {
+    async fn commit_position(&mut self, position: &[u8]) -> Result<TxnId> {
         let Transactions { session, settings, owner, .. } = &self.transactions;
         let payload = self.lineage.payload(Envelope::new(owner.slot, None, Some(position.to_vec())))?;
         session.status.until_fewer_than(settings.max_pending).await?;
@@ -184,7 +184,7 @@ impl DynJobSink {
         self.transactions.session.status.now().already.saturating_sub(self.report.already_committed)
     }
 
-    pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<(), RuntimeError>> {
+    pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<()>> {
         boxed(self.transactions.session.status.until_fewer_than(1))
     }
 
@@ -194,12 +194,12 @@ impl DynJobSink {
     }
 
     /// As [`Self::close`], without waiting for queued commits.
-    pub(crate) async fn close_at_once(mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn close_at_once(mut self) -> Result<()> {
         self.transactions.settings.close_deadline = Duration::ZERO;
         self.close().await
     }
 
-    pub(crate) fn close(mut self) -> BoxFuture<'static, Result<(), RuntimeError>> {
+    pub(crate) fn close(mut self) -> BoxFuture<'static, Result<()>> {
         boxed(async move { self.transactions.close().await })
     }
 }
@@ -207,7 +207,7 @@ impl DynJobSink {
 /// For [`Job`](crate::job::Job), which batches and keeps its own records. Errors are not sticky here: the job
 /// follows each with `discard` or `fail`.
 impl DynJobSink {
-    pub(crate) fn check(&self) -> Result<(), RuntimeError> {
+    pub(crate) fn check(&self) -> Result<()> {
         self.transactions.session.status.check()
     }
 
@@ -237,13 +237,13 @@ impl DynJobSink {
     }
 
     /// Commits the action of a command, also if the position stays the same.
-    pub(crate) async fn commit_action(&mut self, position: &[u8]) -> Result<(), RuntimeError> {
+    pub(crate) async fn commit_action(&mut self, position: &[u8]) -> Result<()> {
         self.commit_position(position).await?;
         self.flush_commits().await
     }
 
     /// Commits the position from which a repair continues. Closes the sink if that fails.
-    pub(crate) async fn commit_repair(mut self, position: &[u8]) -> Result<Self, RuntimeError> {
+    pub(crate) async fn commit_repair(mut self, position: &[u8]) -> Result<Self> {
         if let Err(error) = self.commit_action(position).await {
             let _ = self.close().await;
             return Err(error);
@@ -257,13 +257,13 @@ impl DynJobSink {
     }
 
     /// The position in the destination's record of its last commit. Commits without output leave no record.
-    pub(crate) async fn published_position(&mut self) -> Result<Option<Vec<u8>>, RuntimeError> {
+    pub(crate) async fn published_position(&mut self) -> Result<Option<Vec<u8>>> {
         let Transactions { session, settings, .. } = &self.transactions;
         Chain::new(&*session.required_claim()?, settings.open_limit()).published_position().await
     }
 
     /// Removes the client's records and markers from the destination.
-    pub(crate) async fn forget(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn forget(&mut self) -> Result<()> {
         let Transactions { session, settings, .. } = &self.transactions;
         let claim = session.required_claim()?;
         session.destination.retry_claims(settings.open_limit(), || claim.forget_commits()).await
@@ -296,12 +296,12 @@ impl DynJobSink {
         self.transactions.is_full()
     }
 
-    pub(crate) async fn begin(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn begin(&mut self) -> Result<()> {
         self.transactions.ensure_open().await
     }
 
     /// See [`Transactions::reserve`].
-    pub(crate) async fn reserve(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn reserve(&mut self) -> Result<()> {
         self.check()?;
         self.transactions.reserve().await
     }
@@ -316,7 +316,7 @@ impl DynJobSink {
     }
 
     /// `is_last`: `seal` follows.
-    pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<(), RuntimeError> {
+    pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<()> {
         self.check()?;
         self.transactions.stage(records, is_last).await
     }
@@ -326,18 +326,18 @@ impl DynJobSink {
         records: &mut Batch,
         checked: &mut usize,
         rejected: Option<&mut Rejected>,
-    ) -> Result<Result<(), RuntimeError>, RuntimeError> {
+    ) -> Result<Result<()>> {
         self.check()?;
         self.transactions.try_stage(records, checked, rejected).await
     }
 
-    pub(crate) async fn seal(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn seal(&mut self) -> Result<()> {
         self.check()?;
         self.sealed = self.transactions.seal(Some(self.progress.checkpoint())).await?;
         Ok(())
     }
 
-    pub(crate) async fn discard(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn discard(&mut self) -> Result<()> {
         self.sealed = None;
         self.transactions.discard().await
     }
@@ -357,7 +357,7 @@ impl DynJobSink {
 }
 
 /// Fails if a coordinator's position belongs to other tables, unless a command has checked that.
-fn note_targets(recovery: &mut Recovery, client: &ClientName) -> Result<(), RuntimeError> {
+fn note_targets(recovery: &mut Recovery, client: &ClientName) -> Result<()> {
     let OpenContext { destination, authority, settings, .. } = &recovery.context;
     let lineage = &mut recovery.check.lineage;
     if !settings.is_origin_checked()
@@ -372,7 +372,7 @@ fn note_targets(recovery: &mut Recovery, client: &ClientName) -> Result<(), Runt
 
 /// Opens and recovers the client. That is repeated if a prepared transaction turns out to be committed, because the
 /// position has then moved.
-async fn open_client(recovery: &mut Recovery, client: &ClientName) -> Result<Opened, RuntimeError> {
+async fn open_client(recovery: &mut Recovery, client: &ClientName) -> Result<Opened> {
     for _ in 0..MAX_RECOVERY_ATTEMPTS {
         let may_create = recovery.context.settings.first_start;
         let mut opened =

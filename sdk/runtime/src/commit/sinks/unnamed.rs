@@ -10,7 +10,7 @@ use crate::{
     backoff::RetryLimit,
     commit::{
         destination::Status,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::required_handle,
         policy::UnnamedPolicy,
         recover::replay,
@@ -75,7 +75,7 @@ async fn settle(
     policy: UnnamedPolicy,
     restored: Option<CheckpointId>,
     left: Vec<TxnContext>,
-) -> Result<(), RuntimeError> {
+) -> Result<()> {
     let mut unnamed = Vec::new();
     for txn in left {
         let looked_up = session.authority.require_coordinator()?.get(&txn.client, txn.txn_id, None).await;

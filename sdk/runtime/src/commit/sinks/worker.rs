@@ -5,7 +5,7 @@ use ratified_protocol::{ClientItem, ClientName, TxnState};
 use crate::{
     api::{ClientQuery, CoordinatorApi, TxnQuery},
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::SnapshotElement,
         policy::{SinkName, Worker},
         recover::{Finished, Recovery},
@@ -34,7 +34,7 @@ pub(super) struct WorkerOpen<'a> {
 
 impl WorkerOpen<'_> {
     /// Recovers all clients of the worker, and returns its own.
-    pub(super) async fn run(mut self) -> Result<Opened, RuntimeError> {
+    pub(super) async fn run(mut self) -> Result<Opened> {
         for element in self.named {
             self.coordinator.expect_store(&element.store)?;
         }
@@ -51,7 +51,7 @@ impl WorkerOpen<'_> {
 
     /// Rejects a rewind before any epoch is raised, so that a duplicate submission leaves the running job alone. The
     /// check is repeated after fencing, when its result can no longer change.
-    async fn check_before_fencing(&self, client: &ClientName) -> Result<(), RuntimeError> {
+    async fn check_before_fencing(&self, client: &ClientName) -> Result<()> {
         if let Some(store) = &self.recovery.context.pending.open(client).await?.contents().store {
             self.coordinator.expect_store(store)?;
         }
@@ -72,7 +72,7 @@ impl WorkerOpen<'_> {
 
     /// Opens the worker's own client first, if the worker has used a coordinator before. A store that was restored
     /// since rejects all other requests, until the response to `open` has shown that an operator accepts it.
-    async fn reopen_known_store(&self, client: &ClientName) -> Result<(), RuntimeError> {
+    async fn reopen_known_store(&self, client: &ClientName) -> Result<()> {
         let is_noted = self.recovery.context.pending.open(client).await?.contents().store.is_some();
         if !is_noted && self.coordinator.known_store().is_none() {
             return Ok(());
@@ -85,7 +85,7 @@ impl WorkerOpen<'_> {
     }
 
     /// Returns `None` if another worker has committed a transaction that was to be aborted.
-    async fn open_once(&mut self) -> Result<Option<Opened>, RuntimeError> {
+    async fn open_once(&mut self) -> Result<Option<Opened>> {
         let listed = clients_of(&self.coordinator, self.name).await?;
         let mut clients = Vec::new();
         for client in clients_to_open(self.name, self.worker, &listed, self.recovery.context.settings.first_start)? {
@@ -100,7 +100,7 @@ impl WorkerOpen<'_> {
     }
 
     /// The progress of all clients of the sink.
-    async fn survey(&self, coordinator: &CoordinatorApi) -> Result<RecoveryInput, RuntimeError> {
+    async fn survey(&self, coordinator: &CoordinatorApi) -> Result<RecoveryInput> {
         let clients = clients_of(coordinator, self.name).await?;
         let mut findings = RecoveryInput::default();
         findings.clients.extend(clients.iter().map(|(_, item)| ClientProgress::of(item)));
@@ -116,7 +116,7 @@ impl WorkerOpen<'_> {
 }
 
 /// Every client of the sink that is not forgotten.
-async fn clients_of(coordinator: &CoordinatorApi, name: &SinkName) -> Result<Vec<(Slot, ClientItem)>, RuntimeError> {
+async fn clients_of(coordinator: &CoordinatorApi, name: &SinkName) -> Result<Vec<(Slot, ClientItem)>> {
     let mut query = ClientQuery { sink: Some(name.to_string()), page_size: Some(PAGE_SIZE), ..ClientQuery::default() };
     let mut clients = Vec::new();
     loop {

@@ -19,7 +19,7 @@ use super::heartbeat::within;
 use crate::{
     api::CoordinatorApi,
     beginning::beginning,
-    commit::{claims::store_error, error::RuntimeError, formats::wall_time},
+    commit::{claims::store_error, error::Result, formats::wall_time},
     connector::{ClaimStore, Claims, author::Version},
     error::SinkError,
     redact::{MAX_STORED_BYTES, redacted},
@@ -125,39 +125,39 @@ pub(crate) struct FlagStore {
 }
 
 impl FlagStore {
-    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, RuntimeError> {
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>> {
         within(self.timeout, self.store.get(key)).await.map_err(store_error)
     }
 
-    async fn put(&self, key: &str, value: impl Serialize) -> Result<(), RuntimeError> {
+    async fn put(&self, key: &str, value: impl Serialize) -> Result<()> {
         let value = serde_json::to_vec(&Stored { version: Version, value })
             .map_err(SinkError::unusable)
             .map_err(store_error)?;
         within(self.timeout, self.store.put(key, &value)).await.map_err(store_error)
     }
 
-    pub(crate) async fn command(&self) -> Result<Nonce, RuntimeError> {
+    pub(crate) async fn command(&self) -> Result<Nonce> {
         self.get(COMMAND).await.map(Nonce)
     }
 
-    pub(crate) async fn read(&self) -> Result<Flags, RuntimeError> {
+    pub(crate) async fn read(&self) -> Result<Flags> {
         let command = self.command().await?;
         let pause = self.get(Claims::PAUSE).await?.map(|value| decode_pause(&value));
         let stop = self.get(STOP).await?.and_then(|value| serde_json::from_slice::<Stored<_>>(&value).ok());
         Ok(Flags { command, pause, stop: stop.map(|stored| stored.value) })
     }
 
-    pub(crate) async fn note_command(&self) -> Result<(), RuntimeError> {
+    pub(crate) async fn note_command(&self) -> Result<()> {
         self.put(COMMAND, Uuid::new_v4()).await
     }
 
-    pub(crate) async fn set_pause(&self, pause: &Pause) -> Result<(), RuntimeError> {
+    pub(crate) async fn set_pause(&self, pause: &Pause) -> Result<()> {
         self.put(Claims::PAUSE, pause).await?;
         self.update_dashboard().await;
         Ok(())
     }
 
-    pub(crate) async fn set_stop(&self, stop: &LastStop) -> Result<(), RuntimeError> {
+    pub(crate) async fn set_stop(&self, stop: &LastStop) -> Result<()> {
         self.put(STOP, stop).await?;
         self.update_dashboard().await;
         Ok(())

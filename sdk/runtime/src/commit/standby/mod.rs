@@ -31,7 +31,7 @@ use crate::{
     commit::{
         claims::{RecordStore, store_error},
         destination::sink_call,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         takeover::DynSinkBuilder,
     },
     connector::{ClaimStore, Services},
@@ -54,11 +54,7 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    pub(crate) async fn connect(
-        builder: DynSinkBuilder,
-        job: &ClientName,
-        timing: Timing,
-    ) -> Result<Self, RuntimeError> {
+    pub(crate) async fn connect(builder: DynSinkBuilder, job: &ClientName, timing: Timing) -> Result<Self> {
         let unfit = |why: &str| RuntimeError::Setup(Cause::new(format!("{job} cannot have a standby: {why}")));
         let client: ClientName =
             format!("{job}.standby").parse().map_err(|_| unfit("its name is too long to append .standby"))?;
@@ -69,19 +65,12 @@ impl Replicas {
             return Err(unfit("its sink stores no claims. Implement SinkCommitter::claims, or run one copy"));
         };
         let services = builder.sink.capabilities().services;
-        Ok(Self {
-            builder,
-            services,
-            records,
-            client,
-            store: heartbeats.store,
-            timing,
-            signs: Signs::new(timing.timeout),
-        })
+        let signs = Signs::new(timing.timeout);
+        Ok(Self { builder, services, records, client, store: heartbeats.store, timing, signs })
     }
 
     /// Reads until it succeeds, or the deadline of a start has passed.
-    pub(crate) async fn read_first(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn read_first(&mut self) -> Result<()> {
         self.catch_up().await;
         let settings = &self.builder.settings;
         let reading = sink_call("sink.claims", settings.delays, settings.open_limit(), || self.reading(None)).await?;
@@ -90,7 +79,7 @@ impl Replicas {
     }
 
     /// Reads enough to tell whether the job is free.
-    pub(crate) async fn read(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn read(&mut self) -> Result<()> {
         if let Some(key) = self.signs.key_to_follow(Instant::now()) {
             let read = within(self.timing.period(), self.store.get(&key)).await;
             if let Some(value) = self.checked(read)? {
@@ -101,19 +90,19 @@ impl Replicas {
         self.read_all().await
     }
 
-    pub(crate) async fn read_all(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn read_all(&mut self) -> Result<()> {
         self.read_except(None).await
     }
 
     /// A slow read counts as failed, because the owner's heartbeat may be delayed too.
-    async fn read_except(&mut self, own: Option<&str>) -> Result<(), RuntimeError> {
+    async fn read_except(&mut self, own: Option<&str>) -> Result<()> {
         let read = within(self.timing.period(), self.reading(own)).await;
         let reading = self.checked(read)?;
         self.signs.observe(Instant::now(), reading);
         Ok(())
     }
 
-    fn checked<T>(&mut self, read: Result<T, SinkError>) -> Result<T, RuntimeError> {
+    fn checked<T>(&mut self, read: Result<T, SinkError>) -> Result<T> {
         read.inspect_err(|_| self.signs.read_failed()).map_err(store_error)
     }
 
@@ -172,11 +161,11 @@ impl Replicas {
     }
 
     /// Starts the heartbeat of the command with this name.
-    pub(crate) async fn announce_command(&self, name: &str) -> Result<Heartbeat, RuntimeError> {
+    pub(crate) async fn announce_command(&self, name: &str) -> Result<Heartbeat> {
         self.announce_as(new_key(), Role::Command, Some(name.to_owned())).await
     }
 
-    async fn announce_as(&self, key: String, role: Role, command: Option<String>) -> Result<Heartbeat, RuntimeError> {
+    async fn announce_as(&self, key: String, role: Role, command: Option<String>) -> Result<Heartbeat> {
         let settings = &self.builder.settings;
         let mut record = Record::new(self.store.clone(), key, settings.owner.to_string(), role, command);
         // A first write may have to create tables or topics.
@@ -191,7 +180,7 @@ impl Replicas {
 
     /// Puts a heartbeat in `own` if this process is the only candidate for a free job. A cancelled call may leave one
     /// too.
-    pub(crate) async fn try_take(&mut self, own: &mut Option<Heartbeat>) -> Result<(), RuntimeError> {
+    pub(crate) async fn try_take(&mut self, own: &mut Option<Heartbeat>) -> Result<()> {
         let read = self.become_candidate(own).await;
         if read.is_ok() && self.is_free() {
             self.begin_term().await;
@@ -202,7 +191,7 @@ impl Replicas {
     }
 
     /// Puts an owner's heartbeat in `own`, and then reads the others. The heartbeat stays even if that reading fails.
-    pub(crate) async fn become_candidate(&mut self, own: &mut Option<Heartbeat>) -> Result<(), RuntimeError> {
+    pub(crate) async fn become_candidate(&mut self, own: &mut Option<Heartbeat>) -> Result<()> {
         let key = new_key();
         *own = Some(self.announce_as(key.clone(), Role::Owner, None).await?);
         self.read_except(Some(&key)).await

@@ -13,7 +13,7 @@ use crate::{
     backoff::{RetryDelays, RetryLimit},
     commit::{
         destination::{Destination, Status, sink_call},
-        error::RuntimeError,
+        error::Result,
         formats::Action,
         policy::{AcceptedLosses, Observer},
         write::WriteSettings,
@@ -34,7 +34,7 @@ pub(crate) struct DynSinkBuilder {
 
 impl DynSinkBuilder {
     /// Connects the sink's committer. This sends no request to the authority.
-    pub(crate) async fn connect(&self) -> Result<Arc<Destination>, RuntimeError> {
+    pub(crate) async fn connect(&self) -> Result<Arc<Destination>> {
         let Self { sink, settings, .. } = self;
         let committer =
             sink_call("sink.committer", settings.delays, settings.open_limit(), || sink.committer()).await?;

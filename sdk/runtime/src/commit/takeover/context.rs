@@ -16,7 +16,7 @@ use crate::{
     commit::{
         claims::{Foreign, WriterClaim, rivals, store_error},
         destination::{Destination, until_sink_settles},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         write::Session,
     },
     connector::{TxnContext, erased::DynSink},
@@ -40,7 +40,7 @@ pub(crate) struct OpenContext {
 }
 
 impl OpenContext {
-    pub(crate) async fn connect(builder: DynSinkBuilder, client: &ClientName) -> Result<Self, RuntimeError> {
+    pub(crate) async fn connect(builder: DynSinkBuilder, client: &ClientName) -> Result<Self> {
         let destination = builder.connect().await?;
         let authority = builder.authority.clone().for_session();
         let session = Arc::new(Session::new(destination.clone(), authority.clone(), builder.settings.observer.clone()));
@@ -80,17 +80,15 @@ impl OpenContext {
     }
 
     /// Removes a transaction's staged data. If the sink rejects the abort, the data stays and the job continues.
-    pub(crate) async fn try_remove_staged(&self, txn: &TxnContext) -> Result<(), RuntimeError> {
-        let is_published = self.repair().is_some_and(|repair| repair.previewed_output >= Some(txn.txn_id));
-        match self.destination.remove_staged(self.limit, txn, None).await {
-            // The sink's remedy would be to delete output that the operator has chosen to keep.
-            Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. }) if is_published => Ok(()),
-            Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
-                tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, why = %escaped(&why), "cannot remove a transaction; it may be published in part");
-                Ok(())
-            }
-            removed => removed,
+    pub(crate) async fn try_remove_staged(&self, txn: &TxnContext) -> Result<()> {
+        let removed = self.destination.remove_staged(self.limit, txn, None).await;
+        let Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) = removed else { return removed };
+        // The sink's remedy would be to delete output that the operator has chosen to keep.
+        let is_kept = self.repair().is_some_and(|repair| repair.previewed_output >= Some(txn.txn_id));
+        if !is_kept {
+            tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, why = %escaped(&why), "cannot remove a transaction; it may be published in part");
         }
+        Ok(())
     }
 
     /// The error for data in the sink that the authority does not know. It names the other writer if it can.
@@ -109,7 +107,7 @@ impl OpenContext {
 
     /// The error that explains unknown data without a lost state: a later owner, or an outage that could hide one.
     pub(crate) async fn successor_or_outage(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
-        let OpenContext { session, authority, .. } = self;
+        let Self { session, authority, .. } = self;
         if let Some(fenced) = session.successor(client, epoch).await {
             return Some(fenced);
         }
@@ -124,15 +122,15 @@ impl OpenContext {
 
     /// Fences earlier owners in the sink itself.
     ///
-    /// The sink may reject the epoch because it has stored a higher one from another authority. That one is then replaced,
-    /// if this process has the claim and `is_owner` confirms that it has no successor.
+    /// The sink may reject the epoch because it has stored a higher one from another authority. That one is then
+    /// replaced, if this process has the claim and `is_owner` confirms that it has no successor.
     pub(crate) async fn fence_sink(
         &self,
         client: &ClientName,
         epoch: Epoch,
-        is_owner: BoxFuture<'_, Result<bool, RuntimeError>>,
-    ) -> Result<(), RuntimeError> {
-        let OpenContext { session, destination, limit, .. } = self;
+        is_owner: BoxFuture<'_, Result<bool>>,
+    ) -> Result<()> {
+        let Self { session, destination, limit, .. } = self;
         let fence = || destination.sink_call("sink.fence", *limit, || destination.committer.fence(client, epoch));
         let result = fence().await;
         let is_rejected = result.as_ref().is_err_and(RuntimeError::is_sink_rejection);
@@ -153,7 +151,7 @@ impl OpenContext {
         client: &ClientName,
         id: TxnId,
         listed: Option<Payload>,
-    ) -> Result<Option<Payload>, RuntimeError> {
+    ) -> Result<Option<Payload>> {
         match listed {
             Some(payload) => Ok(Some(payload)),
             None => Ok(self.authority.look_up(self.limit, client, id).await?.and_then(|txn| txn.payload)),

@@ -16,7 +16,7 @@ use crate::{
     commit::{
         claims::{Fencing as _, Foreign, WriterClaim},
         destination::Destination,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::Records,
         rules::{ClientToOpen, interpret_client_response, newest_known_id},
         settle::{Coordinator, Owner, client_item, complete_unfinished, find_owner, list_transactions},
@@ -36,12 +36,7 @@ impl Authority for Coordinator {
         self.is_embedded
     }
 
-    async fn may_have_owner(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
-        let api = self.api.with_own_store_tracker().with_retry_limit(builder.settings.open_limit());
-        Ok(client_item(&api, client).await?.is_some())
-    }
-
-    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError> {
+    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened> {
         let ClientToOpen { client, slot, may_create } = client;
         let settings = &context.settings;
         let pending = context.pending.open(&client).await?;
@@ -83,25 +78,20 @@ impl Authority for Coordinator {
         })
     }
 
-    fn claim_of(&self, context: &OpenContext, owner: &Owner) -> Result<Arc<WriterClaim>, RuntimeError> {
+    fn claim_of(&self, context: &OpenContext, owner: &Owner) -> Result<Arc<WriterClaim>> {
         Ok(context.new_claim(&owner.client, owner.epoch))
     }
 
-    async fn take_claim(
-        &self,
-        context: &OpenContext,
-        claim: &WriterClaim,
-        _: &[Records],
-    ) -> Result<Foreign, RuntimeError> {
+    async fn take_claim(&self, context: &OpenContext, claim: &WriterClaim, _: &[Records]) -> Result<Foreign> {
         let OpenContext { destination, limit, .. } = context;
         destination.retry_claims(*limit, || claim.take(*limit)).await
     }
 
-    async fn seize_claim(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
+    async fn seize_claim(&self, claim: &WriterClaim) -> Result<()> {
         claim.evict_others().await.map(drop)
     }
 
-    async fn fence_sink(&self, context: &OpenContext, owner: &Owner) -> Result<(), RuntimeError> {
+    async fn fence_sink(&self, context: &OpenContext, owner: &Owner) -> Result<()> {
         let is_owner = async {
             let item = find_owner(&self.api, &owner.client).await?;
             Ok(item.is_some_and(|item| item.epoch == owner.epoch))
@@ -109,7 +99,7 @@ impl Authority for Coordinator {
         context.fence_sink(&owner.client, owner.epoch, boxed(is_owner)).await
     }
 
-    async fn staged_leftovers(&self, context: &OpenContext, owner: &Owner) -> Result<Vec<TxnId>, RuntimeError> {
+    async fn staged_leftovers(&self, context: &OpenContext, owner: &Owner) -> Result<Vec<TxnId>> {
         context.destination.list_staged(context.limit, &owner.client).await
     }
 
@@ -119,7 +109,7 @@ impl Authority for Coordinator {
         limit: RetryLimit,
         client: &ClientName,
         is_engine: bool,
-    ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
+    ) -> Result<(Inspection, Vec<Txn>)> {
         let api = self.api.with_retry_limit(limit);
         let mut found = Inspection::read(&api, client, is_engine).await?;
         found.other_job = destination.new_targets(&found.lineage);
@@ -128,7 +118,7 @@ impl Authority for Coordinator {
         Ok((found, unfinished))
     }
 
-    async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
+    async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool> {
         let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
         let api = self.api.with_own_store_tracker();
         api.expect_store(&store)?;
@@ -145,11 +135,7 @@ impl Authority for Coordinator {
     }
 }
 
-async fn prove_first_start(
-    context: &OpenContext,
-    client: &ClientName,
-    pending: &PendingContents,
-) -> Result<(), RuntimeError> {
+async fn prove_first_start(context: &OpenContext, client: &ClientName, pending: &PendingContents) -> Result<()> {
     let OpenContext { destination, settings, limit, .. } = context;
     let unproven = |reason| RuntimeError::NotRegistered { client: client.clone(), reason };
     if *pending != PendingContents::default() {

@@ -22,7 +22,7 @@ use crate::{
     commit::{
         claims::{Foreign, WriterClaim, rivals, store_error},
         destination::Destination,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         error_kinds::Conflict,
         formats::{ClaimValue, Lineage, Liveness, Records},
         rules::{ClientToOpen, Condition, HeadCommit, NO_STORE, Obstacle, Progress, are_disjoint, heads_in},
@@ -64,7 +64,7 @@ struct Takeover<'a> {
 
 impl Takeover<'_> {
     /// Takes the next epoch, fences earlier owners, and records their last commit again.
-    async fn run(&self, client: ClientName) -> Result<Opened, RuntimeError> {
+    async fn run(&self, client: ClientName) -> Result<Opened> {
         let Self { destination, limit, .. } = *self;
         let opener = self.settings.opener.as_ref();
         let condition = opener.map_or(Condition::Always, |opener| opener.condition());
@@ -125,7 +125,7 @@ impl Takeover<'_> {
     }
 
     /// Dead-letter sinks get no head records, so nothing else tells them that a restore has moved the job back.
-    async fn resume_dead_letters(&self, client: &ClientName, last: Option<TxnId>) -> Result<(), RuntimeError> {
+    async fn resume_dead_letters(&self, client: &ClientName, last: Option<TxnId>) -> Result<()> {
         for claims in self.destination.committer.claims(client).iter().filter(|claims| !claims.is_guarded) {
             claims.store.resume_after(last).await.map_err(store_error)?;
         }
@@ -134,7 +134,7 @@ impl Takeover<'_> {
 
     /// Fails, before anything is written, if the records are not this job's to adopt. A command has checked that
     /// itself.
-    async fn check_origin(&self, reader: &WriterClaim, other: &OtherSink) -> Result<(), RuntimeError> {
+    async fn check_origin(&self, reader: &WriterClaim, other: &OtherSink) -> Result<()> {
         if self.settings.is_origin_checked() {
             return Ok(());
         }
@@ -154,7 +154,7 @@ impl Takeover<'_> {
         Ok(())
     }
 
-    async fn may_have_lost_state(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool, RuntimeError> {
+    async fn may_have_lost_state(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool> {
         let has_state = |lists: &[Records]| heads_in(lists).epoch().is_some();
         let Settings { first_start, has_stated_start, imported, .. } = self.settings;
         if has_state(&found.lists) || *first_start || *has_stated_start || imported.is_some() {
@@ -171,7 +171,7 @@ impl Takeover<'_> {
     }
 
     /// Such a writer's position may have moved without a record, and its staged data may be decided.
-    async fn has_coordinated_writer(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool, RuntimeError> {
+    async fn has_coordinated_writer(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool> {
         let accepted = Lineage::after_last(found.last.as_ref())?.accepted.max(self.settings.accepted_through);
         let known = found.last_txn().max(accepted);
         for key in found.lists.iter().flat_map(|records| &records.0) {
@@ -194,12 +194,7 @@ impl Takeover<'_> {
     }
 
     /// Writes a request for the next epoch, and wins it if the listing that follows has no competitor.
-    async fn win_epoch(
-        &self,
-        reader: &WriterClaim,
-        condition: Condition,
-        floor: Option<Epoch>,
-    ) -> Result<Epoch, RuntimeError> {
+    async fn win_epoch(&self, reader: &WriterClaim, condition: Condition, floor: Option<Epoch>) -> Result<Epoch> {
         let client = reader.client().clone();
         for _ in 0..MAX_REQUESTS {
             let lists = reader.records.list().await?;
@@ -220,31 +215,23 @@ impl Takeover<'_> {
         Err(RuntimeError::Contended { client })
     }
 
-    async fn fence_earlier_owners(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
+    async fn fence_earlier_owners(&self, claim: &WriterClaim) -> Result<()> {
         let Self { destination, limit, .. } = *self;
         // A later owner requests its epoch first, so it either shows in this listing or removes this claim.
-        let take_claim = || async { self.check_not_superseded(claim, &claim.evict_others().await?).await };
+        let take_claim = || async { claim.check_not_superseded(&claim.evict_others().await?).await };
         destination.retry_claims(limit, take_claim).await?;
         let is_owner = async {
             let lists = destination.retry_claims(limit, || claim.records.list()).await?;
-            self.check_not_superseded(claim, &lists).await.map(|()| true)
+            claim.check_not_superseded(&lists).await.map(|()| true)
         };
         self.context.fence_sink(claim.client(), claim.epoch, boxed(is_owner)).await
-    }
-
-    async fn check_not_superseded(&self, claim: &WriterClaim, lists: &[Records]) -> Result<(), RuntimeError> {
-        if claim.is_superseded(lists) { Err(rivals::fenced(claim, lists).await) } else { Ok(()) }
     }
 
     /// Also returns the staged transactions. They were listed before the new head was decided, so no later owner has
     /// staged them, and only the last commit among them can ever be published.
     ///
     /// With `may_repeat`, returns `None` if an earlier owner must be fenced again.
-    async fn adopt_last_commit(
-        &self,
-        claim: &WriterClaim,
-        may_repeat: bool,
-    ) -> Result<Option<(Recorded, Vec<TxnId>)>, RuntimeError> {
+    async fn adopt_last_commit(&self, claim: &WriterClaim, may_repeat: bool) -> Result<Option<(Recorded, Vec<TxnId>)>> {
         let staged = claim.staged().await?;
         let log = HeadLog { claim };
         let mut found = match log.read(Outcomes::Settle(self.limit)).await {
@@ -277,39 +264,30 @@ impl Authority for HeadRecords {
         false
     }
 
-    async fn may_have_owner(&self, _: &DynSinkBuilder, _: &ClientName) -> Result<bool, RuntimeError> {
-        Ok(true)
-    }
-
-    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError> {
+    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened> {
         let OpenContext { destination, settings, limit, .. } = context;
         Takeover { heads: self, context, destination, settings, limit: *limit }.run(client.client).await
     }
 
-    fn claim_of(&self, context: &OpenContext, _: &Owner) -> Result<Arc<WriterClaim>, RuntimeError> {
+    fn claim_of(&self, context: &OpenContext, _: &Owner) -> Result<Arc<WriterClaim>> {
         context.session.required_claim()
     }
 
-    async fn take_claim(
-        &self,
-        _: &OpenContext,
-        claim: &WriterClaim,
-        lists: &[Records],
-    ) -> Result<Foreign, RuntimeError> {
+    async fn take_claim(&self, _: &OpenContext, claim: &WriterClaim, lists: &[Records]) -> Result<Foreign> {
         claim.mark_taken(lists);
         Ok(Foreign::default())
     }
 
-    async fn seize_claim(&self, _: &WriterClaim) -> Result<(), RuntimeError> {
+    async fn seize_claim(&self, _: &WriterClaim) -> Result<()> {
         Ok(())
     }
 
-    async fn fence_sink(&self, _: &OpenContext, _: &Owner) -> Result<(), RuntimeError> {
+    async fn fence_sink(&self, _: &OpenContext, _: &Owner) -> Result<()> {
         Ok(())
     }
 
     /// The takeover has listed them. A new listing could include the data of a successor.
-    async fn staged_leftovers(&self, _: &OpenContext, _: &Owner) -> Result<Vec<TxnId>, RuntimeError> {
+    async fn staged_leftovers(&self, _: &OpenContext, _: &Owner) -> Result<Vec<TxnId>> {
         Ok(Vec::new())
     }
 
@@ -319,7 +297,7 @@ impl Authority for HeadRecords {
         _: RetryLimit,
         client: &ClientName,
         _: bool,
-    ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
+    ) -> Result<(Inspection, Vec<Txn>)> {
         let reader = WriterClaim::reader(destination, self, client);
         let recorded = HeadLog { claim: &reader }.read(Outcomes::Observe).await?;
         let item = heads_in(&recorded.lists).epoch().map(|epoch| {
@@ -333,7 +311,7 @@ impl Authority for HeadRecords {
     }
 
     /// Head records are restored together with the output.
-    async fn was_replaced(&self, _: &DynSinkBuilder, _: &ClientName) -> Result<bool, RuntimeError> {
+    async fn was_replaced(&self, _: &DynSinkBuilder, _: &ClientName) -> Result<bool> {
         Ok(false)
     }
 

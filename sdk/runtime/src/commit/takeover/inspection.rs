@@ -5,7 +5,7 @@ use ratified_protocol::{ClientItem, ClientName, EndReason, Epoch, LastCommitted,
 use crate::{
     api::CoordinatorApi,
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::{Envelope, Lineage, Liveness, Notes, Write},
         rules::Progress,
         settle::client_item,
@@ -48,7 +48,7 @@ pub(crate) struct Inspection {
 
 impl Inspection {
     /// The position and the lineage that the client has if its undecided commit succeeds.
-    pub(crate) fn if_committed(&self) -> Result<Option<Self>, RuntimeError> {
+    pub(crate) fn if_committed(&self) -> Result<Option<Self>> {
         let Some(payload) = &self.undecided_payload else { return Ok(None) };
         let envelope = Envelope::from_payload(payload)?;
         Ok(Some(Self { lineage: Lineage::of(&envelope)?, position: envelope.position, ..Self::default() }))
@@ -69,25 +69,17 @@ impl Inspection {
     }
 
     /// The part that the coordinator knows.
-    pub(crate) async fn of(coordinator: &CoordinatorApi, client: &ClientName) -> Result<Self, RuntimeError> {
+    pub(crate) async fn of(coordinator: &CoordinatorApi, client: &ClientName) -> Result<Self> {
         Self::read(coordinator, client, false).await
     }
 
-    pub(super) async fn read(
-        coordinator: &CoordinatorApi,
-        client: &ClientName,
-        is_engine: bool,
-    ) -> Result<Self, RuntimeError> {
+    pub(super) async fn read(coordinator: &CoordinatorApi, client: &ClientName, is_engine: bool) -> Result<Self> {
         let item = client_item(coordinator, client).await?.filter(|item| !item.forgotten);
         let last = if item.is_some() { coordinator.preserver(client).await?.last_committed } else { None };
         Self::with(item, last, is_engine)
     }
 
-    pub(super) fn with(
-        item: Option<ClientItem>,
-        last: Option<LastCommitted>,
-        is_engine: bool,
-    ) -> Result<Self, RuntimeError> {
+    pub(super) fn with(item: Option<ClientItem>, last: Option<LastCommitted>, is_engine: bool) -> Result<Self> {
         let position = if is_engine { None } else { Progress::resumed(last.as_ref())?.position().map(<[u8]>::to_vec) };
         let lineage = Lineage::after_last(last.as_ref())?;
         let pending = item.as_ref().map_or(0, |item| item.count(TxnState::Committing) as usize);
@@ -139,7 +131,7 @@ impl Published {
     }
 
     /// The state of a client that only the destination still knows.
-    pub(crate) fn into_inspection(self) -> Result<Inspection, RuntimeError> {
+    pub(crate) fn into_inspection(self) -> Result<Inspection> {
         let mut last = LastCommitted::new(self.write.txn, WallTime::from_unix_millis(0), EndReason::Client);
         last.payload = Some(self.payload);
         let lineage = Lineage::after_last(Some(&last))?;

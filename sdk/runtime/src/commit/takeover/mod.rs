@@ -36,7 +36,7 @@ use crate::{
     commit::{
         claims::{Foreign, WriterClaim},
         destination::Destination,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         formats::Records,
         rules::ClientToOpen,
         settle::{Decisions, Owner},
@@ -65,32 +65,24 @@ pub(crate) trait Authority: Decisions {
     /// Whether this process holds a lock that keeps other copies from using the authority.
     fn is_exclusive(&self) -> bool;
 
-    /// `false` if no other copy can be running, as far as that shows without connecting the sink.
-    async fn may_have_owner(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError>;
-
     /// Takes the client's next epoch, after which no earlier owner can decide a commit.
-    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError>;
+    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened>;
 
     /// The claim that belongs to an opened client's epoch.
-    fn claim_of(&self, context: &OpenContext, owner: &Owner) -> Result<Arc<WriterClaim>, RuntimeError>;
+    fn claim_of(&self, context: &OpenContext, owner: &Owner) -> Result<Arc<WriterClaim>>;
 
     /// Holds the claim, unless the destination has another writer's data, which it returns. `lists` is a recent
     /// listing.
-    async fn take_claim(
-        &self,
-        context: &OpenContext,
-        claim: &WriterClaim,
-        lists: &[Records],
-    ) -> Result<Foreign, RuntimeError>;
+    async fn take_claim(&self, context: &OpenContext, claim: &WriterClaim, lists: &[Records]) -> Result<Foreign>;
 
     /// Makes the claim the only one, whatever the destination holds. This is for repairs.
-    async fn seize_claim(&self, claim: &WriterClaim) -> Result<(), RuntimeError>;
+    async fn seize_claim(&self, claim: &WriterClaim) -> Result<()>;
 
     /// Ends the access of earlier owners to the sink, unless `open` has done that.
-    async fn fence_sink(&self, context: &OpenContext, owner: &Owner) -> Result<(), RuntimeError>;
+    async fn fence_sink(&self, context: &OpenContext, owner: &Owner) -> Result<()>;
 
     /// Lists the staged transactions that `open` has not classified, so that recovery can look each of them up.
-    async fn staged_leftovers(&self, context: &OpenContext, owner: &Owner) -> Result<Vec<TxnId>, RuntimeError>;
+    async fn staged_leftovers(&self, context: &OpenContext, owner: &Owner) -> Result<Vec<TxnId>>;
 
     /// Reads a client's state and its unfinished transactions without opening it. An engine's commits have no
     /// position.
@@ -100,10 +92,10 @@ pub(crate) trait Authority: Decisions {
         limit: RetryLimit,
         client: &ClientName,
         is_engine: bool,
-    ) -> Result<(Inspection, Vec<Txn>), RuntimeError>;
+    ) -> Result<(Inspection, Vec<Txn>)>;
 
     /// Whether the pending store shows that the authority was restored or replaced.
-    async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError>;
+    async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool>;
 
     /// Like `Fencing::successor`, while the sink is not open.
     async fn find_successor(&self, builder: &DynSinkBuilder, client: &ClientName, epoch: Epoch)

@@ -8,11 +8,11 @@ use ratified_protocol::{ClientName, Epoch, OpenRequest, OpenResponse};
 
 use crate::{
     api::CoordinatorApi,
-    commit::{error::RuntimeError, rules::Condition},
+    commit::{error::Result, rules::Condition},
 };
 
 /// Succeeds if neither the pending store nor the sink shows an earlier run. It does nothing unless it is awaited.
-pub(crate) type FirstStartProof<'a> = BoxFuture<'a, Result<(), RuntimeError>>;
+pub(crate) type FirstStartProof<'a> = BoxFuture<'a, Result<()>>;
 
 /// Replaces the single unconditional `open` request.
 #[async_trait]
@@ -26,7 +26,7 @@ pub(crate) trait ClientOpener: Debug + Send + Sync {
         client: &ClientName,
         request: OpenRequest,
         proof: FirstStartProof<'_>,
-    ) -> Result<OpenResponse, RuntimeError>;
+    ) -> Result<OpenResponse>;
 
     /// What stands in for the request's conditions if the state is in the destination.
     fn condition(&self) -> Condition;

@@ -11,7 +11,7 @@ use super::inspection::Inspection;
 use crate::{
     commit::{
         claims::store_error,
-        error::RuntimeError,
+        error::Result,
         error_kinds::Conflict,
         formats::{ClaimValue, CommitValue, Envelope, Liveness, Records},
         rules::{HeadCommit, HeadValue, heads_in},
@@ -27,7 +27,7 @@ pub(crate) struct OtherSink {
 }
 
 impl OtherSink {
-    pub(crate) async fn read(services: &Services, client: &ClientName) -> Result<Self, RuntimeError> {
+    pub(crate) async fn read(services: &Services, client: &ClientName) -> Result<Self> {
         let stored = services.other_records(client).await.map_err(store_error)?;
         let values: BTreeMap<_, _> =
             stored.into_iter().filter_map(|(key, value)| Some((Key::parse(&key)?, value))).collect();
@@ -36,7 +36,7 @@ impl OtherSink {
     }
 
     /// `own` is the epoch in this sink's records.
-    pub(crate) fn check(&self, client: &ClientName, own: Option<Epoch>) -> Result<(), RuntimeError> {
+    pub(crate) fn check(&self, client: &ClientName, own: Option<Epoch>) -> Result<()> {
         if self.ran_after(own) {
             let fact =
                 "the job last ran with another kind of sink or with other control tables, and its position is there";
@@ -56,7 +56,7 @@ impl OtherSink {
     }
 
     /// The job's state in that sink. It counts as pending unless all sinks have published its last commit.
-    pub(crate) fn inspect(&self) -> Result<Inspection, RuntimeError> {
+    pub(crate) fn inspect(&self) -> Result<Inspection> {
         let last = self.last_commit();
         let is_pending = match &last {
             Some(last) => Envelope::from_payload(&last.payload)?.handle.is_some() && !self.records.is_done(last.txn),

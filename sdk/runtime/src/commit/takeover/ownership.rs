@@ -17,7 +17,7 @@ use super::{
 use crate::{
     api::CoordinatorApi,
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         rules::{Condition, interpret_client_response},
     },
 };
@@ -81,7 +81,7 @@ impl ClientOpener for Ownership {
         client: &ClientName,
         mut request: OpenRequest,
         proof: FirstStartProof<'_>,
-    ) -> Result<OpenResponse, RuntimeError> {
+    ) -> Result<OpenResponse> {
         let may_create = !self.lock().is_known;
         request.create &= may_create;
         let opened = match interpret_client_response(client, coordinator.open(client, &request).await) {

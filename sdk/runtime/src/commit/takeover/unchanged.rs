@@ -15,7 +15,7 @@ use crate::{
     api::CoordinatorApi,
     boxed::boxed,
     commit::{
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         rules::{Condition, interpret_client_response},
     },
 };
@@ -33,11 +33,7 @@ impl Unchanged {
     }
 
     /// Raises the epoch at the coordinator only.
-    pub(crate) async fn fence(
-        &self,
-        builder: &DynSinkBuilder,
-        client: &ClientName,
-    ) -> Result<OpenResponse, RuntimeError> {
+    pub(crate) async fn fence(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<OpenResponse> {
         let request = OpenRequest { owner: Some(builder.settings.owner.clone()), ..self.next_request() };
         self.open(builder.authority.require_coordinator()?, client, request, boxed(async { Ok(()) })).await
     }
@@ -59,7 +55,7 @@ impl ClientOpener for Unchanged {
         client: &ClientName,
         request: OpenRequest,
         _: FirstStartProof<'_>,
-    ) -> Result<OpenResponse, RuntimeError> {
+    ) -> Result<OpenResponse> {
         let opened = interpret_client_response(client, coordinator.open(client, &request).await)?;
         let is_unchanged = opened.last_committed.as_ref().map(|last| last.txn_id) == self.last;
         if is_unchanged { Ok(opened) } else { Err(RuntimeError::Contended { client: client.clone() }) }
@@ -73,7 +69,7 @@ impl DynSinkBuilder {
         client: &ClientName,
         found: &mut Inspection,
         repair: Option<Repair>,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         if found.item.as_ref().is_some_and(|item| item.unaccepted) && repair.is_some() {
             let reason = ShortText::try_from("accepted by a job command".to_owned()).unwrap_or_default();
             found.item = Some(self.authority.require_coordinator()?.accept(client, &AcceptRequest::new(reason)).await?);

@@ -4,13 +4,16 @@
 //! prefixes, each of which is aborted.
 
 use super::Transactions;
-use crate::{commit::error::RuntimeError, connector::erased::Batch};
+use crate::{
+    commit::error::{Result, RuntimeError},
+    connector::erased::Batch,
+};
 
 const MAX_KEPT_RECORDS: u64 = 100_000;
 const MAX_KEPT_BYTES: u64 = 20 << 20;
 
 impl Transactions {
-    pub(super) async fn write_and_keep(&mut self, mut records: Batch, is_single: bool) -> Result<(), RuntimeError> {
+    pub(super) async fn write_and_keep(&mut self, mut records: Batch, is_single: bool) -> Result<()> {
         let earlier = usize::try_from(self.records).unwrap_or(usize::MAX).saturating_sub(records.len());
         let written = self.write_borrowed(&mut records, is_single).await;
         let kept = self.kept.get_mut();
@@ -43,7 +46,8 @@ impl Transactions {
         // No record may be blamed for a commit that is not visible yet.
         self.session.status.until_fewer_than(1).await.ok()?;
         let count = records.len();
-        // The lengths of the longest prefix that passes, and of the shortest that fails. A single record needs no trial.
+        // The lengths of the longest prefix that passes, and of the shortest that fails. A single record needs no
+        // trial.
         let mut passing = 0;
         let mut failing = if count == 1 { 1 } else { count + 1 };
         while passing + 1 < failing {
@@ -69,7 +73,7 @@ impl Transactions {
         (passing < count).then(|| at_record(error, passing))
     }
 
-    async fn probe(&mut self, records: &mut Batch) -> Result<(), RuntimeError> {
+    async fn probe(&mut self, records: &mut Batch) -> Result<()> {
         self.discard().await?;
         self.try_stage(records, &mut 0, None).await??;
         self.seal(None).await.map(drop)

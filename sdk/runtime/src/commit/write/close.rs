@@ -3,11 +3,14 @@
 use tokio::time::{Instant, timeout_at};
 
 use super::Transactions;
-use crate::{backoff::RetryLimit, commit::error::RuntimeError};
+use crate::{
+    backoff::RetryLimit,
+    commit::error::{Result, RuntimeError},
+};
 
 impl Transactions {
     /// Aborts the OPEN transaction, never a prepared one, and waits for the decided commits. Later calls fail.
-    pub(crate) async fn close(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn close(&mut self) -> Result<()> {
         let end = Instant::now() + self.settings.close_deadline;
         self.abort_open(RetryLimit::Until(end)).await;
         let _ = timeout_at(end, self.session.status.until_fewer_than(1)).await;

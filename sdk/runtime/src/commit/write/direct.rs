@@ -39,7 +39,7 @@ use crate::{
     backoff::RetryLimit,
     commit::{
         claims::{WriterClaim, announce, withdraw},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         policy::Point,
         settle::{missing, record_commit, settle, unrecorded},
     },
@@ -49,11 +49,7 @@ use crate::{
 
 /// Steps 3 to 5. Afterwards the transaction's context has a commit record only if that is known to have replaced its
 /// predecessor's.
-pub(crate) async fn commit(
-    transactions: &mut Transactions,
-    sealed: &mut Sealed,
-    payload: &Payload,
-) -> Result<(), RuntimeError> {
+pub(crate) async fn commit(transactions: &mut Transactions, sealed: &mut Sealed, payload: &Payload) -> Result<()> {
     let session = transactions.session.clone();
     let limit = transactions.settings.open_limit();
     let claim = session.required_claim()?;
@@ -100,7 +96,7 @@ async fn prepare(
     limit: RetryLimit,
     txn: &TxnContext,
     payload: &Payload,
-) -> Result<(), RuntimeError> {
+) -> Result<()> {
     if txn.record.is_none() {
         announce(claim, limit, txn.txn_id, payload).await?;
     }
@@ -115,7 +111,7 @@ async fn resolve_failure(
     sealed: &Sealed,
     payload: &Payload,
     error: SinkError,
-) -> Result<(), RuntimeError> {
+) -> Result<()> {
     let session = &transactions.session;
     let txn = &sealed.txn;
     tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "the commit failed or got no response; checking its outcome");

@@ -26,7 +26,12 @@ use crate::{
     backoff::{Retrier, RetryLimit},
     boxed::boxed,
     commit::{
-        claims::rivals, error::RuntimeError, error_kinds::WriterCall, formats::encode_handle, metrics, policy::Point,
+        claims::rivals,
+        error::{Result, RuntimeError},
+        error_kinds::WriterCall,
+        formats::encode_handle,
+        metrics,
+        policy::Point,
         settle::Owner,
     },
     connector::{
@@ -153,7 +158,7 @@ impl Transactions {
     }
 
     /// Starts a call. Fails if the runtime has stopped, or if the future of an earlier call was dropped.
-    pub(crate) fn enter(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) fn enter(&mut self) -> Result<()> {
         if std::mem::replace(&mut self.is_busy, true) {
             self.session.status.fail(RuntimeError::Interrupted);
         }
@@ -161,7 +166,7 @@ impl Transactions {
     }
 
     /// Ends a call. An error stops the runtime.
-    pub(crate) async fn leave<T>(&mut self, result: Result<T, RuntimeError>) -> Result<T, RuntimeError> {
+    pub(crate) async fn leave<T>(&mut self, result: Result<T>) -> Result<T> {
         let result = match result {
             Ok(value) => Ok(value),
             Err(error) => {
@@ -204,14 +209,14 @@ impl Transactions {
     }
 
     /// Buffers records, sends a full buffer to the sink, and ends the call.
-    pub(crate) fn write(&mut self, records: Batch) -> BoxFuture<'_, Result<(), RuntimeError>> {
+    pub(crate) fn write(&mut self, records: Batch) -> BoxFuture<'_, Result<()>> {
         boxed(async move {
             let result = self.buffer_and_flush(records).await;
             self.leave(result).await
         })
     }
 
-    async fn buffer_and_flush(&mut self, records: Batch) -> Result<(), RuntimeError> {
+    async fn buffer_and_flush(&mut self, records: Batch) -> Result<()> {
         self.ensure_open().await?;
         self.records = self.records.saturating_add(records.len() as u64);
         self.buffer.get_mut().append(records);
@@ -222,7 +227,7 @@ impl Transactions {
         Ok(())
     }
 
-    pub(crate) async fn ensure_open(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn ensure_open(&mut self) -> Result<()> {
         if self.open.is_some() {
             return Ok(());
         }
@@ -234,7 +239,7 @@ impl Transactions {
     }
 
     /// Begins at the authority, and then in the sink.
-    async fn begin(&mut self) -> Result<(), RuntimeError> {
+    async fn begin(&mut self) -> Result<()> {
         let mut txn = match self.reserved.take() {
             Some(txn) => txn,
             None => self.register().await?,
@@ -254,7 +259,7 @@ impl Transactions {
     }
 
     /// Draws an id and passes it to the authority, before the sink learns of it.
-    async fn register(&mut self) -> Result<TxnContext, RuntimeError> {
+    async fn register(&mut self) -> Result<TxnContext> {
         let mut txn = self.draw()?;
         if self.drive.deciding == Deciding::FromOpen {
             txn.commit_order = CommitOrder::Sequential;
@@ -276,7 +281,7 @@ impl Transactions {
         Ok(txn)
     }
 
-    async fn begin_in_sink(&mut self, txn: &mut TxnContext) -> Result<Handle, RuntimeError> {
+    async fn begin_in_sink(&mut self, txn: &mut TxnContext) -> Result<Handle> {
         if self.writer.is_none() {
             // A new writer may fence other writers of the client, so it is created only after the authority has
             // accepted `begin`.
@@ -301,7 +306,7 @@ impl Transactions {
     }
 
     /// Hands the buffered records to the sink.
-    async fn flush(&mut self, is_last: bool) -> Result<(), RuntimeError> {
+    async fn flush(&mut self, is_last: bool) -> Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         if self.buffer.get_mut().is_empty() {
             return Ok(());
@@ -329,7 +334,7 @@ impl Transactions {
     }
 
     /// Flushes the OPEN transaction, so that it can be prepared or committed; `None` if there is none.
-    pub(crate) async fn seal(&mut self, checkpoint: Option<CheckpointId>) -> Result<Option<Sealed>, RuntimeError> {
+    pub(crate) async fn seal(&mut self, checkpoint: Option<CheckpointId>) -> Result<Option<Sealed>> {
         self.flush(true).await?;
         let mut retrier = self.step_retrier(WriterCall::PreCommit);
         let Some(open) = &self.open else {
@@ -360,18 +365,12 @@ impl Transactions {
         self.kept.get_mut().clear();
     }
 
-    /// Draws the next transaction id.
-    pub(crate) fn draw(&mut self) -> Result<TxnContext, RuntimeError> {
+    pub(crate) fn draw(&mut self) -> Result<TxnContext> {
         Ok(self.owner.context(self.ids.draw()?))
     }
 
     /// Returns `false` if a commit has won at the authority. The next `open` then finishes it.
-    pub(crate) async fn abort_staged(
-        &self,
-        txn: &TxnContext,
-        handle: &Handle,
-        limit: RetryLimit,
-    ) -> Result<bool, RuntimeError> {
+    pub(crate) async fn abort_staged(&self, txn: &TxnContext, handle: &Handle, limit: RetryLimit) -> Result<bool> {
         if self.drive.deciding != Deciding::Never && !self.session.authority.abort(limit, txn).await? {
             return Ok(false);
         }
@@ -383,7 +382,7 @@ impl Transactions {
         Ok(true)
     }
 
-    fn writing(&mut self) -> Result<(&mut Box<dyn DynWriter>, &mut OpenTxn), RuntimeError> {
+    fn writing(&mut self) -> Result<(&mut Box<dyn DynWriter>, &mut OpenTxn)> {
         Ok((writer_of(&mut self.writer)?, self.open.as_mut().ok_or(RuntimeError::Interrupted)?))
     }
 
@@ -393,7 +392,7 @@ impl Transactions {
 
     /// Does the part of the next `begin` that does not involve the sink, while the last records of a direct
     /// commit are collected. That takes two syncs off their path.
-    pub(crate) async fn reserve(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn reserve(&mut self) -> Result<()> {
         if self.decider.is_some() && self.open.is_none() && self.reserved.is_none() {
             self.reserved = Some(self.register().await?);
         }
@@ -401,7 +400,7 @@ impl Transactions {
     }
 
     /// Aborts a reserved transaction that has received no records.
-    pub(crate) async fn cancel_reserved(&mut self, limit: RetryLimit) -> Result<(), RuntimeError> {
+    pub(crate) async fn cancel_reserved(&mut self, limit: RetryLimit) -> Result<()> {
         let Some(txn) = self.reserved.take() else { return Ok(()) };
         self.keep_alive.set(None);
         if self.session.authority.abort(limit, &txn).await? {
@@ -413,6 +412,6 @@ impl Transactions {
 }
 
 /// An open transaction always has a writer.
-fn writer_of<W>(writer: &mut Option<SyncWrapper<W>>) -> Result<&mut W, RuntimeError> {
+fn writer_of<W>(writer: &mut Option<SyncWrapper<W>>) -> Result<&mut W> {
     writer.as_mut().map(SyncWrapper::get_mut).ok_or(RuntimeError::Interrupted)
 }

@@ -96,10 +96,6 @@ impl Queue {
         self.commits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn first(&self) -> Option<Arc<QueuedCommit>> {
-        self.lock().first().cloned()
-    }
-
     fn enqueue(&self, commits: impl IntoIterator<Item = QueuedCommit>) {
         let mut queued = self.lock();
         for commit in commits {
@@ -132,7 +128,8 @@ async fn keep_ages_fresh() -> Infallible {
 /// Runs until a permanent error, and returns it.
 async fn run(queue: Arc<Queue>, session: Arc<Session>, pending: Arc<dyn PendingLog>) -> RuntimeError {
     loop {
-        let Some(commit) = queue.first() else {
+        let oldest = queue.lock().first().cloned();
+        let Some(commit) = oldest else {
             let is_idle = tokio::time::timeout(WATCH_PERIOD, queue.wake.notified()).await.is_err();
             if is_idle
                 && let Some(claim) = session.claim()

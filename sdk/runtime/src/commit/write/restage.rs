@@ -3,14 +3,14 @@
 use super::Transactions;
 use crate::{
     backoff::Retrier,
-    commit::{error::RuntimeError, error_kinds::WriterCall},
+    commit::{error::Result, error_kinds::WriterCall},
     connector::erased::{Batch, Rejected},
     error::SinkError,
 };
 
 impl Transactions {
     /// `is_last`: the transaction is sealed next.
-    pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<(), RuntimeError> {
+    pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<()> {
         let is_single = is_last && self.open.is_none();
         self.ensure_open().await?;
         let count = records.len() as u64;
@@ -20,7 +20,7 @@ impl Transactions {
         Ok(())
     }
 
-    pub(crate) async fn write_borrowed(&mut self, records: &mut Batch, is_single: bool) -> Result<(), RuntimeError> {
+    pub(crate) async fn write_borrowed(&mut self, records: &mut Batch, is_single: bool) -> Result<()> {
         let mut retrier = self.step_retrier(WriterCall::Write);
         let count = records.len();
         loop {
@@ -38,12 +38,7 @@ impl Transactions {
     }
 
     /// A wrapper may have consumed the records.
-    async fn prepare_rewrite(
-        &mut self,
-        retrier: &mut Retrier,
-        has_records: bool,
-        error: SinkError,
-    ) -> Result<(), RuntimeError> {
+    async fn prepare_rewrite(&mut self, retrier: &mut Retrier, has_records: bool, error: SinkError) -> Result<()> {
         if !has_records {
             return Err(WriterCall::Write.failed(error));
         }
@@ -60,7 +55,7 @@ impl Transactions {
         records: &mut Batch,
         checked: &mut usize,
         mut rejected: Option<&mut Rejected>,
-    ) -> Result<Result<(), RuntimeError>, RuntimeError> {
+    ) -> Result<Result<()>> {
         self.ensure_open().await?;
         let count = records.len() as u64;
         let writer = self.writing()?.0;
@@ -92,7 +87,7 @@ impl Transactions {
     }
 
     /// Aborts the open transaction and drops the writer. The epoch stays, so a fenced job cannot take its client back.
-    pub(crate) async fn discard(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn discard(&mut self) -> Result<()> {
         let limit = self.settings.open_limit();
         let Some(open) = self.open.take() else { return self.cancel_reserved(limit).await };
         self.keep_alive.set(None);

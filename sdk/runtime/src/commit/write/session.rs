@@ -10,7 +10,7 @@ use crate::{
     commit::{
         claims::{Chain, WriterClaim},
         destination::{Destination, Status},
-        error::RuntimeError,
+        error::{Result, RuntimeError},
         policy::Observer,
         settle::{Decisions, find_owner},
     },
@@ -44,7 +44,7 @@ impl Session {
     }
 
     /// The claim, which every exactly-once sink has once it is open.
-    pub(crate) fn required_claim(&self) -> Result<Arc<WriterClaim>, RuntimeError> {
+    pub(crate) fn required_claim(&self) -> Result<Arc<WriterClaim>> {
         self.claim().ok_or(RuntimeError::Interrupted)
     }
 
@@ -86,12 +86,7 @@ impl Session {
     }
 
     /// Makes a decided transaction visible.
-    pub(crate) async fn publish(
-        &self,
-        limit: RetryLimit,
-        txn: &TxnContext,
-        handle: &Handle,
-    ) -> Result<Committed, RuntimeError> {
+    pub(crate) async fn publish(&self, limit: RetryLimit, txn: &TxnContext, handle: &Handle) -> Result<Committed> {
         let how = match self.claim() {
             Some(claim) => boxed(Chain::new(&claim, limit).publish(txn, handle)).await?,
             None => self.destination.publish_unrecorded(limit, txn, handle).await?,

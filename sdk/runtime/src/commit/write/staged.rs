@@ -14,17 +14,13 @@ use ratified_protocol::{Outcome, Payload};
 use super::{Transactions, queue::QueuedCommit, session::Session};
 use crate::{
     backoff::RetryLimit,
-    commit::{error::RuntimeError, policy::Point, rules::CommitStep},
+    commit::{error::Result, policy::Point, rules::CommitStep},
     connector::TxnContext,
     pending::PendingLog,
 };
 
 /// Steps 3 and 4, which each authority performs in its own way.
-pub(crate) async fn commit(
-    transactions: &mut Transactions,
-    txn: &TxnContext,
-    payload: &Payload,
-) -> Result<(), RuntimeError> {
+pub(crate) async fn commit(transactions: &mut Transactions, txn: &TxnContext, payload: &Payload) -> Result<()> {
     let session = transactions.session.clone();
     let claim = session.required_claim()?;
     let timeout = transactions.settings.open_deadline;
@@ -33,11 +29,7 @@ pub(crate) async fn commit(
 
 /// Step 5, without a deadline. It also publishes the other sinks of a direct commit, and it first records the decision
 /// of an engine's completed checkpoint.
-pub(super) async fn publish(
-    session: &Session,
-    commit: &QueuedCommit,
-    pending: &dyn PendingLog,
-) -> Result<(), RuntimeError> {
+pub(super) async fn publish(session: &Session, commit: &QueuedCommit, pending: &dyn PendingLog) -> Result<()> {
     let txn = &commit.txn;
     let Some(handle) = &commit.handle else { return Ok(()) };
     let mut step = commit.step;

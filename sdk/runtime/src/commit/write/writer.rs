@@ -12,7 +12,7 @@ use crate::{
     commit::{
         claims::{Chain, record_for},
         destination::Destination,
-        error::RuntimeError,
+        error::Result,
         error_kinds::WriterCall,
     },
     connector::{
@@ -37,7 +37,7 @@ impl Writer {
         sink: &dyn DynSink,
         settings: &WriteSettings,
         limit: RetryLimit,
-    ) -> Result<Self, RuntimeError> {
+    ) -> Result<Self> {
         if settings.commits_directly
             && let Some(Decider { writer, name, record }) =
                 destination.sink_call(CALL, limit, || sink.direct_writer()).await?
@@ -62,7 +62,7 @@ impl Transactions {
     }
 
     /// Gives a transaction its commit record, if the writer maintains one.
-    pub(crate) async fn attach_record(&mut self, txn: &mut TxnContext) -> Result<(), RuntimeError> {
+    pub(crate) async fn attach_record(&mut self, txn: &mut TxnContext) -> Result<()> {
         let place = self.decider.as_ref().and_then(|decider| decider.record.as_ref());
         if let Some(place) = place
             && let Some(claim) = self.session.claim()
@@ -79,7 +79,7 @@ impl Transactions {
         retrier: &mut Retrier,
         txn: &mut TxnContext,
         error: SinkError,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         let is_not_begun = CommitRecord::is_not_begun(&error);
         let is_in_doubt = is_not_begun || (error.is_lost() && txn.record.is_some());
         if is_in_doubt && let Some(claim) = self.session.claim() {
