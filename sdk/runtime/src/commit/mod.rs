@@ -26,7 +26,7 @@
 //! | `destination/` | Calls the sink's committer, with retries |
 //! | `rules/` | Rules without I/O |
 //! | `formats/` | The stored bytes |
-//! | `*.rs` | Errors, policies, metrics and tasks |
+//! | `error/`, `*.rs` | Errors, policies, metrics and tasks |
 //!
 //! The sink's writer determines the protocol:
 //!
@@ -84,7 +84,6 @@
 mod claims;
 mod destination;
 mod error;
-mod error_kinds;
 mod formats;
 mod inspect;
 pub mod metrics;
@@ -104,7 +103,7 @@ mod write;
 pub use self::rules as decide;
 pub(crate) use self::{
     destination::until_sink_settles,
-    error_kinds::{Conflict, Loss, WriterCall},
+    error::{Conflict, Loss, WriterCall},
     formats::{Envelope, Liveness, MAX_DESTINATION_BYTES, Notes, decode_handle, encode_handle},
     inspect::{Inspector, rows_without_position},
     operate::{Revision, open_from_destination, reposition},

@@ -5,14 +5,13 @@ use std::time::Duration;
 use ratified_protocol::{Escaped, Payload, TxnId};
 use tokio::time::{Instant, timeout_at};
 
-use super::{claim::WriterClaim, engine::catch_up, store::RecordStore};
+use super::{RecordStore, WriterClaim, catch_up};
 use crate::{
     backoff::RetryLimit,
     boxed::boxed,
     commit::{
         destination::Destination,
-        error::{Result, RuntimeError},
-        error_kinds::Loss,
+        error::{Loss, Result, RuntimeError},
         formats::{CommitValue, Envelope, Evidence, Lineage, Records, Write},
     },
     connector::{CommitOrder, Committed, Key, TxnContext, erased::Handle},
@@ -145,7 +144,8 @@ impl<'a> Chain<'a> {
         self.records.put(Key::Done(id), &[]).await?;
         self.advance(txn)?;
         if let Err(error) = self.claim.delete(lists, |key| key.txn().is_some_and(|txn| txn < id)).await {
-            tracing::warn!(client = %self.claim.client(), %error, "cannot remove old commit records; retrying after the next commit");
+            tracing::warn!(client = %self.claim.client(), %error, "cannot remove old commit records; retrying after \
+                the next commit");
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! data is staged, and before the decision. So either the writer misses its claim, or the newcomer sees the data.
 
 use std::{
+    fmt::Debug,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -11,16 +12,12 @@ use std::{
     time::Duration,
 };
 
-use ratified_protocol::{ClientName, Epoch, Payload, TxnId};
+use async_trait::async_trait;
+use ratified_protocol::{ClientName, Epoch, Payload, ShortText, Txn, TxnId};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::{
-    fencing::Fencing,
-    ledger::Ledger,
-    rivals::{self, Foreign},
-    store::{RecordStore, store_error},
-};
+use super::{Foreign, Ledger, RecordStore, rivals, store_error};
 use crate::{
     backoff::{RetryLimit, jittered},
     commit::{
@@ -35,6 +32,38 @@ use crate::{
 pub(super) const GRACE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The part of the authority that a claim needs, to tell its own job's writers and transactions from those of others.
+#[async_trait]
+pub(crate) trait Fencing: Debug + Send + Sync {
+    /// Identifies the authority in claims and commit records.
+    fn store_id(&self) -> Uuid;
+
+    /// Fails if a claim that has vanished may not be written again under the same epoch.
+    fn check_reclaim(&self, client: &ClientName) -> Result<()>;
+
+    /// Whether a transaction in the destination was begun under this authority.
+    async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool>;
+
+    /// The order of a commit, if its record in the destination must state that.
+    fn sequence(&self, epoch: Epoch, next_checkpoint: u64) -> Option<(u64, u64)>;
+
+    /// The epoch after `epoch` that a listing of the destination's records proves, if any.
+    fn later_epoch(&self, lists: &[Records], epoch: Epoch) -> Option<Epoch>;
+
+    /// The fencing error, if the client is confirmed to have an owner after `epoch`. `this` names this process, and
+    /// `claim` is its claim, once it has one.
+    async fn successor(
+        &self,
+        this: &ShortText,
+        claim: Option<&WriterClaim>,
+        client: &ClientName,
+        epoch: Epoch,
+    ) -> Option<RuntimeError>;
+
+    /// Finds a transaction by its id. `None` if no state is kept for it.
+    async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>>;
+}
 
 pub(crate) struct WriterClaim {
     pub(crate) records: RecordStore,
@@ -82,11 +111,6 @@ impl WriterClaim {
             is_held: AtomicBool::default(),
             is_released: tokio::sync::Mutex::default(),
         }
-    }
-
-    /// For a process that has no epoch, and only compares the records of others with its own.
-    pub(crate) fn reader(destination: &Arc<Destination>, authority: Arc<dyn Fencing>, client: &ClientName) -> Self {
-        Self::new(destination, authority, client, Epoch::new(0))
     }
 
     pub(crate) fn client(&self) -> &ClientName {

@@ -19,7 +19,7 @@ use std::time::Duration;
 use ratified_protocol::{Payload, TxnId};
 use tokio::time::timeout;
 
-use super::{chain::Chain, claim::WriterClaim};
+use super::{Chain, WriterClaim};
 use crate::{
     backoff::RetryLimit,
     commit::{error::Result, formats::Records},

@@ -23,7 +23,7 @@
 
 use ratified_protocol::{MaybeKnown, TxnId, TxnState};
 
-use super::claim::WriterClaim;
+use super::WriterClaim;
 use crate::{
     backoff::RetryLimit,
     commit::{

@@ -68,17 +68,15 @@ mod chain;
 mod claim;
 mod direct;
 mod engine;
-mod fencing;
 mod ledger;
 pub(super) mod rivals;
 mod store;
 
 pub(crate) use self::{
     chain::{Chain, WATCH_PERIOD, lost_predecessor, watch},
-    claim::WriterClaim,
+    claim::{Fencing, WriterClaim},
     direct::{adopt_all, announce, record_for, withdraw},
     engine::catch_up,
-    fencing::Fencing,
     ledger::Ledger,
     rivals::Foreign,
     store::{RecordStore, store_error},

@@ -4,7 +4,7 @@ use ratified_protocol::{Epoch, Escaped, Payload, TxnId};
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::claim::{GRACE, WriterClaim};
+use super::{WriterClaim, claim::GRACE};
 use crate::{
     backoff::RetryLimit,
     commit::{

@@ -6,8 +6,7 @@ use serde::de::DeserializeOwned;
 use crate::{
     commit::{
         destination::Destination,
-        error::{Result, RuntimeError},
-        error_kinds::Loss,
+        error::{Loss, Result, RuntimeError},
         formats::{CommitValue, Evidence, Records, Write, is_direct},
     },
     connector::{Claims, Key},
@@ -143,6 +142,6 @@ impl RecordStore {
     /// The payload in a transaction's record, if that is a direct commit.
     pub(super) async fn direct_record(&self, txn: TxnId) -> Result<Option<Payload>> {
         let payload = self.commit(txn).await?.map(|value| value.payload);
-        Ok(payload.filter(|payload| is_direct(payload)))
+        Ok(payload.filter(is_direct))
     }
 }

@@ -14,8 +14,7 @@ pub(crate) use self::{
 use crate::{
     backoff::{RetryDelays, RetryLimit},
     commit::{
-        error::{Result, RuntimeError},
-        error_kinds::Loss,
+        error::{Loss, Result, RuntimeError},
         formats::{Lineage, undecodable_handle},
         metrics,
         policy::AcceptedLosses,

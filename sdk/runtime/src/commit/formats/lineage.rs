@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 use ratified_protocol::{CheckpointId, LastCommitted, Payload, TxnId, WallTime};
 use serde::{Deserialize, Serialize};
 
-use super::{notes::Notes, payload::Envelope};
+use super::{Envelope, Notes};
 use crate::{
     beginning::beginning,
     commit::error::{Result, RuntimeError},
@@ -245,11 +245,9 @@ mod tests {
     fn the_format_is_this_json() {
         let mut lineage = Lineage { accepted: Some(id(2)), ..lineage() };
         lineage.wrote(id(1), b"7");
-        let json = format!(
-            r#"{{"version":1,"previous":{{"txn":"{}","handle":"7","places":[9]}},"places":[9],"destination":"directory /out","accepted":"{}"}}"#,
-            id(1),
-            id(2)
-        );
+        let previous = format!(r#""previous":{{"txn":"{}","handle":"7","places":[9]}}"#, id(1));
+        let rest = format!(r#""places":[9],"destination":"directory /out","accepted":"{}""#, id(2));
+        let json = format!(r#"{{"version":1,{previous},{rest}}}"#);
         let stored = Envelope::from_payload(&lineage.payload(envelope(None, 1)).unwrap()).unwrap();
         assert_eq!(stored.lineage.as_deref(), Some(json.as_bytes()));
         assert_eq!(Lineage::of(&stored).unwrap(), lineage);

@@ -7,7 +7,7 @@ use ratified_protocol::{Payload, TxnId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::process::Process;
+use super::Process;
 use crate::connector::{Claim, Key, author::Version};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

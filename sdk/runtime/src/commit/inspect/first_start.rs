@@ -13,8 +13,7 @@ use crate::{
     boxed::boxed,
     commit::{
         destination::sink_call,
-        error::{Result, RuntimeError},
-        error_kinds::Conflict,
+        error::{Conflict, Result, RuntimeError},
         formats::Liveness,
         takeover::{DynSinkBuilder, Inspection, OtherSink},
     },

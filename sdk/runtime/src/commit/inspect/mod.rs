@@ -10,15 +10,17 @@ use ratified_protocol::{ClientItem, ClientName, Epoch, MaybeKnown, Txn, TxnId, T
 
 pub(crate) use self::first_start::rows_without_position;
 use crate::{
+    api::TxnQuery,
     backoff::RetryLimit,
+    boxed::boxed,
     commit::{
         claims::{Chain, Foreign, RecordStore, WriterClaim, rivals, store_error},
         destination::Destination,
-        error::{Result, RuntimeError},
-        error_kinds::Loss,
+        error::{Loss, Result, RuntimeError},
         formats::{ClaimValue, Evidence, Liveness, Records},
-        settle::load_ledger,
-        takeover::{Authority, DynSinkBuilder, Inspection, Settings},
+        rules::heads_in,
+        settle::{HeadLog, Outcomes, list_transactions, load_ledger},
+        takeover::{Authority, DynSinkBuilder, Inspection, Settings, other_job},
     },
     connector::{Key, Services, author::lost},
 };
@@ -66,8 +68,27 @@ impl Inspector {
         WriterClaim::new(&self.destination, self.authority.clone(), client, epoch.unwrap_or(Epoch::new(0)))
     }
 
+    /// The client's state and its unfinished transactions, as its authority has them.
     async fn read(&self, limit: RetryLimit, client: &ClientName) -> Result<(Inspection, Vec<Txn>)> {
-        self.authority.clone().read(&self.destination, limit, client, self.settings.inspects_engine).await
+        let Some(coordinator) = self.authority.coordinator() else { return self.read_heads(client).await };
+        let api = coordinator.with_retry_limit(limit);
+        let mut found = Inspection::read(&api, client, self.settings.inspects_engine).await?;
+        found.other_job = self.destination.new_targets(&found.lineage);
+        let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
+        let unfinished = if found.item.is_some() { list_transactions(&api, query).await? } else { Vec::new() };
+        Ok((found, unfinished))
+    }
+
+    async fn read_heads(&self, client: &ClientName) -> Result<(Inspection, Vec<Txn>)> {
+        let recorded = HeadLog { claim: &self.claim_at(client, None) }.read(Outcomes::Observe).await?;
+        let item = heads_in(&recorded.lists).epoch().map(|epoch| {
+            let mut item = ClientItem::new(client.clone(), epoch);
+            item.owner.clone_from(&recorded.owner);
+            item
+        });
+        let mut found = Inspection::with(item, recorded.last.clone(), false)?;
+        found.other_job = other_job(&recorded, &self.destination);
+        Ok((found, recorded.unfinished(client)?))
     }
 
     /// The limit of the first call for a client, which starts once the sink has read its records.
@@ -123,7 +144,7 @@ impl Inspector {
     pub(crate) async fn glance(&self, client: &ClientName) -> Result<Inspection> {
         let limit = self.limit_for(client).await;
         let attempt = || async {
-            let (mut found, unfinished) = self.read(limit, client).await?;
+            let (mut found, unfinished) = boxed(self.read(limit, client)).await?;
             found.pending = unfinished.iter().filter(|txn| txn.state != MaybeKnown::Known(TxnState::Open)).count();
             let claim = self.claim_at(client, found.epoch());
             found.holder = self.holder(&claim, found.item.as_ref(), &claim.records.list().await?).await?;
@@ -133,7 +154,7 @@ impl Inspector {
     }
 
     async fn inspect_once(&self, client: &ClientName, limit: RetryLimit) -> Result<Inspection> {
-        let (mut found, unfinished) = self.read(limit, client).await?;
+        let (mut found, unfinished) = boxed(self.read(limit, client)).await?;
         let mut ledger = load_ledger(&*self.authority, limit, &found.lineage, &unfinished).await?;
         ledger.accepted = ledger.accepted.max(self.settings.accepted_through);
         let prepared = unfinished.iter().filter(|txn| txn.state == MaybeKnown::Known(TxnState::Prepared));
@@ -160,9 +181,8 @@ impl Inspector {
         let visible = claim.visible().await?;
         found.newest_visible = visible.iter().flatten().copied().max();
         match self.compare(&claim, &found, foreign, &lists, &staged, visible.as_deref()).await {
-            Err(error) if matches!(error, RuntimeError::SinkAhead { .. }) || error.is_loss() => {
-                found.problem = Some(error)
-            }
+            Err(error @ RuntimeError::SinkAhead { .. }) => found.problem = Some(error),
+            Err(error) if error.is_loss() => found.problem = Some(error),
             compared => compared?,
         }
         Ok(found)

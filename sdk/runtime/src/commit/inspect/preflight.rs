@@ -11,8 +11,7 @@ use super::Inspector;
 use crate::{
     commit::{
         destination::sink_call,
-        error::{Result, RuntimeError},
-        error_kinds::Conflict,
+        error::{Conflict, Result, RuntimeError},
         settle::client_item,
         takeover::DynSinkBuilder,
     },

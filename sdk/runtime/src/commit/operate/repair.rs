@@ -28,8 +28,7 @@ use ratified_protocol::{ClientName, Code};
 use crate::{
     boxed::boxed,
     commit::{
-        error::{Result, RuntimeError},
-        error_kinds::Loss,
+        error::{Loss, Result, RuntimeError},
         formats::Liveness,
         inspect::Inspector,
         sinks::DynJobSink,
@@ -91,7 +90,8 @@ async fn adopt_last_commit(
     let repair = Repair::of(&found, true, adopted);
     builder.require_unchanged(&client, &mut found, Some(repair)).await?;
     let sink = builder.open(client.clone()).await?.commit_repair(&position).await?;
-    tracing::warn!(%client, "the coordinator and the destination disagreed; continuing after the destination's last commit");
+    tracing::warn!(%client, "the coordinator and the destination disagreed; continuing after the destination's last \
+        commit");
     Ok(sink)
 }
 

@@ -4,13 +4,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ratified_protocol::{ClientName, Escaped, LastCommitted, Outcome, describe_position};
 
-use super::{engine::engine_ledger, finish::Finished};
+use super::{Finished, engine::engine_ledger};
 use crate::{
     beginning::beginning,
     commit::{
         claims::{Chain, Foreign, Ledger, WriterClaim, adopt_all, catch_up, rivals, store_error, withdraw},
-        error::{Result, RuntimeError},
-        error_kinds::Loss,
+        error::{Loss, Result, RuntimeError},
         formats::{Action, EarlierDestination, Evidence, Lineage, MAX_DESTINATION_BYTES, Records},
         rules::{RecoveryRules, Settlement, settlement},
         settle::{load_ledger, missing, record_commit, settle, unrecorded},

@@ -7,8 +7,7 @@ use crate::{
     backoff::RetryLimit,
     commit::{
         claims::{Chain, Ledger},
-        error::{Result, RuntimeError},
-        error_kinds::Loss,
+        error::{Loss, Result, RuntimeError},
         formats::{Evidence, Lineage, Records, Write, predecessor},
         rules::{RecoveryRules, RecoveryStep},
         takeover::{OpenContext, Opened},

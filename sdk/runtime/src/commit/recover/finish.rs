@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ratified_protocol::{ClientName, Outcome, Txn, TxnId};
 
-use super::{engine::replay, leftovers::Leftovers};
+use super::{leftovers::Leftovers, replay};
 use crate::{
     boxed::boxed,
     commit::{

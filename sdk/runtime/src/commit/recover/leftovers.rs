@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use ratified_protocol::{MaybeKnown, Outcome, Txn, TxnId, TxnState};
 
-use super::finish::OpenReport;
+use super::OpenReport;
 use crate::{
     commit::{
         error::{Result, RuntimeError},

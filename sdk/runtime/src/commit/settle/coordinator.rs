@@ -17,10 +17,7 @@ use ratified_protocol::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{
-    Decisions, Owner,
-    requests::{LOOKUP_TIMEOUT, commit_without_output, find_owner},
-};
+use super::{Decisions, LOOKUP_TIMEOUT, Owner, commit_without_output, find_owner};
 use crate::{
     api::CoordinatorApi,
     backoff::RetryLimit,

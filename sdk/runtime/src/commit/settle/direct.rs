@@ -21,8 +21,7 @@ use crate::{
     commit::{
         claims::Ledger,
         destination::Destination,
-        error::{Result, RuntimeError},
-        error_kinds::Loss,
+        error::{Loss, Result, RuntimeError},
         formats::{Envelope, Lineage, is_direct},
     },
     connector::TxnContext,
@@ -58,7 +57,7 @@ pub(crate) async fn record_commit(authority: &dyn Decisions, limit: RetryLimit, 
 /// The payload of a transaction that a sink decides; `None` for any other.
 pub(crate) async fn direct_payload(authority: &dyn Decisions, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>> {
     let payload = if txn.payload_omitted { authority.omitted_payload(limit, txn).await? } else { txn.payload.clone() };
-    Ok(payload.filter(|payload| is_direct(payload)))
+    Ok(payload.filter(is_direct))
 }
 
 fn name_of(payload: &Payload) -> String {

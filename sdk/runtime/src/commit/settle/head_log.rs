@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use ratified_protocol::{ClientName, LastCommitted, Outcome, Payload, Txn, TxnId, TxnState};
 use serde_json::error::Category;
 
-use super::direct::settle;
+use super::settle;
 use crate::{
     backoff::RetryLimit,
     commit::{
         claims::{WriterClaim, store_error},
-        error::{Result, RuntimeError},
-        error_kinds::Loss,
+        error::{Loss, Result, RuntimeError},
         formats::{CommitValue, Envelope, Records, is_direct},
         rules::{HeadCommit, HeadValue, has_earlier_claim, heads_in},
     },

@@ -15,11 +15,7 @@ use ratified_protocol::{BeginRequest, ClientName, Epoch, Outcome, Payload, Short
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use super::{
-    Decisions, Owner,
-    head_log::{HeadLog, restored},
-    requests::LOOKUP_TIMEOUT,
-};
+use super::{Decisions, HeadLog, LOOKUP_TIMEOUT, Owner, restored};
 use crate::{
     api::CoordinatorApi,
     backoff::RetryLimit,
@@ -179,7 +175,7 @@ impl Fencing for HeadRecords {
 }
 
 /// Every listing of the records shows whether there is a later epoch.
-pub(crate) async fn later_owner(claim: &WriterClaim, epoch: Epoch) -> Option<RuntimeError> {
+async fn later_owner(claim: &WriterClaim, epoch: Epoch) -> Option<RuntimeError> {
     let lists = timeout(LOOKUP_TIMEOUT, claim.records.list()).await.ok()?.ok()?;
     if heads_in(&lists).supersede(epoch) { Some(rivals::fenced(claim, &lists).await) } else { None }
 }

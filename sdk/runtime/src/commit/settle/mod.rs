@@ -25,7 +25,7 @@ pub(crate) use self::{
     coordinator::Coordinator,
     direct::{direct_payload, load_ledger, missing, record_commit, settle, unrecorded},
     head_log::{HeadLog, Outcomes, Recorded, restored},
-    heads::{HeadRecords, later_owner},
+    heads::HeadRecords,
     requests::{
         LOOKUP_TIMEOUT, client_item, commit_without_output, complete_unfinished, find_owner, list_transactions, whole,
     },

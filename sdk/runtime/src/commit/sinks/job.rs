@@ -10,8 +10,7 @@ use crate::{
     boxed::boxed,
     commit::{
         claims::{Chain, rivals},
-        error::{Result, RuntimeError},
-        error_kinds::Conflict,
+        error::{Conflict, Result, RuntimeError},
         formats::{Envelope, Lineage, Notes},
         metrics::PendingTimer,
         recover::{Finished, OpenReport, Recovery},

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use super::heartbeat::{Beat, Role};
+use super::{Beat, Role};
 use crate::commit::formats::Records;
 
 /// The job's records, and the value of each heartbeat by its key.

@@ -8,7 +8,7 @@ use std::{
 use ratified_protocol::{Epoch, Generation, LastCommitted, ShortText, TimeoutMs, TxnId};
 use tokio::time::Instant;
 
-use super::{Authority, inspection::Repair, opener::ClientOpener};
+use super::{Authority, ClientOpener, Repair};
 use crate::{
     backoff::{RetryDelays, RetryLimit},
     commit::{

@@ -6,11 +6,7 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, Epoch, Incarnation, OpenRequest, Payload, TxnId};
 use uuid::Uuid;
 
-use super::{
-    Authority,
-    builder::{DynSinkBuilder, Settings},
-    inspection::Repair,
-};
+use super::{Authority, DynSinkBuilder, Repair, Settings};
 use crate::{
     backoff::RetryLimit,
     commit::{
@@ -60,8 +56,9 @@ impl OpenContext {
         Arc::new(claim)
     }
 
+    /// For a process that has no epoch, and only compares the records of others with its own.
     pub(crate) fn reader(&self, client: &ClientName) -> WriterClaim {
-        WriterClaim::reader(&self.destination, self.authority.clone(), client)
+        WriterClaim::new(&self.destination, self.authority.clone(), client, Epoch::new(0))
     }
 
     /// The sink's location, for messages.
@@ -86,7 +83,8 @@ impl OpenContext {
         // The sink's remedy would be to delete output that the operator has chosen to keep.
         let is_kept = self.repair().is_some_and(|repair| repair.previewed_output >= Some(txn.txn_id));
         if !is_kept {
-            tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, why = %escaped(&why), "cannot remove a transaction; it may be published in part");
+            tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, why = %escaped(&why), "cannot remove a \
+                transaction; it may be published in part");
         }
         Ok(())
     }

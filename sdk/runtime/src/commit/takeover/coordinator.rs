@@ -6,20 +6,17 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientName, Epoch, OpenRequest, Txn, TxnId};
+use ratified_protocol::{ClientName, OpenRequest, TxnId};
 
-use super::{Authority, Opened, builder::DynSinkBuilder, context::OpenContext, inspection::Inspection};
+use super::{Authority, DynSinkBuilder, OpenContext, Opened};
 use crate::{
-    api::TxnQuery,
-    backoff::RetryLimit,
     boxed::boxed,
     commit::{
-        claims::{Fencing as _, Foreign, WriterClaim},
-        destination::Destination,
+        claims::{Foreign, WriterClaim},
         error::{Result, RuntimeError},
         formats::Records,
         rules::{ClientToOpen, interpret_client_response, newest_known_id},
-        settle::{Coordinator, Owner, client_item, complete_unfinished, find_owner, list_transactions},
+        settle::{Coordinator, Owner, client_item, complete_unfinished, find_owner},
     },
     error::ApiError,
     pending::PendingContents,
@@ -103,35 +100,11 @@ impl Authority for Coordinator {
         context.destination.list_staged(context.limit, &owner.client).await
     }
 
-    async fn read(
-        self: Arc<Self>,
-        destination: &Arc<Destination>,
-        limit: RetryLimit,
-        client: &ClientName,
-        is_engine: bool,
-    ) -> Result<(Inspection, Vec<Txn>)> {
-        let api = self.api.with_retry_limit(limit);
-        let mut found = Inspection::read(&api, client, is_engine).await?;
-        found.other_job = destination.new_targets(&found.lineage);
-        let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
-        let unfinished = if found.item.is_some() { list_transactions(&api, query).await? } else { Vec::new() };
-        Ok((found, unfinished))
-    }
-
     async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool> {
         let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
         let api = self.api.with_own_store_tracker();
         api.expect_store(&store)?;
         Ok(matches!(client_item(&api, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Rejected(_))))
-    }
-
-    async fn find_successor(
-        &self,
-        builder: &DynSinkBuilder,
-        client: &ClientName,
-        epoch: Epoch,
-    ) -> Option<RuntimeError> {
-        self.successor(&builder.settings.owner, None, client, epoch).await
     }
 }
 

@@ -6,27 +6,20 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientItem, ClientName, Epoch, Txn, TxnId, describe_position};
-use tokio::time::{sleep, timeout};
+use ratified_protocol::{ClientName, Epoch, TxnId, describe_position};
+use tokio::time::sleep;
 
-use super::{
-    Authority, Opened,
-    builder::{DynSinkBuilder, Settings},
-    context::OpenContext,
-    inspection::Inspection,
-    other_sink::OtherSink,
-};
+use super::{Authority, DynSinkBuilder, OpenContext, Opened, OtherSink, Settings};
 use crate::{
     backoff::{RetryLimit, jittered},
     boxed::boxed,
     commit::{
         claims::{Foreign, WriterClaim, rivals, store_error},
         destination::Destination,
-        error::{Result, RuntimeError},
-        error_kinds::Conflict,
+        error::{Conflict, Result, RuntimeError},
         formats::{ClaimValue, Lineage, Liveness, Records},
         rules::{ClientToOpen, Condition, HeadCommit, NO_STORE, Obstacle, Progress, are_disjoint, heads_in},
-        settle::{HeadLog, HeadRecords, LOOKUP_TIMEOUT, Outcomes, Owner, Recorded, later_owner, restored},
+        settle::{HeadLog, HeadRecords, Outcomes, Owner, Recorded, restored},
     },
     connector::{Key, Slot},
     error::Cause,
@@ -38,7 +31,7 @@ const MAX_REQUESTS: usize = 20;
 const REQUEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// Says that the records are those of a job with other targets.
-fn other_job(found: &Recorded, destination: &Destination) -> Option<String> {
+pub(crate) fn other_job(found: &Recorded, destination: &Destination) -> Option<String> {
     if destination.allows_new_targets || !are_disjoint(&found.targets, &destination.targets) {
         return None;
     }
@@ -291,38 +284,9 @@ impl Authority for HeadRecords {
         Ok(Vec::new())
     }
 
-    async fn read(
-        self: Arc<Self>,
-        destination: &Arc<Destination>,
-        _: RetryLimit,
-        client: &ClientName,
-        _: bool,
-    ) -> Result<(Inspection, Vec<Txn>)> {
-        let reader = WriterClaim::reader(destination, self, client);
-        let recorded = HeadLog { claim: &reader }.read(Outcomes::Observe).await?;
-        let item = heads_in(&recorded.lists).epoch().map(|epoch| {
-            let mut item = ClientItem::new(client.clone(), epoch);
-            item.owner.clone_from(&recorded.owner);
-            item
-        });
-        let mut found = Inspection::with(item, recorded.last.clone(), false)?;
-        found.other_job = other_job(&recorded, destination);
-        Ok((found, recorded.unfinished(client)?))
-    }
-
     /// Head records are restored together with the output.
     async fn was_replaced(&self, _: &DynSinkBuilder, _: &ClientName) -> Result<bool> {
         Ok(false)
-    }
-
-    async fn find_successor(
-        &self,
-        builder: &DynSinkBuilder,
-        client: &ClientName,
-        epoch: Epoch,
-    ) -> Option<RuntimeError> {
-        let destination = timeout(LOOKUP_TIMEOUT, boxed(builder.connect())).await.ok()?.ok()?;
-        later_owner(&WriterClaim::new(&destination, builder.authority.clone(), client, epoch), epoch).await
     }
 
     fn has_gone_back(&self, client: &ClientName, last: TxnId) -> bool {

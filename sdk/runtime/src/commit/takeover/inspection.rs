@@ -73,13 +73,13 @@ impl Inspection {
         Self::read(coordinator, client, false).await
     }
 
-    pub(super) async fn read(coordinator: &CoordinatorApi, client: &ClientName, is_engine: bool) -> Result<Self> {
+    pub(crate) async fn read(coordinator: &CoordinatorApi, client: &ClientName, is_engine: bool) -> Result<Self> {
         let item = client_item(coordinator, client).await?.filter(|item| !item.forgotten);
         let last = if item.is_some() { coordinator.preserver(client).await?.last_committed } else { None };
         Self::with(item, last, is_engine)
     }
 
-    pub(super) fn with(item: Option<ClientItem>, last: Option<LastCommitted>, is_engine: bool) -> Result<Self> {
+    pub(crate) fn with(item: Option<ClientItem>, last: Option<LastCommitted>, is_engine: bool) -> Result<Self> {
         let position = if is_engine { None } else { Progress::resumed(last.as_ref())?.position().map(<[u8]>::to_vec) };
         let lineage = Lineage::after_last(last.as_ref())?;
         let pending = item.as_ref().map_or(0, |item| item.count(TxnState::Committing) as usize);

@@ -19,28 +19,24 @@ mod unchanged;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientName, Epoch, LastCommitted, Txn, TxnId};
+use ratified_protocol::{ClientName, LastCommitted, Txn, TxnId};
 
 pub(crate) use self::{
     builder::{DynSinkBuilder, Imported, Settings},
     context::OpenContext,
-    heads::lacks_state,
+    heads::{lacks_state, other_job},
     inspection::{Inspection, Published, Repair},
     opener::ClientOpener,
     other_sink::OtherSink,
     ownership::Ownership,
     unchanged::Unchanged,
 };
-use crate::{
-    backoff::RetryLimit,
-    commit::{
-        claims::{Foreign, WriterClaim},
-        destination::Destination,
-        error::{Result, RuntimeError},
-        formats::Records,
-        rules::ClientToOpen,
-        settle::{Decisions, Owner},
-    },
+use crate::commit::{
+    claims::{Foreign, WriterClaim},
+    error::Result,
+    formats::Records,
+    rules::ClientToOpen,
+    settle::{Decisions, Owner},
 };
 
 /// A client with its new epoch, and what its earlier owners left.
@@ -84,22 +80,8 @@ pub(crate) trait Authority: Decisions {
     /// Lists the staged transactions that `open` has not classified, so that recovery can look each of them up.
     async fn staged_leftovers(&self, context: &OpenContext, owner: &Owner) -> Result<Vec<TxnId>>;
 
-    /// Reads a client's state and its unfinished transactions without opening it. An engine's commits have no
-    /// position.
-    async fn read(
-        self: Arc<Self>,
-        destination: &Arc<Destination>,
-        limit: RetryLimit,
-        client: &ClientName,
-        is_engine: bool,
-    ) -> Result<(Inspection, Vec<Txn>)>;
-
     /// Whether the pending store shows that the authority was restored or replaced.
     async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool>;
-
-    /// Like `Fencing::successor`, while the sink is not open.
-    async fn find_successor(&self, builder: &DynSinkBuilder, client: &ClientName, epoch: Epoch)
-    -> Option<RuntimeError>;
 
     /// Whether the client's state was restored together with its output, and now ends at `last`, before a commit that
     /// this process has seen.

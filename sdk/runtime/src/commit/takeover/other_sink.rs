@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 use ratified_protocol::{ClientName, Epoch};
 use serde::de::DeserializeOwned;
 
-use super::inspection::Inspection;
+use super::Inspection;
 use crate::{
     commit::{
         claims::store_error,
-        error::Result,
-        error_kinds::Conflict,
+        error::{Conflict, Result},
         formats::{ClaimValue, CommitValue, Envelope, Liveness, Records},
         rules::{HeadCommit, HeadValue, heads_in},
     },

@@ -8,17 +8,18 @@ use std::sync::{
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, Incarnation, OpenRequest, OpenResponse};
+use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::{
-    builder::DynSinkBuilder,
-    opener::{ClientOpener, FirstStartProof},
-};
+use super::{ClientOpener, DynSinkBuilder, opener::FirstStartProof};
 use crate::{
     api::CoordinatorApi,
+    boxed::boxed,
     commit::{
+        claims::WriterClaim,
         error::{Result, RuntimeError},
         rules::{Condition, interpret_client_response},
+        settle::LOOKUP_TIMEOUT,
     },
 };
 
@@ -59,7 +60,13 @@ impl Ownership {
             State { epoch, unanswered: None, .. } => epoch?,
             _ => return None,
         };
-        builder.authority.find_successor(builder, client, epoch).await
+        let mut claim = None;
+        if builder.authority.coordinator().is_none() {
+            // Head records can be read only through the sink.
+            let destination = timeout(LOOKUP_TIMEOUT, boxed(builder.connect())).await.ok()?.ok()?;
+            claim = Some(WriterClaim::new(&destination, builder.authority.clone(), client, epoch));
+        }
+        builder.authority.successor(&builder.settings.owner, claim.as_ref(), client, epoch).await
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -6,11 +6,7 @@ use async_trait::async_trait;
 use ratified_protocol::{AcceptRequest, ClientName, Epoch, Incarnation, OpenRequest, OpenResponse, ShortText, TxnId};
 use uuid::Uuid;
 
-use super::{
-    builder::DynSinkBuilder,
-    inspection::{Inspection, Repair},
-    opener::{ClientOpener, FirstStartProof},
-};
+use super::{ClientOpener, DynSinkBuilder, Inspection, Repair, opener::FirstStartProof};
 use crate::{
     api::CoordinatorApi,
     boxed::boxed,

@@ -36,7 +36,8 @@ impl Transactions {
         if let Some(open) = self.open.take()
             && let Err(error) = self.abort_staged(&open.txn, &open.handle, limit).await
         {
-            tracing::warn!(txn_id = %open.txn.txn_id, %error, "cannot abort the open transaction; the next start removes it");
+            tracing::warn!(txn_id = %open.txn.txn_id, %error, "cannot abort the open transaction; the next start \
+                removes it");
         }
         if let Err(error) = self.cancel_reserved(limit).await {
             tracing::warn!(%error, "cannot abort an empty transaction; the next start removes it");

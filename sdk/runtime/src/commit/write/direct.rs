@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use ratified_protocol::{Outcome, Payload};
 
-use super::{Sealed, Transactions, session::Session};
+use super::{Sealed, Session, Transactions};
 use crate::{
     backoff::RetryLimit,
     commit::{
@@ -114,7 +114,8 @@ async fn resolve_failure(
 ) -> Result<()> {
     let session = &transactions.session;
     let txn = &sealed.txn;
-    tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "the commit failed or got no response; checking its outcome");
+    tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "the commit failed or got no response; \
+        checking its outcome");
     // Settling may end the transaction of a successor, which settles this one anyway.
     if let Some(fenced) = session.successor(&txn.client, txn.epoch).await {
         return Err(fenced);

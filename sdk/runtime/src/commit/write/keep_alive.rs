@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use ratified_protocol::{ClientName, EndReason, Epoch, MaybeKnown, TimeoutMs, TxnId};
 use tokio::{sync::watch, time::Instant};
 
-use super::session::Session;
+use super::Session;
 use crate::commit::{
     error::RuntimeError,
     rules::{KeepAliveResult, interpret_keep_alive},
@@ -66,7 +66,8 @@ impl Renewal {
             match interpret_keep_alive(&self.client, id, response) {
                 Ok(KeepAliveResult::Renewed) => return,
                 Ok(KeepAliveResult::Retry) => {
-                    tracing::warn!(%cause, "keep-alive request to the coordinator failed; the open transaction may time out");
+                    tracing::warn!(%cause, "keep-alive request to the coordinator failed; the open transaction may \
+                        time out");
                     tokio::time::sleep_until(end).await;
                 }
                 Err(error) => return self.session.status.fail(self.explain(error).await),

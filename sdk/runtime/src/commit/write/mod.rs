@@ -27,8 +27,7 @@ use crate::{
     boxed::boxed,
     commit::{
         claims::rivals,
-        error::{Result, RuntimeError},
-        error_kinds::WriterCall,
+        error::{Result, RuntimeError, WriterCall},
         formats::encode_handle,
         metrics,
         policy::Point,

@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use ratified_protocol::TxnId;
 use tokio::sync::Notify;
 
-use super::{session::Session, staged};
+use super::{Session, staged};
 use crate::{
     boxed::boxed,
     commit::{

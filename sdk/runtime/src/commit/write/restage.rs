@@ -3,7 +3,7 @@
 use super::Transactions;
 use crate::{
     backoff::Retrier,
-    commit::{error::Result, error_kinds::WriterCall},
+    commit::error::{Result, WriterCall},
     connector::erased::{Batch, Rejected},
     error::SinkError,
 };

@@ -11,7 +11,7 @@
 
 use ratified_protocol::{Outcome, Payload};
 
-use super::{Transactions, queue::QueuedCommit, session::Session};
+use super::{QueuedCommit, Session, Transactions};
 use crate::{
     backoff::RetryLimit,
     commit::{error::Result, policy::Point, rules::CommitStep},

@@ -12,8 +12,7 @@ use crate::{
     commit::{
         claims::{Chain, record_for},
         destination::Destination,
-        error::Result,
-        error_kinds::WriterCall,
+        error::{Result, WriterCall},
     },
     connector::{
         CommitRecord, Decider, TxnContext,

@@ -2,11 +2,9 @@
 
 use ratified_protocol::ClientName;
 
-use super::{
-    error::{RuntimeError, show},
-    metrics,
-};
+use super::RuntimeError;
 use crate::{
+    commit::metrics,
     connector::author::of_writer,
     error::{Cause, ErrorScope, SinkError},
     ids::IdSource,
@@ -133,7 +131,7 @@ impl RuntimeError {
     pub(crate) fn with_remedy_for_loss(self, remedy: &str) -> Self {
         match self {
             Self::Sink { call, error: SinkError::Rejected(cause) } if cause.is_lost() => {
-                let now = show(&IdSource::above([]).draw().ok());
+                let now = super::show(&IdSource::above([]).draw().ok());
                 let accept = format!(
                     "To continue with a gap, set accept_loss_through to {now}, which covers all commits so far"
                 );

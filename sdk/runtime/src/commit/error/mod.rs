@@ -1,8 +1,11 @@
 //! Why the runtime stopped. Each variant says what the caller must do.
 
+mod kinds;
+
 use ratified_protocol::{CheckpointId, ClientName, EndReason, Epoch, Escaped, IdError, MaybeKnown, TxnId};
 use thiserror::Error;
 
+pub(crate) use self::kinds::{Conflict, Loss, WriterCall};
 use crate::{
     error::{ApiError, Cause, SinkError},
     pending::PendingError,
@@ -297,7 +300,7 @@ pub enum RuntimeError {
     },
 }
 
-pub(super) fn show<T: ToString>(value: &Option<T>) -> String {
+fn show<T: ToString>(value: &Option<T>) -> String {
     value.as_ref().map_or_else(|| "unknown".to_owned(), ToString::to_string)
 }
 
