@@ -11,7 +11,7 @@
 //! before it. If it is neither staged nor done and the sink cannot list its commits, a repeated `commit` shows whether
 //! it was published.
 //!
-//! A client without state repairs itself if its destination is new; see `sinks/start_over.rs`.
+//! A client without state repairs itself if its destination is new; see `inspect/first_start.rs`.
 //!
 //! `job/advice/diagnosis.rs` collects the facts about a stop: how the destination's last commit compares with the
 //! job's, whether it has rows, and whether the source can repeat its input. The pure function in `job/advice/remedy.rs`

@@ -1,4 +1,4 @@
-//! Finishes the transactions of earlier owners, as [`plan`](crate::commit::decide::plan) says.
+//! Finishes the transactions of earlier owners, as [`plan`](crate::commit::rules::plan) says.
 
 use std::collections::{BTreeMap, BTreeSet};
 
