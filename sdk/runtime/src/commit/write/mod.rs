@@ -183,7 +183,8 @@ impl Transactions {
     /// A successor removes this owner's staged data and fences it in the sink, whose error does not say so.
     async fn unless_fenced(&mut self, mut error: RuntimeError) -> RuntimeError {
         let session = &self.session;
-        if let (RuntimeError::Sink { .. }, Some(open)) = (&error, &self.open)
+        if matches!(error, RuntimeError::Sink { .. })
+            && let Some(open) = &self.open
             && let Some(fenced) = session.authority.ended_by_successor(session.claim().as_deref(), &open.txn).await
         {
             error = fenced;
