@@ -2,8 +2,8 @@
 //! predecessor.
 //!
 //! The coordinator alone cannot do this. A second copy of the job may have another coordinator, and a destination can
-//! be restored without it. So each commit names its predecessor ([`Lineage`]), and the destination holds a few
-//! [records](records) of its own.
+//! be restored without it. So each commit names its predecessor (`formats/lineage.rs`), and the destination holds a
+//! few records of its own (`formats/records.rs`).
 //!
 //! `sdk/tests/runtime/interleavings.rs` tests their rules. An engine's sink adapts them, as `engine.rs` describes.
 //!
@@ -66,26 +66,18 @@
 
 mod chain;
 mod claim;
-pub(super) mod direct;
+mod direct;
 mod engine;
 mod ledger;
-mod lineage;
-mod notes;
-mod process;
-mod records;
 pub(super) mod rivals;
 mod store;
 
-pub use self::lineage::{Action, EarlierDestination};
 pub(crate) use self::{
     chain::{Chain, WATCH_PERIOD, lost_predecessor, watch},
-    claim::WriterClaim,
-    engine::{catch_up, finisher, replay},
+    claim::{Fencing, WriterClaim},
+    direct::{adopt_all, announce, record_for, withdraw},
+    engine::catch_up,
     ledger::Ledger,
-    lineage::{Lineage, MAX_DESTINATION_BYTES, Write},
-    notes::Notes,
-    process::Liveness,
-    records::{ClaimValue, CommitValue, Evidence, Key, Records},
     rivals::Foreign,
     store::{RecordStore, store_error},
 };

@@ -1,15 +1,15 @@
 //! Reads and writes a client's records in the claim stores of its sinks.
 
-use ratified_protocol::{ClientName, TxnId};
+use ratified_protocol::{ClientName, Payload, TxnId};
 use serde::de::DeserializeOwned;
 
-use super::{
-    lineage::Write,
-    records::{CommitValue, Evidence, Key, Records},
-};
 use crate::{
-    commit::{error::RuntimeError, loss::Loss, session::Session},
-    connector::Claims,
+    commit::{
+        destination::Destination,
+        error::{Loss, Result, RuntimeError},
+        formats::{CommitValue, Evidence, Records, Write, is_direct},
+    },
+    connector::{Claims, Key},
     error::SinkError,
 };
 
@@ -28,8 +28,9 @@ pub(crate) struct RecordStore {
 }
 
 impl RecordStore {
-    pub(crate) fn new(session: &Session, client: &ClientName) -> Self {
-        let stores: Vec<_> = session.committer.claims(client).into_iter().filter(|claims| claims.is_guarded).collect();
+    pub(crate) fn new(destination: &Destination, client: &ClientName) -> Self {
+        let stores: Vec<_> =
+            destination.committer.claims(client).into_iter().filter(|claims| claims.is_guarded).collect();
         let places = stores.iter().map(|claims| crc32fast::hash(claims.place.to_string().as_bytes())).collect();
         Self { client: client.clone(), stores, places }
     }
@@ -45,7 +46,7 @@ impl RecordStore {
     }
 
     /// One listing per store.
-    pub(crate) async fn list(&self) -> Result<Vec<Records>, RuntimeError> {
+    pub(crate) async fn list(&self) -> Result<Vec<Records>> {
         self.try_list().await.map_err(store_error)
     }
 
@@ -58,7 +59,7 @@ impl RecordStore {
         Ok(lists)
     }
 
-    pub(crate) async fn put(&self, key: Key, value: &[u8]) -> Result<(), RuntimeError> {
+    pub(crate) async fn put(&self, key: Key, value: &[u8]) -> Result<()> {
         for claims in &self.stores {
             claims.store.put(&key.to_string(), value).await.map_err(store_error)?;
         }
@@ -66,7 +67,7 @@ impl RecordStore {
     }
 
     /// Writes a commit's record. A complete one is left alone, since a crash could cut the new one short.
-    pub(crate) async fn put_commit(&self, lists: &[Records], id: TxnId, value: &[u8]) -> Result<(), RuntimeError> {
+    pub(crate) async fn put_commit(&self, lists: &[Records], id: TxnId, value: &[u8]) -> Result<()> {
         let key = Key::Commit(id).to_string();
         for (claims, records) in self.stores.iter().zip(lists) {
             if records.has(Key::Done(id)) && !records.is_done(id) {
@@ -81,7 +82,7 @@ impl RecordStore {
         Ok(())
     }
 
-    pub(crate) async fn delete(&self, key: Key) -> Result<(), RuntimeError> {
+    pub(crate) async fn delete(&self, key: Key) -> Result<()> {
         for claims in &self.stores {
             claims.store.delete(&key.to_string()).await.map_err(store_error)?;
         }
@@ -92,7 +93,7 @@ impl RecordStore {
         &self,
         lists: &[Records],
         is_obsolete: impl Fn(Key) -> bool + Send,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<()> {
         for (claims, records) in self.stores.iter().zip(lists) {
             let obsolete: Vec<_> = records.0.iter().copied().filter(|key| is_obsolete(*key)).collect();
             for key in obsolete {
@@ -103,7 +104,7 @@ impl RecordStore {
     }
 
     /// The first complete value of this key in any store.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, key: Key) -> Result<Option<T>, RuntimeError> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, key: Key) -> Result<Option<T>> {
         for claims in &self.stores {
             let value = claims.store.get(&key.to_string()).await.map_err(store_error)?;
             if let Some(value) = value.and_then(|value| serde_json::from_slice(&value).ok()) {
@@ -113,12 +114,12 @@ impl RecordStore {
         Ok(None)
     }
 
-    pub(crate) async fn commit(&self, id: TxnId) -> Result<Option<CommitValue>, RuntimeError> {
+    pub(crate) async fn commit(&self, id: TxnId) -> Result<Option<CommitValue>> {
         self.get(Key::Commit(id)).await
     }
 
     /// The value of this key in each store that has it, complete or not.
-    pub(crate) async fn values(&self, key: Key) -> Result<Vec<Vec<u8>>, RuntimeError> {
+    pub(crate) async fn values(&self, key: Key) -> Result<Vec<Vec<u8>>> {
         let mut values = Vec::new();
         for claims in &self.stores {
             values.extend(claims.store.get(&key.to_string()).await.map_err(store_error)?);
@@ -132,15 +133,15 @@ impl RecordStore {
         received.map(|(_, records)| records.evidence(write.txn)).min().unwrap_or(Evidence::Published)
     }
 
-    /// One attempt to list the sink's staged transactions.
-    pub(crate) async fn staged(&self, session: &Session) -> Result<Vec<TxnId>, RuntimeError> {
-        let staged = session.committer.list_staged(&self.client).await;
-        staged.map_err(|error| RuntimeError::Sink { call: "sink.list_staged", error })
+    /// The payload in a transaction's record, if that is a direct commit which may still abort.
+    pub(super) async fn announced(&self, txn: TxnId, lists: &[Records]) -> Result<Option<Payload>> {
+        let is_done = lists.iter().any(|records| records.has(Key::Done(txn)));
+        if is_done { Ok(None) } else { self.direct_record(txn).await }
     }
 
-    /// One attempt to list the sink's published transactions.
-    pub(crate) async fn visible(&self, session: &Session) -> Result<Option<Vec<TxnId>>, RuntimeError> {
-        let visible = session.committer.list_visible(&self.client).await;
-        visible.map_err(|error| RuntimeError::Sink { call: "sink.list_visible", error })
+    /// The payload in a transaction's record, if that is a direct commit.
+    pub(super) async fn direct_record(&self, txn: TxnId) -> Result<Option<Payload>> {
+        let payload = self.commit(txn).await?.map(|value| value.payload);
+        Ok(payload.filter(is_direct))
     }
 }

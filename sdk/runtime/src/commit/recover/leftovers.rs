@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use ratified_protocol::{MaybeKnown, Outcome, Txn, TxnId, TxnState};
 
-use super::{OpenContext, OpenReport};
+use super::OpenReport;
 use crate::{
     commit::{
-        authority::Opened,
-        decide::{StagedDataAction, staged_data_action},
-        engine::SnapshotElement,
-        error::RuntimeError,
+        error::{Result, RuntimeError},
+        formats::SnapshotElement,
         metrics,
+        rules::{StagedDataAction, staged_data_action},
+        takeover::{OpenContext, Opened},
     },
     connector::erased::Handle,
     error::SinkError,
@@ -26,7 +26,7 @@ pub(super) struct Leftovers<'a> {
 }
 
 impl Leftovers<'_> {
-    pub(super) async fn clean_up(&mut self, named: &[SnapshotElement]) -> Result<(), RuntimeError> {
+    pub(super) async fn clean_up(&mut self, named: &[SnapshotElement]) -> Result<()> {
         self.settle_pending(named).await?;
         self.clean_up_after_repair().await?;
         for id in self.opened.abandoned.iter().filter(|id| !self.context.is_adopted(**id)) {
@@ -36,7 +36,7 @@ impl Leftovers<'_> {
     }
 
     /// Applies the outcome of each pending id, and removes the id.
-    async fn settle_pending(&mut self, named: &[SnapshotElement]) -> Result<(), RuntimeError> {
+    async fn settle_pending(&mut self, named: &[SnapshotElement]) -> Result<()> {
         let owner = &self.opened.owner;
         let is_named = |id: TxnId| named.iter().any(|element| element.txn_id == id && element.client == owner.client);
         let finished: BTreeSet<_> = self.opened.unfinished.iter().map(|txn| txn.txn_id).collect();
@@ -53,7 +53,7 @@ impl Leftovers<'_> {
         Ok(())
     }
 
-    async fn apply_outcome(&mut self, id: TxnId, handle: Option<Vec<u8>>) -> Result<(), RuntimeError> {
+    async fn apply_outcome(&mut self, id: TxnId, handle: Option<Vec<u8>>) -> Result<()> {
         let client = &self.opened.owner.client;
         let Some(txn) = self.look_up(id).await? else {
             tracing::warn!(%client, txn_id = %id, "dropped a pending id that the coordinator does not know; this is \
@@ -64,32 +64,28 @@ impl Leftovers<'_> {
         };
         if txn.state.outcome() == Some(Outcome::Aborted) {
             // Without a handle, the sink finds the staged data by its id.
-            let handle = handle.and_then(|encoded| self.context.session.decode_handle(&encoded).ok());
+            let handle = handle.and_then(|encoded| self.context.destination.decode_handle(&encoded).ok());
             self.apply_abort(id, &txn.state, handle.as_ref()).await?;
         }
         Ok(())
     }
 
-    async fn apply_abort(
-        &mut self,
-        id: TxnId,
-        state: &MaybeKnown<TxnState>,
-        handle: Option<&Handle>,
-    ) -> Result<(), RuntimeError> {
-        let OpenContext { session, limit, .. } = self.context;
+    async fn apply_abort(&mut self, id: TxnId, state: &MaybeKnown<TxnState>, handle: Option<&Handle>) -> Result<()> {
+        let OpenContext { destination, authority, limit, .. } = self.context;
         let txn = self.opened.owner.context(id);
-        session.remove_staged(*limit, &txn, handle).await?;
+        destination.remove_staged(*limit, &txn, handle).await?;
         if !state.is_terminal() {
-            session.authority.ack(*limit, &txn, Outcome::Aborted).await?;
+            authority.ack(*limit, &txn, Outcome::Aborted).await?;
         }
         self.report.aborted += 1;
         Ok(())
     }
 
     /// Removes the staged data and the records of the transactions that a repair has not published.
-    async fn clean_up_after_repair(&self) -> Result<(), RuntimeError> {
-        let OpenContext { session, limit, .. } = self.context;
-        let (Some(claim), Some(repair)) = (session.claim(), self.context.repair()) else { return Ok(()) };
+    async fn clean_up_after_repair(&self) -> Result<()> {
+        let OpenContext { session, destination, limit, .. } = self.context;
+        let Some(claim) = session.claim() else { return Ok(()) };
+        let Some(repair) = self.context.repair() else { return Ok(()) };
         for id in self.list_staged().await? {
             self.context.try_remove_staged(&self.opened.owner.context(id)).await?;
         }
@@ -98,11 +94,11 @@ impl Leftovers<'_> {
             let lists = claim.records.list().await?;
             claim.delete(&lists, |key| key.txn() > Some(adopted.write.txn)).await
         };
-        session.retry_claims(*limit, remove).await
+        destination.retry_claims(*limit, remove).await
     }
 
     /// Removes staged data that was aborted or written in at-least-once mode. Reports any that is unaccounted for.
-    async fn clean_up_staged(&mut self) -> Result<(), RuntimeError> {
+    async fn clean_up_staged(&mut self) -> Result<()> {
         let owner = &self.opened.owner;
         let at_least_once = owner.pending.contents().at_least_once;
         let mut unaccounted = BTreeSet::new();
@@ -143,9 +139,9 @@ impl Leftovers<'_> {
 
     /// The transaction's barrier did not finish, so its records are read again. Returns `false` if the sink fails to
     /// remove it.
-    async fn remove_at_least_once(&mut self, id: TxnId) -> Result<bool, RuntimeError> {
+    async fn remove_at_least_once(&mut self, id: TxnId) -> Result<bool> {
         let owner = &self.opened.owner;
-        match self.context.session.remove_staged(self.context.limit, &owner.context(id), None).await {
+        match self.context.destination.remove_staged(self.context.limit, &owner.context(id), None).await {
             Ok(()) => self.report.aborted += 1,
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
                 tracing::warn!(client = %owner.client, txn_id = %id, why = %escaped(&why), "cannot remove data staged \
@@ -157,11 +153,11 @@ impl Leftovers<'_> {
         Ok(true)
     }
 
-    async fn list_staged(&self) -> Result<Vec<TxnId>, RuntimeError> {
-        self.context.session.authority.staged_leftovers(self.context, &self.opened.owner).await
+    async fn list_staged(&self) -> Result<Vec<TxnId>> {
+        self.context.authority.staged_leftovers(self.context, &self.opened.owner).await
     }
 
-    async fn look_up(&self, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
-        self.context.session.authority.look_up(self.context.limit, &self.opened.owner.client, id).await
+    async fn look_up(&self, id: TxnId) -> Result<Option<Txn>> {
+        self.context.authority.look_up(self.context.limit, &self.opened.owner.client, id).await
     }
 }

@@ -3,12 +3,21 @@
 //!
 //! In this order, nothing is aborted before it is known that the job may continue, and no earlier owner can interfere.
 //! With head records, granting the epoch has already fenced the sink.
-//! [`crate::runtime`] lists what becomes of a transaction in each state.
+//!
+//! `open` treats the transactions of earlier owners as follows:
+//!
+//! * `COMMITTING` or `ABORTING`: it applies the outcome and acknowledges it.
+//! * `PREPARED`, and in a snapshot: it commits the transaction.
+//! * `PREPARED`, and newer than the restored checkpoint: it aborts these, newest first. If one was committed meanwhile,
+//!   it validates again.
+//! * Any other `PREPARED`: it applies `on_unnamed`. With several workers, this waits for the first completed
+//!   checkpoint, because another worker may hold the snapshot.
+//! * Staged and aborted: it removes the data.
+//! * Staged and unknown to the coordinator: it keeps the data, and reports it in `OpenReport::unaccounted`. A job with
+//!   claims stops if the transaction is newer than its last commit, because another copy may have decided it.
 
-mod context;
 mod destination;
 mod engine;
-mod fence;
 mod finish;
 mod leftovers;
 
@@ -18,31 +27,35 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, TxnId};
 
 pub use self::finish::OpenReport;
-pub(crate) use self::{context::OpenContext, destination::LACKS_CLAIMS, fence::fence_sink, finish::Finished};
+pub(crate) use self::{destination::LACKS_CLAIMS, engine::replay, finish::Finished};
 use self::{
-    destination::DestinationCheck,
+    destination::{DestinationCheck, check_after_fence, settle_earlier},
+    engine::check_client,
     finish::{Finisher, Unfinished},
 };
-use super::{
-    authority::Opened,
-    claims::{Foreign, WriterClaim},
-    decide::{
-        ClientProgress, ClientToOpen, OwnedClient, RecoveryInput, RecoveryRules, RecoveryStep, check_restore,
-        check_sink, plan, unfinished_states,
+use crate::{
+    boxed::boxed,
+    commit::{
+        claims::Foreign,
+        error::{Result, RuntimeError},
+        formats::SnapshotElement,
+        rules::{
+            ClientProgress, ClientToOpen, OwnedClient, RecoveryInput, RecoveryRules, RecoveryStep, check_restore,
+            check_sink, plan, unfinished_states,
+        },
+        settle::direct_payload,
+        takeover::{OpenContext, Opened},
+        write::{Drive, Transactions, Writer},
     },
-    direct::{direct_payload, settle_earlier},
-    engine::SnapshotElement,
-    error::RuntimeError,
-    transaction::{Drive, Transactions, Writer},
+    ids::IdSource,
 };
-use crate::{boxed::boxed, ids::IdSource};
 
 pub(crate) struct Recovery {
     pub(crate) context: OpenContext,
     pub(crate) rules: RecoveryRules,
     /// `false` in at-least-once mode, whose commits have no records.
     pub(crate) takes_claim: bool,
-    pub(crate) destination: DestinationCheck,
+    pub(crate) check: DestinationCheck,
     pub(crate) finisher: Finisher,
 }
 
@@ -51,16 +64,11 @@ impl Recovery {
     pub(crate) async fn run<T>(
         context: OpenContext,
         rules: RecoveryRules,
-        recover: impl FnOnce(Self) -> BoxFuture<'static, Result<T, RuntimeError>>,
-    ) -> Result<T, RuntimeError> {
+        recover: impl FnOnce(Self) -> BoxFuture<'static, Result<T>>,
+    ) -> Result<T> {
         let session = context.session.clone();
-        let recovery = Self {
-            context,
-            rules,
-            takes_claim: true,
-            destination: DestinationCheck::default(),
-            finisher: Finisher::default(),
-        };
+        let check = DestinationCheck::default();
+        let recovery = Self { context, rules, takes_claim: true, check, finisher: Finisher::default() };
         let result = recover(recovery).await;
         if result.is_err()
             && let Some(claim) = session.claim()
@@ -71,8 +79,8 @@ impl Recovery {
     }
 
     /// Takes a client's next epoch.
-    pub(crate) async fn open_client(&self, client: ClientToOpen) -> Result<Opened, RuntimeError> {
-        self.context.session.authority.open(&self.context, client).await
+    pub(crate) async fn open_client(&self, client: ClientToOpen) -> Result<Opened> {
+        self.context.authority.open(&self.context, client).await
     }
 
     /// Recovers these clients, of which the first is the one that this process writes to. `named` are the transactions
@@ -82,24 +90,24 @@ impl Recovery {
         clients: &mut [Opened],
         named: &[SnapshotElement],
         mut findings: RecoveryInput,
-    ) -> Result<Finished, RuntimeError> {
+    ) -> Result<Finished> {
         check_restore(&self.rules, &findings)?;
         self.check_unknown_data(clients, &mut findings).await?;
-        let commands = plan(&self.rules, &findings)?;
+        let steps = plan(&self.rules, &findings)?;
         for (index, client) in clients.iter_mut().enumerate() {
             if self.fence(client, index == 0 && self.takes_claim).await? == Finished::ReadAgain {
                 return Ok(Finished::ReadAgain);
             }
         }
-        self.destination.complete_last_commit(&self.context).await?;
+        self.check.complete_last_commit(&self.context).await?;
 
         let last_commit = |found: &ClientProgress| Some((found.client.clone(), found.last_committed?));
         let last_committed: BTreeMap<ClientName, TxnId> = findings.clients.iter().filter_map(last_commit).collect();
         let unfinished = Unfinished { context: &self.context, rules: &self.rules, clients, named, last_committed };
-        if self.finisher.finish(&unfinished, &commands).await? == Finished::ReadAgain {
+        if self.finisher.finish(&unfinished, &steps).await? == Finished::ReadAgain {
             return Ok(Finished::ReadAgain);
         }
-        self.check_finished(clients, &commands).await?;
+        self.check_finished(clients, &steps).await?;
         Ok(Finished::Done)
     }
 
@@ -108,11 +116,7 @@ impl Recovery {
     }
 
     /// Fails if the sink has transactions that the authority does not know.
-    async fn check_unknown_data(
-        &self,
-        clients: &mut [Opened],
-        findings: &mut RecoveryInput,
-    ) -> Result<(), RuntimeError> {
+    async fn check_unknown_data(&self, clients: &mut [Opened], findings: &mut RecoveryInput) -> Result<()> {
         let settings = &self.context.settings;
         for client in &mut *clients {
             let mut listed = self.list_in_sink(client).await?;
@@ -132,20 +136,20 @@ impl Recovery {
                 {
                     return Err(error);
                 }
-                let reader = WriterClaim::reader(&self.context.session, &client);
+                let reader = self.context.reader(&client);
                 Err(self.context.unknown_data(&reader, Foreign { published: visible, staged }).await)
             }
             checked => checked,
         }
     }
 
-    async fn list_in_sink(&self, opened: &Opened) -> Result<OwnedClient, RuntimeError> {
-        let OpenContext { session, settings, limit, .. } = &self.context;
-        let mut visible = session.list_visible(*limit, &opened.owner.client).await?;
+    async fn list_in_sink(&self, opened: &Opened) -> Result<OwnedClient> {
+        let OpenContext { destination, authority, settings, limit, .. } = &self.context;
+        let mut visible = destination.list_visible(*limit, &opened.owner.client).await?;
         if self.is_job() {
             for txn in &opened.unfinished {
                 // Settling compares a direct commit with the sink.
-                if direct_payload(session, *limit, txn).await?.is_some()
+                if direct_payload(&**authority, *limit, txn).await?.is_some()
                     && let Some(visible) = &mut visible
                 {
                     visible.retain(|id| *id != txn.txn_id);
@@ -153,7 +157,7 @@ impl Recovery {
             }
         }
         let staged = if settings.first_start && opened.newest.is_none() {
-            session.authority.staged_leftovers(&self.context, &opened.owner).await?
+            authority.staged_leftovers(&self.context, &opened.owner).await?
         } else {
             Vec::new()
         };
@@ -169,26 +173,26 @@ impl Recovery {
 
     /// Fences earlier owners in the sink, and settles their direct commits. An engine's worker claims only its own
     /// client.
-    async fn fence(&mut self, opened: &mut Opened, is_claimed: bool) -> Result<Finished, RuntimeError> {
+    async fn fence(&mut self, opened: &mut Opened, is_claimed: bool) -> Result<Finished> {
         let context = &self.context;
         if is_claimed {
-            boxed(self.destination.claim(context, &self.rules, opened)).await?;
+            boxed(self.check.claim(context, &self.rules, opened)).await?;
         }
-        context.session.authority.fence_sink(context, &opened.owner).await?;
+        context.authority.fence_sink(context, &opened.owner).await?;
         if is_claimed {
-            boxed(destination::check_after_fence(context)).await?;
+            boxed(check_after_fence(context)).await?;
         }
         if self.is_job() { boxed(settle_earlier(context, opened)).await } else { Ok(Finished::Done) }
     }
 
     /// Checks that the destination has each client's last commit, now that recovery has published it.
-    async fn check_finished(&mut self, clients: &[Opened], commands: &[RecoveryStep]) -> Result<(), RuntimeError> {
+    async fn check_finished(&mut self, clients: &[Opened], steps: &[RecoveryStep]) -> Result<()> {
         if self.is_job() {
-            return boxed(self.destination.check_finished_commits(&self.context)).await;
+            return boxed(self.check.check_finished_commits(&self.context)).await;
         }
         for opened in clients {
-            let lineage = &mut self.destination.lineage;
-            boxed(engine::check_client(&self.context, &self.rules, opened, commands, lineage)).await?;
+            let lineage = &mut self.check.lineage;
+            boxed(check_client(&self.context, &self.rules, opened, steps, lineage)).await?;
         }
         Ok(())
     }
@@ -199,14 +203,15 @@ impl Recovery {
         opened: Opened,
         floors: impl IntoIterator<Item = TxnId>,
         drive: Drive,
-    ) -> Result<(Transactions, OpenReport), RuntimeError> {
+    ) -> Result<(Transactions, OpenReport)> {
         let OpenContext { session, settings, sink, limit, .. } = self.context;
-        // Most commands write nothing, and must work while a table is missing.
+        let writing = settings.for_writing();
+        // Most steps write nothing, and must work while a table is missing.
         let writer = match settings.action {
             Some(_) => None,
-            None => Some(Writer::create(&session, &*sink, &settings, limit).await?),
+            None => Some(Writer::create(&session.destination, &*sink, &writing, limit).await?),
         };
         let ids = IdSource::above(opened.floors.into_iter().chain(floors).chain(settings.accepted_losses.through));
-        Ok((Transactions::new(session, opened.owner, settings, drive, sink, writer, ids), self.finisher.report))
+        Ok((Transactions::new(session, opened.owner, writing, drive, sink, writer, ids), self.finisher.report))
     }
 }

@@ -14,60 +14,31 @@ mod flags;
 mod heartbeat;
 mod signs;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use ratified_protocol::ClientName;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 pub use self::flags::Interruption;
-use self::heartbeat::Record;
+use self::heartbeat::{Record, within};
 pub(crate) use self::{
     flags::{FlagStore, Flags, LastStop, Nonce, Pause},
-    heartbeat::{Beat, Heartbeat, Role},
+    heartbeat::{Beat, Heartbeat, Role, Timing},
     signs::{Reading, Signs},
 };
-use super::{
-    claims::{RecordStore, store_error},
-    error::RuntimeError,
-    session::Session,
-    settings::DynSinkBuilder,
-    sink_call::sink_call,
-};
 use crate::{
+    commit::{
+        claims::{RecordStore, store_error},
+        destination::sink_call,
+        error::{Result, RuntimeError},
+        takeover::DynSinkBuilder,
+    },
     connector::{ClaimStore, Services},
     error::{Cause, SinkError},
 };
 
 const PREFIX: &str = "alive_";
-
-/// All times follow from the timeout.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Timing {
-    pub(crate) timeout: Duration,
-}
-
-impl Timing {
-    pub(crate) const DEFAULT: Self = Self { timeout: Duration::from_secs(30) };
-
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self { timeout: timeout.clamp(Duration::from_secs(1), Duration::from_secs(86_400)) }
-    }
-
-    /// The time between heartbeats, and the limit of each request.
-    pub(crate) fn period(self) -> Duration {
-        self.timeout / 3
-    }
-
-    pub(crate) fn poll(self) -> Duration {
-        self.timeout / 15
-    }
-
-    /// The time between two checks for a command.
-    pub(crate) fn command_poll(self) -> Duration {
-        self.poll().min(Self::DEFAULT.poll())
-    }
-}
 
 /// One process's view of the replicas of a job.
 #[derive(Clone)]
@@ -83,34 +54,23 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    pub(crate) async fn connect(
-        builder: DynSinkBuilder,
-        job: &ClientName,
-        timing: Timing,
-    ) -> Result<Self, RuntimeError> {
+    pub(crate) async fn connect(builder: DynSinkBuilder, job: &ClientName, timing: Timing) -> Result<Self> {
         let unfit = |why: &str| RuntimeError::Setup(Cause::new(format!("{job} cannot have a standby: {why}")));
         let client: ClientName =
             format!("{job}.standby").parse().map_err(|_| unfit("its name is too long to append .standby"))?;
-        let session = Session::connect(&builder, builder.settings.open_limit()).await?;
-        let records = RecordStore::new(&session, job);
-        let heartbeats = RecordStore::new(&session, &client).stores.into_iter().next();
+        let destination = builder.connect().await?;
+        let records = RecordStore::new(&destination, job);
+        let heartbeats = RecordStore::new(&destination, &client).stores.into_iter().next();
         let Some(heartbeats) = heartbeats.filter(|_| !records.is_incomplete()) else {
             return Err(unfit("its sink stores no claims. Implement SinkCommitter::claims, or run one copy"));
         };
         let services = builder.sink.capabilities().services;
-        Ok(Self {
-            builder,
-            services,
-            records,
-            client,
-            store: heartbeats.store,
-            timing,
-            signs: Signs::new(timing.timeout),
-        })
+        let signs = Signs::new(timing.timeout);
+        Ok(Self { builder, services, records, client, store: heartbeats.store, timing, signs })
     }
 
     /// Reads until it succeeds, or the deadline of a start has passed.
-    pub(crate) async fn read_first(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn read_first(&mut self) -> Result<()> {
         self.catch_up().await;
         let settings = &self.builder.settings;
         let reading = sink_call("sink.claims", settings.delays, settings.open_limit(), || self.reading(None)).await?;
@@ -119,7 +79,7 @@ impl Replicas {
     }
 
     /// Reads enough to tell whether the job is free.
-    pub(crate) async fn read(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn read(&mut self) -> Result<()> {
         if let Some(key) = self.signs.key_to_follow(Instant::now()) {
             let read = within(self.timing.period(), self.store.get(&key)).await;
             if let Some(value) = self.checked(read)? {
@@ -130,19 +90,19 @@ impl Replicas {
         self.read_all().await
     }
 
-    pub(crate) async fn read_all(&mut self) -> Result<(), RuntimeError> {
+    pub(crate) async fn read_all(&mut self) -> Result<()> {
         self.read_except(None).await
     }
 
     /// A slow read counts as failed, because the owner's heartbeat may be delayed too.
-    async fn read_except(&mut self, own: Option<&str>) -> Result<(), RuntimeError> {
+    async fn read_except(&mut self, own: Option<&str>) -> Result<()> {
         let read = within(self.timing.period(), self.reading(own)).await;
         let reading = self.checked(read)?;
         self.signs.observe(Instant::now(), reading);
         Ok(())
     }
 
-    fn checked<T>(&mut self, read: Result<T, SinkError>) -> Result<T, RuntimeError> {
+    fn checked<T>(&mut self, read: Result<T, SinkError>) -> Result<T> {
         read.inspect_err(|_| self.signs.read_failed()).map_err(store_error)
     }
 
@@ -201,11 +161,11 @@ impl Replicas {
     }
 
     /// Starts the heartbeat of the command with this name.
-    pub(crate) async fn announce_command(&self, name: &str) -> Result<Heartbeat, RuntimeError> {
+    pub(crate) async fn announce_command(&self, name: &str) -> Result<Heartbeat> {
         self.announce_as(new_key(), Role::Command, Some(name.to_owned())).await
     }
 
-    async fn announce_as(&self, key: String, role: Role, command: Option<String>) -> Result<Heartbeat, RuntimeError> {
+    async fn announce_as(&self, key: String, role: Role, command: Option<String>) -> Result<Heartbeat> {
         let settings = &self.builder.settings;
         let mut record = Record::new(self.store.clone(), key, settings.owner.to_string(), role, command);
         // A first write may have to create tables or topics.
@@ -220,7 +180,7 @@ impl Replicas {
 
     /// Puts a heartbeat in `own` if this process is the only candidate for a free job. A cancelled call may leave one
     /// too.
-    pub(crate) async fn try_take(&mut self, own: &mut Option<Heartbeat>) -> Result<(), RuntimeError> {
+    pub(crate) async fn try_take(&mut self, own: &mut Option<Heartbeat>) -> Result<()> {
         let read = self.become_candidate(own).await;
         if read.is_ok() && self.is_free() {
             self.begin_term().await;
@@ -231,7 +191,7 @@ impl Replicas {
     }
 
     /// Puts an owner's heartbeat in `own`, and then reads the others. The heartbeat stays even if that reading fails.
-    pub(crate) async fn become_candidate(&mut self, own: &mut Option<Heartbeat>) -> Result<(), RuntimeError> {
+    pub(crate) async fn become_candidate(&mut self, own: &mut Option<Heartbeat>) -> Result<()> {
         let key = new_key();
         *own = Some(self.announce_as(key.clone(), Role::Owner, None).await?);
         self.read_except(Some(&key)).await
@@ -247,12 +207,6 @@ impl Replicas {
         // These readings say nothing about the time after this process's term.
         self.signs.read_failed();
     }
-}
-
-async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, SinkError>>) -> Result<T, SinkError> {
-    timeout(limit, request)
-        .await
-        .unwrap_or_else(|_| Err(SinkError::indeterminate(format!("no response within {limit:?}"))))
 }
 
 fn new_key() -> String {
