@@ -57,7 +57,11 @@ const RUNTIME: &[&str] = &[
 const JOB: &[&str] =
     &["state", "step", "sources", "rejects", "driver", "definition", "advice", "checks", "run", "commands", "builder"];
 
-const COMMIT: &[&str] = &["rules", "records", "authority", "write", "open", "operate"];
+#[rustfmt::skip]
+const COMMIT: &[&str] = &[
+    "error", "formats", "rules", "destination", "claims", "settle", "write", "takeover", "standby", "recover",
+    "inspect", "sinks", "operate",
+];
 
 const FILES: &[&str] =
     &["bytes", "records", "rotation", "directory", "sources", "lines", "json", "csv", "batches", "sink"];

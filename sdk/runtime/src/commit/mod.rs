@@ -10,7 +10,7 @@
 //!    the next `open` does that.
 //!
 //! Start reading at `DynJobSink::commit` in `sinks/job.rs`, which `JobSink::commit` calls. A folder imports only from
-//! the rows below its own, which `tests/tests/module_order.rs` checks.
+//! the rows below its own, which `tests/tests/module_order` checks.
 //!
 //! | Folder | Job |
 //! |---|---|

@@ -90,9 +90,7 @@ pub(super) struct Settings {
     pub(super) is_direct: bool,
     /// Empty for a mirror, whose records name their tables.
     pub(super) tables: Vec<Table>,
-    /// The publication of a mirror. Code outside the mirror uses [`mirror`](Self::mirror) instead.
-    #[cfg(feature = "cdc")]
-    pub(super) mirrored: Option<super::mirror::Mirrored>,
+    pub(super) mirrored: Option<Arc<dyn MirrorHooks>>,
     /// A recreated table stops the job. Users may remove dead letters in any way.
     pub(super) guards_tables: bool,
     pub(super) schema: String,
@@ -137,7 +135,6 @@ impl Settings {
             has_chosen_staging: false,
             is_direct: false,
             tables,
-            #[cfg(feature = "cdc")]
             mirrored: None,
             guards_tables: true,
             schema: DEFAULT_SCHEMA.to_owned(),
@@ -167,14 +164,6 @@ impl Settings {
 
     pub(super) fn direct(self, is_direct: bool) -> Self {
         Self { is_direct, ..self }
-    }
-
-    pub(super) fn mirror(&self) -> Option<&dyn MirrorHooks> {
-        #[cfg(feature = "cdc")]
-        if let Some(mirrored) = &self.mirrored {
-            return Some(mirrored);
-        }
-        None
     }
 
     pub(super) fn is_mirror(&self) -> bool {

@@ -112,7 +112,7 @@ async fn exist(session: &Session, settings: &Settings) -> Result<bool, SinkError
 
 /// A database without the target tables is probably the wrong one, and must not get control tables.
 async fn check_destination(session: &Session, settings: &Settings) -> Result<(), SinkError> {
-    if let Some(mirror) = settings.mirror() {
+    if let Some(mirror) = &settings.mirrored {
         mirror.check_target(settings).await?;
     }
     for table in &settings.tables {

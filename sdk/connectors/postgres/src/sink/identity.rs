@@ -190,7 +190,7 @@ pub(super) async fn check(
     settings: &Settings,
     txn: &TxnContext,
 ) -> Result<(), SinkError> {
-    match settings.mirror() {
+    match &settings.mirrored {
         Some(mirror) if !displaced.is_empty() => mirror.keep_losses(&mut displaced, settings).await?,
         _ => displaced.retain(|old| old.diverts_rows(&settings.tables)),
     }
@@ -222,7 +222,7 @@ pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnConte
 
 pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
     let sql = format!("DELETE FROM {} WHERE sink = $1", settings.own("staged"));
-    if let Some(mirror) = settings.mirror() {
+    if let Some(mirror) = &settings.mirrored {
         or_empty(session.execute("remove the mirror's records", &sql, &[&mirror.notes_key(settings)]).await)?;
     }
     or_empty(session.execute("remove the job's choices", &sql, &[&Kind::Deletes.of(settings, client)]).await)?;

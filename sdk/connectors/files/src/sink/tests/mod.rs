@@ -1,6 +1,8 @@
 //! Helpers for the file sink's tests, which use a real temporary directory and inject faults through `on_step`.
 
 mod committing;
+mod composite_contract;
+mod composite_places;
 mod directories;
 mod partitions;
 mod staging;

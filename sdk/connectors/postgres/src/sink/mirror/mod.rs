@@ -235,7 +235,7 @@ impl MirrorSink {
 
     fn settings(&self) -> Result<Settings, SinkError> {
         let mut settings = Settings::new(self.target.clone(), Vec::new());
-        settings.mirrored = Some(self.mirrored.clone());
+        settings.mirrored = Some(Arc::new(self.mirrored.clone()));
         settings.sink = SinkId::parse(&self.name).map_err(SinkError::unusable)?;
         settings.schema = checked_name("schema", &self.schema).map_err(SinkError::unusable)?;
         Ok(settings)

@@ -80,6 +80,7 @@ impl Request {
 #[derive(Clone)]
 pub(crate) struct Notes {
     pub(super) settings: Arc<Settings>,
+    mirrored: Arc<Mirrored>,
     key: String,
 }
 
@@ -91,7 +92,7 @@ impl fmt::Debug for Notes {
 
 impl Notes {
     pub(super) fn new(settings: Arc<Settings>, mirrored: &Mirrored) -> Self {
-        Self { key: mirrored.key(&settings), settings }
+        Self { key: mirrored.key(&settings), mirrored: Arc::new(mirrored.clone()), settings }
     }
 
     async fn connect(&self) -> Result<Session, Cause> {
@@ -169,7 +170,7 @@ impl Notes {
     /// Records a migration at once if it leaves the target as it is, and returns whether it does. The history may then
     /// be ahead of the last commit.
     pub(crate) async fn pass_quietly(&self, migration: &Migration) -> Result<bool, Cause> {
-        let Some(mirrored) = &self.settings.mirrored else { return Ok(false) };
+        let mirrored = &self.mirrored;
         if mirrored.policy.follows_schema || !migration.is_quiet() {
             return Ok(false);
         }
@@ -210,7 +211,7 @@ impl Notes {
     }
 
     async fn apply_aside(&self, migration: &Migration, is_announced: bool) -> Result<(), SinkError> {
-        let Some(mirrored) = &self.settings.mirrored else { return Ok(()) };
+        let mirrored = &self.mirrored;
         let mut session = connect(&self.settings, COMMITTER).await?.session;
         act_as_replica(&mut session).await?;
         control::ensure(&session, &self.settings).await?;

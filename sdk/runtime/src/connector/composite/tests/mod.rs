@@ -1,7 +1,5 @@
 //! Tests of a composite sink: routing, one outcome for all members, and errors that name the failed member.
 
-mod contract;
-mod places;
 mod scripted;
 
 use ratified_protocol::Epoch;

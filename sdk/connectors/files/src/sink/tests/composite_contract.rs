@@ -11,18 +11,18 @@ use std::{
 };
 
 use async_trait::async_trait;
-use tempfile::TempDir;
-
-use crate::{
-    sinks::{
-        composite::Composite,
-        file::{FileSink, FileStep, read_target},
-    },
-    spi::FileSinkTuning as _,
+use ratified_runtime::{
+    composite::Composite,
     testkit::{
         BEHAVIOURS, CANCELLATION_CHECKS, HarnessError, KILL_CHECKS, KillHarness, Medium, MemorySink, SinkHarness,
         run_all, run_cancellations, run_kills, run_optional_methods,
     },
+};
+use tempfile::TempDir;
+
+use crate::{
+    sink::{FileSink, read_target},
+    spi::{FileSinkTuning as _, FileStep},
 };
 
 /// The members of the composite under test.

@@ -5,8 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::*;
-use crate::sinks::file::FileSink;
+use ratified_runtime::{
+    TwoPhaseSink as _,
+    composite::{Composite, CompositeError},
+};
+
+use crate::sink::FileSink;
 
 fn in_both(first: &Path, second: &Path) -> Result<Composite<u64>, CompositeError> {
     let sink = |root: &Path, target: &str| FileSink::json_lines(root, target.parse().unwrap()).build().unwrap();
