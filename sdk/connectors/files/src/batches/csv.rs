@@ -7,7 +7,7 @@ use crate::{
     batches::convert_block,
     bytes::input::Input,
     csv::{
-        CsvSource, columns::Mismatch, reader::RowReader, row::RowFault, rows::CsvRows, shape::Shape, values::RowError,
+        CsvSource, columns::Mismatch, error::RowError, reader::RowReader, row::RowFault, rows::CsvRows, shape::Shape,
     },
     records::{
         blocks::Block,
@@ -60,7 +60,7 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
             })
         })?;
         if !is_read {
-            let record = self.rows.next_record(|columns, cells| {
+            let record = self.rows.next_record(|_, columns, cells| {
                 format.convert_csv(&CsvRows { columns, cells, decimal_comma, has_ambiguous_points }).map_err(row_error)
             })?;
             out.extend(record.map(|record| record.sized(|batch| format.memory_bytes(batch))));

@@ -19,8 +19,8 @@ pub(crate) struct Column {
     pub(super) name: String,
     /// The name given to serde; `None` for an ignored column.
     pub(super) field: Option<String>,
-    /// The discovered type of a field in an enum or a flattened struct.
-    pub(super) scalar: Option<Scalar>,
+    /// Whether the row type or `require_columns` lists the field.
+    pub(super) is_listed: bool,
     pub(super) spelling: Spelling,
 }
 
@@ -28,14 +28,6 @@ impl Column {
     pub(super) fn is_undecided(&self) -> bool {
         self.spelling == Spelling::Undecided
     }
-}
-
-/// A type whose values have several spellings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scalar {
-    Bool,
-    Integer,
-    Float,
 }
 
 #[derive(Debug)]
@@ -97,7 +89,8 @@ impl<'a> Expected<'a> {
             let field = is_used(name).then(|| self.field_for(self.renamed(name), &exact)).transpose()?;
             let wanted = normalize(field.as_deref().unwrap_or_default());
             let spelling = self.settings.text_columns.spelling(|column| normalize(column) == wanted);
-            columns.push(Column { name: name.clone(), field, scalar: None, spelling });
+            let is_listed = field.as_deref().is_some_and(|field| self.contains(field));
+            columns.push(Column { name: name.clone(), field, is_listed, spelling });
         }
         self.check_duplicates(&columns)?;
         self.check_absent(header, &columns)?;
@@ -128,7 +121,7 @@ impl<'a> Expected<'a> {
         for (number, column) in (1..).zip(columns) {
             let Some(field) = column.field.as_deref() else { continue };
             let is_read = self.shape.has_field(field)
-                || (matches!(self.shape, Shape::Map | Shape::Hidden(_)) && !field.is_empty());
+                || (matches!(self.shape, Shape::Map | Shape::Buffered) && !field.is_empty());
             if is_read && let Some(first) = seen.insert(field, number) {
                 return Err(Mismatch::Ambiguous(format!(
                     "columns {first} and {number} both match {}; rename one, or set ignore_column",
@@ -164,11 +157,11 @@ impl<'a> Expected<'a> {
     }
 }
 
-pub(super) fn is_separator(c: char) -> bool {
+fn is_separator(c: char) -> bool {
     c.is_whitespace() || matches!(c, '_' | '-' | '\u{200b}'..='\u{200f}' | '\u{feff}')
 }
 
-pub(super) fn normalize(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.chars().filter(|c| !is_separator(*c)).flat_map(char::to_lowercase).collect()
 }
 

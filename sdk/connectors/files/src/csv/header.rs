@@ -7,13 +7,13 @@ use ratified_runtime::author::escaped;
 use super::{
     columns::{self, Column, Expected, Mismatch},
     delimiter::{self, Choice, DELIMITERS, Reading},
-    hidden::HiddenFields,
     infer,
     quotes::QuoteEvidence,
     record::{Framed, Limits, Records},
     settings::Settings,
     shape::Shape,
     size::{self, MAX_COLUMNS},
+    values::RowType,
 };
 use crate::{
     FilePosition, FileSourceError,
@@ -33,8 +33,7 @@ pub(super) struct Header {
     pub(super) line: u64,
     pub(super) end: FilePosition,
     pub(super) columns: Vec<Column>,
-    /// Set if the row type does not list its fields.
-    pub(super) hidden: Option<HiddenFields>,
+    pub(super) row_type: RowType,
     /// The values of the last columns, which come from the path.
     pub(super) added: Vec<String>,
     /// The limit of one read.
@@ -473,14 +472,9 @@ impl Search<'_> {
         let limits = Limits { quoting: self.settings.limits.quoting && !plain_quotes, ..self.settings.limits };
         let mut records = Records::new(delimiter, trim, limits);
         records.width = Some(row.cells.len());
-        let is_padded =
-            !trim && self.settings.trim.is_none() && row.cells.iter().skip(1).all(|name| name.starts_with(' '));
-        let hidden = match self.shape {
-            Shape::Hidden(probe) => Some(HiddenFields::new(*probe, is_padded)),
-            _ => None,
-        };
+        let row_type = RowType::new(self.shape, self.settings.decimal_comma);
         let max_rows = size::max_rows(&columns, &added);
-        Ok(Some(Header { line: row.line, end: row.end, columns, hidden, added, max_rows, records, doubt }))
+        Ok(Some(Header { line: row.line, end: row.end, columns, row_type, added, max_rows, records, doubt }))
     }
 }
 

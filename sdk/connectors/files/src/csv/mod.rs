@@ -1,10 +1,10 @@
 //! CSV as the source of a job.
 
+mod cells;
 pub(crate) mod columns;
 mod delimiter;
-mod guesses;
+pub(crate) mod error;
 mod header;
-mod hidden;
 mod infer;
 mod quotes;
 pub(crate) mod reader;
@@ -15,7 +15,8 @@ pub(crate) mod settings;
 pub(crate) mod shape;
 mod size;
 mod split;
-pub(crate) mod values;
+mod unread;
+mod values;
 
 use std::{
     marker::PhantomData,
@@ -76,15 +77,18 @@ use crate::{
 /// | A number, a string or a plain enum | The only column. A file with more stops the job | The same |
 /// | A newtype or an `Option` | Its inner type. A row of empty cells is `None` | As its inner type |
 ///
-/// `Value`, enums and flattened structs do not state the types of their fields. They get `250` as a number and `true`
-/// as a boolean, but `007` and an empty cell as text. Only a type that rejects this gets `250` as text, or an empty
-/// cell as `None`. An `Option<String>` in such a type is therefore `Some("")`, and an untagged enum prefers a variant
-/// that accepts the number.
+/// `Value` gets `250` and `1.50` as numbers and `true` as a boolean, but `007` and an empty cell as text.
 ///
-/// Enums and flattened structs do not list their fields either. The source finds them by deserializing parts of each
-/// variant's first row, with the column names in the usual conventions: `Unit Price` matches `unit_price` or
-/// `unitPrice`. It warns once about a column that no field reads. For an optional field with an irregular name, such as
-/// `unitPRICE`, use [`require_columns`](Self::require_columns) or [`rename_column`](Self::rename_column).
+/// # Enums and flattened structs
+/// serde hides the names and the types of their fields, so stricter rules apply. To avoid them, read a plain struct and
+/// convert it with `#[serde(try_from)]`.
+///
+/// * A cell is a number or a boolean only if that prints as the same text: `7`, `1.5`, `true`. Any other cell is text:
+///   `007`, `1.50`, `TRUE`, an empty cell. A row is bad if a field rejects that, as `f64` rejects `1.50` and
+///   `Option<u32>` an empty cell. The fields beside a `#[serde(flatten)]` field read cells as in a plain struct.
+/// * A `String` field that gets a number stops the job. List its column in [`text_columns`](Self::text_columns).
+/// * A column needs its field's exact name, unless [`require_columns`](Self::require_columns) lists the field.
+/// * A value that no field reads stops the job, unless its column is listed there or [ignored](Self::ignore_column).
 ///
 /// # Unusual files
 ///
@@ -247,6 +251,8 @@ impl<T> CsvSource<T> {
     ///
     /// By default, these are the text columns of a `PostgresSink`. If the job has a transform, which may expect a
     /// number, it stops at such a cell until you call this.
+    ///
+    /// An enum or a flattened struct gets every cell of these columns as text.
     #[must_use]
     pub fn text_columns(mut self, columns: &[&str]) -> Self {
         self.settings.text_columns = TextColumns::declared(columns.iter().map(|name| (*name).to_owned()).collect());

@@ -8,12 +8,13 @@ use serde::de::DeserializeOwned;
 
 use super::{
     columns::{Column, Mismatch},
+    error::RowError,
     header::{self, Header},
     record::{Framed, Records},
     row::{BadRow, Row, RowFault},
     settings::Settings,
     shape::Shape,
-    values::{RowError, RowType},
+    values::RowType,
 };
 use crate::{
     FilePosition, FileSourceError, MAX_BAD_BYTES,
@@ -68,16 +69,12 @@ impl<'a> PlainRows<'a> {
     }
 
     #[inline]
-    fn parse<T: DeserializeOwned>(self, row_type: RowType, line: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Option<T> {
+    fn parse<T: DeserializeOwned>(self, line: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Option<T> {
         cells.clear();
         if !self.split(line, cells) {
             return None;
         }
-        let columns = match &self.header.hidden {
-            Some(hidden) => hidden.columns_for(cells)?,
-            None => self.columns(),
-        };
-        row_type.deserialize(columns, cells).ok()
+        self.header.row_type.deserialize(self.columns(), cells).ok()
     }
 }
 
@@ -104,13 +101,12 @@ impl<T: DeserializeOwned> Decode<T> for RowReader {
     where
         T: Send,
     {
-        let row_type = RowType::new(&self.shape, self.decimal_comma());
         let is_read = self.read_blocks(demand, out, |plain, block| {
             let mut cells = Vec::with_capacity(plain.columns().len());
-            block.rows(demand.format, |line| plain.parse(row_type, line, &mut cells))
+            block.rows(demand.format, |line| plain.parse(line, &mut cells))
         })?;
         if !is_read {
-            out.extend(self.next_record(|columns, cells| row_type.deserialize(columns, cells))?);
+            out.extend(self.next_record(RowType::deserialize)?);
         }
         Ok(())
     }
@@ -151,7 +147,7 @@ impl RowReader {
     /// Reads one row of any form.
     pub(crate) fn next_record<T>(
         &mut self,
-        convert: impl Fn(&[Column], &[Cow<'_, str>]) -> Result<T, RowError>,
+        convert: impl Fn(&RowType, &[Column], &[Cow<'_, str>]) -> Result<T, RowError>,
     ) -> Result<Option<FileRecord<T>>, FileSourceError> {
         let Some(row) = self.next_row(convert)? else { return Ok(None) };
         let may_need_escape = || self.header.as_ref().is_some_and(|header| header.records.may_need_escape());
@@ -171,7 +167,6 @@ impl RowReader {
         out: &mut Vec<Result<Row<T>, BadRow>>,
     ) -> Result<(), FileSourceError> {
         self.input.start_line()?;
-        let row_type = RowType::new(&self.shape, self.decimal_comma());
         let start = self.input.position();
         let mut accepted = Accepted::default();
         if let Some(plain) = PlainRows::new(self.header.as_ref(), &self.settings, &self.input) {
@@ -181,7 +176,7 @@ impl RowReader {
             let mut prefix = Prefix { length: start.offset, crc32: start.crc32 };
             for (line, span) in (run.first_line..).zip(run.spans(self.settings.limits.bytes)).take(max) {
                 let text = run.bytes.get(span.start..span.end).and_then(|text| str::from_utf8(text).ok());
-                let Some(value) = text.and_then(|text| plain.parse(row_type, text, &mut cells)) else { break };
+                let Some(value) = text.and_then(|text| plain.parse(text, &mut cells)) else { break };
                 prefix.extend(run.bytes.get(span.start..span.next).unwrap_or_default());
                 let end = FilePosition { offset: prefix.length, lines: line, crc32: prefix.crc32 };
                 out.push(Ok(Row { line, value, end }));
@@ -189,14 +184,14 @@ impl RowReader {
             }
         }
         if self.input.take_run(accepted).is_empty() {
-            out.extend(self.next_row(|columns, cells| row_type.deserialize(columns, cells))?);
+            out.extend(self.next_row(RowType::deserialize)?);
         }
         Ok(())
     }
 
     fn next_row<T>(
         &mut self,
-        convert: impl Fn(&[Column], &[Cow<'_, str>]) -> Result<T, RowError>,
+        convert: impl Fn(&RowType, &[Column], &[Cow<'_, str>]) -> Result<T, RowError>,
     ) -> Result<Option<Result<Row<T>, BadRow>>, FileSourceError> {
         if self.header.is_none() {
             self.header = header::read(&mut self.input, &self.settings, &self.shape)?;
@@ -215,10 +210,7 @@ impl RowReader {
             let length = framed.length;
             let end = self.input.position();
             let cells = cells_of(&header.records, &header.columns, &header.added, framed);
-            let converted = cells.and_then(|cells| match &mut header.hidden {
-                Some(hidden) => hidden.read(self.input.path(), &self.settings, &header.columns, &cells, &convert),
-                None => convert(&header.columns, &cells),
-            });
+            let converted = cells.and_then(|cells| convert(&header.row_type, &header.columns, &cells));
             let fault = match converted {
                 Ok(value) => return Ok(Some(Ok(Row { line, value, end }))),
                 Err(RowError::Header(Mismatch::Missing(field))) if self.settings.has_header == Some(false) => {
@@ -234,7 +226,7 @@ impl RowReader {
                 }
                 Err(_) if is_blank => continue,
                 Err(RowError::Row(fault)) => fault,
-                Err(RowError::Value(why)) => RowFault::Invalid { why },
+                Err(RowError::Value(why) | RowError::UnknownVariant(why)) => RowFault::Invalid { why },
             };
             return Ok(Some(Err(BadRow { line, fault, fields: kept(&header.records.fields), length, end })));
         }

@@ -5,8 +5,9 @@ use std::borrow::Cow;
 use serde::de::DeserializeOwned;
 
 use super::{
+    cells::{Cells, Untyped},
     columns::Column,
-    values::{self, RowError},
+    error::RowError,
 };
 use crate::BatchError;
 
@@ -54,7 +55,8 @@ impl<'a> CsvRows<'a> {
     #[inline]
     pub fn parse<T: DeserializeOwned>(&self, row: usize, column: usize) -> Result<T, BatchError> {
         let cell = self.cells.get(row * self.columns.len() + column).map(std::slice::from_ref).unwrap_or_default();
-        values::deserialize_cell(cell, self.decimal_comma).map_err(|why| self.invalid(row, column, why))
+        let mut cell = Cells::new(&[], cell, self.decimal_comma, Untyped::Text);
+        T::deserialize(&mut cell).map_err(|why| self.invalid(row, column, why))
     }
 
     /// The error for an invalid cell, with its column's name and its value.

@@ -1,6 +1,6 @@
 //! The options of a CSV source, without its record type.
 
-use super::{hidden, record::Limits};
+use super::record::Limits;
 use crate::records::{path_columns::PathColumns, text_columns::TextColumns};
 
 /// `None` means that the header decides.
@@ -19,7 +19,6 @@ pub(crate) struct Settings {
     pub(crate) required: Vec<String>,
     pub(crate) renamed: Vec<(String, String)>,
     pub(crate) ignored: Vec<String>,
-    pub(crate) reported: hidden::ReportedColumns,
     pub(crate) path_columns: PathColumns,
     pub(crate) text_columns: TextColumns,
 }

@@ -7,16 +7,14 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-use super::values;
-
 #[derive(Debug, Clone)]
 pub(crate) enum Shape {
     /// The field names, including aliases.
     Struct(Vec<String>),
     /// A map or a JSON value.
     Map,
-    /// A tagged or untagged enum, or a struct with a flattened field. It has fields, but does not list them.
-    Hidden(values::Probe),
+    /// A tagged or untagged enum, or a struct with a flattened field. serde buffers its cells, and lists neither the names nor the types of its fields.
+    Buffered,
     /// A tuple or a sequence.
     Positional,
     /// A single value, such as a number.
@@ -27,7 +25,7 @@ impl Shape {
     pub(super) fn of<T: DeserializeOwned>() -> Self {
         let mut shape = Self::Cell;
         // The probe always fails, after recording the request.
-        let _ = T::deserialize(Probe(&mut shape, values::probe::<T>));
+        let _ = T::deserialize(Probe(&mut shape));
         shape
     }
 
@@ -40,7 +38,7 @@ impl Shape {
     }
 }
 
-struct Probe<'a>(&'a mut Shape, values::Probe);
+struct Probe<'a>(&'a mut Shape);
 
 fn no_value<T>() -> Result<T, Error> {
     Err(Error::custom("no value"))
@@ -98,7 +96,7 @@ impl<'de> MapAccess<'de> for Probe<'_> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        *self.0 = Shape::Hidden(self.1);
+        *self.0 = Shape::Buffered;
         seed.deserialize(KeyProbe(self.0))?;
         no_value()
     }

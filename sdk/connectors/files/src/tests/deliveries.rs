@@ -34,11 +34,11 @@ async fn a_decimal_keeps_its_digits_under_every_option() {
     #[derive(Debug, Deserialize)]
     struct Inner {
         amount: Decimal,
-        ratio: f64,
     }
     #[derive(Debug, Deserialize)]
     struct Sale {
         price: Option<Decimal>,
+        ratio: f64,
         #[serde(flatten)]
         inner: Inner,
     }
@@ -50,7 +50,7 @@ async fn a_decimal_keeps_its_digits_under_every_option() {
             let [Some(first), Some(second)] = &read[..] else { panic!("{read:?}") };
             let texts =
                 [first.price.unwrap(), first.inner.amount, second.price.unwrap()].map(|value| value.to_string());
-            assert_eq!((texts, first.inner.ratio), (["12.50", amount, amount].map(String::from), std::f64::consts::PI));
+            assert_eq!((texts, first.ratio), (["12.50", amount, amount].map(String::from), std::f64::consts::PI));
         }
     }
     let changed = "a;b\n1.250;1\n0,12345678901234567890123456789;1\n1;1e39\n1;1e-50\n";

@@ -46,10 +46,26 @@ enum Plain {
     Void,
 }
 
-/// An array with each row or the reason for its rejection, or else the error that stops the source.
+#[derive(Deserialize, Serialize)]
+struct Dated<T> {
+    day: u8,
+    #[serde(flatten)]
+    rest: T,
+}
+
+type Open = Dated<BTreeMap<String, Value>>;
+
 async fn read<T: DeserializeOwned + Serialize + Send + 'static>(text: &str, has_header: bool) -> Value {
+    read_with::<T>(text, |csv| csv.has_header(has_header)).await
+}
+
+/// An array with each row or the reason for its rejection, or else the error that stops the source.
+async fn read_with<T: DeserializeOwned + Serialize + Send + 'static>(
+    text: &str,
+    options: impl Fn(CsvSource<T>) -> CsvSource<T>,
+) -> Value {
     let (_dir, path) = file(text);
-    match read_all(&mut CsvSource::<T>::new(&path).has_header(has_header), None, 9).await {
+    match read_all(&mut options(CsvSource::new(&path)), None, 9).await {
         Ok((rows, _)) => {
             rows.into_iter().map(|row| row.map_or_else(|bad| json!(bad.to_string()), |row| json!(row.value))).collect()
         }
@@ -78,25 +94,77 @@ async fn a_type_that_accepts_any_value_gets_all_columns_as_a_map_does() {
 }
 
 #[tokio::test]
-async fn enums_and_flattened_structs_get_each_cell_as_its_field_needs() {
-    for (cells, mut row) in [
-        ("1,tea,250", json!({"id": 1, "item": "tea", "cents": 250})),
-        ("7,7,7", json!({"id": 7, "item": "7", "cents": 7})),
-        ("1,1.50,", json!({"id": 1, "item": "1.50", "cents": null})),
-        (",007,2", json!({"id": null, "item": "007", "cents": 2})),
-        (",,", json!({"id": null, "item": "", "cents": null})),
-    ] {
-        let text = format!("id,item,cents,kind\n{cells},Sale\n");
-        assert_eq!(read::<Untagged>(&text, true).await, json!([row]));
+async fn enums_and_flattened_structs_get_a_number_only_if_it_prints_as_the_cell() {
+    for item in ["tea", "007", "1.10", "1e3", "+49", "-0", "12345678901234567890123", "TRUE", ""] {
+        let mut row = json!({"id": 1, "item": item, "cents": 250});
+        assert_eq!(
+            read::<Untagged>(
+                &format!(
+                    "id,item,cents
+1,{item},250
+"
+                ),
+                true
+            )
+            .await,
+            json!([row])
+        );
+        let text = format!(
+            "id,item,cents,kind
+1,{item},250,Sale
+"
+        );
         row["kind"] = json!("Sale");
         assert_eq!(read::<Tagged>(&text, true).await, json!([row]));
         assert_eq!(read::<Flattened>(&text, true).await, json!([row]));
+        assert_eq!(
+            read::<Open>(
+                &format!(
+                    "day,a
+01,{item}
+"
+                ),
+                true
+            )
+            .await,
+            json!([{"day": 1, "a": item}])
+        );
     }
-    let rows = read::<Tagged>("kind,id,item,cents\nVoid,1,,\nSale,7,7,much\nGift,1,,\nVoid,,,\n", true).await;
+    assert_eq!(
+        read::<Open>(
+            "day,a,b,c
+1,-7,1.5,true
+",
+            true
+        )
+        .await,
+        json!([{"day": 1, "a": -7, "b": 1.5, "c": true}])
+    );
+    let rows = read::<Tagged>(
+        "kind,id,item,cents
+Void,1,,
+Sale,7,a,007
+Gift,1,,
+Sale,7,a,
+",
+        true,
+    )
+    .await;
     assert_eq!(rows[0], json!({"kind": "Void", "id": 1}));
-    assert_mentions(&rows[1], "\"much\", expected u32");
+    assert_mentions(&rows[1], "column \"cents\", value \"007\": invalid type: string \"007\", expected u32; an enum");
     assert_mentions(&rows[2], "unknown variant `Gift`");
-    assert_mentions(&rows[3], "\"\", expected u32");
+    assert_mentions(&rows[3], "use a plain struct");
+}
+
+#[tokio::test]
+async fn a_number_in_a_flattened_string_stops_the_source_until_its_column_is_text() {
+    let text = "kind,item
+Sale,7
+";
+    let error = read::<Flattened>(text, true).await;
+    assert_mentions(&error, "column \"item\", value \"7\"");
+    assert_mentions(&error, "text_columns");
+    assert_eq!(read_with::<Flattened>(text, |csv| csv.text_columns(&["item"])).await[0]["item"], "7");
 }
 
 #[tokio::test]
@@ -126,75 +194,78 @@ async fn sequences_and_single_values_match_by_position() {
     assert_mentions(&read::<u32>(TEA, true).await, "the file has several columns");
     assert_mentions(&read::<Option<u32>>("1,tea\n,tea\n", false).await, "such as (u64,)");
     assert_eq!(read::<(Option<u32>,)>("1,tea\n,tea\n", false).await, json!([[1], [null]]));
-    assert_eq!(read::<Untagged>("id\n1\n", true).await, json!([1]));
+    assert_mentions(&read::<Untagged>("id\n1\n", true).await[0], "use the row type (T,)");
+    assert_eq!(read::<(Untagged,)>("id\n1\n", true).await, json!([[1]]));
     assert_eq!(read::<Plain>("Void\n", false).await, json!(["Void"]));
 }
 
-#[derive(Deserialize, Serialize)]
-struct Order {
-    #[serde(rename = "orderID")]
-    id: String,
-    n: Option<u32>,
-    unit_price: Option<f64>,
-    #[serde(default, rename = "isPaid")]
-    is_paid: bool,
-}
-
-#[derive(Deserialize, Serialize)]
-struct Dated<T> {
-    day: u8,
-    #[serde(flatten)]
-    rest: T,
-}
-
-#[derive(Deserialize, Serialize)]
-#[serde(tag = "kind")]
-enum Event {
-    Ping { n: Option<bool> },
-    Order(Dated<Order>),
-}
-
-#[derive(Deserialize, Serialize)]
-#[serde(untagged)]
-enum Either {
-    Note { note: String },
-    Order(Order),
-}
-
 #[tokio::test]
-async fn enums_and_flattened_structs_read_names_and_values_as_a_plain_struct_does() {
-    for header in [
-        "kind,day,orderID,n,unit_price,isPaid",
-        "Kind,Day,Order Id,N,Unit Price,Is Paid",
-        "KIND,DAY,ORDERID,N,UNITPRICE,IS_PAID",
-        "kind ,day,order-id,n ,unitPrice,is-paid",
-    ] {
-        let text =
-            format!("{header}\nOrder,9,7,,,no\nOrder,9,1,1,1,1\nOrder,9,007,12.0, 2.5 ,TRUE\nOrder,9,x,+03,1e3,F\n");
-        let mut rows = read::<Order>(&text, true).await;
-        assert_eq!(rows[2], json!({"orderID": "007", "n": 12, "unit_price": 2.5, "isPaid": true}));
-        assert_eq!(read::<Either>(&text, true).await, rows, "{header}");
-        rows.as_array_mut().unwrap().iter_mut().for_each(|row| row["day"] = json!(9));
-        assert_eq!(read::<Option<Dated<Order>>>(&text, true).await, rows, "{header}");
-        assert_eq!(read::<Dated<Either>>(&text, true).await, rows, "{header}");
-        rows.as_array_mut().unwrap().iter_mut().for_each(|row| row["kind"] = json!("Order"));
-        assert_eq!(read::<Event>(&text, true).await, rows, "{header}");
+async fn a_column_that_no_field_reads_stops_the_source_at_its_first_value() {
+    let text = "kind,item,Cents
+Sale,tea,
+Sale,tea,250
+";
+    for error in [read::<Flattened>(text, true).await, read::<Option<Tagged>>(text, true).await] {
+        assert_mentions(&error, "the value \"250\" in column \"Cents\" would be lost");
+        assert_mentions(&error, "rename_column(\"Cents\", FIELD), or ignore_column(\"Cents\")");
     }
+    let text = "kind,item,Cents
+Sale,tea,250
+";
+    assert_eq!(read_with::<Tagged>(text, |csv| csv.rename_column("Cents", "cents")).await[0]["cents"], 250);
+    assert_eq!(read_with::<Tagged>(text, |csv| csv.ignore_column("Cents")).await[0]["item"], "tea");
+    let titled = format!(
+        "Sales
+{}",
+        text.replace(',', "	")
+    );
+    assert_eq!(read_with::<Tagged>(&titled, |csv| csv.require_columns(&["kind", "cents"])).await[0]["cents"], 250);
+    assert_mentions(
+        &read::<Tagged>(
+            "kind,Item
+Sale,tea
+",
+            true,
+        )
+        .await,
+        "no column \"item\"",
+    );
 }
 
 #[tokio::test]
-async fn each_variant_finds_its_own_fields_also_after_a_bad_row() {
-    let text = "Kind,Day,OrderId,N\nPing,,,1\nOrder,never,a,1\nOrder,2,a,1\nPing,,,0\n";
-    let rows = read::<Event>(text, true).await;
-    assert_eq!([&rows[0]["n"], &rows[2]["n"], &rows[3]["n"]], [&json!(true), &json!(1), &json!(false)]);
-    assert_mentions(&rows[1], "column \"Day\", value \"never\"");
-}
+async fn a_variant_never_drops_a_column_that_another_variant_reads() {
+    let text = "day,kind,id,item
+1,Sale,1,tea
+1,Void,1,tea
+";
+    assert_mentions(&read::<Dated<Tagged>>(text, true).await, "in column \"item\" would be lost");
+    assert_eq!(read_with::<Dated<Tagged>>(text, |csv| csv.require_columns(&["item"])).await[1]["kind"], "Void");
 
-#[tokio::test]
-async fn an_exact_name_wins_and_a_flattened_map_keeps_the_other_names() {
-    type Open = Dated<BTreeMap<String, Value>>;
-    assert_eq!(read::<Open>("DAY,Unit Price\n1,yes\n", true).await, json!([{"day": 1, "Unit Price": "yes"}]));
-    assert_eq!(read::<Open>("DAY,day\n1,2\n", true).await, json!([{"day": 2, "DAY": 1}]));
-    assert_mentions(&read::<Open>("DAY,Day\n1,2\n", true).await, "two columns match");
-    assert_mentions(&read::<Dated<Order>>("day, orderID\n1, a\n", true).await, "trim(true)");
+    #[derive(Deserialize, Serialize)]
+    #[serde(untagged)]
+    enum Either {
+        Sale { id: u32, item: String },
+        Void { id: u32 },
+    }
+    assert_eq!(
+        read::<Either>(
+            "id,item
+1,tea
+",
+            true
+        )
+        .await,
+        json!([{"id": 1, "item": "tea"}])
+    );
+    assert_mentions(
+        &read::<Either>(
+            "id,item
+1,tea
+2,7
+",
+            true,
+        )
+        .await,
+        "\"7\" in column \"item\" would be lost",
+    );
 }
