@@ -17,9 +17,9 @@ use crate::{
     sources::file::FileSource,
 };
 
-pub(crate) struct BatchReader<F> {
-    pub(super) rows: RowReader,
-    pub(super) format: Arc<F>,
+struct BatchReader<F> {
+    rows: RowReader,
+    format: Arc<F>,
 }
 
 impl<F: BatchFormat> Reader for BatchReader<F> {
@@ -51,7 +51,7 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
         let has_ambiguous_points = self.rows.has_ambiguous_points();
         let is_read = self.rows.read_blocks(demand, out, |plain, block: &Block<'_>| {
             let columns = plain.columns();
-            let width = plain.columns().len();
+            let width = columns.len();
             let mut cells = Vec::with_capacity(block.len() * width);
             let count = block.lines().take_while(|line| plain.split(line, &mut cells)).count();
             convert_block(format, block, count, demand.is_batched, |rows| {

@@ -1,6 +1,7 @@
 //! Records that hold many rows of a file.
 
-pub(crate) mod csv;
+#[cfg(feature = "csv")]
+mod csv;
 pub(crate) mod json;
 
 use ratified_runtime::RecordSize;
@@ -80,6 +81,7 @@ pub enum BatchError {
 }
 
 /// Converts the first of a block's `rows` that are valid: to one batch, or to one batch each.
+/// Also returns how many rows that is.
 pub(super) fn convert_block<F: BatchFormat>(
     format: &F,
     block: &Block<'_>,
@@ -97,12 +99,13 @@ pub(super) fn convert_block<F: BatchFormat>(
         return (records, lines);
     }
     while rows > 0 {
-        rows = match convert(0..rows) {
+        match convert(0..rows) {
             Ok(batch) => return (vec![record(batch, 0, rows)], rows),
-            Err(BatchError::Row { index, .. }) => index.min(rows - 1),
-            // The general path reports it.
-            Err(_) => 0,
-        };
+            // Convert the rows above the invalid one.
+            Err(BatchError::Row { index, .. }) => rows = index.min(rows - 1),
+            // The caller reports the error when it reads the row by itself.
+            Err(_) => break,
+        }
     }
     (Vec::new(), 0)
 }

@@ -5,7 +5,12 @@
 //! from a bad value, or read a spreadsheet's `TRUE`. It also takes the first cell for the whole row if the row type is
 //! an `Option` or accepts any value.
 
-use std::{borrow::Cow, fmt, str::FromStr};
+use std::{
+    borrow::Cow,
+    fmt,
+    io::{self, Write},
+    str::FromStr,
+};
 
 use ratified_runtime::spi::{Digits, LongNumbers, is_decimal, is_float, parse_float, visit_text};
 use serde::{
@@ -32,6 +37,7 @@ pub(super) enum Untyped<'a> {
     Lossless,
 }
 
+/// A deserializer that consumes the cells of one row from left to right.
 pub(super) struct Cells<'de> {
     columns: &'de [Column],
     cells: &'de [Cow<'de, str>],
@@ -131,7 +137,9 @@ fn is_printed_as(text: &str, number: f64) -> bool {
     if text.parse::<i128>().is_ok() {
         return !matches!(text.as_bytes(), [b'+', ..] | [b'0', _, ..] | [b'-', b'0', ..]);
     }
-    number.to_string() == text
+    // The longest float has 327 characters.
+    let mut printed = io::Cursor::new([0; 400]);
+    write!(printed, "{number}").is_ok() && printed.get_ref().get(..printed.position() as usize) == Some(text.as_bytes())
 }
 
 fn is_lossless(text: &str, number: f64) -> bool {
@@ -155,8 +163,10 @@ fn undecided(column: &Column) -> RowError {
 
 fn parse_bool(text: &str) -> Option<bool> {
     let is_any = |words: [&str; 5]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
-    let is_true = is_any(["true", "t", "yes", "y", "1"]);
-    (is_true || is_any(["false", "f", "no", "n", "0"])).then_some(is_true)
+    if is_any(["true", "t", "yes", "y", "1"]) {
+        return Some(true);
+    }
+    is_any(["false", "f", "no", "n", "0"]).then_some(false)
 }
 
 /// Keeps `.000`, which may group thousands.

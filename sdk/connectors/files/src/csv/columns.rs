@@ -30,6 +30,7 @@ impl Column {
     }
 }
 
+/// Why no row below a header can be read.
 #[derive(Debug)]
 pub(crate) enum Mismatch {
     Missing(String),
@@ -37,6 +38,7 @@ pub(crate) enum Mismatch {
     Ambiguous(String),
 }
 
+/// The names of the row type's fields and of `require_columns`.
 pub(super) struct Expected<'a> {
     settings: &'a Settings,
     shape: &'a Shape,
@@ -81,6 +83,7 @@ impl<'a> Expected<'a> {
         column == name || self.spellings(column).any(|field| self.spellings(name).any(|other| other == field))
     }
 
+    /// Gives each column of a header its field.
     pub(super) fn bind(&self, header: &[String]) -> Result<Vec<Column>, Mismatch> {
         let is_used = |name: &str| !self.settings.ignored.iter().any(|ignored| ignored.trim() == name.trim());
         let exact: BTreeSet<&str> = header.iter().filter(|name| is_used(name)).map(|name| self.renamed(name)).collect();
@@ -171,11 +174,12 @@ fn resembles(column: &str, field: &str) -> bool {
     let stem = column.split(['(', '[']).find(|part| !part.is_empty()).unwrap_or_default();
     let column = letters(&normalize(stem));
     let field = letters(field);
+    // Compare only what lies between the common start and the common end.
     let start = column.iter().zip(&field).take_while(|(a, b)| a == b).count();
-    let a = column.split_at(start).1;
-    let b = field.split_at(start).1;
-    let end = a.iter().rev().zip(b.iter().rev()).take_while(|(a, b)| a == b).count();
-    match (a.split_at(a.len() - end).0, b.split_at(b.len() - end).0) {
+    let column_rest = column.split_at(start).1;
+    let field_rest = field.split_at(start).1;
+    let end = column_rest.iter().rev().zip(field_rest.iter().rev()).take_while(|(a, b)| a == b).count();
+    match (column_rest.split_at(column_rest.len() - end).0, field_rest.split_at(field_rest.len() - end).0) {
         ([], []) => !field.is_empty(),
         _ if field.len() < MIN_SIMILAR_CHARS => false,
         // `address2` is not a misspelt `address1`, nor `rate` a misspelt `date`.
@@ -194,6 +198,8 @@ pub(super) fn quote(text: &str) -> String {
 
 pub(super) fn list<'n>(mut names: impl Iterator<Item = &'n String>) -> String {
     let mut listed: Vec<_> = names.by_ref().take(MAX_LISTED_COLUMNS).map(|name| quote(name)).collect();
-    listed.extend(names.next().map(|_| "...".to_owned()));
+    if names.next().is_some() {
+        listed.push("...".to_owned());
+    }
     if listed.is_empty() { "none".to_owned() } else { listed.join(", ") }
 }

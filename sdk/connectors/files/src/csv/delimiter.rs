@@ -7,8 +7,7 @@ use std::cmp::{Ordering, Reverse};
 
 use super::{
     columns,
-    header::Candidate,
-    infer::{self, Kind},
+    infer::{self, Candidate, Kind},
 };
 
 /// In the order of preference.
@@ -60,8 +59,10 @@ pub(super) fn choose(readings: &[Reading<'_>]) -> Option<Choice> {
         return None;
     }
     // A job that began before a ragged row was appended has read the table that starts higher.
-    let earlier = rival.filter(|rival| rival.is_table() && rival.fits_header_of(best) && !best.has_evident_header());
-    Some(earlier.filter(|earlier| earlier.line() < best.line()).unwrap_or(best).chosen(doubt))
+    let earlier = rival.filter(|rival| {
+        rival.line() < best.line() && rival.is_table() && rival.fits_header_of(best) && !best.has_evident_header()
+    });
+    Some(earlier.unwrap_or(best).chosen(doubt))
 }
 
 /// Chooses for a file without a header, whose columns have this many names.
@@ -234,9 +235,8 @@ impl<'a> Reading<'a> {
         let is_above_values = names().any(|(column, name)| {
             self.is_mostly(1, column, |cell| infer::kind(cell).is_some_and(|kind| Some(kind) != infer::kind(name)))
         });
-        let is_apart = title.filled() == 0 || title.end.lines + 1 < header.line;
         let has_only_words = names().all(|(_, name)| !name.contains(|c: char| c.is_ascii_digit() || c == '@'));
-        is_above_values || (is_apart && has_only_words && self.fitting() == self.table.len())
+        is_above_values || (title.is_apart_from(header) && has_only_words && self.fitting() == self.table.len())
     }
 
     /// Whether most filled cells of a column, below the first `header_rows`, are such values.

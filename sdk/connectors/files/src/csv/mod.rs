@@ -33,12 +33,13 @@ use ratified_runtime::{
 use serde::de::DeserializeOwned;
 
 use self::{
+    reader::RowReader,
     row::{BadRow, Row},
     settings::Settings,
+    shape::Shape,
 };
 use crate::{
     bytes::encoding::TextEncoding,
-    csv::{reader::RowReader, shape::Shape},
     position::FilePosition,
     records::{
         cursor::{Cursor, cursor_methods},

@@ -1,4 +1,6 @@
-//! Turns records into rows and bad rows. Blocks.
+//! Turns records into rows and bad rows, with blocking I/O.
+//!
+//! Lines that are one valid row each are read in bulk. Every other record goes through [`RowReader::next_row`].
 
 use std::borrow::Cow;
 
@@ -150,13 +152,17 @@ impl RowReader {
         convert: impl Fn(&RowType, &[Column], &[Cow<'_, str>]) -> Result<T, RowError>,
     ) -> Result<Option<FileRecord<T>>, FileSourceError> {
         let Some(row) = self.next_row(convert)? else { return Ok(None) };
-        let may_need_escape = || self.header.as_ref().is_some_and(|header| header.records.may_need_escape());
-        let reason = |fault: RowFault| match fault {
-            RowFault::Fields { .. } | RowFault::OpenQuote { .. } if may_need_escape() => format!("{fault}; {ESCAPE}"),
-            _ => fault.to_string(),
+        let records = self.header.as_ref().map(|header| &header.records);
+        let (line, value) = match row {
+            Ok(row) => (row.line, Ok(row.value)),
+            Err(BadRow { line, fault: fault @ (RowFault::Fields { .. } | RowFault::OpenQuote { .. }), .. })
+                if records.is_some_and(Records::may_need_escape) =>
+            {
+                (line, Err(format!("{fault}; {ESCAPE}")))
+            }
+            Err(bad) => (bad.line, Err(bad.fault.to_string())),
         };
-        let (line, value) = row.map_or_else(|bad| (bad.line, Err(reason(bad.fault))), |row| (row.line, Ok(row.value)));
-        let raw = self.header.as_ref().map(|header| header.records.raw.as_slice()).unwrap_or_default();
+        let raw = records.map(|records| records.raw.as_slice()).unwrap_or_default();
         Ok(Some(FileRecord::single(value, &self.input, line, raw)))
     }
 
@@ -206,8 +212,7 @@ impl RowReader {
             if is_blank && self.settings.skip_blank_rows {
                 continue;
             }
-            let line = framed.line;
-            let length = framed.length;
+            let Framed { line, length, .. } = framed;
             let end = self.input.position();
             let cells = cells_of(&header.records, &header.columns, &header.added, framed);
             let converted = cells.and_then(|cells| convert(&header.row_type, &header.columns, &cells));
@@ -234,6 +239,7 @@ impl RowReader {
     }
 }
 
+/// The last record as text, followed by the `added` cells from the path.
 fn cells_of<'a>(
     records: &'a Records,
     columns: &[Column],
@@ -272,7 +278,7 @@ fn kept(record: &ByteRecord) -> Vec<String> {
         let text = String::from_utf8_lossy(field);
         let text = beginning(&text, left);
         fields.push(text.to_owned());
-        // A field costs something also if it is empty.
+        // An empty field counts too, for its quotes and separator in JSON.
         left = left.saturating_sub(text.len().saturating_add(4));
         if left == 0 {
             break;

@@ -120,6 +120,7 @@ impl Records {
         }
     }
 
+    /// Keeps the raw record. Fails if it spans too many lines, or spans lines only because of a stray quote.
     fn check(&mut self, input: &Input, line: u64, split: Split) -> Result<Framed, FileSourceError> {
         let raw = input.ahead().get(..split.length).unwrap_or_default();
         if let Some(first_end) = memchr2(b'\n', b'\r', raw) {

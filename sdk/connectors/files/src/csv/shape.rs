@@ -13,7 +13,8 @@ pub(crate) enum Shape {
     Struct(Vec<String>),
     /// A map or a JSON value.
     Map,
-    /// A tagged or untagged enum, or a struct with a flattened field. serde buffers its cells, and lists neither the names nor the types of its fields.
+    /// A tagged or untagged enum, or a struct with a flattened field. serde buffers its cells, and lists neither the
+    /// names nor the types of its fields.
     Buffered,
     /// A tuple or a sequence.
     Positional,

@@ -100,15 +100,17 @@ impl Splitter {
             if let Some(quoted) = raw.trim_ascii_end().strip_prefix(b"\"").filter(|_| self.quoting) {
                 let inner = match self.escape {
                     None => quoted_value(raw, self.scratch.get(..written)?).map(Cow::Borrowed),
-                    Some(escape) => {
-                        unescape(quoted, escape).filter(|found| found.1 == quoted.len()).map(|found| found.0)
-                    }
+                    Some(escape) => match unescape(quoted, escape) {
+                        Some((inner, length)) if length == quoted.len() => Some(inner),
+                        _ => None,
+                    },
                 };
                 match inner {
                     Some(inner) => value = inner,
-                    None => {
-                        _ = misquoted.get_or_insert_with(|| (record.len(), String::from_utf8_lossy(raw).into_owned()))
+                    None if misquoted.is_none() => {
+                        misquoted = Some((record.len(), String::from_utf8_lossy(raw).into()))
                     }
+                    None => {}
                 }
             } else if self.trim {
                 value = self.scratch.get(..written)?.trim_ascii().into();

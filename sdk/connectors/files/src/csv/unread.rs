@@ -25,6 +25,8 @@ use crate::records::text_columns::Spelling;
 
 /// Rows of further patterns are checked every time.
 const MAX_PATTERNS: usize = 65_536;
+/// Bounds the search for tags in a very wide row.
+const MAX_TAG_COLUMN: usize = 256;
 
 /// The rows of one file that have passed the check.
 #[derive(Debug, Default)]
@@ -64,6 +66,7 @@ pub(super) fn check<T: DeserializeOwned>(
     if known.patterns.contains(&known.pattern(value, cells, decimal_comma)) {
         return Ok(());
     }
+    let is_first = known.patterns.is_empty();
     drop(known);
 
     let mut tags = Vec::new();
@@ -83,10 +86,14 @@ pub(super) fn check<T: DeserializeOwned>(
     };
     // A flattened map takes every column, even one with this name. That saves a check of each cell.
     let unknown = Column { name: String::new(), field: Some("\0".into()), is_listed: false, spelling: Spelling::Kept };
-    if is_read(&[columns, &[unknown]].concat(), columns.len()) {
-        return Ok(());
-    }
-    for (index, (column, cell)) in columns.iter().zip(cells).enumerate() {
+    let takes_all = is_read(&[columns, &[unknown]].concat(), columns.len());
+    let count = match (takes_all, is_first) {
+        (false, _) => columns.len(),
+        // Another variant may have no such map, so the tags are still needed.
+        (true, true) => MAX_TAG_COLUMN,
+        (true, false) => 0,
+    };
+    for (index, (column, cell)) in columns.iter().zip(cells).enumerate().take(count) {
         if column.field.is_some() && !cell.is_empty() && !is_read(columns, index) && !column.is_listed {
             return Err(unread(column, cell));
         }
