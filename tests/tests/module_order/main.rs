@@ -52,15 +52,15 @@ const RUNTIME: &[&str] = &[
     "spi",
 ];
 
-// These three list only folders. The single files beside them come before all of them.
+// A single file that one of these three does not list comes before all that it lists.
 
 const JOB: &[&str] =
     &["state", "step", "sources", "rejects", "driver", "definition", "advice", "checks", "run", "commands", "builder"];
 
 #[rustfmt::skip]
 const COMMIT: &[&str] = &[
-    "error", "formats", "rules", "destination", "claims", "settle", "write", "takeover", "standby", "recover",
-    "inspect", "sinks", "operate",
+    "metrics", "error", "task", "policy", "formats", "rules", "destination", "claims", "settle", "write", "takeover",
+    "standby", "recover", "inspect", "sinks", "operate",
 ];
 
 const FILES: &[&str] =

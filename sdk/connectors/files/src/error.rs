@@ -9,7 +9,7 @@ use std::{
 use ratified_runtime::{Cause, spi::CauseExt as _};
 use thiserror::Error;
 
-use super::FilePosition;
+use crate::position::FilePosition;
 
 const REMOVED: &str = "the file was removed or renamed before it was read to its end";
 
@@ -289,4 +289,24 @@ pub(super) fn check_not_url(path: &Path) -> Result<(), FileSourceError> {
         return Err(FileSourceError::Bucket { path: path.to_owned(), why: why.to_owned(), is_temporary: false });
     }
     Ok(())
+}
+
+/// Why rows are not a batch.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BatchError {
+    /// This row becomes an unreadable record, and the others are converted again.
+    #[error("{reason}")]
+    Row {
+        /// The row's index among those that were passed.
+        index: usize,
+        /// The reason in its dead letter.
+        reason: String,
+    },
+    /// The CSV header lacks this column. The source stops.
+    #[error("column {0:?} is missing")]
+    MissingColumn(String),
+    /// No row can be converted, for this reason and with this remedy. The source stops.
+    #[error("{0}")]
+    Unusable(String),
 }

@@ -45,13 +45,13 @@ pub use self::csv::{
     rows::CsvRows,
 };
 pub use self::{
-    batches::{BatchError, BatchFormat},
+    batches::BatchFormat,
     bytes::{
         binary_format::{RowLayout, RowSummary},
         encoding::{TextEncoding, UnknownEncoding},
     },
     directory::{Bucket, BucketObject, DirectoryPosition, MAX_BUCKET_OBJECTS, OnRewrite},
-    error::FileSourceError,
+    error::{BatchError, FileSourceError},
     json::{JsonLinesSource, parse_json_line},
     lines::{
         reader::{DEFAULT_MAX_LINE_BYTES, LineReader, RawLine},

@@ -105,7 +105,7 @@ pub(crate) use self::{
     destination::until_sink_settles,
     error::{Conflict, Loss, WriterCall},
     formats::{Envelope, Liveness, MAX_DESTINATION_BYTES, Notes, decode_handle, encode_handle},
-    inspect::{Inspector, rows_without_position},
+    inspect::{Inspector, LastPublished, rows_without_position},
     operate::{Revision, open_from_destination, reposition},
     policy::Observer,
     recover::LACKS_CLAIMS,

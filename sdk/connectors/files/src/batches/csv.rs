@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use crate::{
-    BatchError, BatchFormat, FileSourceError,
+    BatchFormat, FileSourceError,
     batches::convert_block,
     bytes::input::Input,
     csv::{
-        CsvSource, columns::Mismatch, reader::RowReader, row::RowFault, rows::CsvRows, shape::Shape, values::RowError,
+        CsvSource, columns::Mismatch, error::RowError, reader::RowReader, row::RowFault, rows::CsvRows, shape::Shape,
     },
+    error::BatchError,
     records::{
         blocks::Block,
         decode::{Decode, Demand, Reader},
@@ -17,9 +18,9 @@ use crate::{
     sources::file::FileSource,
 };
 
-pub(crate) struct BatchReader<F> {
-    pub(super) rows: RowReader,
-    pub(super) format: Arc<F>,
+struct BatchReader<F> {
+    rows: RowReader,
+    format: Arc<F>,
 }
 
 impl<F: BatchFormat> Reader for BatchReader<F> {
@@ -51,7 +52,7 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
         let has_ambiguous_points = self.rows.has_ambiguous_points();
         let is_read = self.rows.read_blocks(demand, out, |plain, block: &Block<'_>| {
             let columns = plain.columns();
-            let width = plain.columns().len();
+            let width = columns.len();
             let mut cells = Vec::with_capacity(block.len() * width);
             let count = block.lines().take_while(|line| plain.split(line, &mut cells)).count();
             convert_block(format, block, count, demand.is_batched, |rows| {
@@ -60,7 +61,7 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
             })
         })?;
         if !is_read {
-            let record = self.rows.next_record(|columns, cells| {
+            let record = self.rows.next_record(|_, columns, cells| {
                 format.convert_csv(&CsvRows { columns, cells, decimal_comma, has_ambiguous_points }).map_err(row_error)
             })?;
             out.extend(record.map(|record| record.sized(|batch| format.memory_bytes(batch))));

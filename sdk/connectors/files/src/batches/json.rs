@@ -2,10 +2,10 @@
 
 use std::{io, sync::Arc};
 
-use super::{BatchError, BatchFormat, convert_block};
+use super::{BatchFormat, convert_block};
 use crate::{
     bytes::{input::Input, json_array::Arrays},
-    error::{FileSourceError, failed},
+    error::{BatchError, FileSourceError, failed},
     json::{JsonLinesSource, columns::JsonColumns},
     lines::source::TextLines,
     records::{

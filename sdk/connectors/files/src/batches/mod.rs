@@ -1,13 +1,17 @@
 //! Records that hold many rows of a file.
 
-pub(crate) mod csv;
+#[cfg(feature = "csv")]
+mod csv;
 pub(crate) mod json;
 
 use ratified_runtime::RecordSize;
 
 #[cfg(feature = "csv")]
 use crate::csv::rows::CsvRows;
-use crate::records::blocks::{Block, Converted};
+use crate::{
+    error::BatchError,
+    records::blocks::{Block, Converted},
+};
 
 /// Converts the rows of a file to batches, such as Arrow's. Pass it to `CsvSource::batches_of` or
 /// [`JsonLinesSource::batches_of`](crate::JsonLinesSource::batches_of).
@@ -59,27 +63,8 @@ pub trait BatchFormat: Send + Sync + 'static {
     fn memory_bytes(&self, batch: &Self::Batch) -> usize;
 }
 
-/// Why rows are not a batch.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum BatchError {
-    /// This row becomes an unreadable record, and the others are converted again.
-    #[error("{reason}")]
-    Row {
-        /// The row's index among those that were passed.
-        index: usize,
-        /// The reason in its dead letter.
-        reason: String,
-    },
-    /// The CSV header lacks this column. The source stops.
-    #[error("column {0:?} is missing")]
-    MissingColumn(String),
-    /// No row can be converted, for this reason and with this remedy. The source stops.
-    #[error("{0}")]
-    Unusable(String),
-}
-
 /// Converts the first of a block's `rows` that are valid: to one batch, or to one batch each.
+/// Also returns how many rows that is.
 pub(super) fn convert_block<F: BatchFormat>(
     format: &F,
     block: &Block<'_>,
@@ -97,12 +82,13 @@ pub(super) fn convert_block<F: BatchFormat>(
         return (records, lines);
     }
     while rows > 0 {
-        rows = match convert(0..rows) {
+        match convert(0..rows) {
             Ok(batch) => return (vec![record(batch, 0, rows)], rows),
-            Err(BatchError::Row { index, .. }) => index.min(rows - 1),
-            // The general path reports it.
-            Err(_) => 0,
-        };
+            // Convert the rows above the invalid one.
+            Err(BatchError::Row { index, .. }) => rows = index.min(rows - 1),
+            // The caller reports the error when it reads the row by itself.
+            Err(_) => break,
+        }
     }
     (Vec::new(), 0)
 }

@@ -19,8 +19,8 @@ pub(crate) struct Column {
     pub(super) name: String,
     /// The name given to serde; `None` for an ignored column.
     pub(super) field: Option<String>,
-    /// The discovered type of a field in an enum or a flattened struct.
-    pub(super) scalar: Option<Scalar>,
+    /// Whether the row type or `require_columns` lists the field.
+    pub(super) is_listed: bool,
     pub(super) spelling: Spelling,
 }
 
@@ -30,14 +30,7 @@ impl Column {
     }
 }
 
-/// A type whose values have several spellings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scalar {
-    Bool,
-    Integer,
-    Float,
-}
-
+/// Why no row below a header can be read.
 #[derive(Debug)]
 pub(crate) enum Mismatch {
     Missing(String),
@@ -45,6 +38,7 @@ pub(crate) enum Mismatch {
     Ambiguous(String),
 }
 
+/// The names of the row type's fields and of `require_columns`.
 pub(super) struct Expected<'a> {
     settings: &'a Settings,
     shape: &'a Shape,
@@ -89,6 +83,7 @@ impl<'a> Expected<'a> {
         column == name || self.spellings(column).any(|field| self.spellings(name).any(|other| other == field))
     }
 
+    /// Gives each column of a header its field.
     pub(super) fn bind(&self, header: &[String]) -> Result<Vec<Column>, Mismatch> {
         let is_used = |name: &str| !self.settings.ignored.iter().any(|ignored| ignored.trim() == name.trim());
         let exact: BTreeSet<&str> = header.iter().filter(|name| is_used(name)).map(|name| self.renamed(name)).collect();
@@ -97,7 +92,8 @@ impl<'a> Expected<'a> {
             let field = is_used(name).then(|| self.field_for(self.renamed(name), &exact)).transpose()?;
             let wanted = normalize(field.as_deref().unwrap_or_default());
             let spelling = self.settings.text_columns.spelling(|column| normalize(column) == wanted);
-            columns.push(Column { name: name.clone(), field, scalar: None, spelling });
+            let is_listed = field.as_deref().is_some_and(|field| self.contains(field));
+            columns.push(Column { name: name.clone(), field, is_listed, spelling });
         }
         self.check_duplicates(&columns)?;
         self.check_absent(header, &columns)?;
@@ -128,7 +124,7 @@ impl<'a> Expected<'a> {
         for (number, column) in (1..).zip(columns) {
             let Some(field) = column.field.as_deref() else { continue };
             let is_read = self.shape.has_field(field)
-                || (matches!(self.shape, Shape::Map | Shape::Hidden(_)) && !field.is_empty());
+                || (matches!(self.shape, Shape::Map | Shape::Buffered) && !field.is_empty());
             if is_read && let Some(first) = seen.insert(field, number) {
                 return Err(Mismatch::Ambiguous(format!(
                     "columns {first} and {number} both match {}; rename one, or set ignore_column",
@@ -164,11 +160,11 @@ impl<'a> Expected<'a> {
     }
 }
 
-pub(super) fn is_separator(c: char) -> bool {
+fn is_separator(c: char) -> bool {
     c.is_whitespace() || matches!(c, '_' | '-' | '\u{200b}'..='\u{200f}' | '\u{feff}')
 }
 
-pub(super) fn normalize(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.chars().filter(|c| !is_separator(*c)).flat_map(char::to_lowercase).collect()
 }
 
@@ -178,11 +174,12 @@ fn resembles(column: &str, field: &str) -> bool {
     let stem = column.split(['(', '[']).find(|part| !part.is_empty()).unwrap_or_default();
     let column = letters(&normalize(stem));
     let field = letters(field);
+    // Compare only what lies between the common start and the common end.
     let start = column.iter().zip(&field).take_while(|(a, b)| a == b).count();
-    let a = column.split_at(start).1;
-    let b = field.split_at(start).1;
-    let end = a.iter().rev().zip(b.iter().rev()).take_while(|(a, b)| a == b).count();
-    match (a.split_at(a.len() - end).0, b.split_at(b.len() - end).0) {
+    let column_rest = column.split_at(start).1;
+    let field_rest = field.split_at(start).1;
+    let end = column_rest.iter().rev().zip(field_rest.iter().rev()).take_while(|(a, b)| a == b).count();
+    match (column_rest.split_at(column_rest.len() - end).0, field_rest.split_at(field_rest.len() - end).0) {
         ([], []) => !field.is_empty(),
         _ if field.len() < MIN_SIMILAR_CHARS => false,
         // `address2` is not a misspelt `address1`, nor `rate` a misspelt `date`.
@@ -201,6 +198,8 @@ pub(super) fn quote(text: &str) -> String {
 
 pub(super) fn list<'n>(mut names: impl Iterator<Item = &'n String>) -> String {
     let mut listed: Vec<_> = names.by_ref().take(MAX_LISTED_COLUMNS).map(|name| quote(name)).collect();
-    listed.extend(names.next().map(|_| "...".to_owned()));
+    if names.next().is_some() {
+        listed.push("...".to_owned());
+    }
     if listed.is_empty() { "none".to_owned() } else { listed.join(", ") }
 }

@@ -4,6 +4,8 @@ mod first_start;
 mod preflight;
 mod published;
 
+pub(crate) use self::published::LastPublished;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use ratified_protocol::{ClientItem, ClientName, Epoch, MaybeKnown, Txn, TxnId, TxnState};

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use ratified_protocol::{ClientName, Code, describe_position};
+use ratified_protocol::{ClientName, Code, TxnId, describe_position};
 use tokio::time::timeout;
 
 use super::remedy::{Facts, LastCommit, Stop};
 use crate::{
     beginning::beginning,
     boxed::boxed,
-    commit::{Conflict, Inspection, Inspector, Loss, Published, RuntimeError},
+    commit::{Conflict, Inspection, Inspector, LastPublished, Loss, Published, RuntimeError},
     connector::{
         Replay,
         erased::{DynSink as _, DynSource, Position},
@@ -67,14 +67,14 @@ pub(in crate::job) fn evident(error: &JobError) -> Facts {
     Facts { last_commit, ..Facts::default() }
 }
 
-/// A client's last commit in the destination, or why that is unknown. `has_records`: whether the destination has
-/// records of any of the job's clients.
+/// A client's last commit in the destination. `has_records` is whether the destination has records of any of the job's
+/// clients.
 pub(in crate::job) async fn published(
     inspector: &Inspector,
     client: &ClientName,
     found: &Inspection,
     has_records: bool,
-) -> Result<Result<Option<Published>, String>, JobError> {
+) -> Result<LastPublished, JobError> {
     // Dead letters may be elsewhere, and then survive a restore of the output.
     Ok(match inspector.of_main_sink().published(client).await? {
         // The rows may have been restored without the records.
@@ -126,7 +126,8 @@ pub(in crate::job) async fn diagnose(
     facts.is_stateful = job.transformation().step.properties.is_stateful;
     let collect = async {
         let rows = job.sink_builder(None).rows().await;
-        (facts.rows, facts.may_be_empty) = (rows.unwrap_or_default(), rows.is_none());
+        facts.rows = rows.unwrap_or_default();
+        facts.may_be_empty = rows.is_none();
         match (stop, source) {
             (Stop::ChangedInput(_), Some(source)) => facts.earlier_input = other_input(job, client, source).await?,
             (Stop::ChangedInput(_) | Stop::Renamed, _) => {}
@@ -153,6 +154,7 @@ async fn other_input(
     Ok(described(&found).filter(|stored| present.is_some_and(|present| !is_same_text(stored, &present))))
 }
 
+/// Compares the destination's last commit with the job's, and asks the source which input it could repeat.
 async fn compare(
     job: &Definition,
     error: &JobError,
@@ -168,34 +170,35 @@ async fn compare(
     }
     let found = inspector.inspect(client).await?;
     facts.has_gone_back = found.last_txn().is_some_and(|last| builder.authority.has_gone_back(client, last));
-    let published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
-    let own = found.lineage.previous.as_ref().map(|write| write.txn);
-    let is_later = matches!(&published, Ok(Some(last)) if Some(last.write.txn) > own && stop_of(error) == Some(Stop::UnknownOutput));
-    let published = if is_later { published } else { Published::verified(published) };
-    let is_unverified = matches!(&published, Ok(Some(last)) if last.loss.is_some());
-    let last_commit = match published.as_ref().map(|last| last.as_ref().map(|last| last.write.txn)) {
-        _ if facts.last_commit == LastCommit::Same => LastCommit::Same,
-        Err(_) => LastCommit::Unrecorded,
-        Ok(_) if is_unverified => LastCommit::Unverified,
-        // Redriven rows are missing, or the job's state has gone back with the destination.
-        Ok(_) if loss_of(error) == Some(Loss::DestinationBehind) => LastCommit::Earlier,
-        Ok(txn) if txn.is_some() && (txn == own || txn == found.undecided) => LastCommit::Same,
-        Ok(txn) if txn > own => LastCommit::Later,
-        Ok(_) => LastCommit::Earlier,
+
+    // 1. Place the destination's last commit. One whose output may be lost counts only if it is the unknown output.
+    let mut published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
+    let is_later = matches!(&published, Ok(Some(last)) if Some(last.write.txn) > last_write(&found));
+    if !(is_later && stop_of(error) == Some(Stop::UnknownOutput)) {
+        published = Published::verified(published);
+    }
+    let last_commit = match facts.last_commit {
+        LastCommit::Same => LastCommit::Same,
+        _ => place(&published, &found, error),
     };
+    let is_unverified = matches!(&published, Ok(Some(last)) if last.loss.is_some());
     let Some(source) = source else {
-        facts.last_commit =
-            if last_commit == LastCommit::Same || is_unverified { last_commit } else { facts.last_commit };
+        // Another client may have written this partition's output, so a difference proves nothing.
+        if last_commit == LastCommit::Same || is_unverified {
+            facts.last_commit = last_commit;
+        }
         return Ok(());
     };
     facts.last_commit = last_commit;
+
+    // 2. Find how far the job has read. If the destination is ahead, its commit says so.
     let published = published.ok().flatten();
-    let from = position_in(source, published.as_ref().map(|last| &last.position[..]))?;
-    let mut to = position_in(source, found.position.as_deref())?;
+    let in_destination = position_in(source, published.as_ref().map(|last| &last.position[..]))?;
+    let mut reached = position_in(source, found.position.as_deref())?;
     let mut notes = found.lineage.notes.clone();
     if let Some(last) = published.filter(|_| last_commit == LastCommit::Later || is_unverified) {
         notes = last.notes();
-        to.clone_from(&from);
+        reached.clone_from(&in_destination);
         source.restore_sample(notes.sample.as_ref());
         let checked = check_resumable(job, client, source, &last, Check::Passive).await;
         if checked.is_err_and(|error| !error.is_temporary()) {
@@ -203,19 +206,45 @@ async fn compare(
         }
     }
     source.restore_sample(notes.sample.as_ref());
-    let to = reached_before_restore(job, source, &found).await?.or(to);
+    let reached = reached_before_restore(job, source, &found).await?.or(reached);
+
+    // 3. Check whether the source still has the input up to there.
     if facts.last_commit == LastCommit::Earlier {
-        facts.since_commit = replay(source, from.as_ref(), to.as_ref()).await;
+        facts.since_commit = replay(source, in_destination.as_ref(), reached.as_ref()).await;
     }
-    let since_start = replay(source, None, to.as_ref()).await;
+    let since_start = replay(source, None, reached.as_ref()).await;
+    // A reload would miss earlier input of another source, and redriven letters, which were edited.
     let mut has_other_input = found.lineage.has_other_input() || notes.has_other_input == Some(true);
-    // Redriven letters were edited.
     if let Some(redrive) = redrive_client(&job.name) {
         has_other_input |= inspector.glance(&redrive).await.is_ok_and(|found| found.has_output());
     }
     let is_doubtful = since_start == Replay::Complete && has_other_input && !facts.needs_reset;
     facts.since_start = if is_doubtful { Replay::Unknown } else { since_start };
     Ok(())
+}
+
+/// The job's last commit with output.
+fn last_write(found: &Inspection) -> Option<TxnId> {
+    found.lineage.previous.as_ref().map(|write| write.txn)
+}
+
+/// Where the destination's last commit lies, relative to the job's.
+fn place(published: &LastPublished, found: &Inspection, error: &JobError) -> LastCommit {
+    let txn = match published {
+        Err(_) => return LastCommit::Unrecorded,
+        Ok(Some(last)) if last.loss.is_some() => return LastCommit::Unverified,
+        Ok(last) => last.as_ref().map(|last| last.write.txn),
+    };
+    if loss_of(error) == Some(Loss::DestinationBehind) {
+        // Redriven rows are missing, or the job's state has gone back with the destination.
+        LastCommit::Earlier
+    } else if txn.is_some() && (txn == last_write(found) || txn == found.undecided) {
+        LastCommit::Same
+    } else if txn > last_write(found) {
+        LastCommit::Later
+    } else {
+        LastCommit::Earlier
+    }
 }
 
 /// Fails if the job cannot continue after a commit of the destination. Otherwise returns the error of the source
