@@ -97,6 +97,11 @@ const fn is_failover(code: Code) -> bool {
     )
 }
 
+/// Between half and all of `delay`, so that competing workers do not retry in step.
+pub(crate) fn jittered(delay: Duration) -> Duration {
+    delay.mul_f64(0.5 + f64::from(uuid::Uuid::new_v4().as_fields().0) / f64::from(u32::MAX) / 2.0)
+}
+
 #[cfg(test)]
 mod tests {
     use rdkafka::{

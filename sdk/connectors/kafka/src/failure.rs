@@ -169,7 +169,7 @@ mod tests {
     use rdkafka::ClientConfig;
 
     use super::*;
-    use crate::source::cluster::cannot;
+    use crate::source::consumer::cannot;
 
     #[derive(Debug, Clone, Copy)]
     enum Expected {

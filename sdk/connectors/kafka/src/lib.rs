@@ -59,6 +59,7 @@ mod events;
 mod failure;
 mod ffi;
 mod group;
+mod job;
 mod login;
 mod members;
 mod oauth;
@@ -88,8 +89,7 @@ pub use self::{
 /// What other crates of this project and its tests need. Nothing here is promised.
 pub mod spi {
     pub use crate::{
-        sink::{KafkaCommitter, KafkaHandle, KafkaStep, KafkaTypedWriter, KafkaWriter, config::KafkaTuning},
+        sink::{KafkaCommitter, KafkaHandle, KafkaStep, KafkaTuning, KafkaTypedWriter, KafkaWriter},
         source::{JsonMessage, KafkaPosition, TypedMessage},
     };
 }
-pub(crate) use self::source::{JsonMessage, KafkaPosition};

@@ -1,7 +1,7 @@
 //! Runs the operator's commands, such as `seek` and `reset`, on a `KafkaGroup`, and on a `KafkaSource` that replaces
 //! one.
 //!
-//! A command covers the coordinator clients of all partitions. It also updates each topic's [plan](super::plan), which
+//! A command covers the coordinator clients of all partitions. It also updates each topic's [plan](crate::group::plan), which
 //! holds the group's start offsets.
 
 use std::{
@@ -10,27 +10,30 @@ use std::{
 };
 
 use ratified_runtime::{
-    ApiError, Cause, ClientName, CoordinatorApi, RuntimeError,
+    Cause, ClientName, CoordinatorApi, RuntimeError,
     job::{Command, JobError, SeekTarget, Source, StopHandle},
     spi::{Runner, Split},
 };
 
 use super::{
-    GroupOffsets, Wrap,
-    handover::{Handover, Role, Shared, TAKE_OVER},
-    parse_client, pin,
-    plan::{PLAN_SUFFIX, Plan, Plans, client_name},
+    errors::{newer_group, newer_source},
+    handover::{Handover, Role, Shared},
+    names::{self, PLAN_SUFFIX, client_name, group_of, parse_client},
+    pin,
+    plan::{Plan, Plans},
     records::Partitions,
-    roster::{CommitTime, Roster, group_of},
+    roster::{Roster, group_partitions},
+    store,
     traces::{GroupOutput, read_client},
-    worker,
 };
 use crate::{
-    KafkaPosition, KafkaSource,
+    KafkaSource,
     source::{
-        COMMITTED, Settings,
+        COMMITTED, Wrap,
         cluster::Cluster,
-        offsets::{Partition, parse_offsets},
+        offsets::{GroupOffsets, parse_offsets},
+        position::{KafkaPosition, Partition},
+        settings::Settings,
     },
 };
 
@@ -192,7 +195,7 @@ async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Comma
             | Command::Accept
             | Command::Skip
     );
-    let positions = job.positions(worker::owner());
+    let positions = job.positions(names::owner());
     if !is_relative || positions.has_committed(job.name()).await? {
         return Ok(shared);
     }
@@ -213,43 +216,6 @@ async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Comma
     shared.is_pending = true;
     shared.positions = output.into_positions().into();
     Ok(shared)
-}
-
-/// Stops a `KafkaSource` whose position is older than that of a group with its name.
-pub(super) async fn check_source(api: &CoordinatorApi, name: &ClientName, settings: &Settings) -> Result<(), Cause> {
-    let roster = match Roster::load(api, group_of(name)).await {
-        Ok(roster) => roster,
-        // A token that may not list these clients has not run the group either.
-        Err(ApiError::Rejected(_)) => return Ok(()),
-        Err(error) => return Err(Cause::temporary(error)),
-    };
-    match group_partitions(&roster, settings, roster.last_commit(name.as_str())).is_empty() {
-        true => Ok(()),
-        false => Err(Cause::new(newer_group(&roster.group))),
-    }
-}
-
-pub(super) fn newer_source(client: &ClientName) -> String {
-    format!(
-        "{client} has run without a consumer group, and the group's positions do not include its output. To continue \
-         after it, stop it and use {TAKE_OVER}, or list it in migrate_from at the group's first start. To start over, \
-         use `reset`"
-    )
-}
-
-pub(super) fn newer_group(group: &str) -> String {
-    format!(
-        "{group} has run as a KafkaGroup, and this KafkaSource's position does not include its output. To continue \
-         after it, stop all its copies and use {TAKE_OVER}. To start over, use `reset`"
-    )
-}
-
-/// The partitions of a source's split that the group has committed after `since`.
-fn group_partitions(roster: &Roster, settings: &Settings, since: Option<CommitTime>) -> Vec<(Partition, ClientName)> {
-    let newer =
-        roster.partitions(&settings.topics).filter(|(_, _, last)| last.has_position() && last.may_follow(since));
-    let own = newer.filter(|((_, number), ..)| settings.split.contains(*number));
-    own.map(|(partition, client, _)| (partition, client.clone())).collect()
 }
 
 /// Only some commands can be right while the position is with the other kind of source.
@@ -326,7 +292,7 @@ async fn update_plans(
             _ => continue,
         };
         plan.taken_over = took_over.then(|| uuid::Uuid::new_v4().to_string());
-        pin::replace(api, parse_client(&client_name(&settings.group, topic, PLAN_SUFFIX))?, Some(&plan)).await?;
+        store::replace(api, parse_client(&client_name(&settings.group, topic, PLAN_SUFFIX))?, Some(&plan)).await?;
     }
     Ok(())
 }

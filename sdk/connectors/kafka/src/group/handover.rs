@@ -10,10 +10,8 @@ use std::{
 
 use ratified_runtime::{Cause, ClientName, CoordinatorApi, job::Relocation};
 
-use super::{pin, plan::Plans};
-use crate::{KafkaPosition, source::position::TopicInfo};
-
-pub(crate) const TAKE_OVER: &str = "`seek --to committed`";
+use super::{errors::TAKE_OVER, plan::Plans, store};
+use crate::source::position::{KafkaPosition, TopicInfo};
 
 /// A source's part in a command.
 #[derive(Clone, Default)]
@@ -109,6 +107,6 @@ impl Handover {
     /// Returns whether this source is the one that clears its topic's plan.
     pub(crate) async fn clear_plan(&self) -> Result<bool, Cause> {
         let Some((api, client)) = &self.plan else { return Ok(false) };
-        pin::replace(api, client.clone(), None).await.map(|()| true).map_err(Cause::new)
+        store::replace(api, client.clone(), None).await.map(|()| true).map_err(Cause::new)
     }
 }

@@ -2,8 +2,6 @@
 //! cause a rebalance.
 
 use std::{
-    collections::BTreeMap,
-    mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -34,9 +32,10 @@ use crate::{
     failure::{code_of, error_text, shown},
     members::group_members,
     source::{
-        Settings,
-        cluster::{LogLimiter, cannot, consumer_config, missing},
-        offsets::{Partition, report_reset},
+        consumer::{LogLimiter, cannot, consumer_config, missing},
+        offsets::GroupOffsets,
+        position::Partition,
+        settings::Settings,
     },
 };
 
@@ -62,61 +61,6 @@ pub(super) enum Event {
     Failed(Cause),
 }
 
-/// The group's offsets, which the member commits for lag monitoring.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct GroupOffsets {
-    /// The offsets whose output is visible.
-    published: Arc<Mutex<BTreeMap<Partition, i64>>>,
-    /// The offsets that someone else had written when this copy started, until they are reported.
-    reset: Arc<Mutex<BTreeMap<Partition, i64>>>,
-}
-
-impl GroupOffsets {
-    pub(super) fn with_reset(offsets: BTreeMap<Partition, i64>) -> Self {
-        Self { published: Arc::default(), reset: Arc::new(Mutex::new(offsets)) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
-        self.published.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn reset(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
-        self.reset.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn set(&self, topic: &Arc<str>, partition: i32, next: i64) {
-        self.lock().insert((topic.clone(), partition), next);
-    }
-
-    /// Whether a partition that has just been assigned had another offset than `next` when this copy started.
-    pub(crate) fn was_reset(&self, topic: &Arc<str>, partition: i32, next: i64) -> bool {
-        let partition = (topic.clone(), partition);
-        let is_first = !self.lock().contains_key(&partition);
-        is_first && self.reset().get(&partition).is_some_and(|found| *found != next)
-    }
-
-    /// Reports all partitions together, once.
-    pub(crate) fn report_reset(&self, group: &str) {
-        let reset = mem::take(&mut *self.reset());
-        if !reset.is_empty() {
-            report_reset(group, reset.iter().map(|((topic, partition), next)| (&**topic, *partition, *next)));
-        }
-    }
-
-    /// Commits the offsets of the assigned partitions, without waiting.
-    fn commit(&self, consumer: &BaseConsumer<Context>) -> KafkaResult<()> {
-        let mut list = TopicPartitionList::new();
-        for partition in partitions_in(&consumer.assignment()?) {
-            if let Some(next) = self.lock().get(&partition) {
-                list.add_partition_offset(&partition.0, partition.1, Offset::Offset(*next))?;
-            }
-        }
-        let stamp = consumer.context().identity.stamp();
-        list.elements().iter_mut().for_each(|element| element.set_metadata(&stamp));
-        if list.count() == 0 { Ok(()) } else { consumer.commit(&list, CommitMode::Async) }
-    }
-}
-
 fn partitions_in(list: &TopicPartitionList) -> Vec<Partition> {
     list.elements().iter().map(|element| (element.topic().into(), element.partition())).collect()
 }
@@ -140,6 +84,19 @@ impl Context {
 
     fn inspect_at(&self) -> MutexGuard<'_, Instant> {
         self.inspect_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Commits the offsets of the assigned partitions, without waiting.
+    fn commit_offsets(&self, consumer: &BaseConsumer<Self>) -> KafkaResult<()> {
+        let mut list = TopicPartitionList::new();
+        for partition in partitions_in(&consumer.assignment()?) {
+            if let Some(next) = self.offsets.lock().get(&partition) {
+                list.add_partition_offset(&partition.0, partition.1, Offset::Offset(*next))?;
+            }
+        }
+        let stamp = self.identity.stamp();
+        list.elements().iter_mut().for_each(|element| element.set_metadata(&stamp));
+        if list.count() == 0 { Ok(()) } else { consumer.commit(&list, CommitMode::Async) }
     }
 
     /// Checks the other members. Returns an error if this job must leave the group to another. Blocks.
@@ -277,7 +234,7 @@ fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
     let warnings = LogLimiter::default();
     let topics = settings.topics.join(",");
     let commit = || {
-        if let Err(error) = context.offsets.commit(consumer) {
+        if let Err(error) = context.commit_offsets(consumer) {
             warnings.warn(&topics, "cannot commit group offsets; lag monitoring is out of date", &error_text(&error));
         }
     };

@@ -4,10 +4,13 @@
 //! not depend on that decision. Each partition is a client of the coordinator, whose epoch admits one writer and whose
 //! last commit holds the position.
 
+mod admission;
 mod commands;
+mod errors;
 mod handover;
 mod identity;
 mod member;
+mod names;
 mod pin;
 mod plan;
 mod records;
@@ -19,26 +22,21 @@ mod turns;
 mod unit;
 mod worker;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use async_trait::async_trait;
 use ratified_runtime::{
-    Cause, ClientName, RuntimeError,
-    job::{DeadLetter, JobError, JobInput, JobSource, Source},
-    spi::{JobHooks, Runner},
+    ClientName,
+    job::{JobError, Source},
+    spi::Runner,
 };
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::{commands::operate_source, handover::Handover, member::GroupOffsets, traces::GroupCheck};
-use self::{identity::Identity, roster::Roster, slots::Slots, unit::Instance};
+use self::{admission::admit, errors::invalid, names::parse_client, slots::Slots, unit::Instance};
+pub(crate) use self::{commands::operate_source, handover::Handover, traces::GroupCheck};
 use crate::{
-    Brokers, JsonMessage, KafkaError, KafkaJson, KafkaMessage, KafkaPosition, KafkaSource, StartAt,
-    source::LACKS_HEADERS,
-    source::{Settings, cluster::Cluster, offsets::Partition},
+    Brokers, KafkaError, KafkaJson, KafkaSource, StartAt,
+    source::{Wrap, position::KafkaPosition, settings::Settings},
 };
-
-/// Gives a partition's source the record type of the job.
-pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 
 /// A source that shares the partitions of its topics among all running copies of a job.
 ///
@@ -254,7 +252,7 @@ impl KafkaGroup {
         is_bad_deploy: &mut bool,
     ) -> Result<(), JobError> {
         let slots = Slots::new(self.max_open_partitions, job.threads_per_split());
-        let owner = worker::owner();
+        let owner = names::owner();
         let (mut settings, predecessors) = self.configure(&job)?;
         let stop = job.stop_handle();
         let starting = async {
@@ -287,127 +285,5 @@ impl KafkaGroup {
     ) -> Result<(), JobError> {
         let (settings, predecessors) = self.configure(&job)?;
         commands::operate_group(job, settings, predecessors, wrap).await
-    }
-}
-
-/// Checks that the group is not another job's, before anything is written. Also finds offsets that were reset, and
-/// the partitions of the topics. Sets `is_bad_deploy` if a check fails while other copies are working.
-async fn admit<S>(
-    job: &Runner<S>,
-    settings: &Settings,
-    is_bad_deploy: &mut bool,
-) -> Result<(Identity, GroupOffsets, Vec<Partition>), JobError> {
-    let api = job.coordinator();
-    let group = &*settings.group;
-    let roster = Roster::load(api, group).await.map_err(RuntimeError::from)?;
-    let store = api.known_store().ok_or_else(|| invalid("the coordinator did not report its store; check its URL"))?;
-    let mut offsets = Vec::new();
-    let mut members = Vec::new();
-    let mut partitions = Vec::new();
-    for topic in &settings.topics {
-        let cluster = Cluster::connect(settings, topic).await.map_err(JobError::Source)?;
-        let count = cluster.count().await.map_err(JobError::Source)?;
-        partitions.extend((0..count).map(|number| (topic.clone(), number)));
-        let found = cluster.committed(0..count).await.map_err(JobError::Source)?;
-        offsets.extend(found.into_iter().map(|(number, offset)| ((topic.clone(), number), offset)));
-        if Some(topic) == settings.topics.last() {
-            // One unreachable broker fails this request, and must not keep the job down. The member repeats the check.
-            members = cluster.members().await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot check whether another job uses the consumer group");
-                Vec::new()
-            });
-        }
-    }
-    let identity =
-        Identity::new(store.cluster_id().to_string(), job.destination(), roster.has_positions(&settings.topics))
-            .with_id(job.destination_id().await?.as_deref())
-            .with_targets(&job.target_ids().await?);
-    identity.check_joining(group, &members).inspect_err(|_| *is_bad_deploy = true).map_err(invalid)?;
-    if members.iter().any(identity::is_tagged) {
-        job.check_sinks().await.inspect_err(|_| *is_bad_deploy = true)?;
-    } else {
-        offsets.iter().try_for_each(|(_, offset)| identity.check_offset(group, offset)).map_err(invalid)?;
-    }
-    // Offsets without a stamp are no reset while their writer is a member.
-    let is_reset = members.iter().all(identity::is_tagged);
-    let reset = offsets.into_iter().filter(|(_, offset)| is_reset && offset.is_of_other_than(false));
-    let reset = reset.map(|(partition, offset)| (partition, offset.next)).collect();
-    Ok((identity, GroupOffsets::with_reset(reset), partitions))
-}
-
-fn parse_client(name: &str) -> Result<ClientName, JobError> {
-    name.parse().map_err(|why| invalid(format!("the client name {name:?} {why}")))
-}
-
-fn invalid(why: impl Into<String>) -> JobError {
-    JobError::Source(Cause::new(why.into()))
-}
-
-/// Between half and all of `delay`, so that competing workers do not retry in step.
-fn jittered(delay: Duration) -> Duration {
-    delay.mul_f64(0.5 + f64::from(uuid::Uuid::new_v4().as_fields().0) / f64::from(u32::MAX) / 2.0)
-}
-
-impl JobSource for KafkaGroup {
-    type Source = KafkaSource;
-    type Value = KafkaMessage;
-
-    fn value(record: KafkaMessage) -> Result<KafkaMessage, DeadLetter> {
-        if record.lacks_headers { Err(Self::dead_letter(&record, LACKS_HEADERS.to_owned())) } else { Ok(record) }
-    }
-
-    fn value_ref(record: &KafkaMessage) -> Option<&KafkaMessage> {
-        (!record.lacks_headers).then_some(record)
-    }
-
-    fn dead_letter(record: &KafkaMessage, reason: String) -> DeadLetter {
-        KafkaSource::dead_letter(record, reason)
-    }
-
-    fn into_input(self) -> JobInput<Self::Source> {
-        self.hooked()
-    }
-}
-
-#[async_trait]
-impl JobHooks for KafkaGroup {
-    async fn run(self, job: Runner<KafkaSource>) -> Result<(), JobError> {
-        self.run_as(job, Arc::new(|source| source)).await
-    }
-
-    async fn operate(self, job: Runner<KafkaSource>) -> Result<(), JobError> {
-        self.operate_as(job, Arc::new(|source| source)).await
-    }
-}
-
-impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T, KafkaGroup> {
-    type Source = KafkaJson<T>;
-    type Value = T;
-
-    fn value(record: JsonMessage<T>) -> Result<T, DeadLetter> {
-        <KafkaJson<T>>::value(record)
-    }
-
-    fn value_ref(record: &JsonMessage<T>) -> Option<&T> {
-        <KafkaJson<T>>::value_ref(record)
-    }
-
-    fn dead_letter(record: &JsonMessage<T>, reason: String) -> DeadLetter {
-        <KafkaJson<T>>::dead_letter(record, reason)
-    }
-
-    fn into_input(self) -> JobInput<Self::Source> {
-        self.hooked()
-    }
-}
-
-#[async_trait]
-impl<T: DeserializeOwned + Send + 'static> JobHooks for KafkaJson<T, KafkaGroup> {
-    async fn run(self, job: Runner<KafkaJson<T>>) -> Result<(), JobError> {
-        self.source.run_as(job, Arc::new(KafkaJson::new)).await
-    }
-
-    async fn operate(self, job: Runner<KafkaJson<T>>) -> Result<(), JobError> {
-        self.source.operate_as(job, Arc::new(KafkaJson::new)).await
     }
 }

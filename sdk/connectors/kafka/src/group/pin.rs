@@ -1,4 +1,4 @@
-//! Stores each topic's [plan](super::plan), the offsets at which the group starts, at the coordinator. If several
+//! Stores each topic's [plan](crate::group::plan), the offsets at which the group starts, at the coordinator. If several
 //! copies of a job start together, only one can commit a plan, so all use the same one.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -10,20 +10,20 @@ use ratified_runtime::{
 };
 
 use super::{
-    commands::newer_source,
-    invalid, jittered, parse_client,
-    plan::{PLAN_SUFFIX, Plan, Plans, client_name},
+    errors::{invalid, newer_source},
+    names::{PLAN_SUFFIX, client_name, parse_client},
+    plan::{Plan, Plans},
     roster::Roster,
-    store::{self, PositionStore},
+    store::{self, PositionStore, commit, position},
     traces::reject_source,
 };
 use crate::{
-    KafkaPosition, MAX_SPLIT_PARTITIONS,
+    attempts::jittered,
     source::{
-        Settings,
         cluster::Cluster,
         offsets::{RELEASED, seek_command},
-        position::TopicInfo,
+        position::{KafkaPosition, MAX_SPLIT_PARTITIONS, TopicInfo},
+        settings::Settings,
         start::Start,
     },
 };
@@ -122,17 +122,6 @@ pub(super) async fn stored(api: &CoordinatorApi, roster: &Roster, topics: &[Arc<
     Ok(plans)
 }
 
-/// Without a plan, the next start creates one.
-pub(super) async fn replace(api: &CoordinatorApi, client: ClientName, plan: Option<&Plan>) -> Result<(), JobError> {
-    let position = plan.map(encode_position).transpose()?.unwrap_or_default();
-    Ok(commit(store::open(api, client, true).await?, &position).await?)
-}
-
-/// A reset leaves an empty position.
-fn position(store: &PositionStore) -> Option<&[u8]> {
-    store.position().filter(|position| !position.is_empty())
-}
-
 async fn create(
     api: &CoordinatorApi,
     store: &SplitPositions,
@@ -163,11 +152,6 @@ async fn create(
         store.replace(&seen, plan, "").await?;
     }
     Ok(())
-}
-
-async fn commit(mut store: PositionStore, position: &[u8]) -> Result<(), RuntimeError> {
-    store.commit(position).await?;
-    store.close().await
 }
 
 async fn plan(

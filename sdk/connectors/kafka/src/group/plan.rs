@@ -3,32 +3,18 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
     sync::Arc,
 };
 
 use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    KafkaPosition,
-    source::{position::TopicInfo, readers::ReaderIds},
+use crate::source::{
+    position::{KafkaPosition, TopicInfo},
+    readers::ReaderIds,
 };
 
-/// A longer topic name is shortened in client names.
-const TOPIC_CHARS: usize = 80;
-/// Stands in place of the partition number in the name of the client that stores a plan.
-pub(super) const PLAN_SUFFIX: &str = "start";
-
 pub(super) type Plans = BTreeMap<Arc<str>, Plan>;
-
-/// Part of the stored format: a changed name is a new client without a position.
-pub(super) fn client_name(job: &str, topic: &str, suffix: impl fmt::Display) -> String {
-    if topic.len() <= TOPIC_CHARS {
-        return format!("{job}.{topic}-{suffix}");
-    }
-    format!("{job}.{topic:.TOPIC_CHARS$}.{:08x}-{suffix}", crc32fast::hash(topic.as_bytes()))
-}
 
 /// Committed once, before any partition is read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +81,7 @@ mod tests {
     use ratified_runtime::job::{decode_position, encode_position};
 
     use super::*;
+    use crate::group::names::{PLAN_SUFFIX, client_name};
     use crate::source::position::Split;
 
     fn split(number: u32, of: u32, offsets: &[(i32, i64)]) -> KafkaPosition {

@@ -11,9 +11,9 @@ use ratified_runtime::{
     spi::{SharedPositions, SplitRecords},
 };
 
-use crate::{
-    KafkaPosition,
-    source::offsets::{Partition, seek_command},
+use crate::source::{
+    offsets::seek_command,
+    position::{KafkaPosition, Partition},
 };
 
 /// The partition of each client that a command covers.

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use ratified_protocol::WallTime;
 use ratified_runtime::{ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, TxnState};
 
-use super::plan::{PLAN_SUFFIX, client_name};
-use crate::source::{offsets::Partition, topics::MOVED};
+use super::names::{PLAN_SUFFIX, client_name, group_of};
+use crate::source::{position::Partition, settings::Settings, topics::MOVED};
 
 /// By the coordinator's clock. The id breaks ties.
 pub(crate) type CommitTime = (WallTime, TxnId);
@@ -132,8 +132,14 @@ impl Roster {
     }
 }
 
-/// The group that a `KafkaSource` job corresponds to: `billing` for `billing` and for its split `billing.0`.
-pub(crate) fn group_of(job: &ClientName) -> &str {
-    let split = job.as_str().rsplit_once('.').filter(|(_, number)| number.parse::<u32>().is_ok());
-    split.map_or(job.as_str(), |(group, _)| group)
+/// The partitions of a source's split that the group has committed after `since`.
+pub(crate) fn group_partitions(
+    roster: &Roster,
+    settings: &Settings,
+    since: Option<CommitTime>,
+) -> Vec<(Partition, ClientName)> {
+    let newer =
+        roster.partitions(&settings.topics).filter(|(_, _, last)| last.has_position() && last.may_follow(since));
+    let own = newer.filter(|((_, number), ..)| settings.split.contains(*number));
+    own.map(|(partition, client, _)| (partition, client.clone())).collect()
 }

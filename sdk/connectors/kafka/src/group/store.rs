@@ -4,8 +4,11 @@ use async_trait::async_trait;
 use ratified_runtime::{
     ClientName, Committed, CoordinatorApi, JobSink, JobSinkBuilder, RuntimeError, SinkCommitter, SinkError, SinkWriter,
     TwoPhaseSink, TxnContext, TxnId,
+    job::{JobError, encode_position},
 };
 use serde_json::Value;
+
+use super::plan::Plan;
 
 pub(super) type PositionStore = JobSink<NoSink>;
 
@@ -80,4 +83,20 @@ impl SinkCommitter for NoSink {
     async fn list_staged(&self, _: &ClientName) -> Result<Vec<TxnId>, SinkError> {
         Ok(Vec::new())
     }
+}
+
+/// Without a plan, the next start creates one.
+pub(super) async fn replace(api: &CoordinatorApi, client: ClientName, plan: Option<&Plan>) -> Result<(), JobError> {
+    let position = plan.map(encode_position).transpose()?.unwrap_or_default();
+    Ok(commit(open(api, client, true).await?, &position).await?)
+}
+
+/// A reset leaves an empty position.
+pub(crate) fn position(store: &PositionStore) -> Option<&[u8]> {
+    store.position().filter(|position| !position.is_empty())
+}
+
+pub(crate) async fn commit(mut store: PositionStore, position: &[u8]) -> Result<(), RuntimeError> {
+    store.commit(position).await?;
+    store.close().await
 }

@@ -7,29 +7,23 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use ratified_runtime::{
-    Cause, ClientName, CoordinatorApi,
+    ApiError, Cause, ClientName, CoordinatorApi,
     job::JobError,
     spi::{PublishedPosition, Runner, SplitPositions},
 };
 
 use super::{
-    commands::{check_source, newer_group},
-    handover::TAKE_OVER,
-    invalid,
-    plan::client_name,
+    errors::{TAKE_OVER, invalid, newer_group},
+    names::{self, client_name, group_of},
     records::newest_positions,
-    roster::group_of,
-    worker,
+    roster::{Roster, group_partitions},
 };
-use crate::{
-    KafkaPosition,
-    source::{
-        Settings,
-        cluster::Cluster,
-        offsets::{Partition, seek_command},
-        position::TopicInfo,
-        start::Start,
-    },
+use crate::source::{
+    cluster::Cluster,
+    offsets::seek_command,
+    position::{KafkaPosition, Partition, TopicInfo},
+    settings::Settings,
+    start::Start,
 };
 
 /// A first start reads the records of this many partitions. The lowest ones lead the others, so they have the commits.
@@ -52,7 +46,7 @@ impl GroupCheck {
         Self {
             job: job.name().clone(),
             coordinator: job.has_coordinator().then(|| job.coordinator().clone()),
-            positions: Arc::new(move || runner.positions(worker::owner())),
+            positions: Arc::new(move || runner.positions(names::owner())),
             is_destination_empty: Arc::new(move || {
                 let job = probed.clone();
                 Box::pin(async move { job.is_destination_empty().await })
@@ -262,5 +256,19 @@ pub(super) async fn read_client(
             Ok(None)
         }
         found => found.map(Some),
+    }
+}
+
+/// Stops a `KafkaSource` whose position is older than that of a group with its name.
+pub(super) async fn check_source(api: &CoordinatorApi, name: &ClientName, settings: &Settings) -> Result<(), Cause> {
+    let roster = match Roster::load(api, group_of(name)).await {
+        Ok(roster) => roster,
+        // A token that may not list these clients has not run the group either.
+        Err(ApiError::Rejected(_)) => return Ok(()),
+        Err(error) => return Err(Cause::temporary(error)),
+    };
+    match group_partitions(&roster, settings, roster.last_commit(name.as_str())).is_empty() {
+        true => Ok(()),
+        false => Err(Cause::new(newer_group(&roster.group))),
     }
 }

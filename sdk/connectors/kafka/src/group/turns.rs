@@ -73,14 +73,11 @@ use ratified_runtime::{
     spi::{SplitPositions, StoredPosition},
 };
 
-use super::{parse_client, plan::client_name};
-use crate::{
-    KafkaPosition,
-    source::{
-        offsets::Partition,
-        readers::{ReaderIds, is_recorded},
-        sharing::next_turn,
-    },
+use super::names::{client_name, parse_client};
+use crate::source::{
+    position::{KafkaPosition, Partition},
+    readers::{ReaderIds, is_recorded},
+    sharing::next_turn,
 };
 
 /// The requests to the coordinator that are in flight.
@@ -224,12 +221,12 @@ impl Clients {
         offsets: KafkaPosition,
     ) -> Result<Stored, JobError> {
         let turn = next_turn(all.values().filter_map(|stored| Some(stored.position.as_ref()?.turn())));
-        let (lead, seen) = all.pop_first().ok_or_else(|| super::invalid("a turn needs a partition"))?;
+        let (lead, seen) = all.pop_first().ok_or_else(|| super::errors::invalid("a turn needs a partition"))?;
         let leading = offsets.clone().leading(seen.position.as_ref(), turn);
         let stored = self.replace(seen, leading).await?;
         let mut followers = Vec::new();
         for (partition, seen) in all {
-            let start = offsets.part(&partition).ok_or_else(|| super::invalid("a partition has no offset"))?;
+            let start = offsets.part(&partition).ok_or_else(|| super::errors::invalid("a partition has no offset"))?;
             followers.push((start.following(seen.position.as_ref(), lead.clone(), turn), seen));
         }
         each(followers, CONCURRENCY, |(position, seen)| self.replace(seen, position)).await?;

@@ -16,18 +16,20 @@ use ratified_runtime::{
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Wrap, invalid, jittered,
+    errors::invalid,
     plan::Plans,
     slots::Slots,
     turns::{self, Clients, Stored},
 };
 use crate::{
-    KafkaPosition, KafkaSource,
+    KafkaSource,
+    attempts::jittered,
     events::until_closed,
     source::{
-        Settings,
-        offsets::Partition,
+        Wrap,
+        position::{KafkaPosition, Partition},
         readers::{ReaderIds, is_recorded},
+        settings::Settings,
     },
 };
 

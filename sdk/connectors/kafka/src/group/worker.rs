@@ -3,11 +3,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    panic, process,
+    panic,
     sync::{Arc, mpsc},
 };
 
-use ratified_protocol::ShortText;
 use ratified_runtime::{
     author::traced,
     job::{JobError, Source, StopHandle},
@@ -15,12 +14,12 @@ use ratified_runtime::{
 use tokio::task::JoinSet;
 
 use super::{
+    errors::invalid,
     identity::Identity,
-    invalid,
     member::{Event, Member},
     unit::{Instance, Unit},
 };
-use crate::source::offsets::Partition;
+use crate::source::position::Partition;
 
 /// Keeps a lead's position within a transaction's payload.
 const MAX_UNIT_PARTITIONS: usize = 512;
@@ -134,11 +133,4 @@ impl<S: Source> Worker<S> {
         };
         self.tasks.spawn(traced(task));
     }
-}
-
-/// The host and process, with a random suffix because containers can share both.
-pub(super) fn owner() -> ShortText {
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let suffix = uuid::Uuid::new_v4().as_fields().0;
-    ShortText::try_from(format!("{host}:{}:{suffix:08x}", process::id())).unwrap_or_default()
 }

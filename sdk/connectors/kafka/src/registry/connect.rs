@@ -6,7 +6,10 @@ use ratified_avro::{ConnectJson, ConnectProblem, Problem};
 use serde::de::DeserializeOwned;
 
 use super::Schemas;
-use crate::{KafkaEvent, KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped, source::typed::Undecoded};
+use crate::{
+    KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped,
+    source::{event::KafkaEvent, typed::Undecoded},
+};
 
 /// `part` is `key` or `value`.
 fn decode<T: DeserializeOwned>(

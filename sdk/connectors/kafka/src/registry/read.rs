@@ -7,14 +7,16 @@ use ratified_protocol::Escaped;
 use ratified_runtime::{Cause, value::from_json};
 use serde::de::{DeserializeOwned, value::UnitDeserializer};
 
-use super::{AVRO, JSON, SchemaRegistry, Schemas, client::Registered};
-use crate::{
-    KafkaEvent, KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped,
-    failure::shown,
-    source::typed::{Part, Undecoded},
+use super::{
+    AVRO, JSON,
+    client::{Registered, SchemaRegistry},
+    schemas::{DEAD_LETTER_OPTION, Schemas},
 };
-
-pub(super) const DEAD_LETTER_OPTION: &str = "SchemaRegistry::dead_letter_schema";
+use crate::{
+    KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped,
+    failure::shown,
+    source::{event::KafkaEvent, readers::Part, typed::Undecoded},
+};
 
 impl Schemas {
     fn reading(mut self, registry: &SchemaRegistry, part: Part, language: &str) -> Self {

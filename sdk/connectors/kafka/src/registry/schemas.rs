@@ -12,14 +12,11 @@ use std::{
 use ratified_avro::{Adoption, NodeSet, ReadOptions, Readers, Schema};
 use ratified_runtime::{Cause, spi::OwnFiles};
 
-use super::{SchemaRegistry, client::Registered, read::DEAD_LETTER_OPTION};
+use super::client::{Registered, SchemaRegistry};
 use crate::{
     KafkaMessage,
     failure::shown,
-    source::{
-        readers::{ReaderIds, Values},
-        typed::Part,
-    },
+    source::readers::{Part, ReaderIds, Values},
 };
 
 /// How often to look for the first version of a subject, so that all copies of a job start with the same one.
@@ -302,6 +299,8 @@ impl Schemas {
         schemas
     }
 }
+
+pub(super) const DEAD_LETTER_OPTION: &str = "SchemaRegistry::dead_letter_schema";
 
 #[cfg(test)]
 mod tests {

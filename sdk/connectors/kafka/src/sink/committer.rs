@@ -28,8 +28,9 @@ use ratified_runtime::{
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{
+    admin::RETRY_INTERVAL,
     claims::MarkerClaims,
-    cluster::{self, InternalTopics, Layout, RETRY_INTERVAL},
+    cluster::{self, InternalTopics},
     config::{KafkaStep, Settings},
     handle::{KafkaHandle, Staged},
     limits::ProducerLimits,
@@ -42,6 +43,7 @@ use super::{
     publish::{ORIGINAL_TIMESTAMP_HEADER, Timestamps},
     read_back,
     reader::Stop,
+    routing::Layout,
     spool::{self, SpoolFile},
     sweep::Sweeper,
 };

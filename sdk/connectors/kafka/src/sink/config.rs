@@ -1,53 +1,31 @@
-//! The builder of a [`KafkaSink`], the bounds of its settings, and the state that its writers and committers share.
+//! The settings of a sink, and the state that its writers and committers share.
 
 use std::{
-    fmt,
+    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, Once, PoisonError,
+        Arc, Mutex, MutexGuard, Once, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use ratified_runtime::{Cause, ClientName, author::Place, job::IntoSink, spi::SinkContext};
+use ratified_runtime::{ClientName, author::Place};
 
 use super::{
-    KafkaSink,
     backlog::Backlogs,
-    claims::ClaimLogs,
-    cluster::Layout,
+    claim_log::ClaimLogs,
     limits::Throughput,
     markers::{BegunHere, Owner},
-    names::{self, DEFAULT_PREFIX, MAIN},
     owners::Owners,
     read_back::ReadBack,
     readers::Readers,
-    shared,
+    routing::Layout,
     slots::AllSlots,
-    sweep::Ends,
 };
-use crate::connection::{Brokers, KafkaError};
+use crate::connection::Brokers;
 
-/// The maximum number of topics in one sink.
-pub const MAX_TOPICS: usize = 128;
-/// The default of [`KafkaSinkBuilder::max_transaction_bytes`]: 1 GiB.
-pub const DEFAULT_MAX_TRANSACTION_BYTES: u64 = 1024 * 1024 * 1024;
-/// The maximum of [`KafkaSinkBuilder::max_transaction_bytes`]: 64 GiB.
-pub const MAX_TRANSACTION_BYTES: u64 = 64 * 1024 * 1024 * 1024;
-/// The default of [`KafkaSinkBuilder::transaction_timeout`]: one minute.
-pub const DEFAULT_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum transaction timeout: 15 minutes, the brokers' default limit.
-pub const MAX_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// The default of [`KafkaSinkBuilder::min_retention`]: seven days.
-pub const DEFAULT_MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// The default of [`KafkaTuning::sweep_every`]: one minute.
-const DEFAULT_SWEEP_EVERY: Duration = Duration::from_secs(60);
-/// The maximum sweep interval: one day.
-const MAX_SWEEP_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
-const MAX_MIN_RETENTION: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
-
-/// Where rows wait for the decision, unless a job commits directly. See [`KafkaSinkBuilder::staging`].
+/// Where rows wait for the decision, unless a job commits directly. See [`KafkaSinkBuilder::staging`](crate::KafkaSinkBuilder::staging).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Staging {
     /// In the topic `<prefix>.staging`. The job can restart on any host; rows cross the network three times.
@@ -90,7 +68,7 @@ type StepHook = Arc<dyn Fn(KafkaStep) + Send + Sync>;
 pub(super) struct Settings {
     pub(super) brokers: Brokers,
     pub(super) topics: Vec<String>,
-    /// `None` unless the program has called [`KafkaSinkBuilder::staging`].
+    /// `None` unless the program has called [`KafkaSinkBuilder::staging`](crate::KafkaSinkBuilder::staging).
     pub(super) staging: Option<Staging>,
     pub(super) name: Arc<str>,
     pub(super) prefix: Arc<str>,
@@ -116,8 +94,8 @@ pub(super) struct Settings {
     pub(super) readers: Arc<Readers>,
     /// Users may recreate a topic of dead letters, so that is no loss.
     pub(super) is_dead_letters: bool,
-    layout: Mutex<Option<Arc<Layout>>>,
-    step_hook: Option<StepHook>,
+    pub(crate) layout: Mutex<Option<Arc<Layout>>>,
+    pub(crate) step_hook: Option<StepHook>,
 }
 
 impl Settings {
@@ -179,274 +157,27 @@ impl Settings {
     }
 }
 
-/// Configures a [`KafkaSink`]. Created by [`KafkaSink::builder`].
-pub struct KafkaSinkBuilder {
-    settings: Settings,
-    name: String,
-    prefix: String,
-}
+/// The highest end offset that this process has seen in each staging partition. Rows that it stages later have at least
+/// that offset.
+#[derive(Debug, Default)]
+pub(super) struct Ends(Mutex<BTreeMap<i32, i64>>);
 
-#[cfg(feature = "avro")]
-impl KafkaSinkBuilder {
-    pub(super) fn brokers(&self) -> &Brokers {
-        &self.settings.brokers
-    }
-}
-
-impl fmt::Debug for KafkaSinkBuilder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KafkaSinkBuilder").field("brokers", &self.settings.brokers).finish_non_exhaustive()
-    }
-}
-
-impl KafkaSink {
-    /// Configures a sink for these topics, which must exist.
-    pub fn builder<T: Into<String>>(brokers: Brokers, topics: impl IntoIterator<Item = T>) -> KafkaSinkBuilder {
-        let settings = Settings {
-            readers: shared::readers(&brokers),
-            brokers,
-            topics: topics.into_iter().map(Into::into).collect(),
-            staging: None,
-            name: MAIN.into(),
-            prefix: DEFAULT_PREFIX.into(),
-            max_transaction_bytes: DEFAULT_MAX_TRANSACTION_BYTES,
-            transaction_timeout: DEFAULT_TRANSACTION_TIMEOUT,
-            min_retention: DEFAULT_MIN_RETENTION,
-            throughput: Throughput::default(),
-            begun_here: BegunHere::default(),
-            read_back: ReadBack::default(),
-            ends: Ends::default(),
-            sweep_every: DEFAULT_SWEEP_EVERY,
-            strict_timestamps: false,
-            replication_warning: Once::new(),
-            has_marker_topic: AtomicBool::new(false),
-            has_staging_topic: AtomicBool::new(false),
-            owners: Owners::default(),
-            claim_logs: ClaimLogs::default(),
-            slots: AllSlots::default(),
-            backlogs: Backlogs::default(),
-            is_dead_letters: false,
-            layout: Mutex::default(),
-            step_hook: None,
-        };
-        KafkaSinkBuilder { settings, name: MAIN.to_owned(), prefix: DEFAULT_PREFIX.to_owned() }
-    }
-}
-
-impl IntoSink for KafkaSinkBuilder {
-    type Sink = KafkaSink;
-
-    /// A dead-letter sink's default name is `dead-letters`, so that it can share a cluster with the output.
-    fn into_sink(mut self, context: &SinkContext) -> Result<KafkaSink, Cause> {
-        self.settings.is_dead_letters = context.is_dead_letters;
-        let builder = if context.is_dead_letters && self.name == MAIN { self.name("dead-letters") } else { self };
-        builder.build().map_err(Cause::new)
-    }
-}
-
-impl KafkaSinkBuilder {
-    /// Stages rows until the commit decision. Transactions from before a change are still finished.
-    ///
-    /// Without this call, `Job::named` writes rows once, in a Kafka transaction that stays open for the checkpoint.
-    /// Engines, half messages, dead letters and later members of a `Composite` then use [`Staging::Topic`].
-    ///
-    /// A `JobSinkBuilder` also stages, unless it has `direct_commit(true)`. A job can switch between staging and
-    /// direct commits in either direction with work pending.
-    #[must_use]
-    pub fn staging(mut self, staging: Staging) -> Self {
-        self.settings.staging = Some(staging);
-        self
+impl Ends {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<i32, i64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Names the sink, if a client has several in one cluster: 1..=24 characters of `A-Z a-z 0-9 _ -`. Never change it
-    /// for an existing job. Default: `main`, or `dead-letters` for a job's dead letters.
-    #[must_use]
-    pub fn name(mut self, name: &str) -> Self {
-        name.clone_into(&mut self.name);
-        self
+    pub(super) fn of(&self, partition: i32) -> Option<i64> {
+        self.all().get(&partition).copied()
     }
 
-    /// Sets the prefix of `<prefix>.markers`, `<prefix>.staging` and the transactional ids. Jobs that share a prefix
-    /// can read each other's staged rows. Never change it for an existing job. Default: [`DEFAULT_PREFIX`].
-    #[must_use]
-    pub fn prefix(mut self, prefix: &str) -> Self {
-        prefix.clone_into(&mut self.prefix);
-        self
+    pub(super) fn seen(&self, partition: i32, end: i64) {
+        let mut all = self.all();
+        let known = all.entry(partition).or_insert(end);
+        *known = end.max(*known);
     }
 
-    /// Limits the bytes that one transaction writes, 1..=[`MAX_TRANSACTION_BYTES`]. A job checkpoints early to stay
-    /// within it.
-    ///
-    /// Default: 1 GiB.
-    #[must_use]
-    pub fn max_transaction_bytes(mut self, bytes: u64) -> Self {
-        self.settings.max_transaction_bytes = bytes;
-        self
-    }
-
-    /// Sets the timeout of Kafka transactions, 1 s..=[`MAX_TRANSACTION_TIMEOUT`]. Default: one minute.
-    ///
-    /// A killed job blocks consumers of its topics until it restarts, or until this time has passed since its
-    /// transaction began. The brokers take up to 10 seconds more to notice
-    /// (`transaction.abort.timed.out.transaction.cleanup.interval.ms`).
-    ///
-    /// A job that commits directly checkpoints after a third of the timeout, even if its `checkpoint_interval` is
-    /// longer.
-    ///
-    /// Some checkpoints cannot end early, such as one that holds a large source transaction. After two timeouts in a
-    /// row, the sink uses twice the time that the last attempt took. A killed job then blocks consumers for that longer
-    /// time. The next short checkpoint restores this setting. If the brokers' `transaction.max.timeout.ms` is too short
-    /// for the checkpoint, the job stops.
-    ///
-    /// A job that is killed during a commit can delay the restart of another job with the same
-    /// [`prefix`](Self::prefix), by at most its timeout. Running jobs are not delayed.
-    #[must_use]
-    pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
-        self.settings.transaction_timeout = timeout;
-        self
-    }
-
-    /// Sets the retention that the staging topic must have, from one minute to ten years. It must exceed any outage of
-    /// the job or its coordinator.
-    ///
-    /// Default: seven days.
-    #[must_use]
-    pub fn min_retention(mut self, retention: Duration) -> Self {
-        self.settings.min_retention = retention;
-        self
-    }
-
-    /// Chooses what happens if a staged record outlives its topic's `message.timestamp.before.max.ms`, as it can during
-    /// an outage, and the broker rejects it after the commit decision.
-    ///
-    /// By default the sink logs a warning and publishes the record with the current time, keeping the original in
-    /// [`ORIGINAL_TIMESTAMP_HEADER`](crate::ORIGINAL_TIMESTAMP_HEADER). With `true`, the job stops until the limit is
-    /// raised.
-    ///
-    /// The default also applies to staged records within a minute of expiry. The header's name is `ratified.timestamp`.
-    #[must_use]
-    pub fn strict_timestamps(mut self, is_strict: bool) -> Self {
-        self.settings.strict_timestamps = is_strict;
-        self
-    }
-
-    ratified_runtime::if_drill! {
-        /// Registers a test hook, called at each [`KafkaStep`].
-        #[must_use]
-        pub fn on_step(mut self, hook: impl Fn(KafkaStep) + Send + Sync + 'static) -> Self {
-            self.settings.step_hook = Some(Arc::new(hook));
-            self
-        }
-    }
-
-    /// Builds the sink without connecting.
-    ///
-    /// # Errors
-    /// A [`KafkaError`] that names the invalid setting.
-    pub fn build(mut self) -> Result<KafkaSink, KafkaError> {
-        let settings = &mut self.settings;
-        settings.name = names::sink_name(&self.name)?;
-        settings.prefix = names::prefix(&self.prefix)?;
-        if let Some(invalid) = settings.topics.iter().find(|topic| !names::is_topic(topic)) {
-            return Err(KafkaError::Topic(invalid.clone()));
-        }
-        settings.topics.sort_unstable();
-        settings.topics.dedup();
-        let second = Duration::from_secs(1);
-        let minute = Duration::from_secs(60);
-        let timeouts = second..=MAX_TRANSACTION_TIMEOUT;
-        let bytes = 1..=MAX_TRANSACTION_BYTES;
-        let is_unicode = settings.directory().is_none_or(|root| root.to_str().is_some());
-        for (is_valid, key, bounds) in [
-            ((1..=MAX_TOPICS).contains(&settings.topics.len()), "the number of topics", "1..=128"),
-            (bytes.contains(&settings.max_transaction_bytes), "max_transaction_bytes", "1..=68719476736"),
-            (timeouts.contains(&settings.transaction_timeout), "transaction_timeout", "1 s..=15 min"),
-            ((minute..=MAX_MIN_RETENTION).contains(&settings.min_retention), "min_retention", "a minute to ten years"),
-            (settings.sweep_every <= MAX_SWEEP_EVERY, "sweep_every", "at most a day"),
-            (is_unicode, "the directory of staged files", "a path of Unicode characters"),
-        ] {
-            if !is_valid {
-                return Err(KafkaError::OutOfBounds { key, bounds });
-            }
-        }
-        Ok(KafkaSink::new(self.settings))
-    }
-}
-
-/// The options of a [`KafkaSinkBuilder`] that only tests need.
-pub trait KafkaTuning: Sized {
-    /// Sets how often finished rows are deleted from the staging topic, up to a day; zero sweeps after
-    /// each commit. A pending sweep also runs when the Tokio runtime shuts down. Deletion stops at the oldest
-    /// unfinished transaction in the partition. Without the DELETE permission, rows stay until retention removes them.
-    ///
-    /// Default: one minute.
-    #[must_use]
-    fn sweep_every(self, time: Duration) -> Self;
-}
-
-impl KafkaTuning for KafkaSinkBuilder {
-    fn sweep_every(mut self, time: Duration) -> Self {
-        self.settings.sweep_every = time;
-        self
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ratified_runtime::TwoPhaseSink as _;
-
-    use super::*;
-
-    fn builder(topics: usize) -> KafkaSinkBuilder {
-        KafkaSink::builder(Brokers::new("nowhere:9092").unwrap(), (0..topics).map(|n| format!("t{n}")))
-    }
-
-    fn build_error(builder: KafkaSinkBuilder) -> Option<String> {
-        builder.build().err().map(|error| error.to_string())
-    }
-
-    #[test]
-    fn settings_are_accepted_within_their_bounds() {
-        for (topics, is_accepted) in [(0, false), (1, true), (128, true), (129, false)] {
-            assert_eq!(build_error(builder(topics)).is_none(), is_accepted, "{topics} topics");
-        }
-        for (bytes, is_accepted) in [(0, false), (1, true), (68_719_476_736, true), (68_719_476_737, false)] {
-            assert_eq!(build_error(builder(1).max_transaction_bytes(bytes)).is_none(), is_accepted, "{bytes}");
-        }
-        let ms = Duration::from_millis;
-        for (timeout, is_accepted) in [(999, false), (1000, true), (900_000, true), (900_001, false)] {
-            assert_eq!(build_error(builder(1).transaction_timeout(ms(timeout))).is_none(), is_accepted, "{timeout} ms");
-        }
-        for (retention, is_accepted) in
-            [(59_999, false), (60_000, true), (316_224_000_000, true), (316_224_000_001, false)]
-        {
-            assert_eq!(build_error(builder(1).min_retention(ms(retention))).is_none(), is_accepted, "{retention} ms");
-        }
-        for (every, is_accepted) in [(0, true), (86_400_000, true), (86_400_001, false)] {
-            assert_eq!(build_error(builder(1).sweep_every(ms(every))).is_none(), is_accepted, "{every} ms");
-        }
-        let topic = KafkaSink::builder(Brokers::new("nowhere").unwrap(), ["a b"]);
-        assert_eq!(
-            build_error(topic).unwrap(),
-            "invalid Kafka topic name \"a b\"; use 1..=249 characters of A-Z a-z 0-9 . _ -"
-        );
-    }
-
-    #[test]
-    fn sinks_of_one_name_and_prefix_in_one_cluster_are_in_one_place() {
-        let place = |builder: KafkaSinkBuilder| builder.build().unwrap().capabilities().places;
-        assert_eq!(place(builder(1)), place(builder(2)));
-        assert_ne!(place(builder(1)), place(builder(1).name("sums")));
-        assert_ne!(place(builder(1)), place(builder(1).prefix("team")));
-    }
-
-    #[test]
-    fn the_transactional_id_has_the_prefix_the_client_and_the_sink_name() {
-        let id = |builder: KafkaSinkBuilder| {
-            let sink = builder.build().unwrap();
-            sink.settings.transactional_id(&sink.settings.owner(&"shop.sink.0".parse().unwrap()))
-        };
-        assert_eq!(id(builder(1)), "ratified.shop.sink.0");
-        assert_eq!(id(builder(1).name("sums").prefix("team")), "team.shop.sink.0/sums");
+    pub(super) fn forget(&self) {
+        self.all().clear();
     }
 }

@@ -11,12 +11,13 @@ use ratified_runtime::{
 
 use super::{
     KafkaCommitter,
+    chain::closed,
     config::KafkaStep,
     handle::{DirectMarker, KafkaHandle},
+    limits::too_large,
     record::KafkaRecord,
-    routing::Router,
-    session::{Route, Session, closed},
-    writer::{too_large, with_sink_scope},
+    routing::{Router, with_sink_scope},
+    session::{Route, Session},
 };
 use crate::failure::indeterminate;
 

@@ -12,10 +12,10 @@ use ratified_runtime::{
 };
 use serde::Serialize;
 
-use super::{KafkaCommitter, KafkaHandle, KafkaRecord, KafkaSink, KafkaSinkBuilder, KafkaWriter};
+use super::{KafkaCommitter, KafkaHandle, KafkaRecord, KafkaSink, KafkaWriter, builder::KafkaSinkBuilder};
 use crate::{
-    KafkaEvent,
     connection::{Brokers, KafkaError},
+    source::event::KafkaEvent,
 };
 
 type Key<T> = Arc<dyn Fn(&T) -> Result<Option<Bytes>, SinkError> + Send + Sync>;

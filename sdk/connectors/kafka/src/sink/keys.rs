@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ratified_runtime::{Cause, SinkError, author::blocking};
 use rdkafka::Message as _;
 
-use super::{KafkaSinkBuilder, KafkaTypedSink, reader::Reader};
+use super::{KafkaTypedSink, builder::KafkaSinkBuilder, reader::Reader};
 use crate::connection::Brokers;
 
 /// The end of a partition has transaction markers, which are no records.

@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use ratified_runtime::SinkError;
+
 use super::{handle::KafkaHandle, routing::SharedTarget};
 
 /// The throughput that is assumed until the first measurement.
@@ -117,6 +119,16 @@ impl ProducerLimits {
             && self.batch_bytes <= other.batch_bytes
             && self.record_bytes >= other.record_bytes
     }
+}
+
+pub(super) fn too_large(record_bytes: u64, max_bytes: u64) -> SinkError {
+    let limit = format!("exceeds max_transaction_bytes ({max_bytes})");
+    if record_bytes > max_bytes {
+        return SinkError::invalid_record(format!(
+            "a record of {record_bytes} bytes {limit}; shorten it or raise the limit"
+        ));
+    }
+    SinkError::capacity(format!("the transaction {limit}; checkpoint more often or raise the limit"))
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use std::{
 use ratified_runtime::{SinkError, TxnContext};
 
 use super::{
+    chain::Chain,
     config::{KafkaStep, Settings},
     handle::{DirectMarker, KafkaHandle},
     limits::ProducerLimits,
@@ -20,7 +21,6 @@ use super::{
     outputs::Outputs,
     publish::{Publication, Timestamps},
     reader::{Reader, Stop},
-    session::Chain,
     transactional::Transactional,
 };
 use crate::failure::error_text;

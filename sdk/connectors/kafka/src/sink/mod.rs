@@ -9,12 +9,16 @@
 //! Markers, transactional ids and fencing are per *owner*: one coordinator client in one named sink. `markers` lists
 //! the records of the marker topic.
 
+mod admin;
 mod backlog;
+pub(crate) mod builder;
+mod chain;
+mod claim_log;
 mod claims;
 mod cluster;
 mod codec;
 mod committer;
-pub(crate) mod config;
+mod config;
 mod counters;
 mod delivered;
 mod direct;
@@ -67,20 +71,18 @@ use ratified_runtime::{
     spi::{CapabilitiesExt as _, Decider},
 };
 
-use self::{
-    cluster::{InternalTopics, Layout},
-    config::Settings,
-    direct::DirectWriter,
-    plain::SharedPlain,
-    sweep::Sweeper,
+pub(crate) use self::{
+    admin::{is_compacted, tombstone_retention},
+    names::is_topic,
+    shared::SharedClients,
 };
-
 pub use self::{
-    committer::KafkaCommitter,
-    config::{
-        DEFAULT_MAX_TRANSACTION_BYTES, DEFAULT_MIN_RETENTION, DEFAULT_TRANSACTION_TIMEOUT, KafkaSinkBuilder, KafkaStep,
-        MAX_TOPICS, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_TIMEOUT, Staging,
+    builder::{
+        DEFAULT_MAX_TRANSACTION_BYTES, DEFAULT_MIN_RETENTION, DEFAULT_TRANSACTION_TIMEOUT, KafkaSinkBuilder,
+        KafkaTuning, MAX_TOPICS, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_TIMEOUT,
     },
+    committer::KafkaCommitter,
+    config::{KafkaStep, Staging},
     handle::KafkaHandle,
     json::{KafkaTypedSink, KafkaTypedWriter},
     names::{DEFAULT_PREFIX, MAX_PREFIX_CHARS, MAX_SINK_NAME_CHARS, MAX_TOPIC_CHARS},
@@ -89,7 +91,10 @@ pub use self::{
     record::{KafkaRecord, MAX_HEADERS},
     writer::KafkaWriter,
 };
-pub(crate) use self::{names::is_topic, shared::SharedClients};
+use self::{
+    cluster::InternalTopics, config::Settings, direct::DirectWriter, plain::SharedPlain, routing::Layout,
+    sweep::Sweeper,
+};
 
 /// The threads of a transactional producer with one broker.
 const PRODUCER_THREADS: usize = 5;
@@ -244,17 +249,6 @@ impl KafkaSink {
         let noun = if topics.len() == 1 { "topic" } else { "topics" };
         format!("Kafka {noun} {} at {}", topics.join(", "), brokers.sorted_servers())
     }
-}
-
-/// Whether the brokers may have removed records between a topic's first and last offsets.
-pub(crate) async fn is_compacted(brokers: &crate::Brokers, topic: &str) -> Result<bool, SinkError> {
-    Ok(cluster::describe(brokers, topic).await?.needs_keys)
-}
-
-/// The `delete.retention.ms` of a compacted topic.
-pub(crate) async fn tombstone_retention(brokers: &crate::Brokers, topic: &str) -> Result<Option<Duration>, SinkError> {
-    let target = cluster::describe(brokers, topic).await?;
-    Ok(target.tombstone_ms.filter(|_| target.needs_keys).map(Duration::from_millis))
 }
 
 #[async_trait]

@@ -10,7 +10,7 @@ use rdkafka::{
 };
 
 use super::{
-    cluster::{PROPAGATION_TIMEOUT, RETRY_INTERVAL},
+    admin::{PROPAGATION_TIMEOUT, RETRY_INTERVAL},
     config::Settings,
     handle::{KafkaHandle, Staged},
     markers::{Owner, OwnerState},

@@ -10,7 +10,7 @@ use ratified_runtime::SinkError;
 use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 
 use super::{
-    cluster::RETRY_INTERVAL,
+    admin::RETRY_INTERVAL,
     config::Settings,
     delivered::{Partition, Spans},
     leftovers::Finding,

@@ -10,10 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_runtime::{SinkError, author::blocking};
+use ratified_runtime::{ErrorScope, SinkError, author::blocking};
 
 use super::{
-    cluster::{self, Layout},
+    admin,
     plain::SharedPlain,
     record::{KafkaRecord, now_ms},
     topics::Target,
@@ -128,7 +128,7 @@ impl SharedTarget {
     }
 
     pub(super) async fn refresh(&self, brokers: &Brokers) -> Result<(), SinkError> {
-        let target = Arc::new(cluster::describe(brokers, &self.name).await?);
+        let target = Arc::new(admin::describe(brokers, &self.name).await?);
         *self.state() = State { target, counted_at: Instant::now(), described_at: Instant::now() };
         Ok(())
     }
@@ -145,4 +145,18 @@ impl SharedTarget {
             .check(record, now_ms)
             .map_err(|why| SinkError::invalid_record(format!("Kafka topic {}: {why}", self.name)))
     }
+}
+
+/// The facts about the cluster that writers and committers need.
+#[derive(Debug)]
+pub(super) struct Layout {
+    /// The output topics.
+    pub(super) targets: Vec<SharedTarget>,
+    /// The brokers' `transaction.max.timeout.ms`.
+    pub(super) max_timeout: Duration,
+}
+
+/// Attributes an error without a scope to the sink, so that the job does not search for a bad record.
+pub(super) fn with_sink_scope(error: SinkError) -> SinkError {
+    error.or_scope(ErrorScope::Sink)
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ratified_runtime::SinkError;
 
-use super::{config::Settings, tombstone_retention, topics::MIN_DELETE_RETENTION_MS};
+use super::{admin::tombstone_retention, config::Settings, topics::MIN_DELETE_RETENTION_MS};
 
 /// After a longer pause a reader starts over.
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(5 * 60);

@@ -22,40 +22,23 @@ use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{
-    KafkaCommitter,
+    chain::{Chain, closed, markers_lost},
     claims::{self, MarkerClaims},
-    cluster::Layout,
+    committer::KafkaCommitter,
     config::{KafkaStep, Settings},
     limits::ProducerLimits,
     link::Link,
     markers::Owner,
-    outputs::Outputs,
     proof::Marker,
-    read_back,
     reader::Reader,
     record::KafkaRecord,
     repair::{self, RowCopy},
-    transactional::Transactional,
+    routing::Layout,
 };
 use crate::failure::{code_of, describe, indeterminate_error};
 
 /// A commit checks the topics if the last check is older than this, or if its own offsets do not prove them intact.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-
-/// The part of a session that outlives its writer. A search for dead letters uses many writers.
-pub(super) struct Chain {
-    producer: Transactional,
-    /// The marker of the last commit.
-    marker: Marker,
-    /// The identity of the marker topic.
-    markers_id: String,
-    /// The end of the marker's partition, as far as the last commit knew it.
-    markers_end: i64,
-    /// When the topics were last found to have all commits.
-    checked_at: Instant,
-    /// The number of partitions that the producer knows in each topic.
-    partitions: BTreeMap<String, i32>,
-}
 
 /// A record's topic and partitions.
 #[derive(Debug)]
@@ -363,51 +346,4 @@ impl Drop for Session {
             roll_back();
         }
     }
-}
-
-impl Chain {
-    fn take_from(
-        link: &mut Link,
-        settings: &Settings,
-        reader: &Reader,
-        needs_outputs: bool,
-    ) -> Result<Self, SinkError> {
-        let mut marker = link.log.state.marker().clone();
-        // A loss that an operator has accepted must not return in the next marker.
-        let verified = mem::take(&mut marker.outputs).verify(reader, &settings.topics);
-        let read_back = |outputs| read_back::check(settings, &outputs, |_| true).map(|()| outputs);
-        marker.outputs = match verified.and_then(read_back) {
-            Err(error) if error.is_lost() && !needs_outputs => Outputs::default(),
-            verified => verified?,
-        };
-        Ok(Self {
-            marker,
-            markers_id: reader.identity(&settings.markers())?,
-            markers_end: link.log.state.read_to(),
-            checked_at: Instant::now(),
-            partitions: BTreeMap::new(),
-            producer: link.take_producer().ok_or_else(closed)?,
-        })
-    }
-
-    /// Fails if a topic was recreated or truncated since the last commit.
-    fn check(&mut self, settings: &Settings, reader: &Reader) -> Result<(), SinkError> {
-        self.marker.outputs.clone().verify(reader, &settings.topics)?;
-        if reader.identity(&settings.markers())? != self.markers_id {
-            return Err(markers_lost(settings));
-        }
-        self.checked_at = Instant::now();
-        Ok(())
-    }
-}
-
-fn markers_lost(settings: &Settings) -> SinkError {
-    SinkError::lost(format!(
-        "Kafka topic {} was recreated or truncated, so its commit markers are lost",
-        settings.markers()
-    ))
-}
-
-pub(super) fn closed() -> SinkError {
-    SinkError::indeterminate("the Kafka transaction has ended after an earlier failure")
 }

@@ -9,7 +9,7 @@ use std::{
 
 use ratified_runtime::SinkError;
 
-use super::{cluster::Admin, plain::SharedPlain, readers::Readers};
+use super::{admin::Admin, plain::SharedPlain, readers::Readers};
 use crate::connection::Brokers;
 
 const ADMIN_LINGER: Duration = Duration::from_secs(1);

@@ -31,31 +31,6 @@ const BARRIER: &str = " .";
 /// sweep.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The highest end offset that this process has seen in each staging partition. Rows that it stages later have at least
-/// that offset.
-#[derive(Debug, Default)]
-pub(super) struct Ends(Mutex<BTreeMap<i32, i64>>);
-
-impl Ends {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<i32, i64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn of(&self, partition: i32) -> Option<i64> {
-        self.all().get(&partition).copied()
-    }
-
-    pub(super) fn seen(&self, partition: i32, end: i64) {
-        let mut all = self.all();
-        let known = all.entry(partition).or_insert(end);
-        *known = end.max(*known);
-    }
-
-    pub(super) fn forget(&self) {
-        self.all().clear();
-    }
-}
-
 /// Sweeps in the background, one partition at a time. If a sweep fails, the next one or retention removes its rows.
 pub(super) struct Sweeper {
     settings: Arc<Settings>,

@@ -5,21 +5,20 @@ use std::{fmt, mem, sync::Arc};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    ErrorScope, SinkError, SinkWriter, TxnContext,
+    SinkError, SinkWriter, TxnContext,
     author::blocking,
     spi::{Current, Stage, WriterHooks, WriterRecordHooks},
 };
 
 use super::{
-    cluster::Layout,
     config::{KafkaStep, Settings},
     direct::DirectWriter,
     handle::{KafkaHandle, Staged},
-    limits,
+    limits::{self, too_large},
     markers::Owner,
     plain::{Deliveries, PlainProducer, SharedPlain},
     record::{KafkaRecord, now_ms},
-    routing::{Router, find_target},
+    routing::{Layout, Router, find_target, with_sink_scope},
     spool::{self, SpoolFile},
     topics::Target,
 };
@@ -348,19 +347,4 @@ impl Open {
             }
         }
     }
-}
-
-pub(super) fn too_large(record_bytes: u64, max_bytes: u64) -> SinkError {
-    let limit = format!("exceeds max_transaction_bytes ({max_bytes})");
-    if record_bytes > max_bytes {
-        return SinkError::invalid_record(format!(
-            "a record of {record_bytes} bytes {limit}; shorten it or raise the limit"
-        ));
-    }
-    SinkError::capacity(format!("the transaction {limit}; checkpoint more often or raise the limit"))
-}
-
-/// Attributes an error without a scope to the sink, so that the job does not search for a bad record.
-pub(super) fn with_sink_scope(error: SinkError) -> SinkError {
-    error.or_scope(ErrorScope::Sink)
 }

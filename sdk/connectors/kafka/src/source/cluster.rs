@@ -4,38 +4,34 @@
 use std::{
     collections::BTreeMap,
     future::Future,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     thread,
     time::{Duration, Instant},
 };
 
-use ratified_runtime::{Cause, author::traced_blocking};
+use ratified_runtime::Cause;
 use rdkafka::{
-    ClientConfig, ClientContext, Offset, Statistics, TopicPartitionList,
-    config::RDKafkaLogLevel,
-    consumer::{BaseConsumer, CommitMode, Consumer as _, ConsumerContext},
+    Offset, TopicPartitionList,
+    consumer::{BaseConsumer, CommitMode, Consumer as _},
     error::{KafkaError as DriverError, KafkaResult, RDKafkaErrorCode as Code},
     message::BorrowedMessage,
 };
 
 use super::{
-    KafkaPosition, Settings,
+    consumer::{cannot, consumer_config, missing, off_thread, to_cause},
+    context::EventContext,
     offsets::{GroupOffset, RELEASED, STAMP},
-    position::{Ends, Origin, Split, TopicInfo},
+    position::{Ends, KafkaPosition, Origin, Split, TopicInfo},
+    settings::Settings,
 };
 use crate::{
     attempts::with_fresh_metadata,
     connection::{Brokers, enable_debug_log},
-    debug_log::DebugLog,
     ends::{checked_offsets, ends_of, list_offsets, offsets_of, partitions_of, topic_id_of},
-    eof::LastEof,
-    events::{Events, close},
-    failure::{FailureKind, code_of, describe, error_text, kind_of},
+    events::close,
+    failure::{FailureKind, code_of, kind_of},
     ffi,
-    login::{ConnectError, LoginRejection, first_response},
+    login::{ConnectError, first_response},
     members::{GroupMember, group_members},
 };
 
@@ -44,107 +40,8 @@ const ID_TIMEOUT: Duration = Duration::from_secs(1);
 /// Short, because the job does not read meanwhile.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
-/// The minimum interval between two warnings about a recurring failure.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 type Consumer = BaseConsumer<EventContext>;
-
-/// Collects a consumer's events. librdkafka reads a recreated topic at the old offsets, and only logs the new id.
-#[derive(Default)]
-struct EventContext {
-    topic: Arc<str>,
-    debug_log: Arc<DebugLog>,
-    ids: Mutex<Ids>,
-    commit_warnings: LogLimiter,
-    rejection: LoginRejection,
-    /// Requests to the group only time out in this case.
-    is_group_denied: AtomicBool,
-    has_logged: AtomicBool,
-    eof: LastEof,
-}
-
-#[derive(Debug, Default)]
-struct Ids {
-    first: Option<String>,
-    changed: Option<String>,
-    /// The topic has an id that the log did not report, so the log would not report a change either.
-    is_unlogged: bool,
-}
-
-impl EventContext {
-    fn ids(&self) -> MutexGuard<'_, Ids> {
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Ids {
-    fn learn(&mut self, id: &str) {
-        match &self.first {
-            None => self.first = Some(id.to_owned()),
-            Some(first) if first == id => {}
-            Some(_) => self.changed = Some(id.to_owned()),
-        }
-    }
-}
-
-/// The id in `Topic orders changed id from AAAAAAAAAAAAAAAAAAAAAA to nRXt9oOXSiCQkI4XsvvnLw`.
-fn id_in<'a>(message: &'a str, topic: &str) -> Option<&'a str> {
-    let (before, ids) = message.split_once(" changed id from ")?;
-    let (_, id) = ids.split_once(" to ")?;
-    before.strip_suffix(topic)?.ends_with("Topic ").then(|| id.trim())
-}
-
-impl ClientContext for EventContext {
-    fn log(&self, level: RDKafkaLogLevel, what: &str, message: &str) {
-        self.has_logged.store(true, Ordering::Relaxed);
-        if let Some(id) = id_in(message, &self.topic)
-            && !self.debug_log.is_suppressed(message)
-        {
-            self.ids().learn(id);
-        }
-        Events.log(level, what, message);
-    }
-
-    fn stats(&self, statistics: Statistics) {
-        Events.stats(statistics);
-    }
-
-    fn error(&self, error: DriverError, reason: &str) {
-        self.is_group_denied.fetch_or(code_of(&error) == Some(Code::GroupAuthorizationFailed), Ordering::Relaxed);
-        self.rejection.record(&error, reason);
-        self.eof.error(error, reason);
-    }
-}
-
-impl ConsumerContext for EventContext {
-    fn commit_callback(&self, result: KafkaResult<()>, _: &TopicPartitionList) {
-        if let Err(error) = result {
-            self.commit_warnings.warn(
-                &self.topic,
-                "cannot commit group offsets; lag monitoring is out of date",
-                &error_text(&error),
-            );
-        }
-    }
-}
-
-/// Limits a recurring warning to one per [`LOG_INTERVAL`].
-#[derive(Debug, Default)]
-pub(crate) struct LogLimiter(Mutex<Option<Instant>>);
-
-impl LogLimiter {
-    pub(crate) fn warn(&self, topic: &str, what: &str, error: &str) {
-        self.log(|| tracing::warn!(topic, error, "{what}"));
-    }
-
-    pub(crate) fn log(&self, log: impl FnOnce()) {
-        let mut at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            *at = Some(Instant::now());
-            log();
-        }
-    }
-}
 
 /// A consumer of a topic's committed records, whose partitions are assigned by hand.
 pub(crate) struct Cluster {
@@ -518,29 +415,6 @@ fn learn_id(consumer: &Consumer, timeout: Duration) -> Result<Option<String>, Ca
     Ok(id)
 }
 
-pub(crate) fn consumer_config(brokers: &Brokers, group: &str) -> ClientConfig {
-    let defaults = [
-        // Brokers serve what is on disk without checking it.
-        ("check.crcs", "true"),
-        // librdkafka needs about 300 bytes for each queued record, which the limit in bytes does not count.
-        ("queued.min.messages", "20000"),
-        // Also the limit of one fetch.
-        ("queued.max.messages.kbytes", "4096"),
-        ("fetch.wait.max.ms", "100"),
-        // By default, librdkafka pauses for a second once the queue is full.
-        ("fetch.queue.backoff.ms", "3"),
-    ];
-    let mut config = brokers.with_defaults(&defaults).config();
-    config
-        .set("group.id", group)
-        .set("enable.auto.commit", "false")
-        .set("enable.auto.offset.store", "false")
-        .set("auto.offset.reset", "error")
-        .set("isolation.level", "read_committed")
-        .set("enable.partition.eof", "true");
-    config
-}
-
 fn group_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, GroupOffset>> {
     let offsets = checked_offsets(list)?;
     let stamped = list.elements().into_iter().filter_map(|element| {
@@ -548,58 +422,4 @@ fn group_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, GroupOf
         Some((element.partition(), GroupOffset { next, stamp: element.metadata().to_owned() }))
     });
     Ok(stamped.collect())
-}
-
-/// A rejected login is temporary here. The retry connects again, which reports wrong credentials.
-pub(crate) fn cannot(doing: &str, error: &DriverError) -> Cause {
-    let text = describe(doing, error);
-    match (kind_of(error), code_of(error)) {
-        (_, Some(Code::GroupAuthorizationFailed)) => {
-            Cause::new(format!("{text}; grant Read on the group (AlterGroup and DescribeGroup in MSK's IAM)"))
-        }
-        (_, Some(Code::UnsupportedVersion | Code::InvalidTopic)) => Cause::new(text),
-        _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Cause::new(text),
-        (FailureKind::Transient | FailureKind::Missing, _) => Cause::temporary(text),
-        _ => Cause::new(text),
-    }
-}
-
-pub(crate) fn missing(topic: &str) -> Cause {
-    Cause::new(format!("Kafka topic {topic} does not exist; create it or correct the name"))
-}
-
-fn to_cause(error: DriverError) -> Cause {
-    Cause::new(error_text(&error))
-}
-
-pub(super) async fn off_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Cause> + Send + 'static,
-) -> Result<T, Cause> {
-    tokio::task::spawn_blocking(traced_blocking(work)).await.map_err(Cause::new)?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_logged_topic_id_is_kept_and_another_one_is_a_change() {
-        let line = |topic: &str, id: &str| {
-            format!("[thrd:main]: Topic {topic} changed id from AAAAAAAAAAAAAAAAAAAAAA to {id}")
-        };
-        let mut ids = Ids::default();
-        for (topic, id, expected) in [
-            ("other", "T0", (None, None)),
-            ("my.orders", "T0", (None, None)),
-            ("orders", "T1", (Some("T1"), None)),
-            ("orders", "T1", (Some("T1"), None)),
-            ("orders", "T/2", (Some("T1"), Some("T/2"))),
-        ] {
-            if let Some(id) = id_in(&line(topic, id), "orders") {
-                ids.learn(id);
-            }
-            assert_eq!((ids.first.as_deref(), ids.changed.as_deref()), expected, "{topic} {id}");
-        }
-        assert_eq!(id_in("Topic orders partition count changed from 1 to 2", "orders"), None);
-    }
 }

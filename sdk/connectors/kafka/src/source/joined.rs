@@ -4,7 +4,13 @@ use std::collections::BTreeMap;
 
 use ratified_runtime::Cause;
 
-use super::{KafkaPosition, Settings, cluster::Cluster, offsets::Partition, position::Split, topic::accept};
+use super::{
+    KafkaPosition,
+    cluster::Cluster,
+    position::{Partition, Split},
+    settings::Settings,
+    topic::accept,
+};
 
 /// The position from which to read these partitions. One without a position starts at its oldest record.
 pub(crate) async fn join(

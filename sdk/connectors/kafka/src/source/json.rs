@@ -8,16 +8,13 @@ use std::{
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
-    job::{
-        DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
-        SourceProgress,
-    },
-    spi::{JobHooks, PartitionRun, Runner, SourceHooks, SourceRecordHooks},
+    job::{DeadLetter, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    spi::{JobHooks as _, PartitionRun, SourceHooks, SourceRecordHooks},
 };
 use serde::de::DeserializeOwned;
 
-use super::{KafkaEvent, KafkaMessage, KafkaPosition, KafkaSource, KafkaTyped, letters, typed::Undecoded};
-use crate::{failure::shown, group::operate_source};
+use super::{KafkaMessage, KafkaPosition, KafkaSource, KafkaTyped, event::KafkaEvent, letters, typed::Undecoded};
+use crate::failure::shown;
 
 /// A [`KafkaSource`] or [`KafkaGroup`](crate::KafkaGroup) whose values are deserialized from JSON. An invalid value is
 /// an unreadable record. So is a tombstone, unless `T` accepts `null`.
@@ -186,17 +183,5 @@ impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T> {
 
     fn into_input(self) -> JobInput<Self::Source> {
         self.hooked()
-    }
-}
-
-#[async_trait]
-impl<T: DeserializeOwned + Send + 'static> JobHooks for KafkaJson<T> {
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
-        job.run(Self::new(self.source.for_job(&job))).await
-    }
-
-    async fn operate(mut self, job: Runner<Self>) -> Result<(), JobError> {
-        self.source.settings.repeats_order = false;
-        operate_source(job, self.source, Arc::new(Self::new)).await
     }
 }

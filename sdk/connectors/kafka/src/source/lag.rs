@@ -19,8 +19,9 @@ use rdkafka::{
 };
 
 use super::{
-    KafkaPosition, Settings,
-    cluster::{cannot, consumer_config, off_thread},
+    KafkaPosition,
+    consumer::{cannot, consumer_config, off_thread},
+    settings::Settings,
 };
 use crate::{
     ends::{list_offsets, offsets_of, partitions_of},
@@ -43,7 +44,7 @@ pub(super) fn progress(lag: u64, last_timestamp: &AtomicI64) -> SourceProgress {
 
 /// The offsets of a job's topics, shared by the probes of its partitions.
 #[derive(Clone, Default)]
-pub(super) struct SharedOffsets(Arc<Mutex<Cache>>);
+pub(crate) struct SharedOffsets(Arc<Mutex<Cache>>);
 
 impl fmt::Debug for SharedOffsets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ratified_runtime::{Cause, job::DeadLetter};
 use serde::{Deserialize, Serialize};
 
-use super::{KafkaMessage, Settings, cluster::off_thread, probe::Probe, readers::ReaderIds};
+use super::{KafkaMessage, consumer::off_thread, probe::Probe, readers::ReaderIds, settings::Settings};
 use crate::{events::close, sink::is_topic};
 
 /// Bytes are encoded like a letter's content.

@@ -4,7 +4,11 @@
 
 mod anchor;
 mod batch;
+mod caught_up;
 pub(crate) mod cluster;
+pub(crate) mod consumer;
+mod context;
+pub(crate) mod event;
 mod joined;
 mod json;
 mod lag;
@@ -15,8 +19,10 @@ pub(crate) mod position;
 mod probe;
 mod progress;
 pub(crate) mod readers;
+mod reading;
 mod relocate;
 mod replay;
+pub(crate) mod settings;
 pub(crate) mod sharing;
 pub(crate) mod start;
 mod tombstones;
@@ -27,47 +33,41 @@ pub(crate) mod typed;
 
 use std::{
     collections::BTreeSet,
-    fmt, mem,
+    fmt,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicI64, Ordering},
+        atomic::{AtomicBool, AtomicI64},
     },
     time::Duration,
 };
 
-use async_trait::async_trait;
 use ratified_runtime::{
-    Cause,
-    job::{
-        DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
-        SourceProgress,
-    },
-    spi::{JobHooks, LagProbe, PartitionRun, Replay, Runner, SourceHooks, SourceRecordHooks},
+    job::{DeadLetter, JobInput, JobSource, Source},
+    spi::JobHooks as _,
 };
 use serde::de::DeserializeOwned;
 
-use self::{
-    cluster::Cluster,
-    lag::{LastTimestamp, SharedOffsets},
-    letters::Originals,
-    offsets::{Disagreement, Partition},
-    position::{Split, TopicInfo},
-    sharing::Sharing,
-    start::Start,
-    tombstones::Retentions,
-    topic::TopicReader,
-};
-pub(crate) use self::{joined::join, message::LACKS_HEADERS, relocate::COMMITTED};
 pub use self::{
+    event::KafkaEvent,
     json::{JsonMessage, KafkaJson},
     message::KafkaMessage,
-    position::KafkaPosition,
+    position::{KafkaPosition, MAX_SPLIT_PARTITIONS},
     start::StartAt,
-    typed::{KafkaEvent, KafkaTyped, TypedMessage},
+    typed::{KafkaTyped, TypedMessage},
+};
+pub(crate) use self::{joined::join, message::LACKS_HEADERS, relocate::COMMITTED};
+use self::{
+    lag::{LastTimestamp, SharedOffsets},
+    letters::Originals,
+    position::Split,
+    settings::{Retentions, Settings},
+    sharing::Sharing,
+    start::Start,
+    topic::TopicReader,
 };
 use crate::{
     connection::{Brokers, KafkaError},
-    group::{GroupCheck, GroupOffsets, Handover, operate_source},
+    group::{GroupCheck, Handover},
     sink::is_topic,
 };
 
@@ -75,18 +75,11 @@ use crate::{
 pub const DEFAULT_DISCOVERY: Duration = Duration::from_secs(30);
 /// The maximum interval between checks for new partitions: one hour.
 pub const MAX_DISCOVERY: Duration = Duration::from_secs(60 * 60);
-/// The maximum number of partitions in one split. Every commit stores the offsets of all of them.
-pub const MAX_SPLIT_PARTITIONS: usize = 1000;
 /// The longest name of a group, in characters.
 pub const MAX_GROUP_CHARS: usize = 249;
 
 const MIN_DISCOVERY: Duration = Duration::from_millis(100);
 const MAX_SOURCE_TOPICS: usize = 64;
-/// While a backlog remains, a read waits for the next fetch in these steps. A job's idle pause is much longer.
-const FETCH_STEP: Duration = Duration::from_millis(1);
-const FETCH_STEPS: u32 = 50;
-/// A takeover does not wait longer for a sample of records.
-const PREVIEW_TIME: Duration = Duration::from_secs(2);
 /// Read-ahead for each consumer of a job that has several.
 const SMALL_BUFFERS: [(&str, &str); 3] =
     [("queued.min.messages", "5000"), ("queued.max.messages.kbytes", "1024"), ("fetch.wait.max.ms", "500")];
@@ -187,7 +180,7 @@ pub struct KafkaSource {
     was_idle: bool,
     last_timestamp: LastTimestamp,
     /// The job whose name is checked for a `KafkaGroup` at the first seek.
-    unchecked_job: Option<GroupCheck>,
+    pub(crate) unchecked_job: Option<GroupCheck>,
     pub(crate) handover: Handover,
     originals: Originals,
     /// The sharing of the position from which a group's source has resumed. Later positions keep it.
@@ -196,60 +189,6 @@ pub struct KafkaSource {
     pub(crate) first_schemas: Option<Arc<readers::ReaderIds>>,
     /// Whether the last read found nothing, and nothing remains.
     pub(crate) is_caught_up: Arc<AtomicBool>,
-}
-
-#[derive(Debug, Clone)]
-pub(crate) struct Settings {
-    pub(crate) brokers: Brokers,
-    pub(crate) topics: Vec<Arc<str>>,
-    pub(crate) group: Arc<str>,
-    pub(crate) split: Split,
-    /// The partitions of [`Split::SHARED`], in ascending order.
-    assigned: Arc<[Partition]>,
-    pub(crate) discovery: Duration,
-    is_bounded: bool,
-    /// See [`KafkaSource::adopt_group`].
-    adopts_group: bool,
-    /// Unset for a sample of records, which is no start of the job.
-    checks_group: bool,
-    /// Whether a seek repeats the order of the partitions. That is slow, and needed only if `copy_record` is not used.
-    repeats_order: bool,
-    pub(crate) start: Start,
-    /// Set for a preview, which reads whatever is left.
-    accepts_loss: bool,
-    /// Set in a consumer group, where only the member may commit offsets.
-    pub(crate) group_offsets: Option<GroupOffsets>,
-    shared_offsets: SharedOffsets,
-    retentions: Retentions,
-}
-
-impl Settings {
-    /// The settings of a source that reads these partitions of a group, which are in ascending order.
-    pub(crate) fn only(&self, partitions: &[Partition]) -> Self {
-        let mut topics: Vec<_> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
-        topics.dedup();
-        let split = Split::SHARED;
-        let assigned = partitions.into();
-        let start = Start::Earliest;
-        Self { topics, split, assigned, start, repeats_order: false, ..self.clone() }
-    }
-
-    fn assigned_in(&self, topic: &str) -> impl Iterator<Item = i32> {
-        self.assigned.iter().filter(move |(name, _)| **name == *topic).map(|(_, number)| *number)
-    }
-
-    fn reads(&self, topic: &Arc<str>, partition: i32) -> bool {
-        self.split.contains(partition) || self.assigned.binary_search(&(topic.clone(), partition)).is_ok()
-    }
-
-    /// A group can assign a new partition before every broker knows it.
-    fn check_known(&self, info: &TopicInfo) -> Result<(), Cause> {
-        let topic = &info.origin.topic;
-        if self.group_offsets.is_some() && info.ends.len() < self.assigned_in(topic).count().max(1) {
-            return Err(Cause::temporary(format!("a broker does not know a new partition of {topic} yet")));
-        }
-        Ok(())
-    }
 }
 
 impl fmt::Debug for KafkaSource {
@@ -411,258 +350,6 @@ impl KafkaSource {
         self.settings.adopts_group = true;
         self.continue_group()
     }
-
-    /// Reads from the next topic that has records.
-    async fn read_fetched(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
-        for _ in 0..self.readers.len() {
-            self.turn = (self.turn + 1) % self.readers.len();
-            let Some(reader) = self.readers.get_mut(self.turn) else { continue };
-            let records = reader.read(max_records.max(1)).await?;
-            if let Some(last) = records.last() {
-                self.last_timestamp.store(last.timestamp_ms.unwrap_or(-1), Ordering::Relaxed);
-                self.was_idle = false;
-                return Ok(Read::Records(records));
-            }
-        }
-        Ok(if self.readers.iter().all(TopicReader::is_over) { Read::End } else { Read::Idle })
-    }
-
-    /// Fails if the group's offsets show that another consumer has processed records which this job would read, or the
-    /// reverse.
-    async fn check_disagreement(&mut self, disagreement: &Disagreement, has_position: bool) -> Result<(), Cause> {
-        let group = &self.settings.group;
-        if disagreement.is_empty() {
-            return Ok(());
-        } else if has_position {
-            return Err(Cause::new(disagreement.with_position(group)));
-        }
-        // Without a job, the program keeps the position and chooses the start.
-        let Some(job) = &self.unchecked_job else { return Ok(()) };
-        let states_start = self.settings.start != Start::Earliest;
-        if job.is_destination_empty().await || (states_start && job.has_committed().await?) {
-            return Ok(());
-        }
-        let command = if states_start { "seek --to initial" } else { "seek --to start" };
-        Err(Cause::new(disagreement.at_first_start(group, command)))
-    }
-
-    /// Prepares the source for a job of the builder.
-    fn for_job<S: 'static>(mut self, job: &Runner<S>) -> Self {
-        self.settings.repeats_order = false;
-        self.unchecked_job = Some(GroupCheck::new(job));
-        self
-    }
-
-    fn lag(&self) -> u64 {
-        self.readers.iter().map(TopicReader::lag).sum()
-    }
-}
-
-#[async_trait]
-impl Source for KafkaSource {
-    type Record = KafkaMessage;
-    type Position = KafkaPosition;
-
-    async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
-        let mut may_follow_group = false;
-        if let Some(unchecked) = &self.unchecked_job {
-            unchecked.check(&self.settings, position).await?;
-            may_follow_group =
-                unchecked.job.as_str() == &*self.settings.group && self.settings.start != Start::GroupOffsets;
-        }
-        if position.is_some_and(|stored| !stored.is_alone()) && self.settings.split != Split::SHARED {
-            return Err(Cause::new(
-                "another copy of the job reads this partition together with others; restart this one",
-            ));
-        }
-        self.sharing = position.and_then(|stored| stored.sharing.clone());
-        let removed = position.map(|stored| stored.other_topics(&self.settings.topics));
-        self.removed = removed.transpose().map_err(Cause::new)?.unwrap_or_default();
-        let mut disagreement = Disagreement::default();
-        for reader in &mut self.readers {
-            let stored = position.and_then(|stored| stored.topic(&reader.topic));
-            let mut offsets = reader.seek(&self.settings, stored, may_follow_group).await?;
-            if stored.is_none() && self.settings.start == Start::Earliest {
-                // Offsets before the oldest record hide nothing.
-                offsets.retain(|partition, next| reader.position().offset(*partition) < Some(*next));
-            } else if stored.is_none() && position.is_some() {
-                // The program says where an added topic starts.
-                offsets.clear();
-            }
-            disagreement.add(&reader.topic, &offsets, reader.position());
-        }
-        self.check_disagreement(&disagreement, position.is_some()).await?;
-        self.unchecked_job = None;
-        self.position().check_size().map_err(Cause::new)
-    }
-
-    /// Uses another source, because a seek fixes the start and the end of a run.
-    async fn check_position(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
-        let mut trial = Self::with_settings(self.settings.clone());
-        trial.unchecked_job.clone_from(&self.unchecked_job);
-        trial.seek(position).await
-    }
-
-    async fn read(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
-        let mut steps = if mem::replace(&mut self.was_idle, true) { 0 } else { FETCH_STEPS };
-        loop {
-            match self.read_fetched(max_records).await? {
-                Read::Idle if steps > 0 && self.lag() > 0 => tokio::time::sleep(FETCH_STEP).await,
-                read => {
-                    self.is_caught_up.store(matches!(read, Read::Idle) && self.lag() == 0, Ordering::Relaxed);
-                    return Ok(read);
-                }
-            }
-            steps -= 1;
-        }
-    }
-
-    fn position(&self) -> KafkaPosition {
-        let topics = self.readers.iter().map(TopicReader::position).chain(&self.removed).cloned().collect();
-        KafkaPosition::of_topics(topics).with_sharing(self.sharing.clone())
-    }
-
-    fn copy_record(&self, record: &KafkaMessage) -> Option<KafkaMessage> {
-        Some(record.clone())
-    }
-
-    fn advance(&self, position: &KafkaPosition, record: &KafkaMessage) -> Option<KafkaPosition> {
-        position.after(record)
-    }
-
-    fn capabilities(&self) -> SourceCapabilities {
-        let capabilities = SourceCapabilities::default().bounded(self.settings.is_bounded).can_rewind(true);
-        let capabilities = capabilities
-            .starts_at_end(self.settings.start == Start::Latest)
-            .has_explicit_start(self.settings.start != Start::Earliest);
-        capabilities.commits_start(self.readers.iter().any(|reader| reader.commits_start))
-    }
-
-    fn progress(&self) -> SourceProgress {
-        let bytes_read = self.readers.iter().map(|reader| reader.bytes_read).sum::<u64>();
-        lag::progress(self.lag(), &self.last_timestamp).bytes_read(bytes_read)
-    }
-
-    fn describe(&self, position: &KafkaPosition) -> String {
-        position.to_string()
-    }
-
-    /// Commits the offsets to the group for lag monitoring. Fails only if another consumer has moved them ahead.
-    async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
-        for reader in &mut self.readers {
-            if let Some(position) = position.topic(&reader.topic) {
-                reader.acknowledge(position).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// [`Relocate::At`] takes offsets such as `orders:0=120,orders:1=98`; other partitions stay where they are. It also
-    /// takes `committed`, which continues after a [`KafkaGroup`](crate::KafkaGroup) of the same name.
-    async fn relocate(
-        &mut self,
-        request: &Relocate,
-        committed: Option<&KafkaPosition>,
-    ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
-        if self.handover.is_predecessor() {
-            return Ok(self.handover.hand_over(committed));
-        }
-        let mut relocation = self.plan_relocation(request, committed).await?;
-        if let Some(Relocation { position, .. }) =
-            relocation.as_mut().filter(|_| self.settings.split.is_one_partition())
-        {
-            // A new start supersedes the offsets that this client has stored for other partitions.
-            let history = committed.filter(|_| *request != Relocate::Start);
-            *position = position.take().map(|position| position.succeeding(history));
-        }
-        Ok(relocation)
-    }
-
-    /// A letter without metadata gets its key, headers and timestamp from the topic, and is invalid if those have
-    /// expired.
-    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
-        self.originals.restore(&self.settings, letter).await
-    }
-
-    /// Removes the group's offsets.
-    async fn release(&mut self, _: Option<&KafkaPosition>) -> Result<(), Cause> {
-        let mut settings = self.settings.clone();
-        if self.handover.clear_plan().await? {
-            settings.split = Split::default();
-        } else if settings.group_offsets.is_some() {
-            // One partition does this for the whole topic.
-            return Ok(());
-        }
-        for topic in &settings.topics {
-            Cluster::connect(&settings, topic).await?.release_offsets(true).await?;
-        }
-        Ok(())
-    }
-
-    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
-        self
-    }
-
-    fn record_hooks(&mut self) -> Option<&mut dyn SourceRecordHooks<Record = Self::Record, Position = Self::Position>> {
-        Some(self)
-    }
-}
-
-#[async_trait]
-impl SourceHooks<KafkaPosition> for KafkaSource {
-    fn clear_cache(&mut self) {
-        self.readers.iter_mut().for_each(TopicReader::forget_start);
-    }
-
-    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
-        Some(Arc::new(lag::Probe {
-            settings: Arc::new(self.settings.clone()),
-            last_timestamp: self.last_timestamp.clone(),
-        }))
-    }
-
-    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
-        self.replay(from, to).await
-    }
-}
-
-#[async_trait]
-impl SourceRecordHooks for KafkaSource {
-    /// Reads the newest committed records with another source.
-    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
-        if max_records == 0 {
-            return Ok(Vec::new());
-        }
-        let mut trial = Self::with_settings(Settings {
-            start: Start::Earliest,
-            is_bounded: true,
-            adopts_group: false,
-            checks_group: false,
-            accepts_loss: true,
-            ..self.settings.clone()
-        });
-        let read = async {
-            trial.seek(None).await.ok()?;
-            let mut recent = trial.position();
-            recent.approach(committed, max_records);
-            trial.seek(Some(&recent)).await.ok()?;
-            loop {
-                match trial.read(max_records).await.ok()? {
-                    Read::Records(records) => return Some(records),
-                    Read::Idle => tokio::time::sleep(FETCH_STEP).await,
-                    Read::End => return None,
-                }
-            }
-        };
-        let mut records = tokio::time::timeout(PREVIEW_TIME, read).await.ok().flatten().unwrap_or_default();
-        let next = |record: &KafkaMessage| committed.topic(&record.topic)?.offset(record.partition);
-        records.retain(|record| Some(record.offset) < next(record));
-        Ok(records)
-    }
-
-    fn partition_runs(&self, records: &[KafkaMessage]) -> Vec<PartitionRun> {
-        self.runs(records.iter())
-    }
 }
 
 impl JobSource for KafkaSource {
@@ -686,17 +373,8 @@ impl JobSource for KafkaSource {
     }
 }
 
-#[async_trait]
-impl JobHooks for KafkaSource {
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
-        job.run(self.for_job(&job)).await
-    }
-
-    async fn operate(mut self, job: Runner<Self>) -> Result<(), JobError> {
-        self.settings.repeats_order = false;
-        operate_source(job, self, Arc::new(|source| source)).await
-    }
-}
+/// Gives a partition's source the record type of the job.
+pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 
 #[cfg(test)]
 mod tests {

@@ -3,18 +3,19 @@
 //! A job puts a stamp in the metadata of each offset. An offset without one was written by someone else, usually by
 //! `kafka-consumer-groups.sh --reset-offsets`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
-use super::{KafkaPosition, position::TopicInfo};
+use super::position::{KafkaPosition, Partition, TopicInfo};
 
 /// The stamp of a `KafkaSource`. That of a `KafkaGroup` continues with its store and destination.
 pub(crate) const STAMP: &str = "ratified";
 /// Marks an offset that a command has made obsolete.
 pub(crate) const RELEASED: &str = "ratified released";
 const STORE: &str = "ratified store ";
-
-/// A topic and a partition number.
-pub(crate) type Partition = (Arc<str>, i32);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GroupOffset {
@@ -157,6 +158,48 @@ pub(crate) fn report_reset<'a>(group: &str, offsets: impl IntoIterator<Item = (&
          job ignores and overwrites them, and continues from its last commit. To apply them, stop the job and use {}",
         seek_command(offsets)
     );
+}
+
+/// The group's offsets, which the member commits for lag monitoring.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct GroupOffsets {
+    /// The offsets whose output is visible.
+    published: Arc<Mutex<BTreeMap<Partition, i64>>>,
+    /// The offsets that someone else had written when this copy started, until they are reported.
+    reset: Arc<Mutex<BTreeMap<Partition, i64>>>,
+}
+
+impl GroupOffsets {
+    pub(crate) fn with_reset(offsets: BTreeMap<Partition, i64>) -> Self {
+        Self { published: Arc::default(), reset: Arc::new(Mutex::new(offsets)) }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
+        self.published.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reset(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
+        self.reset.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set(&self, topic: &Arc<str>, partition: i32, next: i64) {
+        self.lock().insert((topic.clone(), partition), next);
+    }
+
+    /// Whether a partition that has just been assigned had another offset than `next` when this copy started.
+    pub(crate) fn was_reset(&self, topic: &Arc<str>, partition: i32, next: i64) -> bool {
+        let partition = (topic.clone(), partition);
+        let is_first = !self.lock().contains_key(&partition);
+        is_first && self.reset().get(&partition).is_some_and(|found| *found != next)
+    }
+
+    /// Reports all partitions together, once.
+    pub(crate) fn report_reset(&self, group: &str) {
+        let reset = mem::take(&mut *self.reset());
+        if !reset.is_empty() {
+            report_reset(group, reset.iter().map(|((topic, partition), next)| (&**topic, *partition, *next)));
+        }
+    }
 }
 
 #[cfg(test)]

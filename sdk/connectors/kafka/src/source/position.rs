@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use ratified_runtime::spi::VersionUpTo;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor, readers::ReaderIds, sharing::Sharing, tombstones::CaughtUp};
+use super::{anchor::Anchor, caught_up::CaughtUp, readers::ReaderIds, sharing::Sharing};
 
 /// The most losses that an error message lists one by one.
 const MAX_LISTED_LOSSES: usize = 5;
@@ -343,6 +343,12 @@ pub(super) fn summarize_losses(losses: &[String]) -> String {
     let rest = if more > 0 { format!("; and {more} more partitions") } else { String::new() };
     format!("{}{rest}", listed.join("; "))
 }
+
+/// The maximum number of partitions in one split. Every commit stores the offsets of all of them.
+pub const MAX_SPLIT_PARTITIONS: usize = 1000;
+
+/// A topic and a partition number.
+pub(crate) type Partition = (Arc<str>, i32);
 
 #[cfg(test)]
 mod tests {

@@ -13,10 +13,11 @@ use rdkafka::{
 };
 
 use super::{
-    KafkaMessage, KafkaPosition, Settings,
+    KafkaMessage, KafkaPosition,
     anchor::Anchor,
-    cluster::{cannot, consumer_config, off_thread},
+    consumer::{cannot, consumer_config, off_thread},
     message::Arena,
+    settings::Settings,
 };
 use crate::{
     ends::{ends_of, partitions_of},

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use super::{
     KafkaPosition,
     anchor::Anchor,
+    caught_up::CaughtUp,
     position::TopicInfo,
-    tombstones::CaughtUp,
     trail::{Run, Trail},
 };
 

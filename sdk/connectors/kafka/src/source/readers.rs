@@ -53,3 +53,11 @@ impl ReaderIds {
 pub(crate) fn is_recorded(ids: Option<&Arc<ReaderIds>>) -> bool {
     ids.is_some_and(|ids| ids.values != Values::Unrecorded)
 }
+
+/// The part of a record that has a schema.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(not(feature = "avro"), allow(dead_code, reason = "only registry formats have schemas"))]
+pub(crate) enum Part {
+    Key,
+    Value,
+}

@@ -8,12 +8,14 @@ use ratified_runtime::{
 };
 
 use super::{
-    KafkaPosition, KafkaSource, Settings, StartAt,
+    KafkaPosition, KafkaSource, StartAt,
+    caught_up::CaughtUp,
     cluster::Cluster,
-    offsets::{Partition, foreign_ahead, parse_offsets},
-    position::{Ends, Resolved, TopicInfo, summarize_losses},
+    offsets::{foreign_ahead, parse_offsets},
+    position::{Ends, Partition, Resolved, TopicInfo, summarize_losses},
+    settings::Settings,
     start::Start,
-    tombstones::{CaughtUp, OldOffsets},
+    tombstones::OldOffsets,
     topic::{TopicReader, resolve},
 };
 

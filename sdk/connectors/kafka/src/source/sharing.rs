@@ -9,7 +9,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use ratified_runtime::spi::VersionUpTo;
 use serde::{Deserialize, Serialize};
 
-use super::{KafkaPosition, offsets::Partition, position::Origin};
+use super::{
+    KafkaPosition,
+    position::{Origin, Partition},
+};
 
 /// Keeps a lead's position within a transaction's payload.
 const MAX_EARLIER_PARTITIONS: usize = 2000;

@@ -6,77 +6,15 @@
 
 use std::{
     collections::BTreeMap,
-    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use serde::{Deserialize, Serialize};
-use tokio::{sync::Mutex, time::timeout};
-
-use super::{KafkaPosition, Settings, StartAt, cluster::Cluster, position::TopicInfo, start::Start};
-use crate::{Brokers, sink::tombstone_retention};
-
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The `delete.retention.ms` of each topic. All partitions of a group share one request.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Retentions(Arc<Mutex<BTreeMap<String, Option<Duration>>>>);
-
-impl Retentions {
-    /// `None` if the topic is not compacted. A source needs no permission to read settings, so a failure counts as
-    /// that.
-    async fn of(&self, brokers: &Brokers, topic: &str) -> Option<Duration> {
-        let mut known = self.0.lock().await;
-        if let Some(retention) = known.get(topic) {
-            return *retention;
-        }
-        let retention = match timeout(TIMEOUT, tombstone_retention(brokers, topic)).await {
-            Ok(Ok(retention)) => retention,
-            _ => None,
-        };
-        known.insert(topic.to_owned(), retention);
-        retention
-    }
-}
-
-/// When the job last had nothing to read, or began to load the topic, in seconds since the Unix epoch. No tombstone
-/// that it needs expires sooner than `delete.retention.ms` after that.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(super) struct CaughtUp(Option<u64>);
-
-impl CaughtUp {
-    /// Stored by `accept`. The next start replaces it with its own time.
-    pub(super) const ACCEPTED: Self = Self(Some(u64::MAX));
-
-    pub(super) fn now() -> Self {
-        // Rounded up, because a short retention would otherwise have passed at once.
-        Self(UNIX_EPOCH.elapsed().ok().map(|since| since.as_secs() + 1))
-    }
-
-    pub(super) const fn is_unknown(&self) -> bool {
-        self.0.is_none()
-    }
-
-    pub(super) fn earlier(self, other: Self) -> Self {
-        Self(self.0.min(other.0))
-    }
-
-    /// Starts the time of a position that has read nothing, or whose gaps were accepted.
-    pub(super) fn start(position: &mut KafkaPosition) {
-        if position.anchors.is_empty() || position.caught_up.0 == Self::ACCEPTED.0 {
-            position.caught_up = Self::now();
-        }
-    }
-}
-
-/// Two positions with the same offsets are the same, whenever they were reached.
-impl PartialEq for CaughtUp {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for CaughtUp {}
+use super::{
+    cluster::Cluster,
+    position::{KafkaPosition, TopicInfo},
+    settings::Settings,
+    start::{Start, StartAt},
+};
 
 /// The unread offsets whose tombstones may have expired.
 #[derive(Debug, Default)]

@@ -13,16 +13,19 @@ use rdkafka::{Message as _, error::KafkaError as DriverError};
 use tokio::task::JoinHandle;
 
 use super::{
-    KafkaMessage, KafkaPosition, Settings,
+    KafkaMessage, KafkaPosition,
     batch::Batch,
-    cluster::{Cluster, LogLimiter, cannot, missing},
+    caught_up::CaughtUp,
+    cluster::Cluster,
+    consumer::{LogLimiter, cannot, missing},
     message::Arena,
     offsets::{GroupOffset, foreign_ahead, other_split, other_start, report_reset, seek_command},
     position::{Resolved, TopicInfo, summarize_losses},
     probe,
     progress::Progress,
+    settings::Settings,
     start::Start,
-    tombstones::{CaughtUp, OldOffsets},
+    tombstones::OldOffsets,
 };
 use crate::{
     failure::{FailureKind, error_text, kind_of, shown},

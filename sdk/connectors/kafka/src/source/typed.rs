@@ -6,74 +6,25 @@ use std::{
 };
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use ratified_runtime::{
     Cause,
-    job::{
-        DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
-        SourceProgress,
-    },
+    job::{DeadLetter, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
     spi::{
-        CauseExt as _, JobHooks, LagProbe, OwnFiles, PartitionRun, Replay, Runner, SourceHooks, SourceRecordHooks,
+        CauseExt as _, JobHooks as _, LagProbe, OwnFiles, PartitionRun, Replay, SourceHooks, SourceRecordHooks,
         at_input,
     },
 };
-use serde::{Serialize, Serializer};
 
-use super::{KafkaMessage, KafkaPosition, KafkaSource, letters, readers::ReaderIds};
+use super::{
+    KafkaSource,
+    event::KafkaEvent,
+    letters,
+    message::KafkaMessage,
+    position::KafkaPosition,
+    readers::{Part, ReaderIds},
+};
 #[cfg(feature = "avro")]
 use crate::registry::Schemas;
-use crate::{
-    KafkaGroup,
-    group::{Wrap, operate_source},
-};
-
-/// A decoded value with the other parts of its record. It serializes as its value alone.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct KafkaEvent<T, K = Option<Bytes>> {
-    /// The value.
-    pub value: T,
-    /// The key, as bytes unless the source decodes it.
-    pub key: K,
-    /// The topic.
-    pub topic: Arc<str>,
-    /// The partition.
-    pub partition: i32,
-    /// The offset in the partition.
-    pub offset: i64,
-    /// Milliseconds since the Unix epoch.
-    pub timestamp_ms: Option<i64>,
-    /// The names and values of the headers.
-    pub headers: Vec<(String, Option<Bytes>)>,
-}
-
-impl<T: Serialize, K> Serialize for KafkaEvent<T, K> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.value.serialize(serializer)
-    }
-}
-
-impl<T, K> KafkaEvent<T, K> {
-    /// Replaces the value, and keeps the key and the other parts.
-    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> KafkaEvent<U, K> {
-        let Self { value, key, topic, partition, offset, timestamp_ms, headers } = self;
-        KafkaEvent { value: change(value), key, topic, partition, offset, timestamp_ms, headers }
-    }
-
-    pub(crate) fn new(value: T, key: K, message: &KafkaMessage) -> Self {
-        let KafkaMessage { topic, partition, offset, timestamp_ms, headers, .. } = message.clone();
-        Self { value, key, topic, partition, offset, timestamp_ms, headers }
-    }
-}
-
-/// The part of a record that has a schema.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[cfg_attr(not(feature = "avro"), allow(dead_code, reason = "only registry formats have schemas"))]
-pub(crate) enum Part {
-    Key,
-    Value,
-}
 
 /// Why a record has no value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,7 +54,7 @@ impl Schemas {
         None
     }
 
-    fn continuing(&self, _: Option<super::readers::Values>) -> Self {
+    fn continuing(&self, _: Option<crate::source::readers::Values>) -> Self {
         Self
     }
 
@@ -198,7 +149,7 @@ impl<T: 'static, S> KafkaTyped<T, S> {
         Self::with_decoder(source, Arc::new(Decoder { decode, schemas }))
     }
 
-    fn with_decoder(source: S, decoder: Arc<Decoder<T>>) -> Self {
+    pub(crate) fn with_decoder(source: S, decoder: Arc<Decoder<T>>) -> Self {
         Self { source, decoder, blocked: None, passed: None, job: OwnFiles::default() }
     }
 
@@ -207,16 +158,11 @@ impl<T: 'static, S> KafkaTyped<T, S> {
         let decode = self.decoder.decode.clone();
         let event = move |message: &KafkaMessage, schemas: &Schemas, may_defer| {
             if message.lacks_headers {
-                return Err(Undecoded::Invalid(super::LACKS_HEADERS.to_owned()));
+                return Err(Undecoded::Invalid(crate::source::message::LACKS_HEADERS.to_owned()));
             }
             Ok(KafkaEvent::new(decode(message, schemas, may_defer)?, message.key.clone(), message))
         };
         KafkaTyped::new(self.source, self.decoder.schemas.clone(), Arc::new(event))
-    }
-
-    fn into_parts(self) -> (S, Wrap<KafkaTyped<T>>) {
-        let Self { source, decoder, .. } = self;
-        (source, Arc::new(move |source| KafkaTyped::with_decoder(source, decoder.clone())))
     }
 }
 
@@ -426,65 +372,24 @@ impl<T: Send + 'static> SourceRecordHooks for KafkaTyped<T> {
     }
 }
 
-/// Implements the parts of [`JobSource`] that a source and a group have in common.
-macro_rules! typed_values {
-    () => {
-        type Source = KafkaTyped<T>;
-        type Value = T;
-
-        fn value(mut record: TypedMessage<T>) -> Result<T, DeadLetter> {
-            let value = record.value.take().map_or_else(|| record.decode(), |value| *value);
-            value.map_err(|why| Self::dead_letter(&record, why.into_reason()))
-        }
-
-        fn value_ref(record: &TypedMessage<T>) -> Option<&T> {
-            (**record.value.get_or_init(|| Box::new(record.decode()))).as_ref().ok()
-        }
-
-        fn dead_letter(record: &TypedMessage<T>, reason: String) -> DeadLetter {
-            letters::letter(&record.message, reason, record.decoder.schemas.ids(&record.message.topic))
-        }
-    };
-}
-
 impl<T: Send + 'static> JobSource for KafkaTyped<T> {
-    typed_values!();
+    type Source = KafkaTyped<T>;
+    type Value = T;
+
+    fn value(mut record: TypedMessage<T>) -> Result<T, DeadLetter> {
+        let value = record.value.take().map_or_else(|| record.decode(), |value| *value);
+        value.map_err(|why| Self::dead_letter(&record, why.into_reason()))
+    }
+
+    fn value_ref(record: &TypedMessage<T>) -> Option<&T> {
+        (**record.value.get_or_init(|| Box::new(record.decode()))).as_ref().ok()
+    }
+
+    fn dead_letter(record: &TypedMessage<T>, reason: String) -> DeadLetter {
+        letters::letter(&record.message, reason, record.decoder.schemas.ids(&record.message.topic))
+    }
 
     fn into_input(self) -> JobInput<Self::Source> {
         self.hooked()
-    }
-}
-
-#[async_trait]
-impl<T: Send + 'static> JobHooks for KafkaTyped<T> {
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
-        job.run(Self { source: self.source.for_job(&job), ..self }).await
-    }
-
-    async fn operate(self, job: Runner<Self>) -> Result<(), JobError> {
-        let (mut source, wrap) = self.into_parts();
-        source.settings.repeats_order = false;
-        operate_source(job, source, wrap).await
-    }
-}
-
-impl<T: Send + 'static> JobSource for KafkaTyped<T, KafkaGroup> {
-    typed_values!();
-
-    fn into_input(self) -> JobInput<Self::Source> {
-        self.hooked()
-    }
-}
-
-#[async_trait]
-impl<T: Send + 'static> JobHooks for KafkaTyped<T, KafkaGroup> {
-    async fn run(self, job: Runner<KafkaTyped<T>>) -> Result<(), JobError> {
-        let (group, wrap) = self.into_parts();
-        group.run_as(job, wrap).await
-    }
-
-    async fn operate(self, job: Runner<KafkaTyped<T>>) -> Result<(), JobError> {
-        let (group, wrap) = self.into_parts();
-        group.operate_as(job, wrap).await
     }
 }

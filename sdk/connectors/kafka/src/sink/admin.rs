@@ -1,0 +1,357 @@
+//! The admin client, which describes topics, reads the brokers' settings and creates the sink's internal topics.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use ratified_runtime::{SinkError, author::blocking};
+use rdkafka::{
+    admin::{AdminClient, AdminOptions, NewTopic, OwnedResourceSpecifier, ResourceSpecifier, TopicReplication},
+    error::{KafkaError as DriverError, KafkaResult, RDKafkaErrorCode as Code},
+};
+
+use super::{
+    plain::PlainProducer,
+    shared,
+    topics::{self, Plan, Target},
+};
+use crate::{
+    attempts::{Attempts, PAUSE},
+    connection::Brokers,
+    ends::metadata_of,
+    events::{Events, close},
+    failure::{determinate_error, is_missing},
+    ffi,
+};
+
+/// The replication factor of the internal topics, if the cluster has that many brokers.
+const REPLICAS: usize = 3;
+
+pub(crate) const TRANSACTION_MAX_TIMEOUT: &str = "transaction.max.timeout.ms";
+
+/// How long a new topic or partition may be unknown to a broker.
+pub(super) const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause between two requests while the sink waits for the brokers' state to change.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The metadata of an existing topic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TopicMetadata {
+    pub(crate) partitions: i32,
+}
+
+/// Reads the current partitions and settings of one output topic.
+pub(super) async fn describe(brokers: &Brokers, topic: &str) -> Result<Target, SinkError> {
+    let admin = shared::admin(brokers)?;
+    let found = admin.await_topic(topic).await?.ok_or_else(|| missing(topic))?;
+    let names = [topic.to_owned()];
+    let mut described = admin.topic_settings(&names).await?;
+    admin.require_settings(&names, &described).await?;
+    let settings = described.remove(topic).unwrap_or_default();
+    Ok(Target::new(topic, found.partitions, &settings, &brokers.config()))
+}
+
+pub(crate) fn missing(topic: &str) -> SinkError {
+    SinkError::unusable(format!("Kafka topic {topic} does not exist; create it or correct the name"))
+}
+
+/// The error for a topic whose settings were empty. `again` is their number in a second request.
+pub(crate) fn without_settings(topic: &str, again: KafkaResult<usize>) -> SinkError {
+    let doing = format!("read the settings of Kafka topic {topic}");
+    match again {
+        Ok(0)
+        | Err(DriverError::AdminOp(
+            Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed | Code::InvalidRequest,
+        )) => SinkError::unusable(format!(
+            "not authorized to {doing}; grant DescribeConfigs (DescribeTopicDynamicConfiguration in MSK's IAM)"
+        )),
+        Ok(_) => SinkError::determinate(format!("cannot {doing}: the first response had none")),
+        Err(error) => determinate_error(&doing, &error),
+    }
+}
+
+/// The settings of some topics, and the brokers' `transaction.max.timeout.ms` if the sink may read it.
+pub(crate) struct ClusterSettings {
+    pub(crate) topics: BTreeMap<String, topics::Settings>,
+    pub(crate) max_timeout: Option<Duration>,
+}
+
+pub(super) struct Admin {
+    client: Option<Arc<AdminClient<Events>>>,
+    pub(crate) timeout: Duration,
+}
+
+impl Drop for Admin {
+    fn drop(&mut self) {
+        close(self.client.take());
+    }
+}
+
+impl Admin {
+    pub(super) fn connect(brokers: &Brokers) -> Result<Self, SinkError> {
+        let client = brokers.connect(&brokers.config(), Events, AdminClient::inner);
+        let client = client.map_err(|error| determinate_error("create a Kafka admin client", &error))?;
+        Ok(Self { client: Some(client), timeout: brokers.call_timeout() })
+    }
+
+    pub(crate) fn client(&self) -> Result<Arc<AdminClient<Events>>, SinkError> {
+        self.client.clone().ok_or_else(|| SinkError::determinate("the client is closed"))
+    }
+
+    pub(crate) fn options(&self) -> AdminOptions {
+        AdminOptions::new().request_timeout(Some(self.timeout)).operation_timeout(Some(self.timeout))
+    }
+
+    /// Sends a request that is safe to repeat. It first goes to the broker that the client chooses, and then to each
+    /// broker in turn. `request` also gets a broker's id.
+    async fn at_any_broker<T, F: Future<Output = KafkaResult<T>>>(
+        &self,
+        client: &AdminClient<Events>,
+        request: impl Fn(AdminOptions, i32) -> F,
+    ) -> KafkaResult<T> {
+        let attempts = Attempts::new(self.timeout);
+        let mut failures = 0;
+        loop {
+            let broker = ffi::known_brokers(client.inner()).into_iter().cycle().nth(failures);
+            let mut options = self.options().request_timeout(Some(attempts.next_timeout()));
+            if failures > 0 {
+                options = options.broker_id(broker);
+            }
+            match request(options, broker.unwrap_or_default()).await {
+                Err(error) if attempts.may_retry(&error) => failures += 1,
+                result => return result,
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Waits for the cluster's first response to a metadata request, whether or not the topic exists.
+    pub(crate) async fn await_first_response(
+        &self,
+        brokers: Brokers,
+        topic: String,
+        plain: Arc<PlainProducer>,
+    ) -> Result<(), SinkError> {
+        let client = self.client()?;
+        blocking(move || {
+            let request = |timeout| client.inner().fetch_metadata(Some(&topic), timeout);
+            plain.first_response(&brokers, request).map(|_| plain.connect(&topic))
+        })
+        .await
+    }
+
+    /// Creates an internal topic, and waits until the brokers know it. `plan` takes the replication factor.
+    pub(crate) async fn create_internal_topic(
+        &self,
+        topic: &str,
+        plan: impl Fn(usize) -> Plan,
+    ) -> Result<TopicMetadata, SinkError> {
+        // Metadata lists only the running brokers, but one that is briefly down can hold a replica too. So try each
+        // replication factor, from the highest down, and last the cluster's default.
+        let plans = (1..=REPLICAS).rev().map(&plan).chain([plan(REPLICAS).with_default_replicas()]);
+        self.create_with_fallback(topic, plans.collect()).await?;
+        // The topic exists, so a busy broker gets the whole timeout to learn of it.
+        let began = std::time::Instant::now();
+        let mut found = None;
+        while found.is_none() && began.elapsed() < self.timeout {
+            found = self.await_topic(topic).await?;
+        }
+        found.ok_or_else(|| SinkError::determinate(format!("Kafka topic {topic} was created but is not visible yet")))
+    }
+
+    /// Creates a topic by the first plan that the cluster accepts.
+    async fn create_with_fallback(&self, topic: &str, plans: Vec<Plan>) -> Result<(), SinkError> {
+        let mut rejected = None;
+        for mut plan in plans {
+            let mut rejection = self.create(topic, &plan, false).await?;
+            if rejection.is_some_and(|code| code != Code::InvalidReplicationFactor) {
+                let dropped = self.drop_rejected_tuning(topic, &mut plan).await?;
+                rejection = self.create(topic, &plan, false).await?;
+                if rejection.is_none() {
+                    tracing::warn!(
+                        topic,
+                        ?dropped,
+                        "the cluster's policy rejected these topic settings; using its defaults"
+                    );
+                }
+            }
+            let Some(code) = rejection else {
+                tracing::info!(
+                    topic,
+                    partitions = plan.partitions,
+                    replicas = plan.replicas,
+                    "created an internal topic"
+                );
+                return Ok(());
+            };
+            rejected = Some(format!("{plan}: {code}"));
+        }
+        Err(SinkError::unusable(format!(
+            "cannot create Kafka topic {topic} with {}; create it by hand (see docs/connectors/kafka.md)",
+            rejected.unwrap_or_default()
+        )))
+    }
+
+    /// The client does not report which setting a policy rejects, so each one is validated. Returns those that fail.
+    async fn drop_rejected_tuning(
+        &self,
+        topic: &str,
+        plan: &mut Plan,
+    ) -> Result<Vec<(&'static str, String)>, SinkError> {
+        let mut dropped = Vec::new();
+        for setting in plan.take_tuning() {
+            plan.settings.push(setting);
+            if self.create(topic, plan, true).await?.is_some() {
+                dropped.extend(plan.settings.pop());
+            }
+        }
+        Ok(dropped)
+    }
+
+    /// Returns the reason if the cluster rejects this plan but might accept another.
+    async fn create(&self, topic: &str, plan: &Plan, validate_only: bool) -> Result<Option<Code>, SinkError> {
+        let new = NewTopic::new(topic, plan.partitions, TopicReplication::Fixed(plan.replicas));
+        let new = plan.settings.iter().fold(new, |new, (key, value)| new.set(key, value));
+        let client = self.client()?;
+        let create = |options: AdminOptions, _| client.create_topics([&new], &options.validate_only(validate_only));
+        let created = self.at_any_broker(&client, create).await;
+        let failed = |error| determinate_error(&format!("create Kafka topic {topic}"), &error);
+        match created.map_err(failed)?.into_iter().find_map(Result::err).map(|(_, code)| code) {
+            None | Some(Code::TopicAlreadyExists) => Ok(None),
+            code @ Some(
+                Code::InvalidReplicationFactor
+                | Code::InvalidPartitions
+                | Code::PolicyViolation
+                | Code::InvalidConfig
+                | Code::InvalidRequest,
+            ) => Ok(code),
+            Some(code) => Err(failed(DriverError::AdminOp(code))),
+        }
+    }
+
+    /// Like [`find_topic`](Self::find_topic), but gives a new topic time to become known.
+    pub(crate) async fn await_topic(&self, topic: &str) -> Result<Option<TopicMetadata>, SinkError> {
+        let end = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
+        loop {
+            match self.find_topic(topic).await? {
+                None if tokio::time::Instant::now() < end => tokio::time::sleep(RETRY_INTERVAL).await,
+                found => return Ok(found),
+            }
+        }
+    }
+
+    /// Returns a topic's metadata, or `None` if it does not exist.
+    pub(crate) async fn find_topic(&self, topic: &str) -> Result<Option<TopicMetadata>, SinkError> {
+        let client = self.client()?;
+        let timeout = self.timeout;
+        let topic = topic.to_owned();
+        blocking(move || {
+            let doing = format!("describe Kafka topic {topic}");
+            let metadata = metadata_of(client.inner(), &topic, timeout);
+            let metadata = metadata.map_err(|error| determinate_error(&doing, &error))?;
+            let Some(found) = metadata.topics().first() else {
+                return Err(SinkError::determinate(format!("cannot {doing}: the response is empty")));
+            };
+            match found.error().map(Code::from) {
+                None => {
+                    let partitions = i32::try_from(found.partitions().len()).unwrap_or(i32::MAX);
+                    Ok(Some(TopicMetadata { partitions }))
+                }
+                Some(code) if is_missing(code) => Ok(None),
+                Some(code) => Err(determinate_error(&doing, &DriverError::MetadataFetch(code))),
+            }
+        })
+        .await
+    }
+
+    /// Reads the settings of these topics, and the brokers' limit on transactions. The settings of a new topic may be
+    /// empty at first, so they are requested again for a while.
+    pub(crate) async fn settings(&self, names: &[String]) -> Result<ClusterSettings, SinkError> {
+        let end = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
+        let mut topics = self.topic_settings(names).await?;
+        while topics.values().any(BTreeMap::is_empty) && tokio::time::Instant::now() < end {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            topics = self.topic_settings(names).await?;
+        }
+        Ok(ClusterSettings { topics, max_timeout: self.max_transaction_timeout().await? })
+    }
+
+    async fn topic_settings(&self, names: &[String]) -> Result<BTreeMap<String, topics::Settings>, SinkError> {
+        let topics: Vec<_> = names.iter().map(|name| ResourceSpecifier::Topic(name)).collect();
+        let doing = format!("read the settings of Kafka topics {}", names.join(", "));
+        let client = self.client()?;
+        let read = self.at_any_broker(&client, |options, _| client.describe_configs(&topics, &options)).await;
+        let mut by_topic = BTreeMap::new();
+        for resource in read.map_err(|error| determinate_error(&doing, &error))? {
+            let resource = resource.map_err(|code| determinate_error(&doing, &DriverError::AdminOp(code)))?;
+            if let OwnedResourceSpecifier::Topic(name) = resource.specifier {
+                let entries = resource.entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?)));
+                by_topic.insert(name, entries.collect());
+            }
+        }
+        Ok(by_topic)
+    }
+
+    /// Fails if one of these topics has no settings, after another request has found the reason.
+    pub(crate) async fn require_settings(
+        &self,
+        names: &[String],
+        described: &BTreeMap<String, topics::Settings>,
+    ) -> Result<(), SinkError> {
+        let is_empty = |name: &&String| described.get(*name).is_none_or(BTreeMap::is_empty);
+        let Some(topic) = names.iter().find(is_empty).cloned() else { return Ok(()) };
+        let client = self.client()?;
+        blocking(move || {
+            let broker = ffi::known_brokers(client.inner()).first().copied().unwrap_or_default();
+            Err(without_settings(&topic, ffi::count_settings(client.inner(), &topic, broker, PROPAGATION_TIMEOUT)))
+        })
+        .await
+    }
+
+    async fn max_transaction_timeout(&self) -> Result<Option<Duration>, SinkError> {
+        let client = self.client()?;
+        let client = &client;
+        let describe = |options, broker| async move {
+            client.describe_configs(&[ResourceSpecifier::Broker(broker)], &options).await
+        };
+        let brokers = self.at_any_broker(client, describe).await;
+        let limit = brokers
+            .ok()
+            .into_iter()
+            .flatten()
+            .flatten()
+            .find_map(|resource| resource.get(TRANSACTION_MAX_TIMEOUT)?.value.as_ref()?.parse().ok());
+        Ok(limit.map(Duration::from_millis))
+    }
+}
+
+/// Whether the brokers may have removed records between a topic's first and last offsets.
+pub(crate) async fn is_compacted(brokers: &crate::Brokers, topic: &str) -> Result<bool, SinkError> {
+    Ok(describe(brokers, topic).await?.needs_keys)
+}
+
+/// The `delete.retention.ms` of a compacted topic.
+pub(crate) async fn tombstone_retention(brokers: &crate::Brokers, topic: &str) -> Result<Option<Duration>, SinkError> {
+    let target = describe(brokers, topic).await?;
+    Ok(target.tombstone_ms.filter(|_| target.needs_keys).map(Duration::from_millis))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_settings_are_blamed_on_a_permission_only_if_a_second_request_is_denied() {
+        let failed = |code| Err(DriverError::AdminOp(code));
+        for (again, is_denied) in [
+            (failed(Code::TopicAuthorizationFailed), true),
+            (Ok(0), true),
+            (failed(Code::UnknownTopicOrPartition), false),
+            (failed(Code::RequestTimedOut), false),
+            (Ok(30), false),
+        ] {
+            let error = without_settings("t", again);
+            assert_eq!(matches!(error, SinkError::Rejected(_)), is_denied, "{error}");
+            assert_eq!(error.to_string().contains("DescribeConfigs"), is_denied, "{error}");
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Implements [`Source`] for a [`KafkaSource`]: it seeks, reads and acknowledges each topic through that topic's
+//! [`TopicReader`], and joins their positions.
+
+use std::{
+    mem,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use ratified_runtime::{
+    Cause,
+    job::{DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    spi::{LagProbe, PartitionRun, Replay, SourceHooks, SourceRecordHooks},
+};
+
+use super::{
+    KafkaMessage, KafkaPosition, KafkaSource, cluster::Cluster, lag, offsets::Disagreement, position::Split,
+    settings::Settings, start::Start, topic::TopicReader,
+};
+
+/// While a backlog remains, a read waits for the next fetch in these steps. A job's idle pause is much longer.
+const FETCH_STEP: Duration = Duration::from_millis(1);
+const FETCH_STEPS: u32 = 50;
+/// A takeover does not wait longer for a sample of records.
+const PREVIEW_TIME: Duration = Duration::from_secs(2);
+
+#[async_trait]
+impl Source for KafkaSource {
+    type Record = KafkaMessage;
+    type Position = KafkaPosition;
+
+    async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
+        let mut may_follow_group = false;
+        if let Some(unchecked) = &self.unchecked_job {
+            unchecked.check(&self.settings, position).await?;
+            may_follow_group =
+                unchecked.job.as_str() == &*self.settings.group && self.settings.start != Start::GroupOffsets;
+        }
+        if position.is_some_and(|stored| !stored.is_alone()) && self.settings.split != Split::SHARED {
+            return Err(Cause::new(
+                "another copy of the job reads this partition together with others; restart this one",
+            ));
+        }
+        self.sharing = position.and_then(|stored| stored.sharing.clone());
+        let removed = position.map(|stored| stored.other_topics(&self.settings.topics));
+        self.removed = removed.transpose().map_err(Cause::new)?.unwrap_or_default();
+        let mut disagreement = Disagreement::default();
+        for reader in &mut self.readers {
+            let stored = position.and_then(|stored| stored.topic(&reader.topic));
+            let mut offsets = reader.seek(&self.settings, stored, may_follow_group).await?;
+            if stored.is_none() && self.settings.start == Start::Earliest {
+                // Offsets before the oldest record hide nothing.
+                offsets.retain(|partition, next| reader.position().offset(*partition) < Some(*next));
+            } else if stored.is_none() && position.is_some() {
+                // The program says where an added topic starts.
+                offsets.clear();
+            }
+            disagreement.add(&reader.topic, &offsets, reader.position());
+        }
+        self.check_disagreement(&disagreement, position.is_some()).await?;
+        self.unchecked_job = None;
+        self.position().check_size().map_err(Cause::new)
+    }
+
+    /// Uses another source, because a seek fixes the start and the end of a run.
+    async fn check_position(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
+        let mut trial = Self::with_settings(self.settings.clone());
+        trial.unchecked_job.clone_from(&self.unchecked_job);
+        trial.seek(position).await
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
+        let mut steps = if mem::replace(&mut self.was_idle, true) { 0 } else { FETCH_STEPS };
+        loop {
+            match self.read_fetched(max_records).await? {
+                Read::Idle if steps > 0 && self.lag() > 0 => tokio::time::sleep(FETCH_STEP).await,
+                read => {
+                    self.is_caught_up.store(matches!(read, Read::Idle) && self.lag() == 0, Ordering::Relaxed);
+                    return Ok(read);
+                }
+            }
+            steps -= 1;
+        }
+    }
+
+    fn position(&self) -> KafkaPosition {
+        let topics = self.readers.iter().map(TopicReader::position).chain(&self.removed).cloned().collect();
+        KafkaPosition::of_topics(topics).with_sharing(self.sharing.clone())
+    }
+
+    fn copy_record(&self, record: &KafkaMessage) -> Option<KafkaMessage> {
+        Some(record.clone())
+    }
+
+    fn advance(&self, position: &KafkaPosition, record: &KafkaMessage) -> Option<KafkaPosition> {
+        position.after(record)
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        let capabilities = SourceCapabilities::default().bounded(self.settings.is_bounded).can_rewind(true);
+        let capabilities = capabilities
+            .starts_at_end(self.settings.start == Start::Latest)
+            .has_explicit_start(self.settings.start != Start::Earliest);
+        capabilities.commits_start(self.readers.iter().any(|reader| reader.commits_start))
+    }
+
+    fn progress(&self) -> SourceProgress {
+        let bytes_read = self.readers.iter().map(|reader| reader.bytes_read).sum::<u64>();
+        lag::progress(self.lag(), &self.last_timestamp).bytes_read(bytes_read)
+    }
+
+    fn describe(&self, position: &KafkaPosition) -> String {
+        position.to_string()
+    }
+
+    /// Commits the offsets to the group for lag monitoring. Fails only if another consumer has moved them ahead.
+    async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
+        for reader in &mut self.readers {
+            if let Some(position) = position.topic(&reader.topic) {
+                reader.acknowledge(position).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// [`Relocate::At`] takes offsets such as `orders:0=120,orders:1=98`; other partitions stay where they are. It also
+    /// takes `committed`, which continues after a [`KafkaGroup`](crate::KafkaGroup) of the same name.
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&KafkaPosition>,
+    ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
+        if self.handover.is_predecessor() {
+            return Ok(self.handover.hand_over(committed));
+        }
+        let mut relocation = self.plan_relocation(request, committed).await?;
+        if let Some(Relocation { position, .. }) =
+            relocation.as_mut().filter(|_| self.settings.split.is_one_partition())
+        {
+            // A new start supersedes the offsets that this client has stored for other partitions.
+            let history = committed.filter(|_| *request != Relocate::Start);
+            *position = position.take().map(|position| position.succeeding(history));
+        }
+        Ok(relocation)
+    }
+
+    /// A letter without metadata gets its key, headers and timestamp from the topic, and is invalid if those have
+    /// expired.
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
+        self.originals.restore(&self.settings, letter).await
+    }
+
+    /// Removes the group's offsets.
+    async fn release(&mut self, _: Option<&KafkaPosition>) -> Result<(), Cause> {
+        let mut settings = self.settings.clone();
+        if self.handover.clear_plan().await? {
+            settings.split = Split::default();
+        } else if settings.group_offsets.is_some() {
+            // One partition does this for the whole topic.
+            return Ok(());
+        }
+        for topic in &settings.topics {
+            Cluster::connect(&settings, topic).await?.release_offsets(true).await?;
+        }
+        Ok(())
+    }
+
+    fn hooks(&mut self) -> &mut dyn SourceHooks<Self::Position> {
+        self
+    }
+
+    fn record_hooks(&mut self) -> Option<&mut dyn SourceRecordHooks<Record = Self::Record, Position = Self::Position>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl SourceHooks<KafkaPosition> for KafkaSource {
+    fn clear_cache(&mut self) {
+        self.readers.iter_mut().for_each(TopicReader::forget_start);
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
+        Some(Arc::new(lag::Probe {
+            settings: Arc::new(self.settings.clone()),
+            last_timestamp: self.last_timestamp.clone(),
+        }))
+    }
+
+    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
+        self.replay(from, to).await
+    }
+}
+
+#[async_trait]
+impl SourceRecordHooks for KafkaSource {
+    /// Reads the newest committed records with another source.
+    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
+        if max_records == 0 {
+            return Ok(Vec::new());
+        }
+        let mut trial = Self::with_settings(Settings {
+            start: Start::Earliest,
+            is_bounded: true,
+            adopts_group: false,
+            checks_group: false,
+            accepts_loss: true,
+            ..self.settings.clone()
+        });
+        let read = async {
+            trial.seek(None).await.ok()?;
+            let mut recent = trial.position();
+            recent.approach(committed, max_records);
+            trial.seek(Some(&recent)).await.ok()?;
+            loop {
+                match trial.read(max_records).await.ok()? {
+                    Read::Records(records) => return Some(records),
+                    Read::Idle => tokio::time::sleep(FETCH_STEP).await,
+                    Read::End => return None,
+                }
+            }
+        };
+        let mut records = tokio::time::timeout(PREVIEW_TIME, read).await.ok().flatten().unwrap_or_default();
+        let next = |record: &KafkaMessage| committed.topic(&record.topic)?.offset(record.partition);
+        records.retain(|record| Some(record.offset) < next(record));
+        Ok(records)
+    }
+
+    fn partition_runs(&self, records: &[KafkaMessage]) -> Vec<PartitionRun> {
+        self.runs(records.iter())
+    }
+}
+
+impl KafkaSource {
+    /// Reads from the next topic that has records.
+    async fn read_fetched(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
+        for _ in 0..self.readers.len() {
+            self.turn = (self.turn + 1) % self.readers.len();
+            let Some(reader) = self.readers.get_mut(self.turn) else { continue };
+            let records = reader.read(max_records.max(1)).await?;
+            if let Some(last) = records.last() {
+                self.last_timestamp.store(last.timestamp_ms.unwrap_or(-1), Ordering::Relaxed);
+                self.was_idle = false;
+                return Ok(Read::Records(records));
+            }
+        }
+        Ok(if self.readers.iter().all(TopicReader::is_over) { Read::End } else { Read::Idle })
+    }
+
+    /// Fails if the group's offsets show that another consumer has processed records which this job would read, or the
+    /// reverse.
+    async fn check_disagreement(&mut self, disagreement: &Disagreement, has_position: bool) -> Result<(), Cause> {
+        let group = &self.settings.group;
+        if disagreement.is_empty() {
+            return Ok(());
+        } else if has_position {
+            return Err(Cause::new(disagreement.with_position(group)));
+        }
+        // Without a job, the program keeps the position and chooses the start.
+        let Some(job) = &self.unchecked_job else { return Ok(()) };
+        let states_start = self.settings.start != Start::Earliest;
+        if job.is_destination_empty().await || (states_start && job.has_committed().await?) {
+            return Ok(());
+        }
+        let command = if states_start { "seek --to initial" } else { "seek --to start" };
+        Err(Cause::new(disagreement.at_first_start(group, command)))
+    }
+
+    fn lag(&self) -> u64 {
+        self.readers.iter().map(TopicReader::lag).sum()
+    }
+}
