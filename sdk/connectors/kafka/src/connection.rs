@@ -16,7 +16,7 @@ use crate::{
     debug_log::DebugLog,
     departures::Departures,
     oauth::{OAuthToken, Tokens},
-    sink::SharedClients,
+    shared::SharedClients,
 };
 
 /// The default request timeout: one minute.

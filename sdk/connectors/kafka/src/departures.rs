@@ -9,14 +9,14 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     thread,
     time::Duration,
 };
 
 use rdkafka::{ClientContext, client::Client};
 
-use crate::{events::close, ffi};
+use crate::{events::close, ffi, mutex::Mutex};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,17 +28,13 @@ const ATTEMPTS: usize = 3;
 pub(crate) struct Departures(Mutex<Vec<Arc<dyn Watched>>>);
 
 impl Departures {
-    fn clients(&self) -> MutexGuard<'_, Vec<Arc<dyn Watched>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Watches a client until it is dropped.
     pub(crate) fn watch<T: Send + Sync + 'static, C: ClientContext + 'static>(
         self: &Arc<Self>,
         owner: &Arc<T>,
         client: fn(&T) -> &Client<C>,
     ) -> io::Result<()> {
-        let mut clients = self.clients();
+        let mut clients = self.0.lock();
         if clients.is_empty() {
             let departures = self.clone();
             thread::Builder::new().name("ratified-kafka-brokers".to_owned()).spawn(move || departures.run())?;
@@ -51,7 +47,7 @@ impl Departures {
         let mut turn = 0;
         loop {
             thread::sleep(INTERVAL);
-            let mut clients = self.clients();
+            let mut clients = self.0.lock();
             clients.retain(|client| client.is_open());
             if clients.is_empty() {
                 return;
@@ -136,6 +132,8 @@ impl<T: Send + Sync + 'static, C: ClientContext> Watched for WeakClient<T, C> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
     use super::*;
 
     /// A client of a cluster whose broker 1 is frozen.

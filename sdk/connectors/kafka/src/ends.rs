@@ -13,6 +13,18 @@ use rdkafka::{
 
 use crate::{attempts::with_fresh_metadata, failure::is_missing, ffi};
 
+/// Lists partitions of one topic, each with an offset.
+pub(crate) fn offset_list(
+    topic: &str,
+    offsets: impl IntoIterator<Item = (i32, i64)>,
+) -> KafkaResult<TopicPartitionList> {
+    let mut list = TopicPartitionList::new();
+    for (partition, offset) in offsets {
+        list.add_partition_offset(topic, partition, Offset::Offset(offset))?;
+    }
+    Ok(list)
+}
+
 /// Returns the first offset and the end offset of a partition, from its leader. Blocks.
 pub(crate) fn ends_of<C: ClientContext>(
     client: &Client<C>,

@@ -1,7 +1,11 @@
 //! Forwards librdkafka's log lines, statistics and errors to `tracing`, and closes Kafka clients in the background.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    ops::Deref,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     thread,
     time::Duration,
 };
@@ -44,8 +48,10 @@ impl ConsumerContext for Events {}
 const CLOSE_STEP: Duration = Duration::from_millis(5);
 const CLOSE_STEPS: usize = 200;
 
+/// The number of clients whose threads have not ended yet.
 static CLOSING: AtomicUsize = AtomicUsize::new(0);
 
+/// Counts as one in [`CLOSING`] until it is dropped.
 struct Closing;
 
 impl Drop for Closing {
@@ -54,7 +60,36 @@ impl Drop for Closing {
     }
 }
 
-/// Closes a client on a separate thread, because closing waits for librdkafka's threads to end.
+/// A Kafka client that closes on a separate thread, because closing waits for librdkafka's threads to end.
+pub(crate) struct AutoClose<T: Send + Sync + 'static> {
+    client: Arc<T>,
+    /// Fields are dropped in order, so this reference outlives `client`.
+    _last: LastReference<T>,
+}
+
+impl<T: Send + Sync + 'static> AutoClose<T> {
+    pub(crate) fn new(client: Arc<T>) -> Self {
+        Self { _last: LastReference(Some(client.clone())), client }
+    }
+}
+
+impl<T: Send + Sync + 'static> Deref for AutoClose<T> {
+    type Target = Arc<T>;
+
+    fn deref(&self) -> &Arc<T> {
+        &self.client
+    }
+}
+
+struct LastReference<T: Send + Sync + 'static>(Option<Arc<T>>);
+
+impl<T: Send + Sync + 'static> Drop for LastReference<T> {
+    fn drop(&mut self) {
+        close(self.0.take());
+    }
+}
+
+/// Drops a client on a separate thread.
 pub(crate) fn close<T: Send + 'static>(client: T) {
     CLOSING.fetch_add(1, Relaxed);
     let closing = (client, Closing);

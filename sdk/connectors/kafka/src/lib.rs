@@ -62,9 +62,11 @@ mod group;
 mod job;
 mod login;
 mod members;
+mod mutex;
 mod oauth;
 #[cfg(feature = "avro")]
 mod registry;
+mod shared;
 mod sink;
 mod source;
 

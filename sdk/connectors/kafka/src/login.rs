@@ -4,10 +4,7 @@
 //! reaches only the client's error callback. This module records it there, so that a wrong password is reported as an
 //! authentication error after 15 seconds.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use rdkafka::error::{KafkaError as DriverError, KafkaResult, RDKafkaErrorCode as Code};
 use thiserror::Error;
@@ -15,6 +12,7 @@ use thiserror::Error;
 use crate::{
     connection::Brokers,
     failure::{code_of, error_text},
+    mutex::Mutex,
 };
 
 /// The timeout of the first attempt. It doubles with each attempt, so that slow brokers can respond.
@@ -35,12 +33,8 @@ const NO_REJECTIONS: [&str; 2] = ["Too many connects", "Broker handle destroyed"
 pub(crate) struct LoginRejection(Mutex<Option<(Instant, String)>>);
 
 impl LoginRejection {
-    fn last(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn reason_at(&self, now: Instant) -> Option<String> {
-        let (at, reason) = self.last().clone()?;
+        let (at, reason) = self.0.lock().clone()?;
         (now.duration_since(at) < REJECTION_LIFETIME).then_some(reason)
     }
 
@@ -49,7 +43,7 @@ impl LoginRejection {
     pub(crate) fn record(&self, error: &DriverError, reason: &str) {
         let has_failed = code_of(error) == Some(Code::Authentication) || reason.contains("certificate verify failed");
         if has_failed && !NO_REJECTIONS.iter().any(|text| reason.contains(text)) {
-            *self.last() = Some((Instant::now(), reason.to_owned()));
+            *self.0.lock() = Some((Instant::now(), reason.to_owned()));
         }
     }
 }
@@ -82,7 +76,7 @@ pub(crate) fn first_response<T>(
         let error = match request(attempt.min(remaining)) {
             Ok(response) => {
                 // An earlier rejection is obsolete, and would be mistaken for the cause of a later timeout.
-                *rejection.last() = None;
+                *rejection.0.lock() = None;
                 return Ok(response);
             }
             Err(error) => error,

@@ -6,14 +6,14 @@
 use std::{
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     thread,
     time::{Duration, SystemTime},
 };
 
 use rdkafka::{ClientContext, client::Client};
 
-use crate::ffi;
+use crate::{ffi, mutex::Mutex};
 
 const TICK: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -76,13 +76,9 @@ impl Tokens {
         Self { fetch: AssertUnwindSafe(fetch), state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Why the last refresh failed.
     pub(crate) fn failure(&self) -> Option<String> {
-        self.state().failure.clone()
+        self.state.lock().failure.clone()
     }
 
     /// Supplies a client with tokens until it is dropped.
@@ -91,7 +87,7 @@ impl Tokens {
         owner: &Arc<T>,
         client: fn(&T) -> &Client<C>,
     ) -> std::io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.clients.is_empty() {
             let tokens = self.clone();
             thread::Builder::new().name("ratified-kafka-oauth".to_owned()).spawn(move || tokens.run())?;
@@ -109,7 +105,7 @@ impl Tokens {
 
     fn run(&self) {
         loop {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.clients.retain(|client| client(None).is_some());
             if state.clients.is_empty() {
                 return;
@@ -126,7 +122,7 @@ impl Tokens {
     fn refresh(&self) {
         let fetch = &self.fetch;
         let fetched = catch_unwind(move || (**fetch)()).unwrap_or_else(|_| Err("it panicked".to_owned()));
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let now = SystemTime::now();
         let lifetime = fetched.and_then(|token| {
             let lifetime = token.expires_at.duration_since(now).map_err(|_| "it returned an expired token")?;

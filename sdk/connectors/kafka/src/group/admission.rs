@@ -7,15 +7,23 @@ use super::{
     identity::{self, Identity},
     roster::Roster,
 };
-use crate::source::{cluster::Cluster, offsets::GroupOffsets, position::Partition, settings::Settings};
+use crate::source::{Cluster, GroupOffsets, Partition, Settings};
 
-/// Checks that the group is not another job's, before anything is written. Also finds offsets that were reset, and
-/// the partitions of the topics. Sets `is_bad_deploy` if a check fails while other copies are working.
+/// What a process knows of its group once it may join.
+pub(super) struct Admitted {
+    pub(super) identity: Identity,
+    pub(super) offsets: GroupOffsets,
+    /// All partitions of the topics.
+    pub(super) partitions: Vec<Partition>,
+}
+
+/// Checks that the group is not another job's, before anything is written. Sets `is_bad_deploy` if a check
+/// fails while other copies are working.
 pub(crate) async fn admit<S>(
     job: &Runner<S>,
     settings: &Settings,
     is_bad_deploy: &mut bool,
-) -> Result<(Identity, GroupOffsets, Vec<Partition>), JobError> {
+) -> Result<Admitted, JobError> {
     let api = job.coordinator();
     let group = &*settings.group;
     let roster = Roster::load(api, group).await.map_err(RuntimeError::from)?;
@@ -48,8 +56,10 @@ pub(crate) async fn admit<S>(
         offsets.iter().try_for_each(|(_, offset)| identity.check_offset(group, offset)).map_err(invalid)?;
     }
     // Offsets without a stamp are no reset while their writer is a member.
-    let is_reset = members.iter().all(identity::is_tagged);
-    let reset = offsets.into_iter().filter(|(_, offset)| is_reset && offset.is_of_other_than(false));
+    if !members.iter().all(identity::is_tagged) {
+        offsets.clear();
+    }
+    let reset = offsets.into_iter().filter(|(_, offset)| offset.is_of_other_than(false));
     let reset = reset.map(|(partition, offset)| (partition, offset.next)).collect();
-    Ok((identity, GroupOffsets::with_reset(reset), partitions))
+    Ok(Admitted { identity, offsets: GroupOffsets::with_reset(reset), partitions })
 }

@@ -1,7 +1,7 @@
 //! Runs the operator's commands, such as `seek` and `reset`, on a `KafkaGroup`, and on a `KafkaSource` that replaces
 //! one.
 //!
-//! A command covers the coordinator clients of all partitions. It also updates each topic's [plan](crate::group::plan), which
+//! A command covers the coordinator clients of all partitions. It also updates each topic's [plan](super::plan), which
 //! holds the group's start offsets.
 
 use std::{
@@ -18,7 +18,7 @@ use ratified_runtime::{
 use super::{
     errors::{newer_group, newer_source},
     handover::{Handover, Role, Shared},
-    names::{self, PLAN_SUFFIX, client_name, group_of, parse_client},
+    names::{self, client_name, group_of, parse_client, plan_client},
     pin,
     plan::{Plan, Plans},
     records::Partitions,
@@ -27,17 +27,11 @@ use super::{
     traces::{GroupOutput, read_client},
 };
 use crate::{
-    KafkaSource,
-    source::{
-        COMMITTED, Wrap,
-        cluster::Cluster,
-        offsets::{GroupOffsets, parse_offsets},
-        position::{KafkaPosition, Partition},
-        settings::Settings,
-    },
+    mutex::Mutex,
+    source::{COMMITTED, Cluster, GroupOffsets, KafkaPosition, KafkaSource, Partition, Settings, Wrap, parse_offsets},
 };
 
-/// Collects the clients of a command.
+/// Collects the coordinator clients of a command, each with the source that computes its new position.
 struct Parts<S> {
     wrap: Wrap<S>,
     handover: Handover,
@@ -55,15 +49,18 @@ impl<S: Source<Position = KafkaPosition>> Parts<S> {
 
     fn clear_plans(&mut self, api: &CoordinatorApi, topics: &[Arc<str>]) -> Result<(), JobError> {
         for topic in topics {
-            let client = parse_client(&client_name(&self.handover.shared.group, topic, PLAN_SUFFIX))?;
+            let client = plan_client(&self.handover.shared.group, topic)?;
             self.plans_to_clear.insert(topic.clone(), (api.clone(), client));
         }
         Ok(())
     }
 
     fn push(&mut self, mut source: KafkaSource, client: ClientName, role: Role) {
-        source.handover = self.handover.with_role(role);
-        if let ([topic], Some(_)) = (&source.settings.topics[..], &source.settings.group_offsets) {
+        source.handover = Handover { role, ..self.handover.clone() };
+        // Only the source of a group's partition has `group_offsets`. The first one of each topic clears its plan.
+        if source.settings.group_offsets.is_some()
+            && let [topic] = &source.settings.topics[..]
+        {
             source.handover.plan = self.plans_to_clear.remove(topic);
             self.partitions.insert(client.clone(), (topic.clone(), source.settings.split.number.cast_signed()));
         }
@@ -78,8 +75,8 @@ impl<S: Source<Position = KafkaPosition>> Parts<S> {
 /// Runs a command on all partitions of a group.
 pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
     job: Runner<S>,
-    plain: Settings,
-    listed: BTreeSet<ClientName>,
+    source_settings: Settings,
+    migrate_from: BTreeSet<ClientName>,
     wrap: Wrap<S>,
 ) -> Result<(), JobError> {
     let api = job.coordinator();
@@ -88,17 +85,20 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
         // They concern no partition, and must work while Kafka is down.
         return job.operate(Vec::new()).await.map(drop);
     }
-    let roster = load_roster(api, &plain.group).await?;
-    let settings = as_group(&plain, &plain.group);
+    let roster = load_roster(api, &source_settings.group).await?;
+    let settings = as_group(&source_settings, &source_settings.group);
     let partitions = all_partitions(&settings, &roster, &command).await.map_err(JobError::Source)?;
     let mut predecessors = BTreeSet::new();
     if command == Command::Reset {
-        predecessors.extend(roster.sources(&settings.topics).map(|(client, _)| client.clone()).chain(listed));
+        predecessors.extend(roster.sources(&settings.topics).map(|(client, _)| client.clone()).chain(migrate_from));
     } else if command != Command::Status {
         predecessors.extend(roster.newer_sources(&settings.topics));
         if let Some(client) = predecessors.first() {
             check_takeover(&job, &command, || newer_source(client))?;
-            predecessors.extend(listed.into_iter().filter(|_| !roster.has_positions(&settings.topics)));
+            // `migrate_from` has no effect once the group has started.
+            if !roster.has_positions(&settings.topics) {
+                predecessors.extend(migrate_from);
+            }
         }
     }
     if command != Command::Status {
@@ -110,7 +110,7 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
     let mut parts = Parts::new(wrap, Shared { group: roster.group.clone(), is_pending, ..Shared::default() });
     parts.clear_plans(api, &settings.topics)?;
     for client in predecessors {
-        parts.push(KafkaSource::with_settings(plain.clone()), client, Role::Source);
+        parts.push(KafkaSource::with_settings(source_settings.clone()), client, Role::Source);
     }
     for (topic, number) in partitions {
         let client = parse_client(&client_name(&settings.group, &topic, number))?;
@@ -119,7 +119,7 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
     }
     if parts.operate(&job).await? && (sets_offsets(&command) || command == Command::Accept) {
         update_plans(api, &settings, plans, is_pending).await?;
-        release_offsets(&plain).await;
+        release_offsets(&source_settings).await;
     }
     Ok(())
 }
@@ -147,33 +147,38 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     }
     let roster = load_roster(api, group_of(name)).await?;
     let group = as_group(&settings, &roster.group);
-    let own = roster.last_commit(name.as_str());
-    let predecessors = group_partitions(&roster, &settings, own.filter(|_| command != Command::Reset));
+    let own_commit = roster.last_commit(name.as_str());
+    // A reset also covers the partitions whose commits are older than this source's.
+    let since = if command == Command::Reset { None } else { own_commit };
+    let predecessors = group_partitions(&roster, &settings, since);
     let is_pending = !predecessors.is_empty();
     let mut shared = Shared { group: roster.group.clone(), is_pending, ..Shared::default() };
     if is_pending {
         check_takeover(&job, &command, || newer_group(&roster.group))?;
         reject_members(&group).await?;
-        let is_newer = |topic: &&Arc<str>| roster.plan_commit(topic) > own;
+        let is_newer = |topic: &&Arc<str>| roster.plan_commit(topic) > own_commit;
         let topics: Vec<_> = settings.topics.iter().filter(is_newer).cloned().collect();
         shared.plans = pin::stored(api, &roster, &topics).await?;
-    } else if own.is_none() {
+    } else if own_commit.is_none() {
         shared = inherit_output(&job, &settings, &command).await?;
     }
-    let mut parts = Parts::new(wrap, shared);
     if is_pending {
-        parts.clear_plans(api, if name.as_str() == roster.group { &settings.topics[..] } else { &[] })?;
+        let mut parts = Parts::new(wrap, shared);
+        // A split such as `billing.0` reads only some of the partitions that the plans cover.
+        if name.as_str() == roster.group {
+            parts.clear_plans(api, &settings.topics)?;
+        }
         for ((topic, number), client) in predecessors {
             parts.push(KafkaSource::partition(&group, topic, number, None), client, Role::Partition);
         }
-    }
-    parts.push(source, name.clone(), Role::Successor);
-    if is_pending {
+        parts.push(source, name.clone(), Role::Successor);
         parts.operate(&job).await?;
-    } else if let Some((source, _)) = parts.parts.pop() {
-        job.run(source).await?;
+    } else {
+        source.handover = Handover { shared: Arc::new(shared), ..Handover::default() };
+        job.run(wrap(source)).await?;
     }
-    if sets_offsets(&command) && load_roster(api, name.as_str()).await?.last_commit(name.as_str()) != own {
+    // A new commit shows that the command was applied.
+    if sets_offsets(&command) && load_roster(api, name.as_str()).await?.last_commit(name.as_str()) != own_commit {
         release_offsets(&settings).await;
     }
     Ok(())
@@ -214,7 +219,7 @@ async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Comma
         output.check_final(group, settings.start).map_err(JobError::Command)?;
     }
     shared.is_pending = true;
-    shared.positions = output.into_positions().into();
+    shared.positions = Mutex::new(output.into_positions());
     Ok(shared)
 }
 
@@ -292,7 +297,7 @@ async fn update_plans(
             _ => continue,
         };
         plan.taken_over = took_over.then(|| uuid::Uuid::new_v4().to_string());
-        store::replace(api, parse_client(&client_name(&settings.group, topic, PLAN_SUFFIX))?, Some(&plan)).await?;
+        store::replace(api, plan_client(&settings.group, topic)?, Some(&plan)).await?;
     }
     Ok(())
 }
@@ -300,8 +305,12 @@ async fn update_plans(
 /// Marks the group's offsets as obsolete, so that the next start does not report them.
 async fn release_offsets(settings: &Settings) {
     for topic in &settings.topics {
-        if let Err(error) = async { Cluster::connect(settings, topic).await?.release_offsets(false).await }.await {
-            tracing::warn!(%topic, %error, "cannot update the group's offsets; the next start may report them as reset");
+        let release = async { Cluster::connect(settings, topic).await?.release_offsets(false).await };
+        if let Err(error) = release.await {
+            tracing::warn!(
+                %topic, %error,
+                "cannot update the group's offsets; the next start may report them as reset"
+            );
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The errors that several steps of a consumer group's start and commands share.
 
-use ratified_runtime::{Cause, ClientName, job::JobError};
+use ratified_runtime::{Cause, ClientName, RuntimeError, job::JobError};
 
 pub(crate) fn invalid(why: impl Into<String>) -> JobError {
     JobError::Source(Cause::new(why.into()))
@@ -21,4 +21,9 @@ pub(super) fn newer_group(group: &str) -> String {
         "{group} has run as a KafkaGroup, and this KafkaSource's position does not include its output. To continue \
          after it, stop all its copies and use {TAKE_OVER}. To start over, use `reset`"
     )
+}
+
+/// Whether another process of the job has opened the same client.
+pub(super) fn is_fenced(error: &JobError) -> bool {
+    matches!(error, JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }))
 }

@@ -3,15 +3,15 @@
 //! A `seek` covers the clients of both kinds, the earlier kind first. Their sources hand their positions to the later
 //! ones.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::sync::Arc;
 
 use ratified_runtime::{Cause, ClientName, CoordinatorApi, job::Relocation};
 
 use super::{errors::TAKE_OVER, plan::Plans, store};
-use crate::source::position::{KafkaPosition, TopicInfo};
+use crate::{
+    mutex::Mutex,
+    source::{KafkaPosition, TopicInfo},
+};
 
 /// A source's part in a command.
 #[derive(Clone, Default)]
@@ -22,14 +22,9 @@ pub(crate) struct Handover {
     pub(super) plan: Option<(CoordinatorApi, ClientName)>,
 }
 
-impl fmt::Debug for Handover {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.role.fmt(f)
-    }
-}
-
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Role {
+    /// The source that continues the job.
     #[default]
     Successor,
     /// A partition of the group that a `KafkaSource` continues.
@@ -42,21 +37,15 @@ pub(super) enum Role {
 pub(super) struct Shared {
     /// The group whose clients were examined.
     pub(super) group: String,
+    /// Whether the newest position is with the other kind of source.
     pub(super) is_pending: bool,
     /// The start of partitions that the group has not read yet.
     pub(super) plans: Plans,
+    /// The positions that the earlier kind has handed over so far.
     pub(super) positions: Mutex<Vec<KafkaPosition>>,
 }
 
 impl Handover {
-    fn positions(&self) -> MutexGuard<'_, Vec<KafkaPosition>> {
-        self.shared.positions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn with_role(&self, role: Role) -> Self {
-        Self { role, ..self.clone() }
-    }
-
     pub(crate) fn is_pending(&self) -> bool {
         self.shared.is_pending
     }
@@ -67,7 +56,7 @@ impl Handover {
 
     /// A predecessor's move. Its commit fences the client, and finishes its pending transactions.
     pub(crate) fn hand_over(&self, committed: Option<&KafkaPosition>) -> Option<Relocation<KafkaPosition>> {
-        self.positions().extend(committed.iter().flat_map(|position| position.by_topic()).cloned());
+        self.shared.positions.lock().extend(committed.iter().flat_map(|position| position.by_topic()).cloned());
         let group = &self.shared.group;
         Some(match self.role {
             Role::Source => Relocation::forward(
@@ -92,7 +81,7 @@ impl Handover {
     /// The position `own` in one topic, with the predecessors' offsets in place of its own.
     pub(crate) fn inherit(&self, own: Option<&KafkaPosition>, info: &TopicInfo) -> Option<KafkaPosition> {
         let topic = info.origin.topic.as_str();
-        let positions = self.positions();
+        let positions = self.shared.positions.lock();
         let mut merged = own.cloned();
         for partition in info.ends.keys().copied() {
             let covers = |found: &&KafkaPosition| found.origin.topic == topic && found.origin.split.contains(partition);

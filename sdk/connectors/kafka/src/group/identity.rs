@@ -24,7 +24,7 @@ const UNTAGGED: &str = "ratified";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Identity {
-    /// If two jobs join at once, the one with commits stays, or else the one that started first.
+    /// Whether the job has no commits, and its start in milliseconds. If two jobs join at once, the lower rank stays.
     rank: (bool, u128),
     store: String,
     checksum: u32,
@@ -69,6 +69,7 @@ impl Identity {
         format!("{configured}{tags}{TAG}{is_new} {since_ms} {store} {checksum} {destination}")
     }
 
+    /// Parses the text of [`client_id`](Self::client_id).
     fn of(member: &GroupMember) -> Option<Self> {
         let (tags, fields) = member.client_id.split_once(TAG)?;
         let (tags, id) = tags.rsplit_once(ID_TAG).unwrap_or_default();
@@ -89,6 +90,7 @@ impl Identity {
         self.store == other.store && (is_same_destination || self.extends(other) || other.extends(self))
     }
 
+    /// Whether this job writes all the tables or topics of the other, as it does after a deploy has added one.
     fn extends(&self, other: &Self) -> bool {
         !other.targets.is_empty() && self.targets.is_superset(&other.targets)
     }

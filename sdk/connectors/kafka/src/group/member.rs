@@ -3,7 +3,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
         mpsc,
     },
@@ -31,11 +31,10 @@ use crate::{
     events::Events,
     failure::{code_of, error_text, shown},
     members::group_members,
+    mutex::Mutex,
     source::{
-        consumer::{LogLimiter, cannot, consumer_config, missing},
-        offsets::GroupOffsets,
-        position::Partition,
-        settings::Settings,
+        GroupOffsets, Partition, Settings,
+        consumer::{COMMIT_FAILED, LogLimiter, cannot, consumer_config, missing},
     },
 };
 
@@ -82,15 +81,11 @@ impl Context {
         let _ = self.events.send(event);
     }
 
-    fn inspect_at(&self) -> MutexGuard<'_, Instant> {
-        self.inspect_at.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Commits the offsets of the assigned partitions, without waiting.
     fn commit_offsets(&self, consumer: &BaseConsumer<Self>) -> KafkaResult<()> {
         let mut list = TopicPartitionList::new();
         for partition in partitions_in(&consumer.assignment()?) {
-            if let Some(next) = self.offsets.lock().get(&partition) {
+            if let Some(next) = self.offsets.published.lock().get(&partition) {
                 list.add_partition_offset(&partition.0, partition.1, Offset::Offset(*next))?;
             }
         }
@@ -103,7 +98,7 @@ impl Context {
     fn inspect(&self, consumer: &BaseConsumer<Self>) -> Result<(), Cause> {
         let group = &*self.group;
         let members = group_members(consumer.client(), group, DESCRIBE_TIMEOUT);
-        *self.inspect_at() = Instant::now() + if members.is_ok() { INSPECT_INTERVAL } else { INSPECT_AGAIN * 3 };
+        *self.inspect_at.lock() = Instant::now() + if members.is_ok() { INSPECT_INTERVAL } else { INSPECT_AGAIN * 3 };
         // The brokers' failure is reported elsewhere.
         let Ok(members) = members else { return Ok(()) };
         let foreign = identity::foreign(&members);
@@ -140,8 +135,11 @@ impl ConsumerContext for Context {
     fn rebalance(&self, consumer: &BaseConsumer<Self>, kind: RDKafkaRespErr, list: &mut TopicPartitionList) {
         let result = if kind == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
             let partitions = partitions_in(list);
-            self.offsets.lock().retain(|partition, _| !partitions.contains(partition));
-            self.send(self.inspect(consumer).map_or_else(Event::Failed, |()| Event::Assigned(partitions)));
+            self.offsets.published.lock().retain(|partition, _| !partitions.contains(partition));
+            match self.inspect(consumer) {
+                Ok(()) => self.send(Event::Assigned(partitions)),
+                Err(conflict) => self.send(Event::Failed(conflict)),
+            }
             // librdkafka keeps using the offsets of its own list.
             let mut list = list.clone();
             list.set_all_offsets(Offset::End)
@@ -156,11 +154,12 @@ impl ConsumerContext for Context {
             let partitions = partitions_in(list);
             let is_lost = has_failed || consumer.assignment_lost();
             self.send(Event::Revoked { partitions, is_lost, hold });
+            // Nothing is ever sent. This returns when the partitions' jobs have ended and dropped `hold`.
             let _ = released.recv();
             self.has_revoked.store(true, Ordering::Relaxed);
             consumer.incremental_unassign(list)
         };
-        *self.inspect_at() = Instant::now() + INSPECT_AGAIN;
+        *self.inspect_at.lock() = Instant::now() + INSPECT_AGAIN;
         if let Err(error) = result {
             self.send(Event::Failed(cannot("apply a partition assignment", &error)));
         }
@@ -235,7 +234,7 @@ fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
     let topics = settings.topics.join(",");
     let commit = || {
         if let Err(error) = context.commit_offsets(consumer) {
-            warnings.warn(&topics, "cannot commit group offsets; lag monitoring is out of date", &error_text(&error));
+            warnings.warn(&topics, COMMIT_FAILED, &error_text(&error));
         }
     };
     let mut committed_at = Instant::now();
@@ -266,7 +265,7 @@ fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
             committed_at = Instant::now();
             commit();
         }
-        let is_due = Instant::now() >= *context.inspect_at();
+        let is_due = Instant::now() >= *context.inspect_at.lock();
         if is_due && let Err(conflict) = context.inspect(consumer) {
             context.send(Event::Failed(conflict));
         }

@@ -31,11 +31,17 @@ use ratified_runtime::{
 };
 use serde::de::DeserializeOwned;
 
-use self::{admission::admit, errors::invalid, names::parse_client, slots::Slots, unit::Instance};
+use self::{
+    admission::{Admitted, admit},
+    errors::invalid,
+    names::parse_client,
+    slots::Slots,
+    unit::Instance,
+};
 pub(crate) use self::{commands::operate_source, handover::Handover, traces::GroupCheck};
 use crate::{
-    Brokers, KafkaError, KafkaJson, KafkaSource, StartAt,
-    source::{Wrap, position::KafkaPosition, settings::Settings},
+    Brokers, KafkaError, KafkaJson, StartAt,
+    source::{KafkaPosition, KafkaSource, Settings, Wrap},
 };
 
 /// A source that shares the partitions of its topics among all running copies of a job.
@@ -236,8 +242,10 @@ impl KafkaGroup {
         while !job.stop_handle().is_stopped() {
             let mut is_bad_deploy = false;
             match self.run_member(job.clone(), wrap.clone(), &mut is_bad_deploy).await {
-                Err(error) if !(is_first && is_bad_deploy) => job.park(error).await?,
-                result => return result,
+                Ok(()) => return Ok(()),
+                // A new process that conflicts with the working ones exits, so that its deploy fails.
+                Err(error) if is_first && is_bad_deploy => return Err(error),
+                Err(error) => job.park(error).await?,
             }
             is_first = false;
         }
@@ -258,12 +266,10 @@ impl KafkaGroup {
         let starting = async {
             let admitted = admit(&job, &settings, is_bad_deploy).await?;
             let positions = job.positions(owner.clone());
-            Ok::<_, JobError>((
-                admitted,
-                pin::load_or_create(job.coordinator(), &positions, &settings, &predecessors).await?,
-            ))
+            let plans = pin::load_or_create(job.coordinator(), &positions, &settings, &predecessors).await?;
+            Ok::<_, JobError>((admitted, plans))
         };
-        let ((identity, offsets, partitions), plans) = tokio::select! {
+        let (Admitted { identity, offsets, partitions }, plans) = tokio::select! {
             started = starting => started?,
             () = stop.stopped() => return Ok(()),
         };

@@ -10,7 +10,6 @@ use super::errors::invalid;
 
 /// A longer topic name is shortened in client names.
 const TOPIC_CHARS: usize = 80;
-
 /// Stands in place of the partition number in the name of the client that stores a plan.
 pub(super) const PLAN_SUFFIX: &str = "start";
 
@@ -37,4 +36,9 @@ pub(super) fn owner() -> ShortText {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let suffix = uuid::Uuid::new_v4().as_fields().0;
     ShortText::try_from(format!("{host}:{}:{suffix:08x}", process::id())).unwrap_or_default()
+}
+
+/// The client that stores a topic's plan.
+pub(super) fn plan_client(group: &str, topic: &str) -> Result<ClientName, JobError> {
+    parse_client(&client_name(group, topic, PLAN_SUFFIX))
 }

@@ -1,4 +1,4 @@
-//! Stores each topic's [plan](crate::group::plan), the offsets at which the group starts, at the coordinator. If several
+//! Stores each topic's [plan](super::plan), the offsets at which the group starts, at the coordinator. If several
 //! copies of a job start together, only one can commit a plan, so all use the same one.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -10,8 +10,8 @@ use ratified_runtime::{
 };
 
 use super::{
-    errors::{invalid, newer_source},
-    names::{PLAN_SUFFIX, client_name, parse_client},
+    errors::{invalid, is_fenced, newer_source},
+    names::plan_client,
     plan::{Plan, Plans},
     roster::Roster,
     store::{self, PositionStore, commit, position},
@@ -19,13 +19,7 @@ use super::{
 };
 use crate::{
     attempts::jittered,
-    source::{
-        cluster::Cluster,
-        offsets::{RELEASED, seek_command},
-        position::{KafkaPosition, MAX_SPLIT_PARTITIONS, TopicInfo},
-        settings::Settings,
-        start::Start,
-    },
+    source::{Cluster, KafkaPosition, MAX_SPLIT_PARTITIONS, Settings, Start, TopicInfo, seek_command, unreleased},
 };
 
 const DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(250), longest: Duration::from_secs(30) };
@@ -39,6 +33,7 @@ struct Predecessor {
     has_moved: bool,
 }
 
+/// Returns the plans of all topics, and creates the missing ones. `predecessors` are the clients in `migrate_from`.
 pub(super) async fn load_or_create(
     api: &CoordinatorApi,
     positions: &SplitPositions,
@@ -48,7 +43,7 @@ pub(super) async fn load_or_create(
     let mut retries = 0;
     loop {
         match attempt(api, positions, settings, predecessors).await {
-            Err(JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })) => {}
+            Err(error) if is_fenced(&error) => {}
             result => return result,
         }
         tokio::time::sleep(jittered(DELAYS.without_jitter(retries))).await;
@@ -69,18 +64,16 @@ async fn attempt(
     };
     if let Some(client) = roster.newer_sources(&settings.topics).iter().find(|client| !is_migrating(client)) {
         return Err(invalid(newer_source(client)));
-    } else if absent.is_empty() {
+    }
+    if absent.is_empty() {
         return Ok(plans);
     }
-    let created = create(api, positions, settings, &roster, predecessors, absent).await;
-    if let Err(
-        error @ JobError::Runtime(
-            RuntimeError::Fenced { .. } | RuntimeError::Contended { .. } | RuntimeError::Coordinator(_),
-        ),
-    ) = created
-    {
-        return Err(error);
-    }
+    let created = match create(api, positions, settings, &roster, predecessors, absent).await {
+        Err(error) if is_fenced(&error) || matches!(error, JobError::Runtime(RuntimeError::Coordinator(_))) => {
+            return Err(error);
+        }
+        created => created,
+    };
     // A check can also fail because another worker has started in the meantime.
     let (plans, absent) = load(api, positions, settings).await?;
     if absent.is_empty() { Ok(plans) } else { created.map(|()| plans) }
@@ -97,7 +90,7 @@ async fn load(
     let mut plans = Plans::new();
     let mut absent = Vec::new();
     for topic in &settings.topics {
-        let client = parse_client(&client_name(&settings.group, topic, PLAN_SUFFIX))?;
+        let client = plan_client(&settings.group, topic)?;
         let mut stored = positions.read::<Plan>(&client).await?;
         if !stored.is_settled {
             // Opening acknowledges the commit of a copy that has crashed.
@@ -116,8 +109,10 @@ async fn load(
 pub(super) async fn stored(api: &CoordinatorApi, roster: &Roster, topics: &[Arc<str>]) -> Result<Plans, JobError> {
     let mut plans = Plans::new();
     for topic in topics.iter().filter(|topic| roster.plan_commit(topic).is_some()) {
-        let store = store::open(api, parse_client(&client_name(&roster.group, topic, PLAN_SUFFIX))?, true).await?;
-        plans.extend(position(&store).map(decode_position::<Plan>).transpose()?.map(|plan| (topic.clone(), plan)));
+        let store = store::open(api, plan_client(&roster.group, topic)?, true).await?;
+        if let Some(position) = position(&store) {
+            plans.insert(topic.clone(), decode_position(position)?);
+        }
     }
     Ok(plans)
 }
@@ -154,6 +149,7 @@ async fn create(
     Ok(())
 }
 
+/// Chooses the start of each partition. `has_positions` is whether any of them has already committed.
 async fn plan(
     settings: &Settings,
     topic: &Arc<str>,
@@ -200,8 +196,7 @@ async fn reject_unknown_offsets(
     cluster: &Cluster,
     info: &TopicInfo,
 ) -> Result<(), JobError> {
-    let mut offsets = cluster.committed(info.ends.keys().copied()).await.map_err(JobError::Source)?;
-    offsets.retain(|_, offset| offset.stamp != RELEASED);
+    let offsets = unreleased(&cluster.committed(info.ends.keys().copied()).await.map_err(JobError::Source)?);
     if offsets.is_empty() {
         return Ok(());
     }
@@ -210,7 +205,7 @@ async fn reject_unknown_offsets(
          coordinator's URL and store. To replace a consumer that was stopped gracefully, use {}. To read everything, \
          use `seek --to start`",
         settings.group,
-        seek_command(offsets.iter().map(|(partition, offset)| (topic, *partition, offset.next)))
+        seek_command(offsets.iter().map(|(partition, next)| (topic, *partition, *next)))
     )))
 }
 

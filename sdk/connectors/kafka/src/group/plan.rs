@@ -1,5 +1,4 @@
-//! A topic's *plan*: the offset at which a consumer group starts in each partition. This file also names the group's
-//! clients at the coordinator: one for each partition, and one for each plan.
+//! A topic's *plan*: the offset at which a consumer group starts in each partition. [`pin`](super::pin) stores it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,10 +8,7 @@ use std::{
 use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 
-use crate::source::{
-    position::{KafkaPosition, TopicInfo},
-    readers::ReaderIds,
-};
+use crate::source::{KafkaPosition, TopicInfo, readers::ReaderIds};
 
 pub(super) type Plans = BTreeMap<Arc<str>, Plan>;
 

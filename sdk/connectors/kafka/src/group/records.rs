@@ -11,10 +11,7 @@ use ratified_runtime::{
     spi::{SharedPositions, SplitRecords},
 };
 
-use crate::source::{
-    offsets::seek_command,
-    position::{KafkaPosition, Partition},
-};
+use crate::source::{KafkaPosition, Partition, seek_command};
 
 /// The partition of each client that a command covers.
 pub(super) struct Partitions(pub(super) BTreeMap<ClientName, Partition>);
@@ -59,7 +56,8 @@ enum End<'a> {
     Gap(Range<i64>),
 }
 
-/// `doubtful` are the offsets that diverged clients have committed.
+/// Compares the partition's records in the destination, `published`, with those at the coordinator. `doubtful` are the
+/// records of the clients whose last commit the destination may have lost.
 fn published_end<'a>(
     number: i32,
     committed: Option<&KafkaPosition>,
@@ -67,17 +65,17 @@ fn published_end<'a>(
     doubtful: &[Record],
 ) -> End<'a> {
     let newest = published.last();
-    let reached = |turn: u64| published.iter().rfind(|record| record.turn <= turn).map_or(0, |record| record.next);
-    let Some(lost) = doubtful.iter().find(|record| record.next > reached(record.turn)) else {
+    let published_by = |turn: u64| published.iter().rfind(|record| record.turn <= turn).map_or(0, |record| record.next);
+    let Some(lost) = doubtful.iter().find(|record| record.next > published_by(record.turn)) else {
+        // Nothing is lost. The destination can still be ahead of the coordinator.
         let own = committed.map(|own| (own.turn(), own.offset(number).unwrap_or(0)));
         return if newest.map(Record::order) > own { End::At(newest) } else { End::Committed };
     };
-    if newest.is_none_or(|newest| newest.turn <= lost.turn || newest.next <= lost.next) {
-        // A later turn that ends where the lost one did has no output of this partition.
-        let is_kept = |record: &&Record| record.turn <= lost.turn || record.next < lost.next;
-        return End::At(published.iter().rfind(is_kept));
+    if newest.is_some_and(|newest| newest.turn > lost.turn && newest.next > lost.next) {
+        return End::Gap(published_by(lost.turn)..lost.next);
     }
-    End::Gap(reached(lost.turn)..lost.next)
+    // A later turn that ends where the lost one did has no output of this partition.
+    End::At(published.iter().rfind(|record| record.turn <= lost.turn || record.next < lost.next))
 }
 
 /// A seek accepts the loss in each partition that it does not name, so the remedy names all that must move.
@@ -103,25 +101,31 @@ impl SharedPositions<KafkaPosition> for Partitions {
         position.is_lead()
     }
 
+    /// Returns each client's position as it is once all turns have ended.
     fn resolve(&self, stored: &[(ClientName, Option<KafkaPosition>)]) -> Result<Vec<Option<KafkaPosition>>, Cause> {
-        let listed: BTreeMap<_, _> =
+        let covered: BTreeMap<_, _> =
             stored.iter().filter_map(|(client, position)| Some((self.0.get(client)?, position.as_ref()))).collect();
-        let resolve = |(client, position): &(ClientName, Option<KafkaPosition>)| {
-            let Some((partition, position)) = self.0.get(client).zip(position.as_ref()) else {
-                return Ok(position.clone());
+        let mut resolved = Vec::new();
+        for (client, position) in stored {
+            let (Some(partition), Some(position)) = (self.0.get(client), position) else {
+                resolved.push(position.clone());
+                continue;
             };
-            let mut related = position.held().filter(|_| position.is_lead()).chain(position.lead().cloned());
-            if let Some((topic, number)) = related.find(|other| !listed.contains_key(other)) {
+            let related: Vec<_> =
+                if position.is_lead() { position.held().collect() } else { Vec::from_iter(position.lead().cloned()) };
+            if let Some((topic, number)) = related.iter().find(|other| !covered.contains_key(other)) {
                 return Err(Cause::new(format!(
                     "{client} shares its position with {topic} [{number}], which this command does not cover. Use the \
                      group's own program and topics, or run the group again and stop it gracefully"
                 )));
             }
-            Ok(Some(position.alone(partition, position.lead().and_then(|lead| *listed.get(lead)?))))
-        };
-        stored.iter().map(resolve).collect()
+            let lead = position.lead().and_then(|lead| *covered.get(lead)?);
+            resolved.push(Some(position.alone(partition, lead)));
+        }
+        Ok(resolved)
     }
 
+    /// Returns the positions for `seek --to destination`, or `None` if no partitions were ever committed together.
     fn restore(&self, splits: &[SplitRecords<KafkaPosition>]) -> Result<Option<Vec<Option<KafkaPosition>>>, Cause> {
         let mut positions = splits.iter().flat_map(|split| split.committed.iter().chain(&split.published));
         if positions.all(|position| position.is_alone() && position.records().len() <= 1) {
@@ -135,8 +139,8 @@ impl SharedPositions<KafkaPosition> for Partitions {
         let mut ends = BTreeMap::new();
         for (split, own) in splits.iter().zip(&resolved) {
             let Some(partition) = self.0.get(&split.client) else { continue };
-            let [published, doubtful] =
-                [&published, &doubtful].map(|all| all.get(partition).map_or(&[][..], Vec::as_slice));
+            let published = published.get(partition).map(Vec::as_slice).unwrap_or_default();
+            let doubtful = doubtful.get(partition).map(Vec::as_slice).unwrap_or_default();
             ends.insert(partition, published_end(partition.1, own.as_ref(), published, doubtful));
         }
         let restore = |(split, own): (&SplitRecords<KafkaPosition>, Option<KafkaPosition>)| {

@@ -9,7 +9,7 @@ use ratified_protocol::WallTime;
 use ratified_runtime::{ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, TxnState};
 
 use super::names::{PLAN_SUFFIX, client_name, group_of};
-use crate::source::{position::Partition, settings::Settings, topics::MOVED};
+use crate::source::{Partition, Settings, topics::MOVED};
 
 /// By the coordinator's clock. The id breaks ties.
 pub(crate) type CommitTime = (WallTime, TxnId);
@@ -32,6 +32,7 @@ impl LastCommit {
         self.description.is_some() || self.is_unsettled
     }
 
+    /// Whether the client may have committed after `time`. `None` is before any commit.
     pub(crate) fn may_follow(&self, time: Option<CommitTime>) -> bool {
         self.at > time || self.is_unsettled
     }
@@ -49,13 +50,14 @@ impl Roster {
         let mut clients = BTreeMap::new();
         loop {
             let page = api.clients(&query).await?;
-            clients.extend(page.items.into_iter().filter_map(|item| {
+            for item in page.items {
                 let is_unsettled = item.count(TxnState::Prepared) > 0;
-                let last = item.last_committed;
-                let at = last.as_ref().map(|last| (last.end_time, last.txn_id));
-                let commit = LastCommit { at, is_unsettled, description: last.and_then(|last| last.position) };
-                (at.is_some() || is_unsettled).then_some((item.client_name, commit))
-            }));
+                let at = item.last_committed.as_ref().map(|last| (last.end_time, last.txn_id));
+                if at.is_some() || is_unsettled {
+                    let description = item.last_committed.and_then(|last| last.position);
+                    clients.insert(item.client_name, LastCommit { at, is_unsettled, description });
+                }
+            }
             query.page_token = page.next_page_token;
             if query.page_token.is_none() {
                 return Ok(Self { group: group.to_owned(), clients });

@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::source::position::KafkaPosition;
+use crate::source::KafkaPosition;
 
 /// How long a partition with a backlog keeps its slot while others wait.
 const SLICE: Duration = Duration::from_secs(10);

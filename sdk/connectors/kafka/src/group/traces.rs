@@ -18,13 +18,7 @@ use super::{
     records::newest_positions,
     roster::{Roster, group_partitions},
 };
-use crate::source::{
-    cluster::Cluster,
-    offsets::seek_command,
-    position::{KafkaPosition, Partition, TopicInfo},
-    settings::Settings,
-    start::Start,
-};
+use crate::source::{Cluster, KafkaPosition, Partition, Settings, Start, TopicInfo, seek_command};
 
 /// A first start reads the records of this many partitions. The lowest ones lead the others, so they have the commits.
 const FIRST_START_CLIENTS: usize = 64;
@@ -108,6 +102,15 @@ pub(super) struct GroupOutput {
     claimed_by: Option<String>,
 }
 
+struct PartitionOutput<'a> {
+    topic: &'a str,
+    number: i32,
+    /// The offset at which the source would start by itself.
+    start: i64,
+    /// The offset after the group's output, if it has any.
+    end: Option<i64>,
+}
+
 impl GroupOutput {
     pub(super) async fn read(
         positions: &SplitPositions,
@@ -151,32 +154,30 @@ impl GroupOutput {
         !self.ends.is_empty() || self.problem.is_some()
     }
 
-    /// Each partition with the source's own start, and the end of its output.
-    fn offsets(&self) -> impl Iterator<Item = (&str, i32, i64, Option<i64>)> {
+    fn partitions(&self) -> impl Iterator<Item = PartitionOutput<'_>> {
         self.topics.iter().flat_map(move |(topic, info)| {
-            info.first.iter().map(move |(number, first)| {
-                let end = self.ends.get(&(topic.clone(), *number)).and_then(|end| end.offset(*number));
-                (&**topic, *number, *first, end)
+            info.first.iter().map(move |(&number, &start)| {
+                let end = self.ends.get(&(topic.clone(), number)).and_then(|end| end.offset(number));
+                PartitionOutput { topic, number, start, end }
             })
         })
     }
 
+    /// Whether the source would start after all of the output by itself.
     fn precedes_start(&self) -> bool {
-        self.problem.is_none() && self.offsets().all(|(_, _, first, end)| end <= Some(first))
+        self.problem.is_none() && self.partitions().all(|one| one.end.is_none_or(|end| end <= one.start))
     }
 
     /// Fails unless a source that continues at [`ends`](Self::ends) is exact.
     pub(super) fn check_final(&self, group: &str, start: Start) -> Result<(), String> {
-        let seek =
-            seek_command(self.offsets().map(|(topic, number, first, end)| (topic, number, end.unwrap_or(first))));
+        let seek = seek_command(self.partitions().map(|one| (one.topic, one.number, one.end.unwrap_or(one.start))));
         let finish = format!("Run the KafkaGroup job {group} again, stop it gracefully, and repeat {TAKE_OVER}");
         if let Some(problem) = &self.problem {
             return Err(format!("cannot tell where the group's output ends ({problem}). {finish}"));
         }
         // Only the group's coordinator knows where it started in a partition without output.
-        let is_unknown = |first: i64, end: Option<i64>| end.is_none() && first > 0 && start != Start::Earliest;
-        let unknown = self.offsets().filter(|(_, _, first, end)| is_unknown(*first, *end));
-        let unknown: Vec<_> = unknown.map(|(topic, number, ..)| format!("{topic}:{number}")).collect();
+        let unknown = self.partitions().filter(|one| one.end.is_none() && one.start > 0 && start != Start::Earliest);
+        let unknown: Vec<_> = unknown.map(|one| format!("{}:{}", one.topic, one.number)).collect();
         if !unknown.is_empty() {
             return Err(format!(
                 "the destination has no offset of the group {group} for {}. Stop all its copies, put the first offset \
@@ -267,8 +268,8 @@ pub(super) async fn check_source(api: &CoordinatorApi, name: &ClientName, settin
         Err(ApiError::Rejected(_)) => return Ok(()),
         Err(error) => return Err(Cause::temporary(error)),
     };
-    match group_partitions(&roster, settings, roster.last_commit(name.as_str())).is_empty() {
-        true => Ok(()),
-        false => Err(Cause::new(newer_group(&roster.group))),
+    if group_partitions(&roster, settings, roster.last_commit(name.as_str())).is_empty() {
+        return Ok(());
     }
+    Err(Cause::new(newer_group(&roster.group)))
 }

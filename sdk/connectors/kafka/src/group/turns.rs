@@ -75,7 +75,7 @@ use ratified_runtime::{
 
 use super::names::{client_name, parse_client};
 use crate::source::{
-    position::{KafkaPosition, Partition},
+    KafkaPosition, Partition,
     readers::{ReaderIds, is_recorded},
     sharing::next_turn,
 };
@@ -115,10 +115,13 @@ impl Clients {
     /// The reader schemas of a topic's first partition, which an added one takes over.
     pub(super) async fn first_schemas(&self, topic: &Arc<str>) -> Result<Option<Arc<ReaderIds>>, JobError> {
         let Some(own) = self.read((topic.clone(), 0)).await?.position else { return Ok(None) };
-        let Some(lead) = own.lead().filter(|_| !is_recorded(own.schemas.as_ref())) else {
-            return Ok(own.schemas_of(topic));
-        };
-        Ok(self.read(lead.clone()).await?.position.and_then(|lead| lead.schemas_of(topic)))
+        // A follower that has not recorded its schemas reads as its lead does.
+        if !is_recorded(own.schemas.as_ref())
+            && let Some(lead) = own.lead()
+        {
+            return Ok(self.read(lead.clone()).await?.position.and_then(|lead| lead.schemas_of(topic)));
+        }
+        Ok(own.schemas_of(topic))
     }
 
     async fn replace(&self, seen: Stored, position: KafkaPosition) -> Result<Stored, JobError> {
@@ -126,13 +129,10 @@ impl Clients {
         self.positions.replace(&seen, position, &description).await
     }
 
-    async fn verify_one(&self, partition: Partition) -> Result<(), JobError> {
-        self.positions.verify(&self.client(&partition)?).await
-    }
-
     /// Compares the commits of these partitions' clients with the destination.
     pub(super) async fn verify(&self, partitions: Vec<Partition>) -> Result<(), JobError> {
-        each(partitions, CONCURRENT_CHECKS, |partition| self.verify_one(partition)).await.map(drop)
+        let verify = |partition: Partition| async move { self.positions.verify(&self.client(&partition)?).await };
+        each(partitions, CONCURRENT_CHECKS, verify).await.map(drop)
     }
 
     /// Ends any turn that the partition is part of, and returns its own position.
@@ -238,7 +238,8 @@ impl Clients {
 /// too, the destination cannot lose theirs without the lead's. Returns only an error.
 pub(super) async fn watch(
     clients: impl Fn() -> Clients,
-    (lead, begun): (Partition, &Stored),
+    lead: &Partition,
+    begun: &Stored,
     writers: Vec<Partition>,
     is_temporary: impl Fn(&JobError) -> bool,
 ) -> JobError {
@@ -254,7 +255,8 @@ pub(super) async fn watch(
         };
         match check.await {
             Err(error) if !is_temporary(&error) => return error,
-            checked => is_covered = checked.unwrap_or(false),
+            Err(_) => {}
+            Ok(has_written) => is_covered = has_written,
         }
     }
     std::future::pending().await

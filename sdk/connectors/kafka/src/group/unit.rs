@@ -16,20 +16,17 @@ use ratified_runtime::{
 use tokio::time::{sleep, timeout};
 
 use super::{
-    errors::invalid,
+    errors::{invalid, is_fenced},
     plan::Plans,
     slots::Slots,
     turns::{self, Clients, Stored},
 };
 use crate::{
-    KafkaSource,
     attempts::jittered,
     events::until_closed,
     source::{
-        Wrap,
-        position::{KafkaPosition, Partition},
+        KafkaPosition, KafkaSource, Partition, Settings, Wrap,
         readers::{ReaderIds, is_recorded},
-        settings::Settings,
     },
 };
 
@@ -48,10 +45,6 @@ pub(super) struct Instance<S: Source> {
     pub(super) wrap: Wrap<S>,
     pub(super) owner: ShortText,
     pub(super) slots: Slots,
-}
-
-fn is_fenced(error: &JobError) -> bool {
-    matches!(error, JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }))
 }
 
 impl<S: Source> Instance<S> {
@@ -164,7 +157,10 @@ impl<S: Source> Instance<S> {
         until_closed().await;
         drop(slot);
         let read = async || self.clients().read(partition.clone()).await;
-        if let Some((probe, stored)) = probe.zip(self.retrying(stop, read).await?) {
+        // Without a slot, the partition waits until it has input again.
+        if let Some(stored) = self.retrying(stop, read).await?
+            && let Some(probe) = probe
+        {
             tokio::select! {
                 () = stop.stopped() => {}
                 () = self.slots.until_behind(&*probe, stored.position.as_ref()) => {}
@@ -182,9 +178,10 @@ impl<S: Source> Instance<S> {
         let (Some(lead), Some(begun)) = (partitions.first(), &stored.position) else { return Ok(()) };
         let source = (self.wrap)(KafkaSource::with_settings(settings));
         let is_temporary = |error: &JobError| is_fenced(error) || self.job.retry_delay(error, 0).is_some();
+        let watch = turns::watch(|| self.clients(), lead, &stored, writers, is_temporary);
         tokio::select! {
             result = self.job.run_split(source, self.split(&stored, stop.clone())) => result?,
-            error = turns::watch(|| self.clients(), (lead.clone(), &stored), writers, is_temporary) => return Err(error),
+            error = watch => return Err(error),
         }
         let ended = timeout(END_TIMEOUT, self.clients().end_turn(lead.clone(), begun.turn())).await;
         if let Ok(Err(error)) = &ended {

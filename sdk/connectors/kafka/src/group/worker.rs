@@ -19,7 +19,7 @@ use super::{
     member::{Event, Member},
     unit::{Instance, Unit},
 };
-use crate::source::position::Partition;
+use crate::source::Partition;
 
 /// Keeps a lead's position within a transaction's payload.
 const MAX_UNIT_PARTITIONS: usize = 512;
@@ -43,11 +43,12 @@ struct Worker<S: Source> {
     tasks: JoinSet<(Unit, Result<(), JobError>)>,
 }
 
+/// Joins the group and runs the assigned partitions. After a stop or the first error, it waits for all jobs and leaves.
 pub(super) async fn run<S: Source>(copy: Instance<S>, identity: Identity) -> Result<(), JobError> {
     let mut member = Member::join(&copy.settings, identity).map_err(JobError::Source)?;
     let stop = copy.job.stop_handle();
-    let (assigned, running, tasks) = Default::default();
-    let mut worker = Worker { copy: Arc::new(copy), assigned, running, tasks };
+    let mut worker =
+        Worker { copy: Arc::new(copy), assigned: BTreeSet::new(), running: BTreeMap::new(), tasks: JoinSet::new() };
     let mut result = Ok(());
     loop {
         let is_ending = stop.is_stopped() || result.is_err();
@@ -67,10 +68,11 @@ pub(super) async fn run<S: Source>(copy: Instance<S>, identity: Identity) -> Res
                     Ok(payload) => panic::resume_unwind(payload),
                     Err(cancelled) => invalid(cancelled.to_string()),
                 })?;
-                // The next owner of the partitions finishes their commits, and reports an error that persists.
-                match (worker.running.remove(&unit).is_some_and(|running| running.is_replaced), ended) {
-                    (true, Err(error)) => tracing::warn!(%error, "a job failed during a rebalance"),
-                    (_, ended) => result = result.and(ended),
+                let is_replaced = worker.running.remove(&unit).is_some_and(|running| running.is_replaced);
+                match ended {
+                    // The next owner of the partitions finishes their commits, and reports an error that persists.
+                    Err(error) if is_replaced => tracing::warn!(%error, "a job failed during a rebalance"),
+                    ended => result = result.and(ended),
                 }
             }
         }

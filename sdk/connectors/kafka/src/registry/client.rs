@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeSet, HashMap},
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::OnceCell;
 
 use super::AVRO;
-use crate::{KafkaError, failure::shown};
+use crate::{KafkaError, failure::shown, mutex::Mutex};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a new schema id may be unknown to an instance that follows the registry's leader.
@@ -196,17 +196,13 @@ impl SchemaRegistry {
         self
     }
 
-    fn cache(&self) -> MutexGuard<'_, HashMap<u32, Arc<Registered>>> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Like [`by_id`](Self::by_id), for an id that a producer may have registered just now.
     pub(super) async fn await_id(&self, id: u32) -> Result<Option<Arc<Registered>>, Cause> {
         loop {
             if let Some(found) = self.by_id(id).await? {
                 return Ok(Some(found));
             }
-            let since = *self.missed.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_insert(Instant::now());
+            let since = *self.missed.lock().entry(id).or_insert(Instant::now());
             if since.elapsed() >= MAX_LAG {
                 return Ok(None);
             }
@@ -218,7 +214,7 @@ impl SchemaRegistry {
 
     /// `None` if the registry does not know the id.
     pub(super) async fn by_id(&self, id: u32) -> Result<Option<Arc<Registered>>, Cause> {
-        if let Some(known) = self.cache().get(&id) {
+        if let Some(known) = self.cache.lock().get(&id) {
             return Ok(Some(known.clone()));
         }
         let Some(source) = self.request::<Source>(&["schemas", "ids", &id.to_string()], None).await? else {
@@ -228,7 +224,7 @@ impl SchemaRegistry {
             Some(kind) => Registered::Other(kind),
             None => Registered::Avro(self.parse(source).await?),
         });
-        self.cache().insert(id, registered.clone());
+        self.cache.lock().insert(id, registered.clone());
         Ok(Some(registered))
     }
 
@@ -329,7 +325,7 @@ impl SchemaRegistry {
         Err(match status.as_u16() {
             404 if error_code.is_some_and(|code| NOT_FOUND.contains(&code)) => return Ok(None),
             // This URL has served schemas, so a proxy has lost its route to the registry.
-            404 if error_code.is_none() && path.starts_with(&["schemas"]) && !self.cache().is_empty() => {
+            404 if error_code.is_none() && path.starts_with(&["schemas"]) && !self.cache.lock().is_empty() => {
                 Cause::temporary(fact)
             }
             408 | 429 | 500.. => Cause::temporary(fact),
@@ -424,7 +420,7 @@ mod tests {
         ] {
             let registry = SchemaRegistry::new("http://127.0.0.1:1").unwrap();
             if has_served {
-                registry.cache().insert(1, Arc::new(Registered::Other("JSON".to_owned())));
+                registry.cache.lock().insert(1, Arc::new(Registered::Other("JSON".to_owned())));
             }
             let status = StatusCode::from_u16(status).unwrap();
             let outcome = match registry.interpret(&["schemas", "ids", "2"], status, body.into()) {

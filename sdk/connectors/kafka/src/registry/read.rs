@@ -13,15 +13,17 @@ use super::{
     schemas::{DEAD_LETTER_OPTION, Schemas},
 };
 use crate::{
-    KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped,
+    KafkaEvent, KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped,
     failure::shown,
-    source::{event::KafkaEvent, readers::Part, typed::Undecoded},
+    source::{readers::Part, typed::Undecoded},
 };
 
 impl Schemas {
     fn reading(mut self, registry: &SchemaRegistry, part: Part, language: &str) -> Self {
         self.registry = Some(registry.clone());
-        self.parts.extend((language == AVRO).then_some(part));
+        if language == AVRO {
+            self.parts.push(part);
+        }
         self
     }
 
@@ -114,7 +116,10 @@ macro_rules! registry_formats {
             }
 
             /// Deserializes each value from JSON in the registry's framing. The schema must exist, but is not applied.
-            pub fn registry_json<T: DeserializeOwned + 'static>(self, registry: &SchemaRegistry) -> KafkaTyped<T, Self> {
+            pub fn registry_json<T: DeserializeOwned + 'static>(
+                self,
+                registry: &SchemaRegistry,
+            ) -> KafkaTyped<T, Self> {
                 typed(self, registry, JSON)
             }
         }

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -16,6 +16,7 @@ use super::client::{Registered, SchemaRegistry};
 use crate::{
     KafkaMessage,
     failure::shown,
+    mutex::Mutex,
     source::readers::{Part, ReaderIds, Values},
 };
 
@@ -56,7 +57,7 @@ impl Plan {
     }
 
     pub(super) fn prove(&self, visited: NodeSet) {
-        if let Some(unproven) = &mut *self.unproven.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(unproven) = &mut *self.unproven.lock() {
             *unproven &= !visited;
             self.is_proven.store(*unproven == 0, Relaxed);
         }
@@ -125,7 +126,10 @@ impl Subject {
             Ok(None) => {}
             Err(error) if error.is_temporary() && self.ids.is_empty() => return Err(error),
             Err(error) => {
-                tracing::warn!(subject = name, %error, "cannot read the newest schema, so only those of messages are used");
+                tracing::warn!(
+                    subject = name, %error,
+                    "cannot read the newest schema, so only those of messages are used"
+                );
                 self.has_latest = true;
             }
         }
@@ -239,11 +243,16 @@ impl Schemas {
                 let subject = subjects.entry((topic.clone(), part)).or_default();
                 let before = subject.ids.clone();
                 subject.restore(stored.of(part));
-                if let Some(registry) = self.registry.as_ref().filter(|_| is_available && subject.ids.is_empty()) {
+                if is_available
+                    && subject.ids.is_empty()
+                    && let Some(registry) = &self.registry
+                {
                     is_available = subject.load(registry, &part.subject(topic)).await.is_ok();
                 }
                 is_complete &= subject.has_latest || !subject.ids.is_empty();
-                self.shared.changes.fetch_add((subject.ids != before).into(), Relaxed);
+                if subject.ids != before {
+                    self.shared.changes.fetch_add(1, Relaxed);
+                }
             }
         }
         Self { next_lookup: (!is_complete).then(|| Instant::now() + LOOKUP_INTERVAL), ..self.snapshot(&subjects) }
@@ -271,7 +280,9 @@ impl Schemas {
                 subject.has_latest &= subject.ids.contains(&id.into()) || subject.readers.is_after_first(id.into());
                 subject.load(registry, &name).await?;
                 subject.adopt(&name, id, writer, false);
-                self.shared.changes.fetch_add((subject.ids != before).into(), Relaxed);
+                if subject.ids != before {
+                    self.shared.changes.fetch_add(1, Relaxed);
+                }
                 let resolved = subject.readers.resolve(writer);
                 if !resolved.lacking.is_empty() {
                     let fields = shown(&format!("{:?}", resolved.lacking));
@@ -281,8 +292,13 @@ impl Schemas {
             }
         };
         let unproven = if let Registered::Avro(schema) = &schema { schema.deciding } else { None };
-        let plan =
-            Plan { topic: message.topic.clone(), part, schema, unproven: unproven.into(), is_proven: false.into() };
+        let plan = Plan {
+            topic: message.topic.clone(),
+            part,
+            schema,
+            unproven: Mutex::new(unproven),
+            is_proven: false.into(),
+        };
         let mut schemas = self.snapshot(&subjects);
         schemas.plans.entry(id).or_default().push(Arc::new(plan));
         Ok(schemas)

@@ -12,11 +12,7 @@ use super::{
     AVRO, JSON, SchemaRegistry,
     client::{Reference, Registered, Source, Version},
 };
-use crate::{
-    Brokers, KafkaSink, KafkaTypedSink,
-    sink::{builder::KafkaSinkBuilder, keys::KeyProbe},
-    source::readers::Part,
-};
+use crate::{Brokers, KafkaSink, KafkaSinkBuilder, KafkaTypedSink, sink::keys::KeyProbe, source::readers::Part};
 
 /// The schema that a sink writes with. It is looked up when the job starts.
 ///

@@ -10,44 +10,36 @@ use rdkafka::{
 
 use super::{
     plain::PlainProducer,
-    shared,
     topics::{self, Plan, Target},
 };
 use crate::{
     attempts::{Attempts, PAUSE},
     connection::Brokers,
-    ends::metadata_of,
-    events::{Events, close},
+    ends::{metadata_of, offset_list},
+    events::{AutoClose, Events},
     failure::{determinate_error, is_missing},
     ffi,
 };
 
 /// The replication factor of the internal topics, if the cluster has that many brokers.
 const REPLICAS: usize = 3;
-
 pub(crate) const TRANSACTION_MAX_TIMEOUT: &str = "transaction.max.timeout.ms";
-
+/// How long the shared client stays open after it was requested.
+const LINGER: Duration = Duration::from_secs(1);
 /// How long a new topic or partition may be unknown to a broker.
 pub(super) const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The pause between two requests while the sink waits for the brokers' state to change.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The metadata of an existing topic.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct TopicMetadata {
-    pub(crate) partitions: i32,
-}
-
 /// Reads the current partitions and settings of one output topic.
 pub(super) async fn describe(brokers: &Brokers, topic: &str) -> Result<Target, SinkError> {
-    let admin = shared::admin(brokers)?;
-    let found = admin.await_topic(topic).await?.ok_or_else(|| missing(topic))?;
+    let admin = Admin::shared(brokers)?;
+    let partitions = admin.await_topic(topic).await?.ok_or_else(|| missing(topic))?;
     let names = [topic.to_owned()];
     let mut described = admin.topic_settings(&names).await?;
     admin.require_settings(&names, &described).await?;
     let settings = described.remove(topic).unwrap_or_default();
-    Ok(Target::new(topic, found.partitions, &settings, &brokers.config()))
+    Ok(Target::new(topic, partitions, &settings, &brokers.config()))
 }
 
 pub(crate) fn missing(topic: &str) -> SinkError {
@@ -69,35 +61,45 @@ pub(crate) fn without_settings(topic: &str, again: KafkaResult<usize>) -> SinkEr
     }
 }
 
-/// The settings of some topics, and the brokers' `transaction.max.timeout.ms` if the sink may read it.
-pub(crate) struct ClusterSettings {
-    pub(crate) topics: BTreeMap<String, topics::Settings>,
-    pub(crate) max_timeout: Option<Duration>,
-}
-
 pub(super) struct Admin {
-    client: Option<Arc<AdminClient<Events>>>,
-    pub(crate) timeout: Duration,
-}
-
-impl Drop for Admin {
-    fn drop(&mut self) {
-        close(self.client.take());
-    }
+    client: AutoClose<AdminClient<Events>>,
+    timeout: Duration,
 }
 
 impl Admin {
     pub(super) fn connect(brokers: &Brokers) -> Result<Self, SinkError> {
         let client = brokers.connect(&brokers.config(), Events, AdminClient::inner);
         let client = client.map_err(|error| determinate_error("create a Kafka admin client", &error))?;
-        Ok(Self { client: Some(client), timeout: brokers.call_timeout() })
+        Ok(Self { client: AutoClose::new(client), timeout: brokers.call_timeout() })
     }
 
-    pub(crate) fn client(&self) -> Result<Arc<AdminClient<Events>>, SinkError> {
-        self.client.clone().ok_or_else(|| SinkError::determinate("the client is closed"))
+    /// Returns the client that all sinks share. It stays open briefly, because a start uses it several times.
+    pub(super) fn shared(brokers: &Brokers) -> Result<Arc<Self>, SinkError> {
+        let admin = brokers.sink_clients.admin.get_or_try(|| Self::connect(brokers))?;
+        let lingering = admin.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(LINGER).await;
+            drop(lingering);
+        });
+        Ok(admin)
     }
 
-    pub(crate) fn options(&self) -> AdminOptions {
+    /// Returns the cluster's id, or `None` if the brokers have none.
+    pub(super) async fn cluster_id(&self) -> Result<Option<String>, SinkError> {
+        let client = self.client.clone();
+        let timeout = self.timeout;
+        blocking(move || Ok(client.inner().fetch_cluster_id(timeout))).await
+    }
+
+    /// Deletes the records of a partition below an offset.
+    pub(super) async fn delete_below(&self, topic: &str, partition: i32, offset: i64) -> Result<(), SinkError> {
+        let failed = |error| determinate_error(&format!("delete records from {topic} [{partition}]"), &error);
+        let below = offset_list(topic, [(partition, offset)]).map_err(failed)?;
+        let deleted = self.client.delete_records(&below, &self.options()).await.map_err(failed)?;
+        deleted.elements().iter().try_for_each(|one| one.error()).map_err(failed)
+    }
+
+    fn options(&self) -> AdminOptions {
         AdminOptions::new().request_timeout(Some(self.timeout)).operation_timeout(Some(self.timeout))
     }
 
@@ -105,13 +107,12 @@ impl Admin {
     /// broker in turn. `request` also gets a broker's id.
     async fn at_any_broker<T, F: Future<Output = KafkaResult<T>>>(
         &self,
-        client: &AdminClient<Events>,
         request: impl Fn(AdminOptions, i32) -> F,
     ) -> KafkaResult<T> {
         let attempts = Attempts::new(self.timeout);
         let mut failures = 0;
         loop {
-            let broker = ffi::known_brokers(client.inner()).into_iter().cycle().nth(failures);
+            let broker = ffi::known_brokers(self.client.inner()).into_iter().cycle().nth(failures);
             let mut options = self.options().request_timeout(Some(attempts.next_timeout()));
             if failures > 0 {
                 options = options.broker_id(broker);
@@ -131,7 +132,7 @@ impl Admin {
         topic: String,
         plain: Arc<PlainProducer>,
     ) -> Result<(), SinkError> {
-        let client = self.client()?;
+        let client = self.client.clone();
         blocking(move || {
             let request = |timeout| client.inner().fetch_metadata(Some(&topic), timeout);
             plain.first_response(&brokers, request).map(|_| plain.connect(&topic))
@@ -139,23 +140,25 @@ impl Admin {
         .await
     }
 
-    /// Creates an internal topic, and waits until the brokers know it. `plan` takes the replication factor.
+    /// Creates an internal topic, and waits until the brokers know it. Returns the number of its partitions. `plan`
+    /// takes the replication factor.
     pub(crate) async fn create_internal_topic(
         &self,
         topic: &str,
         plan: impl Fn(usize) -> Plan,
-    ) -> Result<TopicMetadata, SinkError> {
+    ) -> Result<i32, SinkError> {
         // Metadata lists only the running brokers, but one that is briefly down can hold a replica too. So try each
         // replication factor, from the highest down, and last the cluster's default.
         let plans = (1..=REPLICAS).rev().map(&plan).chain([plan(REPLICAS).with_default_replicas()]);
         self.create_with_fallback(topic, plans.collect()).await?;
         // The topic exists, so a busy broker gets the whole timeout to learn of it.
         let began = std::time::Instant::now();
-        let mut found = None;
-        while found.is_none() && began.elapsed() < self.timeout {
-            found = self.await_topic(topic).await?;
+        while began.elapsed() < self.timeout {
+            if let Some(partitions) = self.await_topic(topic).await? {
+                return Ok(partitions);
+            }
         }
-        found.ok_or_else(|| SinkError::determinate(format!("Kafka topic {topic} was created but is not visible yet")))
+        Err(SinkError::determinate(format!("Kafka topic {topic} was created but is not visible yet")))
     }
 
     /// Creates a topic by the first plan that the cluster accepts.
@@ -211,9 +214,9 @@ impl Admin {
     async fn create(&self, topic: &str, plan: &Plan, validate_only: bool) -> Result<Option<Code>, SinkError> {
         let new = NewTopic::new(topic, plan.partitions, TopicReplication::Fixed(plan.replicas));
         let new = plan.settings.iter().fold(new, |new, (key, value)| new.set(key, value));
-        let client = self.client()?;
-        let create = |options: AdminOptions, _| client.create_topics([&new], &options.validate_only(validate_only));
-        let created = self.at_any_broker(&client, create).await;
+        let create =
+            |options: AdminOptions, _| self.client.create_topics([&new], &options.validate_only(validate_only));
+        let created = self.at_any_broker(create).await;
         let failed = |error| determinate_error(&format!("create Kafka topic {topic}"), &error);
         match created.map_err(failed)?.into_iter().find_map(Result::err).map(|(_, code)| code) {
             None | Some(Code::TopicAlreadyExists) => Ok(None),
@@ -229,7 +232,7 @@ impl Admin {
     }
 
     /// Like [`find_topic`](Self::find_topic), but gives a new topic time to become known.
-    pub(crate) async fn await_topic(&self, topic: &str) -> Result<Option<TopicMetadata>, SinkError> {
+    pub(crate) async fn await_topic(&self, topic: &str) -> Result<Option<i32>, SinkError> {
         let end = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
         loop {
             match self.find_topic(topic).await? {
@@ -239,9 +242,9 @@ impl Admin {
         }
     }
 
-    /// Returns a topic's metadata, or `None` if it does not exist.
-    pub(crate) async fn find_topic(&self, topic: &str) -> Result<Option<TopicMetadata>, SinkError> {
-        let client = self.client()?;
+    /// Returns the number of a topic's partitions, or `None` if it does not exist.
+    pub(crate) async fn find_topic(&self, topic: &str) -> Result<Option<i32>, SinkError> {
+        let client = self.client.clone();
         let timeout = self.timeout;
         let topic = topic.to_owned();
         blocking(move || {
@@ -252,10 +255,7 @@ impl Admin {
                 return Err(SinkError::determinate(format!("cannot {doing}: the response is empty")));
             };
             match found.error().map(Code::from) {
-                None => {
-                    let partitions = i32::try_from(found.partitions().len()).unwrap_or(i32::MAX);
-                    Ok(Some(TopicMetadata { partitions }))
-                }
+                None => Ok(Some(i32::try_from(found.partitions().len()).unwrap_or(i32::MAX))),
                 Some(code) if is_missing(code) => Ok(None),
                 Some(code) => Err(determinate_error(&doing, &DriverError::MetadataFetch(code))),
             }
@@ -263,23 +263,21 @@ impl Admin {
         .await
     }
 
-    /// Reads the settings of these topics, and the brokers' limit on transactions. The settings of a new topic may be
-    /// empty at first, so they are requested again for a while.
-    pub(crate) async fn settings(&self, names: &[String]) -> Result<ClusterSettings, SinkError> {
+    /// Reads the settings of these topics. Those of a new topic may be empty at first, so they are requested again.
+    pub(crate) async fn settings(&self, names: &[String]) -> Result<BTreeMap<String, topics::Settings>, SinkError> {
         let end = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
         let mut topics = self.topic_settings(names).await?;
         while topics.values().any(BTreeMap::is_empty) && tokio::time::Instant::now() < end {
             tokio::time::sleep(RETRY_INTERVAL).await;
             topics = self.topic_settings(names).await?;
         }
-        Ok(ClusterSettings { topics, max_timeout: self.max_transaction_timeout().await? })
+        Ok(topics)
     }
 
     async fn topic_settings(&self, names: &[String]) -> Result<BTreeMap<String, topics::Settings>, SinkError> {
         let topics: Vec<_> = names.iter().map(|name| ResourceSpecifier::Topic(name)).collect();
         let doing = format!("read the settings of Kafka topics {}", names.join(", "));
-        let client = self.client()?;
-        let read = self.at_any_broker(&client, |options, _| client.describe_configs(&topics, &options)).await;
+        let read = self.at_any_broker(|options, _| self.client.describe_configs(&topics, &options)).await;
         let mut by_topic = BTreeMap::new();
         for resource in read.map_err(|error| determinate_error(&doing, &error))? {
             let resource = resource.map_err(|code| determinate_error(&doing, &DriverError::AdminOp(code)))?;
@@ -299,7 +297,7 @@ impl Admin {
     ) -> Result<(), SinkError> {
         let is_empty = |name: &&String| described.get(*name).is_none_or(BTreeMap::is_empty);
         let Some(topic) = names.iter().find(is_empty).cloned() else { return Ok(()) };
-        let client = self.client()?;
+        let client = self.client.clone();
         blocking(move || {
             let broker = ffi::known_brokers(client.inner()).first().copied().unwrap_or_default();
             Err(without_settings(&topic, ffi::count_settings(client.inner(), &topic, broker, PROPAGATION_TIMEOUT)))
@@ -307,30 +305,24 @@ impl Admin {
         .await
     }
 
-    async fn max_transaction_timeout(&self) -> Result<Option<Duration>, SinkError> {
-        let client = self.client()?;
-        let client = &client;
+    /// Returns the brokers' `transaction.max.timeout.ms`, if the sink may read it.
+    pub(super) async fn max_transaction_timeout(&self) -> Option<Duration> {
         let describe = |options, broker| async move {
-            client.describe_configs(&[ResourceSpecifier::Broker(broker)], &options).await
+            self.client.describe_configs(&[ResourceSpecifier::Broker(broker)], &options).await
         };
-        let brokers = self.at_any_broker(client, describe).await;
-        let limit = brokers
-            .ok()
-            .into_iter()
-            .flatten()
-            .flatten()
-            .find_map(|resource| resource.get(TRANSACTION_MAX_TIMEOUT)?.value.as_ref()?.parse().ok());
-        Ok(limit.map(Duration::from_millis))
+        let mut brokers = self.at_any_broker(describe).await.ok()?.into_iter().flatten();
+        let limit = brokers.find_map(|broker| broker.get(TRANSACTION_MAX_TIMEOUT)?.value.as_ref()?.parse().ok())?;
+        Some(Duration::from_millis(limit))
     }
 }
 
 /// Whether the brokers may have removed records between a topic's first and last offsets.
-pub(crate) async fn is_compacted(brokers: &crate::Brokers, topic: &str) -> Result<bool, SinkError> {
+pub(crate) async fn is_compacted(brokers: &Brokers, topic: &str) -> Result<bool, SinkError> {
     Ok(describe(brokers, topic).await?.needs_keys)
 }
 
 /// The `delete.retention.ms` of a compacted topic.
-pub(crate) async fn tombstone_retention(brokers: &crate::Brokers, topic: &str) -> Result<Option<Duration>, SinkError> {
+pub(crate) async fn tombstone_retention(brokers: &Brokers, topic: &str) -> Result<Option<Duration>, SinkError> {
     let target = describe(brokers, topic).await?;
     Ok(target.tombstone_ms.filter(|_| target.needs_keys).map(Duration::from_millis))
 }

@@ -3,20 +3,17 @@
 //! Compaction leaves a partition's newest segment alone, and a hosted broker's can hold a gigabyte. An [owner](Owner)
 //! is one client in one sink; its commit markers are in one partition of the marker topic.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use ratified_runtime::SinkError;
 
 use super::{
     config::Settings,
-    link::marker_timeout,
     marker_log::{MarkerLog, Until},
     markers::Owner,
     reader::Stop,
 };
+use crate::mutex::Mutex;
 
 /// Each committer reads a partition that ends before this offset by itself, unless that is slow.
 const LONG: i64 = 10_000;
@@ -26,48 +23,47 @@ const LONG: i64 = 10_000;
 pub(super) struct Backlogs(Mutex<BTreeMap<Owner, (String, MarkerLog)>>);
 
 impl Backlogs {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Owner, (String, MarkerLog)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The log that a new committer continues.
     pub(super) fn log_of(&self, owner: &Owner) -> MarkerLog {
-        self.all().get(owner).map_or_else(|| MarkerLog::new(owner.clone()), |(_, log)| log.clone())
+        self.0.lock().get(owner).map_or_else(|| MarkerLog::new(owner.clone()), |(_, log)| log.clone())
     }
 
     pub(super) fn catch_up(&self, settings: &Settings, owner: &Owner) -> Result<(), SinkError> {
         let claims = settings.claim_logs.of(owner);
         let Some(end) = claims.end(settings)?.filter(|end| *end > 0) else {
-            self.all().remove(owner);
+            self.0.lock().remove(owner);
             return Ok(());
         };
         let is_long = end >= LONG;
         // A start reads no claims of a dead-letter sink, but this scan also shows whether a short partition is slow.
         if !(is_long && settings.is_dead_letters) {
-            while_progressing(claims.read_to(), || (claims.catch_up(settings), claims.read_to()))?;
+            while_progressing(claims.read_to(), || {
+                let scanned = claims.current(settings).map(drop);
+                (scanned, claims.read_to())
+            })?;
         }
         if is_long || claims.is_slow() {
             return self.read_markers(settings, owner, end);
         }
-        self.all().remove(owner);
+        self.0.lock().remove(owner);
         Ok(())
     }
 
     fn read_markers(&self, settings: &Settings, owner: &Owner, end: i64) -> Result<(), SinkError> {
         let topic_id = settings.readers.uncommitted.for_queries()?.identity(&settings.markers())?;
-        let earlier = self.all().get(owner).cloned();
+        let earlier = self.0.lock().get(owner).cloned();
         let mut log = match earlier {
             Some((id, log)) if id == topic_id && log.state.read_to() <= end => log,
             _ => MarkerLog::new(owner.clone()),
         };
         while_progressing(log.state.read_to(), || {
-            let read = |reader: &_| log.read(settings, reader, Until::End(end), marker_timeout(settings));
+            let read = |reader: &_| log.read(settings, reader, Until::End(end));
             let read = settings.readers.committed.read(read);
             if !matches!(read, Ok(_) | Err(Stop::TimedOut(_) | Stop::Failed(SinkError::Retry { .. }))) {
                 // The topic was truncated or has an invalid marker. The committer must find that itself.
                 log = MarkerLog::new(owner.clone());
             }
-            self.all().insert(owner.clone(), (topic_id.clone(), log.clone()));
+            self.0.lock().insert(owner.clone(), (topic_id.clone(), log.clone()));
             (read.map(drop).map_err(Stop::into_error), log.state.read_to())
         })
     }

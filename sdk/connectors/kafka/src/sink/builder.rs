@@ -1,66 +1,37 @@
 //! The builder of a [`KafkaSink`], with the defaults and bounds of its settings.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, Once, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{fmt, sync::Once, time::Duration};
 
 use ratified_runtime::{Cause, job::IntoSink, spi::SinkContext};
 
 use super::{
     KafkaSink,
-    backlog::Backlogs,
-    claim_log::ClaimLogs,
-    config::{Ends, KafkaStep, Settings, Staging},
-    limits::Throughput,
-    markers::BegunHere,
+    config::{Settings, Staging},
     names::{self, DEFAULT_PREFIX, MAIN},
-    owners::Owners,
-    read_back::ReadBack,
-    shared,
-    slots::AllSlots,
+    readers::Readers,
 };
 use crate::connection::{Brokers, KafkaError};
 
 /// The maximum number of topics in one sink.
 pub const MAX_TOPICS: usize = 128;
-
 /// The default of [`KafkaSinkBuilder::max_transaction_bytes`]: 1 GiB.
 pub const DEFAULT_MAX_TRANSACTION_BYTES: u64 = 1024 * 1024 * 1024;
-
 /// The maximum of [`KafkaSinkBuilder::max_transaction_bytes`]: 64 GiB.
 pub const MAX_TRANSACTION_BYTES: u64 = 64 * 1024 * 1024 * 1024;
-
 /// The default of [`KafkaSinkBuilder::transaction_timeout`]: one minute.
 pub const DEFAULT_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
-
 /// The maximum transaction timeout: 15 minutes, the brokers' default limit.
 pub const MAX_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-
 /// The default of [`KafkaSinkBuilder::min_retention`]: seven days.
 pub const DEFAULT_MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-
 /// The default of [`KafkaTuning::sweep_every`]: one minute.
 const DEFAULT_SWEEP_EVERY: Duration = Duration::from_secs(60);
-
-/// The maximum sweep interval: one day.
 const MAX_SWEEP_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
-
 const MAX_MIN_RETENTION: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
 
 /// Configures a [`KafkaSink`]. Created by [`KafkaSink::builder`].
 pub struct KafkaSinkBuilder {
-    settings: Settings,
-    name: String,
-    prefix: String,
-}
-
-#[cfg(feature = "avro")]
-impl KafkaSinkBuilder {
-    pub(super) fn brokers(&self) -> &Brokers {
-        &self.settings.brokers
-    }
+    pub(super) settings: Settings,
 }
 
 impl fmt::Debug for KafkaSinkBuilder {
@@ -73,7 +44,7 @@ impl KafkaSink {
     /// Configures a sink for these topics, which must exist.
     pub fn builder<T: Into<String>>(brokers: Brokers, topics: impl IntoIterator<Item = T>) -> KafkaSinkBuilder {
         let settings = Settings {
-            readers: shared::readers(&brokers),
+            readers: brokers.sink_clients.readers.get_or(|| Readers::new(&brokers)),
             brokers,
             topics: topics.into_iter().map(Into::into).collect(),
             staging: None,
@@ -82,24 +53,23 @@ impl KafkaSink {
             max_transaction_bytes: DEFAULT_MAX_TRANSACTION_BYTES,
             transaction_timeout: DEFAULT_TRANSACTION_TIMEOUT,
             min_retention: DEFAULT_MIN_RETENTION,
-            throughput: Throughput::default(),
-            begun_here: BegunHere::default(),
-            read_back: ReadBack::default(),
-            ends: Ends::default(),
+            throughput: Default::default(),
+            begun_here: Default::default(),
+            read_back: Default::default(),
+            ends: Default::default(),
             sweep_every: DEFAULT_SWEEP_EVERY,
             strict_timestamps: false,
             replication_warning: Once::new(),
-            has_marker_topic: AtomicBool::new(false),
-            has_staging_topic: AtomicBool::new(false),
-            owners: Owners::default(),
-            claim_logs: ClaimLogs::default(),
-            slots: AllSlots::default(),
-            backlogs: Backlogs::default(),
+            has_marker_topic: false.into(),
+            has_staging_topic: false.into(),
+            claim_logs: Default::default(),
+            slots: Default::default(),
+            backlogs: Default::default(),
             is_dead_letters: false,
-            layout: Mutex::default(),
+            layout: Default::default(),
             step_hook: None,
         };
-        KafkaSinkBuilder { settings, name: MAIN.to_owned(), prefix: DEFAULT_PREFIX.to_owned() }
+        KafkaSinkBuilder { settings }
     }
 }
 
@@ -109,7 +79,8 @@ impl IntoSink for KafkaSinkBuilder {
     /// A dead-letter sink's default name is `dead-letters`, so that it can share a cluster with the output.
     fn into_sink(mut self, context: &SinkContext) -> Result<KafkaSink, Cause> {
         self.settings.is_dead_letters = context.is_dead_letters;
-        let builder = if context.is_dead_letters && self.name == MAIN { self.name("dead-letters") } else { self };
+        let builder =
+            if context.is_dead_letters && &*self.settings.name == MAIN { self.name("dead-letters") } else { self };
         builder.build().map_err(Cause::new)
     }
 }
@@ -132,7 +103,7 @@ impl KafkaSinkBuilder {
     /// for an existing job. Default: `main`, or `dead-letters` for a job's dead letters.
     #[must_use]
     pub fn name(mut self, name: &str) -> Self {
-        name.clone_into(&mut self.name);
+        self.settings.name = name.into();
         self
     }
 
@@ -140,7 +111,7 @@ impl KafkaSinkBuilder {
     /// can read each other's staged rows. Never change it for an existing job. Default: [`DEFAULT_PREFIX`].
     #[must_use]
     pub fn prefix(mut self, prefix: &str) -> Self {
-        prefix.clone_into(&mut self.prefix);
+        self.settings.prefix = prefix.into();
         self
     }
 
@@ -201,10 +172,10 @@ impl KafkaSinkBuilder {
     }
 
     ratified_runtime::if_drill! {
-        /// Registers a test hook, called at each [`KafkaStep`].
+        /// Registers a test hook, called at each [`KafkaStep`](super::KafkaStep).
         #[must_use]
-        pub fn on_step(mut self, hook: impl Fn(KafkaStep) + Send + Sync + 'static) -> Self {
-            self.settings.step_hook = Some(Arc::new(hook));
+        pub fn on_step(mut self, hook: impl Fn(super::KafkaStep) + Send + Sync + 'static) -> Self {
+            self.settings.step_hook = Some(std::sync::Arc::new(hook));
             self
         }
     }
@@ -215,8 +186,8 @@ impl KafkaSinkBuilder {
     /// A [`KafkaError`] that names the invalid setting.
     pub fn build(mut self) -> Result<KafkaSink, KafkaError> {
         let settings = &mut self.settings;
-        settings.name = names::sink_name(&self.name)?;
-        settings.prefix = names::prefix(&self.prefix)?;
+        settings.name = names::sink_name(&settings.name)?;
+        settings.prefix = names::prefix(&settings.prefix)?;
         if let Some(invalid) = settings.topics.iter().find(|topic| !names::is_topic(topic)) {
             return Err(KafkaError::Topic(invalid.clone()));
         }

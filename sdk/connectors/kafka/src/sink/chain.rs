@@ -32,7 +32,7 @@ impl Chain {
         reader: &Reader,
         needs_outputs: bool,
     ) -> Result<Self, SinkError> {
-        let mut marker = link.log.state.marker().clone();
+        let mut marker = link.log.state.marker.clone();
         // A loss that an operator has accepted must not return in the next marker.
         let verified = mem::take(&mut marker.outputs).verify(reader, &settings.topics);
         let read_back = |outputs| read_back::check(settings, &outputs, |_| true).map(|()| outputs);

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
     thread,
@@ -15,19 +15,17 @@ use rdkafka::message::Message as _;
 
 use super::{
     admin::{PROPAGATION_TIMEOUT, RETRY_INTERVAL},
-    claims::lock,
     config::Settings,
     markers::Owner,
     reader::Stop,
-    scan_clock::{ScanClock, marker_retention},
+    scan_clock::ScanClock,
     slots,
 };
+use crate::mutex::Mutex;
 
 const SEPARATOR: char = '#';
-
 /// After this time, a request for the end of a partition is repeated with a check that its topic still exists.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// A consumer group checks all partitions when it starts, and then needs few. An idle job uses its own more often.
 const MAX_IDLE: Duration = Duration::from_secs(45);
 
@@ -41,7 +39,7 @@ pub(super) struct ClaimLogs(Mutex<BTreeMap<i32, (Instant, Arc<ClaimLog>)>>);
 
 impl ClaimLogs {
     pub(super) fn of(&self, owner: &Owner) -> Arc<ClaimLog> {
-        let mut logs = lock(&self.0);
+        let mut logs = self.0.lock();
         let partition = owner.partition();
         // A slow log would be read again under a deadline, and one that is in use may turn out to be slow.
         let is_needed = |log: &Arc<ClaimLog>| log.is_slow() || Arc::strong_count(log) > 1;
@@ -120,28 +118,25 @@ impl ClaimLog {
         Ok(Some(reader.ends((&topic, self.partition))?.1))
     }
 
-    pub(super) fn catch_up(&self, settings: &Settings) -> Result<(), SinkError> {
-        self.current(settings).map(drop)
-    }
-
     /// Whether any scan of the partition was slow. Does not block.
     pub(super) fn is_slow(&self) -> bool {
         self.is_slow.load(Ordering::Relaxed)
     }
 
     pub(super) fn read_to(&self) -> i64 {
-        lock(&self.records).read_to
+        self.records.lock().read_to
     }
 
     /// The Kafka keys that had this claim at the last read. A caller deletes only what it has listed or written.
     pub(crate) fn stored_keys(&self, settings: &Settings, owner: &Owner, key: &str) -> Result<Vec<String>, SinkError> {
-        let has_read = lock(&self.records).clock.is_some();
-        let records = if has_read { lock(&self.records) } else { self.current(settings)? };
+        let has_read = self.records.lock().clock.is_some();
+        let records = if has_read { self.records.lock() } else { self.current(settings)? };
         Ok(records.stored_keys(owner, key))
     }
 
+    /// Reads the partition to its end, and returns its records.
     pub(crate) fn current(&self, settings: &Settings) -> Result<MutexGuard<'_, Records>, SinkError> {
-        let mut records = lock(&self.records);
+        let mut records = self.records.lock();
         let end = self.end(settings)?.unwrap_or(0);
         if end < records.read_to {
             // The topic was truncated or recreated.
@@ -173,7 +168,7 @@ impl ClaimLog {
             }
             return Err(stop.into_error());
         }
-        if let Err(error) = clock.finish(began, Instant::now(), || marker_retention(settings)) {
+        if let Err(error) = clock.finish(began, Instant::now(), || settings.marker_retention()) {
             *records = Records::default();
             return Err(error);
         }
@@ -183,7 +178,7 @@ impl ClaimLog {
 
     /// Saves a fetch if this process has written the next record. Does not block.
     pub(super) fn written(&self, offset: i64, key: &str, value: Option<&[u8]>) {
-        if let Ok(mut records) = self.records.try_lock()
+        if let Some(mut records) = self.records.try_lock()
             && records.read_to == offset
         {
             records.take(offset, Some(key.as_bytes()), value);

@@ -5,10 +5,7 @@
 //! Claims are read uncommitted, so an open transaction never delays them. The records of direct commits are in
 //! [slots](crate::sink::slots).
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, MutexGuard, PoisonError, atomic::Ordering},
-};
+use std::{collections::BTreeSet, sync::atomic::Ordering};
 
 use async_trait::async_trait;
 use ratified_runtime::{
@@ -27,10 +24,6 @@ use super::{
 
 /// The first byte of each value. It also keeps an empty value apart from a tombstone.
 const VERSION: u8 = 1;
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The Kafka record that stores a record of a direct commit.
 pub(super) fn in_slot(settings: &Settings, owner: &Owner, key: &str, value: &[u8]) -> RecordChange {

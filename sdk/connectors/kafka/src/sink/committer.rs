@@ -13,7 +13,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -25,7 +25,7 @@ use ratified_runtime::{
     author::{Claims, blocking, lost},
     spi::RecordChange,
 };
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+use tokio::sync::Mutex as AsyncMutex;
 
 use super::{
     admin::RETRY_INTERVAL,
@@ -34,10 +34,11 @@ use super::{
     config::{KafkaStep, Settings},
     handle::{KafkaHandle, Staged},
     limits::ProducerLimits,
-    link::{Link, marker_timeout},
+    link::{Link, LockedLink},
     marker_log::{Reached, Until},
     markers::{Owner, StagedState},
     outputs::Outputs,
+    owners::Owners,
     plain::SharedPlain,
     proof::Marker,
     publish::{ORIGINAL_TIMESTAMP_HEADER, Timestamps},
@@ -47,7 +48,7 @@ use super::{
     spool::{self, SpoolFile},
     sweep::Sweeper,
 };
-use crate::failure::indeterminate;
+use crate::{failure::indeterminate, mutex::Mutex};
 
 /// How often a commit with an unknown outcome is attempted before it returns a temporary error.
 const ATTEMPTS: u32 = 6;
@@ -69,6 +70,7 @@ pub struct KafkaCommitter {
     pub(super) plain: Arc<SharedPlain>,
     links: Arc<Mutex<Links>>,
     sweeper: Arc<Sweeper>,
+    pub(super) owners: Arc<Owners>,
     /// Whether markers record the end offsets of the output topics. Set only for a runtime that keeps claims, because
     /// only that verifies each commit and has commands that resolve a loss.
     guards_outputs: Arc<AtomicBool>,
@@ -109,45 +111,42 @@ impl SinkCommitter for KafkaCommitter {
             if attempt > 1 {
                 tokio::time::sleep(backoff(began.elapsed().max(MIN_BACKOFF), attempt)).await;
             }
-            let (checked_link, state) = self.check_state(link, limits, txn, handle).await?;
-            let committed = match state {
-                StagedState::Committed => Committed::Already,
+            if !link.is_ready(&limits) || self.state_of(&link, txn, handle) == StagedState::Unread {
+                link = self.renew(link, limits).await?;
+            }
+            let state = self.state_of(&link, txn, handle);
+            if state != StagedState::Open {
                 // `Unread` here means that the marker topic ends before the begin note, so it was recreated or
                 // truncated.
-                StagedState::Ended | StagedState::Unread => self.search_old_markers(checked_link, txn).await?,
-                StagedState::Open => {
-                    let (returned_link, published) = self.publish(checked_link, txn, handle, timestamps).await?;
-                    match published {
-                        Ok(()) => Committed::Now,
-                        Err(Stop::Uncertain(reason)) => {
-                            link = returned_link;
-                            why = reason;
-                            continue;
-                        }
-                        // Another committer may have published and then removed the rows. They are lost only if the
-                        // markers, read again, still show an open transaction.
-                        Err(Stop::Gone(reason)) if !were_rows_missing => {
-                            link = returned_link;
-                            why = reason;
-                            were_rows_missing = true;
-                            continue;
-                        }
-                        Err(Stop::Gone(why)) => {
-                            return Err(rows_lost(&why));
-                        }
-                        Err(Stop::Expired(error)) => {
-                            warn_expired(txn, &error);
-                            link = returned_link;
-                            why = error.to_string();
-                            timestamps = Timestamps::ReplaceExpired;
-                            continue;
-                        }
-                        Err(stop) => return Err(stop.into_error()),
-                    }
+                if state != StagedState::Committed {
+                    self.require_old_marker(link, txn).await?;
                 }
+                self.remove_staged_rows(handle).await?;
+                return Ok(Committed::Already);
+            }
+            let published;
+            (link, published) = self.publish(link, txn, handle, timestamps).await?;
+            why = match published {
+                Ok(()) => {
+                    drop(link);
+                    self.remove_staged_rows(handle).await?;
+                    return Ok(Committed::Now);
+                }
+                Err(Stop::Uncertain(reason)) => reason,
+                // Another committer may have published and then removed the rows. They are lost only if the markers,
+                // read again, still show an open transaction.
+                Err(Stop::Gone(reason)) if !were_rows_missing => {
+                    were_rows_missing = true;
+                    reason
+                }
+                Err(Stop::Gone(reason)) => return Err(SinkError::lost(format!("staged rows are lost: {reason}"))),
+                Err(Stop::Expired(error)) => {
+                    warn_expired(txn, &error);
+                    timestamps = Timestamps::ReplaceExpired;
+                    error.to_string()
+                }
+                Err(stop) => return Err(stop.into_error()),
             };
-            self.remove_staged_rows(handle).await?;
-            return Ok(committed);
         }
         let client = &txn.client;
         Err(SinkError::indeterminate(format!(
@@ -183,14 +182,11 @@ impl SinkCommitter for KafkaCommitter {
                 self.settings.markers()
             )));
         }
-        let markers = self.settings.markers();
-        let note = link.owner.note_key(txn.txn_id);
-        let plain = self.plain.get()?;
-        let to = (markers.as_str(), link.owner.partition());
+
         // Write the abort record first: a transaction with neither a begin note nor an abort record can pass for
         // committed.
-        plain.write_record(to, &link.owner.abort_record(txn.txn_id), Some(b"1")).await?;
-        plain.write_record(to, &note, None).await?;
+        self.write_record(&link.owner, &link.owner.abort_record(txn.txn_id), Some(b"1")).await?;
+        self.write_record(&link.owner, &link.owner.note_key(txn.txn_id), None).await?;
         self.settings.begun_here.ended(&link.owner, txn.txn_id);
         link.log.state.aborted(txn.txn_id);
         match (handle, self.settings.directory()) {
@@ -244,15 +240,15 @@ impl SinkCommitter for KafkaCommitter {
             }
         };
         link.verified = Outputs::default();
-        if !is_proved && handle.is_none_or(|handle| handle.rows == 0) {
-            return Ok(());
-        } else if !is_proved {
-            return Err(self.no_marker(txn));
+        if !is_proved {
+            // A commit without rows has nothing to lose.
+            let has_rows = handle.is_some_and(|handle| handle.rows > 0);
+            return if has_rows { Err(self.no_marker(txn)) } else { Ok(()) };
         }
         let settings = self.settings.clone();
         blocking(move || {
             let reader = settings.readers.uncommitted.for_queries()?;
-            let verified = link.log.state.outputs().clone().verify(&reader, &settings.topics)?;
+            let verified = link.log.state.marker.outputs.clone().verify(&reader, &settings.topics)?;
             read_back::check_once(&settings, &link.owner, &verified)?;
             link.verified = verified;
             Ok(())
@@ -288,8 +284,9 @@ impl KafkaCommitter {
         layout: Arc<Layout>,
         plain: Arc<SharedPlain>,
         sweeper: Arc<Sweeper>,
+        owners: Arc<Owners>,
     ) -> Self {
-        Self { settings, layout, plain, links: Arc::default(), sweeper, guards_outputs: Arc::default() }
+        Self { settings, layout, plain, links: Arc::default(), sweeper, owners, guards_outputs: Arc::default() }
     }
 
     fn check_name(&self, txn: &TxnContext, handle: &KafkaHandle) -> Result<(), SinkError> {
@@ -306,9 +303,7 @@ impl KafkaCommitter {
 
     pub(super) fn no_marker(&self, txn: &TxnContext) -> SinkError {
         let markers = self.settings.markers();
-        let txn_id = txn.txn_id;
-        let client = &txn.client;
-        SinkError::lost(format!("Kafka topic {markers} has no marker for commit {txn_id} of {client}"))
+        SinkError::lost(format!("Kafka topic {markers} has no marker for commit {} of {}", txn.txn_id, txn.client))
     }
 
     pub(super) fn current_layout(&self) -> Arc<Layout> {
@@ -317,8 +312,7 @@ impl KafkaCommitter {
 
     /// Returns the limits of the producer that a direct writer needs.
     pub(super) fn direct_limits(&self, owner: &Owner) -> ProducerLimits {
-        let settings = &self.settings;
-        let timeout = settings.owners.expiries(owner, |expiries| expiries.timeout(settings.transaction_timeout));
+        let timeout = self.owners.expiries(owner, |expiries| expiries.timeout(self.settings.transaction_timeout));
         ProducerLimits::for_targets(&self.current_layout().targets, timeout)
     }
 
@@ -333,8 +327,8 @@ impl KafkaCommitter {
 
     pub(super) async fn create_topics(&self) -> Result<(), SinkError> {
         if !self.settings.has_marker_topic.load(Ordering::Relaxed) {
-            self.settings
-                .keep_layout(cluster::open(&self.settings, self.plain.get()?, InternalTopics::CreateMarkers).await?);
+            let layout = cluster::open(&self.settings, self.plain.get()?, InternalTopics::CreateMarkers).await?;
+            self.settings.keep_layout(layout);
         }
         Ok(())
     }
@@ -366,34 +360,20 @@ impl KafkaCommitter {
         self.write_receipt(link, offset).await.map(drop)
     }
 
-    /// Returns the transaction's state according to the markers. Fences the client's other committers first, unless the
-    /// link's producer is ready and the state is known.
-    async fn check_state(
-        &self,
-        mut link: OwnedMutexGuard<Link>,
-        limits: ProducerLimits,
-        txn: &TxnContext,
-        handle: &KafkaHandle,
-    ) -> Result<(OwnedMutexGuard<Link>, StagedState), SinkError> {
-        let state_of = |link: &Link| {
-            let is_begun_here = self.settings.begun_here.contains(&link.owner, txn.txn_id);
-            link.log.state.staged_state(txn.txn_id, handle.noted_at, is_begun_here)
-        };
-        if !link.is_ready(&limits) || state_of(&link) == StagedState::Unread {
-            link = self.renew(link, limits).await?;
-        }
-        let state = state_of(&link);
-        Ok((link, state))
+    /// Returns the transaction's state according to the markers that the link has read.
+    fn state_of(&self, link: &Link, txn: &TxnContext, handle: &KafkaHandle) -> StagedState {
+        let is_begun_here = self.settings.begun_here.contains(&link.owner, txn.txn_id);
+        link.log.state.staged_state(txn.txn_id, handle.noted_at, is_begun_here)
     }
 
     /// Makes one attempt to publish the rows. Returns the link with the result, so that the caller can retry.
     async fn publish(
         &self,
-        mut link: OwnedMutexGuard<Link>,
+        mut link: LockedLink,
         txn: &TxnContext,
         handle: &KafkaHandle,
         timestamps: Timestamps,
-    ) -> Result<(OwnedMutexGuard<Link>, Result<(), Stop>), SinkError> {
+    ) -> Result<(LockedLink, Result<(), Stop>), SinkError> {
         let settings = self.settings.clone();
         let context = txn.clone();
         let handle = handle.clone();
@@ -401,48 +381,37 @@ impl KafkaCommitter {
         let (published, mut link) =
             blocking(move || Ok((link.publish(&settings, &context, &handle, timestamps, records_outputs), link)))
                 .await?;
-        match published {
-            Ok(Reached::End | Reached::Unfinished | Reached::Undecided) => {}
-            Ok(Reached::HiddenMarker(offset)) => {
-                link = self.write_receipt(link, offset).await.map_err(indeterminate)?
-            }
-            Err(stop) => {
-                // From now on, it counts as a transaction whose rows may be open in the output.
-                self.settings.begun_here.ended(&link.owner, txn.txn_id);
-                return Ok((link, Err(stop)));
-            }
+        if let Ok(Reached::HiddenMarker(offset)) = published {
+            link = self.write_receipt(link, offset).await.map_err(indeterminate)?;
         }
+        // After a failure, it counts as a transaction whose rows may be open in the output.
         self.settings.begun_here.ended(&link.owner, txn.txn_id);
-        self.settings.step(KafkaStep::Shown);
-        Ok((link, Ok(())))
+        if published.is_ok() {
+            self.settings.step(KafkaStep::Shown);
+        }
+        Ok((link, published.map(drop)))
     }
 
     /// Writes the receipt that confirms the marker at `offset`, and reads the markers again.
-    async fn write_receipt(
-        &self,
-        link: OwnedMutexGuard<Link>,
-        offset: i64,
-    ) -> Result<OwnedMutexGuard<Link>, SinkError> {
+    async fn write_receipt(&self, link: LockedLink, offset: i64) -> Result<LockedLink, SinkError> {
         self.write_records(&link.owner, &[link.owner.receipt_for(offset)]).await?;
-        self.read_markers(link, marker_timeout(&self.settings)).await
+        self.read_markers(link).await
     }
 
-    /// The last resort for a transaction that is neither staged nor covered by the current marker.
-    async fn search_old_markers(&self, link: OwnedMutexGuard<Link>, txn: &TxnContext) -> Result<Committed, SinkError> {
+    /// The last resort for a transaction that is neither staged nor covered by the current marker. Fails with a loss
+    /// unless an older marker lists it.
+    async fn require_old_marker(&self, link: LockedLink, txn: &TxnContext) -> Result<(), SinkError> {
         let settings = self.settings.clone();
-        let txn = txn.clone();
-        blocking(move || {
-            let found =
-                link.log.was_ever_listed(&settings, txn.txn_id, marker_timeout(&settings)).map_err(Stop::into_error)?;
-            found.then_some(Committed::Already).ok_or_else(|| lost(&format!("{} of {}", txn.txn_id, txn.client)))
-        })
-        .await
+        let txn_id = txn.txn_id;
+        let was_listed =
+            blocking(move || link.log.was_ever_listed(&settings, txn_id).map_err(Stop::into_error)).await?;
+        if was_listed { Ok(()) } else { Err(lost(&format!("{txn_id} of {}", txn.client))) }
     }
 
     /// Locks the client's link, and creates it if necessary.
-    pub(super) async fn link(&self, client: &ClientName) -> OwnedMutexGuard<Link> {
+    pub(super) async fn link(&self, client: &ClientName) -> LockedLink {
         let link = {
-            let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut links = self.links.lock();
             if links.len() >= MAX_LINKS && !links.contains_key(client) {
                 links.retain(|_, link| Arc::strong_count(link) > 1);
             }
@@ -453,32 +422,24 @@ impl KafkaCommitter {
     }
 
     /// Fences the client's other committers with a new producer, and then reads the markers that they have written.
-    pub(super) async fn renew(
-        &self,
-        mut link: OwnedMutexGuard<Link>,
-        limits: ProducerLimits,
-    ) -> Result<OwnedMutexGuard<Link>, SinkError> {
+    pub(super) async fn renew(&self, mut link: LockedLink, limits: ProducerLimits) -> Result<LockedLink, SinkError> {
         self.create_topics().await?;
-        self.settings.owners.has_fenced(&link);
+        self.owners.has_fenced(&link);
         let settings = self.settings.clone();
         let link = blocking(move || link.fence(&settings, limits).map(|()| link)).await?;
-        self.read_markers(link, marker_timeout(&self.settings)).await
+        self.read_markers(link).await
     }
 
     /// Writes a barrier record, and reads the markers up to it.
-    async fn read_markers(
-        &self,
-        mut link: OwnedMutexGuard<Link>,
-        timeout: Duration,
-    ) -> Result<OwnedMutexGuard<Link>, SinkError> {
+    async fn read_markers(&self, mut link: LockedLink) -> Result<LockedLink, SinkError> {
         let barrier = self.write_record(&link.owner, &link.owner.barrier(), None).await?;
         let settings = self.settings.clone();
-        blocking(move || link.read_markers(&settings, Until::Barrier(barrier), timeout).map(|_| link)).await
+        blocking(move || link.read_markers(&settings, Until::Barrier(barrier)).map(|_| link)).await
     }
 
     /// Returns the client's link after reading its markers to the present end. Changes nothing in the cluster, unless a
     /// staged commit of the client stays unfinished.
-    pub(super) async fn catch_up(&self, client: &ClientName) -> Result<OwnedMutexGuard<Link>, SinkError> {
+    pub(super) async fn catch_up(&self, client: &ClientName) -> Result<LockedLink, SinkError> {
         let mut link = self.link(client).await;
         let mut blocked_at = None;
         loop {
@@ -517,10 +478,6 @@ impl KafkaCommitter {
 fn backoff(took: Duration, attempt: u32) -> Duration {
     let random = uuid::Uuid::new_v4().as_fields().0;
     took.saturating_mul(attempt).mul_f64(f64::from(random) / f64::from(u32::MAX))
-}
-
-fn rows_lost(why: &str) -> SinkError {
-    SinkError::lost(format!("staged rows are lost: {why}"))
 }
 
 fn warn_expired(txn: &TxnContext, error: &SinkError) {

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, Once, PoisonError,
+        Arc, Once,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -13,19 +13,20 @@ use std::{
 use ratified_runtime::{ClientName, author::Place};
 
 use super::{
+    admin::tombstone_retention,
     backlog::Backlogs,
     claim_log::ClaimLogs,
     limits::Throughput,
     markers::{BegunHere, Owner},
-    owners::Owners,
     read_back::ReadBack,
     readers::Readers,
     routing::Layout,
     slots::AllSlots,
 };
-use crate::connection::Brokers;
+use crate::{connection::Brokers, mutex::Mutex};
 
-/// Where rows wait for the decision, unless a job commits directly. See [`KafkaSinkBuilder::staging`](crate::KafkaSinkBuilder::staging).
+/// Where rows wait for the decision, unless a job commits directly. See
+/// [`KafkaSinkBuilder::staging`](crate::KafkaSinkBuilder::staging).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Staging {
     /// In the topic `<prefix>.staging`. The job can restart on any host; rows cross the network three times.
@@ -87,7 +88,6 @@ pub(super) struct Settings {
     pub(super) has_marker_topic: AtomicBool,
     /// Whether the last check of the cluster has included the staging topic.
     pub(super) has_staging_topic: AtomicBool,
-    pub(super) owners: Owners,
     pub(super) claim_logs: ClaimLogs,
     pub(super) slots: AllSlots,
     pub(super) backlogs: Backlogs,
@@ -99,25 +99,36 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// Records whether the marker topic exists. Consumers that knew a deleted one are replaced.
     pub(super) fn saw_marker_topic(&self, exists: bool) {
-        if self.has_marker_topic.swap(exists, Ordering::Relaxed) && !exists {
+        let existed = self.has_marker_topic.swap(exists, Ordering::Relaxed);
+        if existed && !exists {
             self.readers.clear();
         }
     }
 
-    /// Calls the test hook, if there is one.
     pub(super) fn step(&self, step: KafkaStep) {
         if let Some(hook) = &self.step_hook {
             hook(step);
         }
     }
 
-    /// Returns the name of the marker topic.
     pub(super) fn markers(&self) -> String {
         format!("{}.markers", self.prefix)
     }
 
-    /// Returns the name of the staging topic.
+    /// Returns how long a read of the markers waits for an open Kafka transaction. The brokers abort it within this
+    /// time.
+    pub(super) fn marker_timeout(&self) -> Duration {
+        self.transaction_timeout.saturating_add(self.brokers.call_timeout())
+    }
+
+    /// Fetches the `delete.retention.ms` of the marker topic. Blocks.
+    pub(super) fn marker_retention(&self) -> Option<Duration> {
+        let runtime = tokio::runtime::Handle::try_current().ok()?;
+        runtime.block_on(tombstone_retention(&self.brokers, &self.markers())).ok()?
+    }
+
     pub(super) fn staging_topic(&self) -> String {
         format!("{}.staging", self.prefix)
     }
@@ -145,14 +156,14 @@ impl Settings {
 
     /// Returns the result of the last check of the cluster, or `None` before the first.
     pub(super) fn layout(&self) -> Option<Arc<Layout>> {
-        self.layout.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.layout.lock().clone()
     }
 
     pub(super) fn keep_layout(&self, layout: Layout) -> Arc<Layout> {
         // The staging topic may have been recreated, which invalidates its known end offsets.
         self.ends.forget();
         let layout = Arc::new(layout);
-        *self.layout.lock().unwrap_or_else(PoisonError::into_inner) = Some(layout.clone());
+        *self.layout.lock() = Some(layout.clone());
         layout
     }
 }
@@ -163,21 +174,17 @@ impl Settings {
 pub(super) struct Ends(Mutex<BTreeMap<i32, i64>>);
 
 impl Ends {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<i32, i64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn of(&self, partition: i32) -> Option<i64> {
-        self.all().get(&partition).copied()
+        self.0.lock().get(&partition).copied()
     }
 
     pub(super) fn seen(&self, partition: i32, end: i64) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         let known = all.entry(partition).or_insert(end);
         *known = end.max(*known);
     }
 
     pub(super) fn forget(&self) {
-        self.all().clear();
+        self.0.lock().clear();
     }
 }

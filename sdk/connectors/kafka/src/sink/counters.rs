@@ -29,8 +29,8 @@ impl Counters {
     pub(super) fn parse(json: &[u8]) -> Option<Self> {
         let statistics: Statistics = serde_json::from_slice(json).ok()?;
         // The coordinator is a producer's only logical broker.
-        let mut logical = statistics.brokers.values().filter(|broker| broker.source == "logical");
-        let coordinator = logical.next().filter(|_| logical.next().is_none())?;
+        let logical: Vec<_> = statistics.brokers.values().filter(|broker| broker.source == "logical").collect();
+        let [coordinator] = logical[..] else { return None };
         Some(Self { connects: coordinator.connects, ends: coordinator.req.get("EndTxn").copied().unwrap_or(0) })
     }
 }

@@ -159,7 +159,9 @@ impl DirectWriter {
         let context = txn.clone();
         let added = self.in_session(move |session| session.add_marker(&context)).await;
         let offset = self.refresh_if_rejected(added).await?;
-        handle.direct.iter_mut().for_each(|marker| marker.offset = Some(offset));
+        if let Some(marker) = &mut handle.direct {
+            marker.offset = Some(offset);
+        }
         self.committer.settings.step(KafkaStep::Prepared);
         Ok(handle)
     }

@@ -118,7 +118,10 @@ mod tests {
             ..KafkaHandle::new("main", 4)
         };
         let json = serde_json::to_string(&handle).unwrap();
-        let expected = r#"{"version":1,"sink":"main","noted_at":4,"targets":["orders"],"rows":2,"bytes":80,"crc32":5,"longest_bytes":170,"batch_bytes":1000,"staged":{"topic":{"topic":"ratified.staging","partition":3,"first":7,"last":9}}}"#;
+        let expected = "{\"version\":1,\"sink\":\"main\",\"noted_at\":4,\"targets\":[\"orders\"],\"rows\":2,\
+                        \"bytes\":80,\"crc32\":5,\"longest_bytes\":170,\"batch_bytes\":1000,\
+                        \"staged\":{\"topic\":{\"topic\":\"ratified.staging\",\"partition\":3,\"first\":7,\
+                        \"last\":9}}}";
         assert_eq!(json, expected);
         assert_eq!(serde_json::from_str::<KafkaHandle>(&json).unwrap(), handle);
         assert!(serde_json::from_str::<KafkaHandle>(&json.replace(":1,", ":3,")).is_err());

@@ -45,9 +45,10 @@ impl Incidents {
         let before = mem::replace(&mut self.counters, counters);
         self.samples += 1;
         self.coordinator_moves += counters.connects.abs_diff(before.connects);
-        let ends = counters.ends.abs_diff(before.ends) + u64::from(self.has_end);
-        self.has_end = ends > 0;
-        self.needs_new_epoch |= ends > 1;
+        // A second `EndTxn` in one transaction is a retry.
+        let new_ends = counters.ends.abs_diff(before.ends);
+        self.needs_new_epoch |= new_ends > 1 || (new_ends == 1 && self.has_end);
+        self.has_end |= new_ends > 0;
     }
 
     pub(super) fn read(&mut self, facility: &str, message: &str) {

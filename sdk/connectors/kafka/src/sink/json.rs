@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::{KafkaCommitter, KafkaHandle, KafkaRecord, KafkaSink, KafkaWriter, builder::KafkaSinkBuilder};
 use crate::{
     connection::{Brokers, KafkaError},
-    source::event::KafkaEvent,
+    source::KafkaEvent,
 };
 
 type Key<T> = Arc<dyn Fn(&T) -> Result<Option<Bytes>, SinkError> + Send + Sync>;
@@ -206,7 +206,9 @@ impl<T: Serialize> KafkaTypedWriter<T> {
         let record = |((key, range), value): (Encoded, &T)| {
             let content = range.map(|range| bytes.slice(range));
             let mut record = KafkaRecord::of(self.format.topic.clone(), key, content, Vec::new(), None);
-            self.format.metadata.iter().for_each(|add| add(value, &mut record));
+            if let Some(add_metadata) = self.format.metadata {
+                add_metadata(value, &mut record);
+            }
             record
         };
         Ok(parts.into_iter().zip(values).map(record).collect())

@@ -20,7 +20,7 @@ pub(crate) struct KeyProbe {
 
 impl<T> KafkaTypedSink<T, KafkaSinkBuilder> {
     pub(crate) fn key_probe(&self) -> KeyProbe {
-        KeyProbe { brokers: self.sink.brokers().clone(), topic: self.format.topic.clone() }
+        KeyProbe { brokers: self.sink.settings.brokers.clone(), topic: self.format.topic.clone() }
     }
 }
 

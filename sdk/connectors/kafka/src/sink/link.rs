@@ -4,12 +4,10 @@
 //! A new producer fences the owner's other producers. It may publish only after the markers have been read, because a
 //! fenced producer may have committed just before.
 
-use std::{
-    sync::Weak,
-    time::{Duration, Instant},
-};
+use std::{sync::Weak, time::Instant};
 
 use ratified_runtime::{SinkError, TxnContext};
+use tokio::sync::OwnedMutexGuard;
 
 use super::{
     chain::Chain,
@@ -25,10 +23,8 @@ use super::{
 };
 use crate::failure::error_text;
 
-/// Returns how long a read of the markers waits for an open Kafka transaction. The brokers abort it within this time.
-pub(super) fn marker_timeout(settings: &Settings) -> Duration {
-    settings.transaction_timeout.saturating_add(settings.brokers.call_timeout())
-}
+/// A link that one caller uses. Blocking calls take it to their thread, and hand it back.
+pub(super) type LockedLink = OwnedMutexGuard<Link>;
 
 /// See the [module](self). All calls block.
 pub(super) struct Link {
@@ -64,12 +60,11 @@ impl Link {
 
     /// Returns whether the link has a usable producer that covers these limits.
     pub(super) fn is_ready(&self, limits: &ProducerLimits) -> bool {
-        self.producer.as_ref().is_some_and(|producer| producer.limits().covers(limits))
+        self.producer.as_ref().is_some_and(|producer| producer.limits.covers(limits))
     }
 
-    /// Returns the limits of the producer, if it is usable.
     pub(super) fn limits(&self) -> Option<ProducerLimits> {
-        self.producer.as_ref().map(Transactional::limits)
+        self.producer.as_ref().map(|producer| producer.limits)
     }
 
     pub(super) fn take_producer(&mut self) -> Option<Transactional> {
@@ -100,14 +95,9 @@ impl Link {
     }
 
     /// Reads the markers, up to a barrier that was written after others were fenced, or to a commit.
-    pub(super) fn read_markers(
-        &mut self,
-        settings: &Settings,
-        until: Until,
-        timeout: Duration,
-    ) -> Result<Reached, SinkError> {
+    pub(super) fn read_markers(&mut self, settings: &Settings, until: Until) -> Result<Reached, SinkError> {
         self.unproven = self.unproven.take().or(self.producer.take());
-        let read = self.with_reader(settings, |log, reader| log.read(settings, reader, until, timeout));
+        let read = self.with_reader(settings, |log, reader| log.read(settings, reader, until));
         let reached = read.map_err(|stop| match stop {
             Stop::Gone(why) => SinkError::lost(format!(
                 "Kafka topic {} was recreated or truncated, so its commit markers are lost: {why}",
@@ -124,7 +114,7 @@ impl Link {
     /// Reads the markers to the present end, without fencing or writing. A missing topic is an empty one.
     pub(super) fn catch_up(&mut self, settings: &Settings) -> Result<Reached, SinkError> {
         let end = settings.claim_logs.of(&self.owner).end(settings)?.unwrap_or(0);
-        self.read_markers(settings, Until::End(end), marker_timeout(settings))
+        self.read_markers(settings, Until::End(end))
     }
 
     /// See [`MarkerLog::read_rest`].
@@ -168,7 +158,7 @@ impl Link {
             publication.send(&mut producer, &self.owner, &self.log.state, records_outputs.then_some(&self.verified));
         let took = began.elapsed();
         if let Err(stop) = sent {
-            if took >= producer.limits().transaction_timeout {
+            if took >= producer.limits.transaction_timeout {
                 // The brokers have aborted the transaction. A slower measurement gives the next attempt a longer
                 // timeout.
                 settings.throughput.record(handle.bytes, took.saturating_mul(2));
@@ -186,6 +176,6 @@ impl Link {
         }
         // The brokers acknowledge a commit before they make its rows visible, and a broker that dies in between may
         // never do so. Reading the marker confirms the commit.
-        self.read_markers(settings, until, marker_timeout(settings)).map_err(|error| Stop::Uncertain(error.to_string()))
+        self.read_markers(settings, until).map_err(|error| Stop::Uncertain(error.to_string()))
     }
 }

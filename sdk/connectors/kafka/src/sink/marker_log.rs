@@ -11,7 +11,6 @@
 use std::{
     collections::BTreeSet,
     mem,
-    ops::ControlFlow,
     time::{Duration, Instant},
 };
 
@@ -22,8 +21,8 @@ use super::{
     config::Settings,
     markers::{Owner, OwnerState},
     proof::Marker,
-    reader::{Reader, Stop},
-    scan_clock::{ScanClock, marker_retention},
+    reader::{Reader, Stop, stop_if},
+    scan_clock::ScanClock,
 };
 
 /// How long a reader waits for a record before it checks for an open transaction. The time doubles up to
@@ -62,6 +61,7 @@ pub(super) struct MarkerLog {
     /// Whether the last read to the end was [`Reached::Undecided`].
     pub(super) is_undecided: bool,
     clock: ScanClock,
+    /// Whether an open Kafka transaction has blocked the last scan. The next one then does not wait for it again.
     was_blocked: bool,
 }
 
@@ -71,13 +71,8 @@ impl MarkerLog {
         Self { owner, state: OwnerState::default(), first_open: 0, is_undecided: false, clock, was_blocked: false }
     }
 
-    pub(super) fn read(
-        &mut self,
-        settings: &Settings,
-        reader: &Reader,
-        until: Until,
-        timeout: Duration,
-    ) -> Result<Reached, Stop> {
+    /// Continues reading the partition, or starts over if compaction may have removed an unread tombstone.
+    pub(super) fn read(&mut self, settings: &Settings, reader: &Reader, until: Until) -> Result<Reached, Stop> {
         let began = Instant::now();
         if self.clock.has_paused(began) {
             self.clock = ScanClock::new(began);
@@ -85,16 +80,15 @@ impl MarkerLog {
                 self.state = OwnerState::default();
             }
         }
-        let reached =
-            self.scan(settings, reader, until, timeout).inspect_err(|_| self.clock.stopped(began, Instant::now()))?;
-        if let Err(error) = self.clock.finish(began, Instant::now(), || marker_retention(settings)) {
+        let reached = self.scan(settings, reader, until).inspect_err(|_| self.clock.stopped(began, Instant::now()))?;
+        if let Err(error) = self.clock.finish(began, Instant::now(), || settings.marker_retention()) {
             *self = Self::new(self.owner.clone());
             return Err(error.into());
         }
         Ok(reached)
     }
 
-    fn scan(&mut self, settings: &Settings, reader: &Reader, until: Until, timeout: Duration) -> Result<Reached, Stop> {
+    fn scan(&mut self, settings: &Settings, reader: &Reader, until: Until) -> Result<Reached, Stop> {
         let began = Instant::now();
         let mut timeouts = 0;
         if let Until::End(end) = until {
@@ -105,10 +99,11 @@ impl MarkerLog {
         loop {
             if !mem::take(&mut self.was_blocked) {
                 match self.read_committed(settings, reader, until, WAITS.without_jitter(timeouts)) {
-                    Err(Stop::TimedOut(_)) if began.elapsed() < timeout => timeouts += 1,
+                    Err(Stop::TimedOut(_)) if began.elapsed() < settings.marker_timeout() => timeouts += 1,
                     read => return read.map(|()| Reached::End),
                 }
             }
+            // The end of a committed reader is where the oldest open Kafka transaction starts.
             let (_, first_open) = reader.ends((&settings.markers(), self.owner.partition()))?;
             let reached = match until {
                 Until::Committed { offset: Some(offset), .. } if first_open < offset => Reached::HiddenMarker(offset),
@@ -188,17 +183,13 @@ impl MarkerLog {
 
     /// Searches the markers that are not compacted yet. They can still prove an old commit of 35a2bae, which kept no
     /// range.
-    pub(super) fn was_ever_listed(&self, settings: &Settings, txn_id: TxnId, timeout: Duration) -> Result<bool, Stop> {
+    pub(super) fn was_ever_listed(&self, settings: &Settings, txn_id: TxnId) -> Result<bool, Stop> {
         let mut older = OwnerState::default();
-        Reader::open(&settings.brokers)?.read(
-            (&settings.markers(), self.owner.partition()),
-            0,
-            timeout,
-            |message| {
-                take(&mut older, &self.owner, message)?;
-                Ok(stop_if(older.is_committed(txn_id) || older.read_to() >= self.state.read_to()))
-            },
-        )?;
+        let reader = Reader::open(&settings.brokers)?;
+        reader.read((&settings.markers(), self.owner.partition()), 0, settings.marker_timeout(), |message| {
+            take(&mut older, &self.owner, message)?;
+            Ok(stop_if(older.is_committed(txn_id) || older.read_to() >= self.state.read_to()))
+        })?;
         Ok(older.is_committed(txn_id))
     }
 }
@@ -236,10 +227,6 @@ fn take_tail(state: &mut OwnerState, owner: &Owner, tail: &[Record], end: i64) -
 fn take(state: &mut OwnerState, owner: &Owner, message: &BorrowedMessage<'_>) -> Result<(), SinkError> {
     let taken = state.apply(owner, message.offset(), message.key(), message.payload());
     taken.map_err(|why| SinkError::unusable(format!("Kafka topic {}: {why}", message.topic())))
-}
-
-fn stop_if(is_done: bool) -> ControlFlow<()> {
-    if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
 }
 
 #[cfg(test)]

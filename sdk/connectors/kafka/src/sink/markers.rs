@@ -18,15 +18,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use ratified_runtime::{ClientName, Outcome, TxnId};
 
-use super::{
-    outputs::Outputs,
-    proof::{Marker, read_note},
-};
+use super::proof::{Marker, read_note};
+use crate::mutex::Mutex;
 
 /// The number of abort records that an owner keeps. A commit stays provable until this many later transactions have
 /// been aborted.
@@ -111,12 +108,8 @@ pub(super) enum StagedState {
 pub(super) struct BegunHere(Mutex<BTreeSet<(TxnId, Owner)>>);
 
 impl BegunHere {
-    fn all(&self) -> MutexGuard<'_, BTreeSet<(TxnId, Owner)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn begun(&self, owner: &Owner, txn_id: TxnId) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         all.insert((txn_id, owner.clone()));
         // Another process is probably committing the oldest ones. Forgetting one only means that its note must be read.
         if all.len() > MAX_NOTED {
@@ -125,18 +118,18 @@ impl BegunHere {
     }
 
     pub(super) fn ended(&self, owner: &Owner, txn_id: TxnId) {
-        self.all().remove(&(txn_id, owner.clone()));
+        self.0.lock().remove(&(txn_id, owner.clone()));
     }
 
     pub(super) fn contains(&self, owner: &Owner, txn_id: TxnId) -> bool {
-        self.all().contains(&(txn_id, owner.clone()))
+        self.0.lock().contains(&(txn_id, owner.clone()))
     }
 }
 
 /// An owner's transactions, as read from the marker topic and updated by this committer since.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OwnerState {
-    marker: Marker,
+    pub(super) marker: Marker,
     begun: BTreeSet<TxnId>,
     aborted: BTreeSet<TxnId>,
     /// All records before this offset have been read.
@@ -152,14 +145,6 @@ impl OwnerState {
     /// Records that all offsets before `end` have been read.
     pub(super) fn passed(&mut self, end: i64) {
         self.read_to = self.read_to.max(end);
-    }
-
-    pub(super) fn outputs(&self) -> &Outputs {
-        &self.marker.outputs
-    }
-
-    pub(super) fn marker(&self) -> &Marker {
-        &self.marker
     }
 
     pub(super) fn is_aborted(&self, txn_id: TxnId) -> bool {
@@ -262,7 +247,6 @@ impl OwnerState {
         (self.marker.with(txn_id).pruning(&pruned), pruned)
     }
 
-    /// Records an abort that has succeeded.
     pub(super) fn aborted(&mut self, txn_id: TxnId) {
         self.begun.remove(&txn_id);
         self.aborted.insert(txn_id);

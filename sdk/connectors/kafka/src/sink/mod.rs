@@ -50,7 +50,6 @@ mod routing;
 mod scan_clock;
 mod session;
 mod settle;
-mod shared;
 mod slots;
 mod spool;
 mod sweep;
@@ -74,7 +73,6 @@ use ratified_runtime::{
 pub(crate) use self::{
     admin::{is_compacted, tombstone_retention},
     names::is_topic,
-    shared::SharedClients,
 };
 pub use self::{
     builder::{
@@ -92,8 +90,8 @@ pub use self::{
     writer::KafkaWriter,
 };
 use self::{
-    cluster::InternalTopics, config::Settings, direct::DirectWriter, plain::SharedPlain, routing::Layout,
-    sweep::Sweeper,
+    cluster::InternalTopics, config::Settings, direct::DirectWriter, owners::Owners, plain::SharedPlain,
+    routing::Layout, sweep::Sweeper,
 };
 
 /// The threads of a transactional producer with one broker.
@@ -182,6 +180,7 @@ pub struct KafkaSink {
     settings: Arc<Settings>,
     plain: Arc<SharedPlain>,
     sweeper: Arc<Sweeper>,
+    owners: Arc<Owners>,
 }
 
 impl fmt::Debug for KafkaSink {
@@ -192,9 +191,10 @@ impl fmt::Debug for KafkaSink {
 
 impl KafkaSink {
     fn new(settings: Settings) -> Self {
-        let plain = shared::plain(&settings.brokers);
+        let plain = settings.brokers.sink_clients.plain.get_or(|| SharedPlain::new(settings.brokers.clone()));
         let settings = Arc::new(settings);
-        Self { sweeper: Arc::new(Sweeper::new(settings.clone(), plain.clone())), settings, plain }
+        let sweeper = Arc::new(Sweeper::new(settings.clone(), plain.clone()));
+        Self { settings, plain, sweeper, owners: Arc::default() }
     }
 
     ratified_runtime::if_drill! {
@@ -210,7 +210,13 @@ impl KafkaSink {
     }
 
     fn committer_with(&self, layout: Arc<Layout>) -> KafkaCommitter {
-        KafkaCommitter::new(self.settings.clone(), layout, self.plain.clone(), self.sweeper.clone())
+        KafkaCommitter::new(
+            self.settings.clone(),
+            layout,
+            self.plain.clone(),
+            self.sweeper.clone(),
+            self.owners.clone(),
+        )
     }
 
     /// Checks the topics, and the permission to write claims. Any use of the transactional id would fence its owner.

@@ -32,7 +32,6 @@ pub(super) fn prefix(prefix: &str) -> Result<Arc<str>, KafkaError> {
     Err(KafkaError::OutOfBounds { key: "prefix", bounds: "1..=100 characters of A-Z a-z 0-9 . _ -, not only dots" })
 }
 
-/// Returns whether this is a valid Kafka topic name.
 pub(crate) fn is_topic(name: &str) -> bool {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     (1..=MAX_TOPIC_CHARS).contains(&name.len()) && name.bytes().all(legal) && name != "." && name != ".."

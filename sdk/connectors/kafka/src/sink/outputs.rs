@@ -62,17 +62,19 @@ impl Outputs {
 
     /// Adds rows that the brokers have acknowledged. Blocks if a topic is new.
     ///
-    /// The inner error is for rows that were stored below an earlier end. That end is kept, so `verify` fails too.
-    pub(super) fn record(&mut self, reader: &Reader, rows: Offsets) -> Result<Result<(), SinkError>, SinkError> {
-        let mut checked = Ok(());
+    /// Returns a loss if rows were stored below an earlier end. That end is kept, so `verify` fails too.
+    pub(super) fn record(&mut self, reader: &Reader, rows: Offsets) -> Result<Option<SinkError>, SinkError> {
+        let mut first_loss = None;
         for (topic, runs) in rows.by_topic() {
             // If the topic was recreated since it was verified, the old id makes the next check fail.
             if !self.0.contains_key(&topic) {
                 self.0.insert(topic.clone(), Output { id: reader.topic_id(&topic)?, ..Output::default() });
             }
-            checked = checked.and(self.add(&topic, runs));
+            if let Err(loss) = self.add(&topic, runs) {
+                first_loss.get_or_insert(loss);
+            }
         }
-        Ok(checked)
+        Ok(first_loss)
     }
 
     fn add(&mut self, topic: &str, runs: Vec<(i32, Range<i64>)>) -> Result<(), SinkError> {
@@ -105,10 +107,12 @@ impl Outputs {
         self.0.retain(|topic, _| topics.contains(topic));
         for (topic, stored) in &self.0 {
             let id = reader.topic_id(topic)?;
-            let count = || reader.partitions(topic).map(Option::unwrap_or_default);
-            let is_recreated = match (&stored.id, &id) {
-                (Some(stored), Some(found)) => stored != found,
-                _ => stored.ends.keys().next_back() >= Some(&count()?),
+            let is_recreated = if stored.id.is_some() && id.is_some() {
+                stored.id != id
+            } else {
+                // Without ids, only a partition that has disappeared shows it.
+                let count = reader.partitions(topic)?.unwrap_or(0);
+                stored.ends.keys().any(|partition| *partition >= count)
             };
             if is_recreated {
                 return Err(SinkError::lost(format!("Kafka topic {topic} was recreated, and lacks the job's output")));

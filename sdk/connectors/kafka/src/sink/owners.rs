@@ -2,12 +2,17 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-use super::{expiry::Expiries, link::Link, markers::Owner};
+use super::{
+    expiry::Expiries,
+    link::{Link, LockedLink},
+    markers::Owner,
+};
+use crate::mutex::Mutex;
 
 /// The state that a sink keeps for each owner across writers and restarts of a job.
 #[derive(Default)]
@@ -23,29 +28,25 @@ struct Remembered {
 }
 
 impl Owners {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Owner, Remembered>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn has_fenced(&self, link: &OwnedMutexGuard<Link>) {
-        let mut all = self.all();
+    pub(super) fn has_fenced(&self, link: &LockedLink) {
+        let mut all = self.0.lock();
         all.retain(|_, one| one.link.strong_count() > 0 || one.needs_whole_copy || one.expiries != Expiries::default());
         all.entry(link.owner.clone()).or_default().link = Arc::downgrade(OwnedMutexGuard::mutex(link));
     }
 
     pub(super) fn link(&self, owner: &Owner) -> Option<Arc<AsyncMutex<Link>>> {
-        self.all().get(owner)?.link.upgrade()
+        self.0.lock().get(owner)?.link.upgrade()
     }
 
     pub(super) fn needs_whole_copy(&self, owner: &Owner) -> bool {
-        self.all().get(owner).is_some_and(|one| one.needs_whole_copy)
+        self.0.lock().get(owner).is_some_and(|one| one.needs_whole_copy)
     }
 
     pub(super) fn set_needs_whole_copy(&self, owner: &Owner) {
-        self.all().entry(owner.clone()).or_default().needs_whole_copy = true;
+        self.0.lock().entry(owner.clone()).or_default().needs_whole_copy = true;
     }
 
     pub(super) fn expiries<T>(&self, owner: &Owner, with: impl FnOnce(&mut Expiries) -> T) -> T {
-        with(&mut self.all().entry(owner.clone()).or_default().expiries)
+        with(&mut self.0.lock().entry(owner.clone()).or_default().expiries)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -22,9 +22,10 @@ use tokio::sync::Notify;
 use crate::{
     connection::Brokers,
     ends::{connect_early, ends_of, partitions_of},
-    events::{Events, close},
+    events::{AutoClose, Events},
     failure::{code_of, determinate_error},
     login::{ConnectError, LoginRejection, first_response},
+    mutex::Mutex,
 };
 
 /// The capacity of librdkafka's queue, in KiB. Writers wait while it is full.
@@ -56,16 +57,12 @@ struct State {
 }
 
 impl Deliveries {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn record_send(&self) {
-        self.state().in_flight += 1;
+        self.state.lock().in_flight += 1;
     }
 
     fn record_report(&self, report: Result<i64, SinkError>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.in_flight = state.in_flight.saturating_sub(1);
         match report {
             Ok(..0) => state.is_offset_unknown = true,
@@ -82,7 +79,7 @@ impl Deliveries {
     async fn until_fewer_than(&self, count: u64) {
         loop {
             let reported = self.reported.notified();
-            if self.state().in_flight < count {
+            if self.state.lock().in_flight < count {
                 return;
             }
             reported.await;
@@ -91,12 +88,11 @@ impl Deliveries {
 
     /// Returns the first failure that has been reported so far.
     fn check(&self) -> Result<(), SinkError> {
-        self.state().failed.clone().map_or(Ok(()), Err)
+        self.state.lock().failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Returns whether a record was stored at an unknown offset.
     fn is_offset_unknown(&self) -> bool {
-        self.state().is_offset_unknown
+        self.state.lock().is_offset_unknown
     }
 
     /// Waits for all delivery reports. Returns the first and the last offset, `None` if no record was sent, or the
@@ -107,7 +103,7 @@ impl Deliveries {
         if self.is_offset_unknown() {
             return Err(SinkError::determinate(NO_OFFSET));
         }
-        Ok(self.state().offsets)
+        Ok(self.state.lock().offsets)
     }
 }
 
@@ -165,7 +161,7 @@ impl SharedPlain {
     }
 
     pub(super) fn get(&self) -> Result<Arc<PlainProducer>, SinkError> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if let Some(plain) = current.as_ref().filter(|plain| plain.is_usable()) {
             return Ok(plain.clone());
         }
@@ -180,13 +176,7 @@ impl SharedPlain {
 /// It is kept after a failed record. It never aborts, and only an abort makes librdkafka reuse a sequence number within
 /// one epoch.
 pub(super) struct PlainProducer {
-    producer: Option<Arc<ThreadedProducer<Reports>>>,
-}
-
-impl Drop for PlainProducer {
-    fn drop(&mut self) {
-        close(self.producer.take());
-    }
+    producer: AutoClose<ThreadedProducer<Reports>>,
 }
 
 impl PlainProducer {
@@ -202,13 +192,13 @@ impl PlainProducer {
         let producer = brokers
             .connect(&config, Reports::default(), ThreadedProducer::client)
             .map_err(|error| determinate_error("create a Kafka producer", &error))?;
-        Ok(Self { producer: Some(producer) })
+        Ok(Self { producer: AutoClose::new(producer) })
     }
 
     /// Returns `false` after a fatal error, such as lost sequence numbers, from which an idempotent producer never
     /// recovers.
     fn is_usable(&self) -> bool {
-        self.producer.as_ref().is_some_and(|producer| producer.client().fatal_error().is_none())
+        self.producer.client().fatal_error().is_none()
     }
 
     /// Repeats `request`, which uses another client of these brokers, until its first response. Only this producer's
@@ -218,8 +208,7 @@ impl PlainProducer {
         brokers: &Brokers,
         request: impl Fn(Duration) -> KafkaResult<T>,
     ) -> Result<T, SinkError> {
-        let producer = self.producer.as_ref().ok_or_else(|| SinkError::determinate("the producer is closed"))?;
-        first_response(brokers, &producer.client().context().rejection, request).map_err(|why| match why {
+        first_response(brokers, &self.producer.client().context().rejection, request).map_err(|why| match why {
             ConnectError::Refused(_) => SinkError::unusable(why.to_string()),
             ConnectError::Failed { .. } | ConnectError::NoToken(_) => SinkError::determinate(why.to_string()),
         })
@@ -227,20 +216,19 @@ impl PlainProducer {
 
     /// Connects ahead of the first record. Blocks.
     pub(super) fn connect(&self, topic: &str) {
-        self.producer.iter().for_each(|producer| connect_early(producer.client(), topic));
+        connect_early(self.producer.client(), topic);
     }
 
     /// Returns the end offset of a partition. Blocks.
     pub(super) fn end(&self, (topic, partition): (&str, i32), timeout: Duration) -> Result<i64, SinkError> {
-        let producer = self.producer.as_ref().ok_or(DriverError::Canceled);
-        let ends = producer.and_then(|producer| ends_of(producer.client(), (topic, partition), timeout));
-        ends.map(|(_, end)| end)
-            .map_err(|error| determinate_error(&format!("list the offsets of {topic} [{partition}]"), &error))
+        let failed = |error| determinate_error(&format!("list the offsets of {topic} [{partition}]"), &error);
+        let (_, end) = ends_of(self.producer.client(), (topic, partition), timeout).map_err(failed)?;
+        Ok(end)
     }
 
     /// Returns the current number of a topic's partitions, if a broker reports it in time. Blocks.
     pub(super) fn partitions(&self, topic: &str, timeout: Duration) -> Option<i32> {
-        partitions_of(self.producer.as_ref()?.client(), topic, timeout).ok()?
+        partitions_of(self.producer.client(), topic, timeout).ok()?
     }
 
     /// Queues a record, and waits while the queue is full. Its delivery report goes to `deliveries`.
@@ -268,14 +256,13 @@ impl PlainProducer {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), DriverError> {
-        let producer = self.producer.as_ref().ok_or(DriverError::Canceled)?;
         let mut record = BaseRecord::with_opaque_to(topic, deliveries.clone()).partition(partition).key(key);
         record.payload = value;
         deliveries.record_send();
-        producer.send(record).map_err(|(error, _)| {
-            deliveries.state().in_flight -= 1;
+        self.producer.send(record).map_err(|(error, _)| {
+            deliveries.state.lock().in_flight -= 1;
             // After a fatal error, `send` does not report its cause.
-            producer.client().fatal_error().map_or(error, |(code, _)| DriverError::MessageProduction(code))
+            self.producer.client().fatal_error().map_or(error, |(code, _)| DriverError::MessageProduction(code))
         })
     }
 
@@ -291,7 +278,7 @@ impl PlainProducer {
         }
         deliveries.until_fewer_than(1).await;
         deliveries.check()?;
-        Ok(deliveries.state().offsets.map(|(_, last)| last))
+        Ok(deliveries.state.lock().offsets.map(|(_, last)| last))
     }
 
     /// Writes one record, waits until it is acknowledged, and returns its offset. The record may be written more than

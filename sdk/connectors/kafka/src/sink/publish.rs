@@ -1,7 +1,7 @@
 //! Copies a committed transaction's staged rows into a Kafka transaction, followed by the commit marker that proves it.
 //! The caller commits that Kafka transaction. All calls block.
 
-use std::{collections::BTreeMap, mem, ops::ControlFlow, thread, time::Instant};
+use std::{collections::BTreeMap, mem, thread, time::Instant};
 
 use ratified_runtime::{SinkError, TxnContext};
 use rdkafka::{
@@ -15,7 +15,7 @@ use super::{
     handle::{KafkaHandle, Staged},
     markers::{Owner, OwnerState},
     outputs::Outputs,
-    reader::{Reader, Stop},
+    reader::{Reader, Stop, stop_if},
     record::{Damaged, Row, now_ms},
     repair,
     reports::is_purged,
@@ -96,7 +96,7 @@ impl<'a> Publication<'a> {
         let is_first_attempt = |txn_id: &_| self.settings.begun_here.contains(owner, *txn_id);
         let is_checked = earlier.is_some() || !state.open_ids().iter().chain([&self.txn.txn_id]).all(is_first_attempt);
         if is_checked {
-            self.send_checked_rows(producer, &note_key, [state.outputs(), earlier.unwrap_or(&Outputs::default())])?;
+            self.send_checked_rows(producer, &note_key, &state.marker.outputs, earlier.unwrap_or(&Outputs::default()))?;
         } else {
             self.send_rows(producer, &note_key)?;
         }
@@ -104,14 +104,15 @@ impl<'a> Publication<'a> {
         if earlier.is_some() {
             let reader = self.settings.readers.uncommitted.for_queries()?;
             // The commit is decided. The job's next check reports a loss.
-            let _ = marker.outputs.record(&reader, producer.take_row_offsets())?;
+            let _loss = marker.outputs.record(&reader, producer.take_row_offsets())?;
         }
         let marker = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         // The marker goes first: a reader of uncommitted records must see it before the tombstones that depend on it.
-        let mut tombstones = pruned.into_iter().map(|id| owner.abort_record(id)).chain([note_key]);
-        let sent = producer.send_marker(partition, owner.as_str(), Some(&marker));
-        let sent = sent.and_then(|()| tombstones.try_for_each(|key| producer.send_marker(partition, &key, None)));
-        sent.and_then(|()| producer.flush()).map_err(|error| self.failed(producer, error))?;
+        producer.send_marker(partition, owner.as_str(), Some(&marker)).map_err(|error| self.failed(producer, error))?;
+        for key in pruned.into_iter().map(|txn_id| owner.abort_record(txn_id)).chain([note_key]) {
+            producer.send_marker(partition, &key, None).map_err(|error| self.failed(producer, error))?;
+        }
+        producer.flush().map_err(|error| self.failed(producer, error))?;
         producer.check_coordinator().map_err(|error| Stop::Uncertain(error.to_string()))
     }
 
@@ -120,12 +121,13 @@ impl<'a> Publication<'a> {
         &mut self,
         producer: &mut Transactional,
         key: &str,
-        committed: [&Outputs; 2],
+        committed: &Outputs,
+        guarded: &Outputs,
     ) -> Result<(), Stop> {
         for _ in 0..repair::MAX_CHECKS {
             self.send_rows(producer, key)?;
             producer.flush().map_err(|error| self.failed(producer, error))?;
-            if !repair::abort_if_needed(producer, self.settings, committed, repair::GRACE)? {
+            if !repair::abort_if_needed(producer, self.settings, committed, guarded, repair::GRACE)? {
                 return Ok(());
             }
         }
@@ -134,7 +136,8 @@ impl<'a> Publication<'a> {
 
     /// Begins the Kafka transaction, and queues all rows.
     fn send_rows(&mut self, producer: &mut Transactional, key: &str) -> Result<(), Stop> {
-        producer.begin(!matches!(self.targets[..], [(_, 1)])).map_err(|error| self.failed(producer, error))?;
+        let has_one_partition = matches!(self.targets[..], [(_, 1)]);
+        producer.begin(!has_one_partition).map_err(|error| self.failed(producer, error))?;
         self.sent = 0;
         self.checksum.reset();
         let reader = self.reader;
@@ -150,7 +153,7 @@ impl<'a> Publication<'a> {
                     if message.key() == Some(key.as_bytes()) {
                         self.take(producer, message.payload().unwrap_or_default())?;
                     }
-                    Ok(if message.offset() >= *last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+                    Ok(stop_if(message.offset() >= *last))
                 })?;
             }
         }
@@ -160,6 +163,7 @@ impl<'a> Publication<'a> {
         Err(self.damaged())
     }
 
+    /// Sends the rows that the next piece of staged bytes completes.
     fn take(&mut self, producer: &mut Transactional, piece: &[u8]) -> Result<(), Stop> {
         self.checksum.update(piece);
         let mut held = mem::take(&mut self.rest);

@@ -9,12 +9,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use ratified_runtime::SinkError;
 
 use super::{config::Settings, delivered::Partition, markers::Owner, outputs::Outputs, reader::Reader};
+use crate::mutex::Mutex;
 
 /// What this process has read back.
 #[derive(Debug, Default)]
@@ -28,17 +28,11 @@ struct Known {
     owners: BTreeSet<String>,
 }
 
-impl ReadBack {
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Checks the commit that an owner has found at its start. Later calls do nothing.
 pub(super) fn check_once(settings: &Settings, owner: &Owner, committed: &Outputs) -> Result<(), SinkError> {
-    if !settings.read_back.lock().owners.contains(owner.as_str()) {
+    if !settings.read_back.0.lock().owners.contains(owner.as_str()) {
         check(settings, committed, |_| true)?;
-        settings.read_back.lock().owners.insert(owner.as_str().to_owned());
+        settings.read_back.0.lock().owners.insert(owner.as_str().to_owned());
     }
     Ok(())
 }
@@ -51,7 +45,7 @@ pub(super) fn check(
 ) -> Result<(), SinkError> {
     let mut topics = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (partition, rows) in committed.all_last_rows() {
-        if is_selected(&partition) && settings.read_back.lock().starts.get(&partition) != Some(&rows.start) {
+        if is_selected(&partition) && settings.read_back.0.lock().starts.get(&partition) != Some(&rows.start) {
             topics.entry(partition.0).or_default().insert(partition.1, rows);
         }
     }
@@ -85,7 +79,7 @@ fn aborted(
         |rows: &BTreeMap<i32, Range<i64>>| rows.iter().map(|(partition, rows)| (*partition, rows.start)).collect();
     let visible = Reader::open(&settings.brokers)?.has_records_at(topic, starts(&rows))?;
     for (partition, rows) in visible.into_iter().filter_map(|partition| rows.remove_entry(&partition)) {
-        settings.read_back.lock().starts.insert((topic.to_owned(), partition), rows.start);
+        settings.read_back.0.lock().starts.insert((topic.to_owned(), partition), rows.start);
     }
     if rows.is_empty() {
         return Ok(rows);

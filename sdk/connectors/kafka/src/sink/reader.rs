@@ -4,7 +4,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::{ControlFlow, Range},
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -18,9 +17,9 @@ use rdkafka::{
 
 use crate::{
     connection::Brokers,
-    ends::{ends_of, list_offsets, partitions_of, topic_id_of},
+    ends::{ends_of, list_offsets, offset_list, partitions_of, topic_id_of},
     eof::LastEof,
-    events::close,
+    events::AutoClose,
     failure::{FailureKind, determinate_error, error_text, kind_of},
 };
 
@@ -70,14 +69,8 @@ enum AtEnd {
 
 /// A consumer whose partitions are assigned by hand. It joins no group, and commits no offsets.
 pub(super) struct Reader {
-    consumer: Option<Arc<BaseConsumer<LastEof>>>,
+    consumer: AutoClose<BaseConsumer<LastEof>>,
     timeout: Duration,
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        close(self.consumer.take());
-    }
 }
 
 impl Reader {
@@ -113,16 +106,12 @@ impl Reader {
         let consumer = brokers
             .connect(&config, LastEof::default(), BaseConsumer::client)
             .map_err(|error| determinate_error("create a Kafka consumer", &error))?;
-        Ok(Self { consumer: Some(consumer), timeout: brokers.call_timeout() })
-    }
-
-    fn consumer(&self) -> Result<&BaseConsumer<LastEof>, SinkError> {
-        self.consumer.as_deref().ok_or_else(|| SinkError::determinate("the reader is closed"))
+        Ok(Self { consumer: AutoClose::new(consumer), timeout: brokers.call_timeout() })
     }
 
     /// Returns the number of a topic's partitions, or `None` if the topic does not exist.
     pub(super) fn partitions(&self, topic: &str) -> Result<Option<i32>, SinkError> {
-        let partitions = partitions_of(self.consumer()?.client(), topic, self.timeout);
+        let partitions = partitions_of(self.consumer.client(), topic, self.timeout);
         partitions.map_err(|error| determinate_error(&format!("describe Kafka topic {topic}"), &error))
     }
 
@@ -139,13 +128,13 @@ impl Reader {
 
     /// Returns the first offset and the end offset of a partition.
     pub(super) fn ends(&self, (topic, partition): (&str, i32)) -> Result<(i64, i64), SinkError> {
-        let ends = ends_of(self.consumer()?.client(), (topic, partition), self.timeout);
+        let ends = ends_of(self.consumer.client(), (topic, partition), self.timeout);
         ends.map_err(|error| determinate_error(&format!("list the offsets of {topic} [{partition}]"), &error))
     }
 
     /// Returns a partition's end offset, if its leader reports it in time.
     pub(super) fn end_within(&self, (topic, partition): (&str, i32), timeout: Duration) -> Option<i64> {
-        list_offsets(self.consumer().ok()?, topic, [partition], Offset::End, timeout).ok()?.remove(&partition)
+        list_offsets(&self.consumer, topic, [partition], Offset::End, timeout).ok()?.remove(&partition)
     }
 
     pub(super) fn ends_of(
@@ -153,20 +142,19 @@ impl Reader {
         topic: &str,
         partitions: impl IntoIterator<Item = i32>,
     ) -> Result<BTreeMap<i32, i64>, SinkError> {
-        let ends = list_offsets(self.consumer()?, topic, partitions, Offset::End, self.timeout);
+        let ends = list_offsets(&self.consumer, topic, partitions, Offset::End, self.timeout);
         ends.map_err(|error| determinate_error(&format!("list the offsets of {topic}"), &error))
     }
 
     /// Returns a topic's id, or `None` on brokers without topic ids. A missing topic is a temporary error.
     pub(super) fn topic_id(&self, topic: &str) -> Result<Option<String>, SinkError> {
-        let id = topic_id_of(self.consumer()?.client(), topic, self.timeout);
+        let id = topic_id_of(self.consumer.client(), topic, self.timeout);
         id.map_err(|error| determinate_error(&format!("describe Kafka topic {topic}"), &error))
     }
 
     /// Returns the topic's id, or the cluster's on brokers without topic ids.
     pub(super) fn identity(&self, topic: &str) -> Result<String, SinkError> {
-        let consumer = self.consumer()?;
-        let id = self.topic_id(topic)?.or_else(|| consumer.client().fetch_cluster_id(self.timeout));
+        let id = self.topic_id(topic)?.or_else(|| self.consumer.client().fetch_cluster_id(self.timeout));
         id.ok_or_else(|| SinkError::determinate("the Kafka brokers did not report their cluster id"))
     }
 
@@ -176,16 +164,12 @@ impl Reader {
         topic: &str,
         mut offsets: BTreeMap<i32, i64>,
     ) -> Result<BTreeSet<i32>, SinkError> {
-        let consumer = self.consumer()?;
+        let consumer = &self.consumer;
         let failed = |error| determinate_error(&format!("read {topic} back"), &error);
         let oldest =
             list_offsets(consumer, topic, offsets.keys().copied(), Offset::Beginning, self.timeout).map_err(failed)?;
         offsets.retain(|partition, offset| oldest.get(partition).is_some_and(|oldest| oldest <= offset));
-        let mut assignment = TopicPartitionList::new();
-        for (partition, offset) in &offsets {
-            assignment.add_partition_offset(topic, *partition, Offset::Offset(*offset)).map_err(failed)?;
-        }
-        consumer.assign(&assignment).map_err(failed)?;
+        consumer.assign(&offset_list(topic, offsets.clone()).map_err(failed)?).map_err(failed)?;
         let mut found = BTreeSet::new();
         let mut progress_at = Instant::now();
         while !offsets.is_empty() {
@@ -202,7 +186,9 @@ impl Reader {
                 Some(Err(_)) | None => continue,
             };
             let Some(wanted) = offsets.remove(&partition) else { continue };
-            found.extend((offset == Some(wanted)).then_some(partition));
+            if offset == Some(wanted) {
+                found.insert(partition);
+            }
             progress_at = Instant::now();
             let mut finished = TopicPartitionList::new();
             finished.add_partition(topic, partition);
@@ -241,7 +227,7 @@ impl Reader {
                 let end = Some(offsets.end).filter(|end| *end < i64::MAX);
                 tracing::info!(topic, partition, offset = message.offset(), end, "still reading the Kafka topic");
             }
-            Ok(if message.offset() >= offsets.end - 1 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            Ok(stop_if(message.offset() >= offsets.end - 1))
         })
     }
 
@@ -267,17 +253,14 @@ impl Reader {
         at_end: AtEnd,
         mut each: impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, Stop>,
     ) -> Result<(), Stop> {
-        let consumer = self.consumer()?;
         // Start at a numeric offset. While it does not know a partition's leader, librdkafka tries to resolve
         // `Beginning` only every half second.
         let start = if from > 0 { from } else { self.ends((topic, partition))?.0 };
-        let mut assignment = TopicPartitionList::new();
-        let assigned = assignment.add_partition_offset(topic, partition, Offset::Offset(start));
-        let assigned = assigned.and_then(|()| consumer.assign(&assignment));
+        let assigned = offset_list(topic, [(partition, start)]).and_then(|list| self.consumer.assign(&list));
         assigned.map_err(|error| determinate_error(&format!("read {topic}"), &error))?;
         let read = self.poll_records((topic, partition), from, idle_timeout, at_end, &mut each);
         // The result of the read stands. A consumer that cannot unassign fails at its next use.
-        let _ = consumer.unassign();
+        let _ = self.consumer.unassign();
         read
     }
 
@@ -289,7 +272,7 @@ impl Reader {
         at_end: AtEnd,
         each: &mut impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, Stop>,
     ) -> Result<(), Stop> {
-        let consumer = self.consumer()?;
+        let consumer = &self.consumer;
         let mut received_at = Instant::now();
         let mut warned_at = Instant::now();
         let mut last = "no records arrived".to_owned();
@@ -334,4 +317,9 @@ impl Reader {
         }
         Err(Stop::TimedOut(format!("timed out reading {topic} [{partition}]: {last}")))
     }
+}
+
+/// Ends a read once `is_done`.
+pub(super) fn stop_if(is_done: bool) -> ControlFlow<()> {
+    if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
 }

@@ -2,14 +2,14 @@
 //! uses.
 
 use std::{
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Condvar, PoisonError},
     time::{Duration, Instant},
 };
 
 use ratified_runtime::SinkError;
 
 use super::reader::Reader;
-use crate::connection::Brokers;
+use crate::{connection::Brokers, mutex::Mutex};
 
 /// How long a read waits for a free consumer before it opens another. An open transaction can block one for minutes.
 const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ impl Readers {
     /// Replaces all consumers. They remember the id and the leader epoch of a topic that was recreated.
     pub(super) fn clear(&self) {
         for pool in [&self.committed, &self.uncommitted] {
-            pool.slots().clear();
+            pool.slots.lock().clear();
             pool.freed.notify_all();
         }
     }
@@ -56,13 +56,9 @@ impl Pool {
         Self { brokers: brokers.clone(), open, slots: Mutex::default(), freed: Condvar::new() }
     }
 
-    fn slots(&self) -> MutexGuard<'_, Vec<Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A consumer for requests about offsets and topics. Records must be read through [`read`](Self::read).
     pub(super) fn for_queries(&self) -> Result<Arc<Reader>, SinkError> {
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         match slots.first() {
             Some(slot) => Ok(slot.reader.clone()),
             None => self.add(&mut slots, Some(Instant::now())),
@@ -74,7 +70,7 @@ impl Pool {
         let reader = self.take()?;
         let result = read(&reader);
         let mut is_first = true;
-        self.slots().retain_mut(|slot| {
+        self.slots.lock().retain_mut(|slot| {
             let is_own = Arc::ptr_eq(&slot.reader, &reader);
             if is_own {
                 slot.idle_since = Some(Instant::now());
@@ -88,7 +84,7 @@ impl Pool {
     }
 
     fn take(&self) -> Result<Arc<Reader>, SinkError> {
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         loop {
             if let Some(slot) = slots.iter_mut().find(|slot| slot.idle_since.is_some()) {
                 slot.idle_since = None;

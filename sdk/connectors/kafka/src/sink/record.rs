@@ -278,7 +278,8 @@ mod tests {
     proptest! {
         #[test]
         fn every_record_is_read_back(
-            key: Option<Vec<u8>>, value: Option<Vec<u8>>, headers: Vec<(String, Option<Vec<u8>>)>, timestamp_ms: Option<i64>,
+            key: Option<Vec<u8>>, value: Option<Vec<u8>>, headers: Vec<(String, Option<Vec<u8>>)>,
+            timestamp_ms: Option<i64>,
         ) {
             prop_assume!(timestamp_ms != Some(i64::MIN));
             let bytes = |bytes: Option<Vec<u8>>| bytes.map(Bytes::from);
@@ -289,7 +290,8 @@ mod tests {
             prop_assert!(rest.is_empty());
             prop_assert_eq!((row.key, row.value), (record.key.as_deref(), record.value.as_deref()));
             prop_assert_eq!(row.timestamp_ms, record.timestamp_ms);
-            let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
+            let headers: Vec<_> =
+                record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
             prop_assert_eq!(row.headers, headers);
         }
     }

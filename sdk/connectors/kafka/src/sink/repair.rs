@@ -33,13 +33,14 @@ pub(super) const MAX_CHECKS: u32 = 4;
 pub(super) fn abort_if_needed(
     producer: &mut Transactional,
     settings: &Settings,
-    [committed, guarded]: [&Outputs; 2],
+    committed: &Outputs,
+    guarded: &Outputs,
     grace: Duration,
 ) -> Result<bool, SinkError> {
     // The brokers have taken this transaction's rows, so any abort before it has reached these partitions.
     let unchecked = producer.leftovers.unchecked(producer.written());
     read_back::check(settings, guarded, |partition| unchecked.contains_key(partition))?;
-    let deadline = Instant::now() + grace.min(producer.limits().transaction_timeout / 4);
+    let deadline = Instant::now() + grace.min(producer.limits.transaction_timeout / 4);
     let (topic, partition) = loop {
         let unchecked = producer.leftovers.unchecked(producer.written());
         let stable = stable_offsets(settings, &unchecked)?;

@@ -3,7 +3,7 @@
 use std::{
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     thread,
@@ -19,7 +19,7 @@ use rdkafka::{
 };
 
 use super::{counters::Counters, delivered::Offsets, incidents::Incidents};
-use crate::{debug_log::DebugLog, events::Events, failure::code_of, ffi};
+use crate::{debug_log::DebugLog, events::Events, failure::code_of, ffi, mutex::Mutex};
 
 /// The delivery opaques of rows and of records in the marker topic.
 pub(super) const ROW: usize = 0;
@@ -38,8 +38,8 @@ pub(super) struct Reports {
     pub(super) uses_counters: bool,
     /// Held while an event is handled, so that two threads keep the order of events.
     polling: Mutex<()>,
-    delivered: Mutex<Delivered>,
-    incidents: Mutex<Incidents>,
+    pub(super) delivered: Mutex<Delivered>,
+    pub(super) incidents: Mutex<Incidents>,
     /// Whether the last poll has handled a log line.
     has_logged: AtomicBool,
 }
@@ -68,21 +68,13 @@ impl Reports {
     pub(super) fn distrust_log(&self) {
         self.debug_log.transactions.set_missing("the steps of a transaction", "each commit waits for its statistics");
     }
-
-    pub(super) fn incidents(&self) -> MutexGuard<'_, Incidents> {
-        self.incidents.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn delivered(&self) -> MutexGuard<'_, Delivered> {
-        self.delivered.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl ClientContext for Reports {
     fn log(&self, level: RDKafkaLogLevel, what: &str, message: &str) {
         self.has_logged.store(true, Relaxed);
         if !self.uses_counters && !self.debug_log.is_suppressed(message) {
-            self.incidents().read(what, message);
+            self.incidents.lock().read(what, message);
         }
         Events.log(level, what, message);
     }
@@ -91,7 +83,7 @@ impl ClientContext for Reports {
         if !self.uses_counters {
             Events.stats_raw(json);
         } else if let Some(counters) = Counters::parse(json) {
-            self.incidents().count(counters);
+            self.incidents.lock().count(counters);
         }
     }
 
@@ -104,7 +96,7 @@ impl ProducerContext for Reports {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, report: &DeliveryResult<'_>, kind: usize) {
-        let mut delivered = self.delivered();
+        let mut delivered = self.delivered.lock();
         delivered.has_records |= report.is_ok();
         match report {
             Ok(message) if kind == MARKER => {
@@ -114,7 +106,7 @@ impl ProducerContext for Reports {
             Err((error, message)) => {
                 // The broker may have stored the record, whatever the error is. After an abort, librdkafka reuses its
                 // sequence number, and the broker would acknowledge the new record without writing it.
-                self.incidents().needs_new_epoch = true;
+                self.incidents.lock().needs_new_epoch = true;
                 let first = &mut delivered.first_failure;
                 // Records queued after a failed one are reported only as purged, so prefer any other error.
                 if first.as_ref().is_none_or(|(known, _)| is_purged(known) && !is_purged(error)) {
@@ -132,7 +124,7 @@ pub(super) fn is_purged(error: &DriverError) -> bool {
 
 /// Handles one event, and further ones until the timeout.
 pub(super) fn poll(producer: &BaseProducer<Reports>, timeout: Duration) {
-    let _polling = producer.context().polling.lock().unwrap_or_else(PoisonError::into_inner);
+    let _polling = producer.context().polling.lock();
     producer.poll(timeout);
 }
 
@@ -155,11 +147,10 @@ pub(super) fn poll_all(producer: &BaseProducer<Reports>) {
 pub(super) fn await_reports(producer: &BaseProducer<Reports>, sends_partial_batches: bool) {
     let before = producer.in_flight_count();
     poll_report(producer);
-    match producer.in_flight_count() == before {
-        true if sends_partial_batches => ffi::send_lingering(producer),
-        true => thread::sleep(POLL / 2),
-        false => {}
+    if producer.in_flight_count() != before {
+        return;
     }
+    if sends_partial_batches { ffi::send_lingering(producer) } else { thread::sleep(POLL / 2) }
 }
 
 /// Waits until the incidents include everything that has happened so far. Returns `false` if no statistics arrive.
@@ -167,10 +158,10 @@ pub(super) fn await_incidents(producer: &BaseProducer<Reports>, timeout: Duratio
     poll_all(producer);
     let reports = producer.context();
     let began = Instant::now();
-    let last_stale = reports.incidents().samples + STALE_SAMPLES;
-    while reports.uses_counters && reports.incidents().samples <= last_stale {
+    let last_stale = reports.incidents.lock().samples + STALE_SAMPLES;
+    while reports.uses_counters && reports.incidents.lock().samples <= last_stale {
         if began.elapsed() > timeout {
-            reports.incidents().needs_new_epoch = true;
+            reports.incidents.lock().needs_new_epoch = true;
             return false;
         }
         await_reports(producer, false);

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
     ops::Range,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU32, Ordering},
     },
     time::{Duration, Instant},
@@ -18,7 +18,7 @@ use super::{
     record::{KafkaRecord, now_ms},
     topics::Target,
 };
-use crate::connection::Brokers;
+use crate::{connection::Brokers, mutex::Mutex};
 
 /// The age at which a topic's metadata is fetched again before it is used.
 const MAX_AGE: Duration = Duration::from_secs(1);
@@ -96,21 +96,17 @@ impl SharedTarget {
         Self { name, state, turn: AtomicU32::new(uuid::Uuid::new_v4().as_fields().0) }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn known(&self) -> Arc<Target> {
-        self.state().target.clone()
+        self.state.lock().target.clone()
     }
 
     /// The topic with its current number of partitions.
     pub(super) async fn counted(&self, plain: &SharedPlain) -> Result<Arc<Target>, SinkError> {
-        if self.state().counted_at.elapsed() >= MAX_AGE {
+        if self.state.lock().counted_at.elapsed() >= MAX_AGE {
             let plain = plain.get()?;
             let name = self.name.clone();
             let partitions = blocking(move || Ok(plain.partitions(&name, REFRESH_TIMEOUT))).await?;
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.counted_at = Instant::now();
             if let Some(partitions @ 1..) = partitions {
                 Arc::make_mut(&mut state.target).partitions = partitions;
@@ -121,7 +117,7 @@ impl SharedTarget {
 
     /// The topic with its current settings. A record must not become a dead letter over a limit that was since raised.
     pub(super) async fn described(&self, brokers: &Brokers) -> Result<Arc<Target>, SinkError> {
-        if self.state().described_at.elapsed() >= MAX_AGE {
+        if self.state.lock().described_at.elapsed() >= MAX_AGE {
             self.refresh(brokers).await?;
         }
         Ok(self.known())
@@ -129,7 +125,7 @@ impl SharedTarget {
 
     pub(super) async fn refresh(&self, brokers: &Brokers) -> Result<(), SinkError> {
         let target = Arc::new(admin::describe(brokers, &self.name).await?);
-        *self.state() = State { target, counted_at: Instant::now(), described_at: Instant::now() };
+        *self.state.lock() = State { target, counted_at: Instant::now(), described_at: Instant::now() };
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ratified_runtime::SinkError;
 
-use super::{admin::tombstone_retention, config::Settings, topics::MIN_DELETE_RETENTION_MS};
+use super::topics::MIN_DELETE_RETENTION_MS;
 
 /// After a longer pause a reader starts over.
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(5 * 60);
@@ -70,12 +70,6 @@ impl ScanClock {
         self.stopped(began, now);
         Ok(())
     }
-}
-
-/// Blocks.
-pub(super) fn marker_retention(settings: &Settings) -> Option<Duration> {
-    let runtime = tokio::runtime::Handle::try_current().ok()?;
-    runtime.block_on(tombstone_retention(&settings.brokers, &settings.markers())).ok()?
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ use super::{
     limits::ProducerLimits,
     link::Link,
     markers::Owner,
+    owners::Owners,
     proof::Marker,
     reader::Reader,
     record::KafkaRecord,
@@ -59,6 +60,7 @@ struct Open {
 /// Only opening is asynchronous; the other calls block. Dropping a session rolls its transaction back.
 pub(super) struct Session {
     settings: Arc<Settings>,
+    owners: Arc<Owners>,
     pub(super) owner: Owner,
     link: Arc<AsyncMutex<Link>>,
     /// The link refers to this until it fences again.
@@ -98,13 +100,14 @@ impl Session {
         let client = &txn.client;
         let needs_outputs = txn.record.as_ref().is_some_and(|record| record.predecessor().is_some());
         let settings = committer.settings.clone();
+        let owners = committer.owners.clone();
         let layout = committer.current_layout();
-        let mut link = match settings.owners.link(&settings.owner(client)) {
+        let mut link = match owners.link(&settings.owner(client)) {
             Some(link) => link.lock_owned().await,
             None => committer.link(client).await,
         };
         let limits = committer.direct_limits(&link.owner);
-        let spare = link.spare.take().filter(|spare| spare.producer.limits() == limits);
+        let spare = link.spare.take().filter(|spare| spare.producer.limits == limits);
         if spare.is_none() && link.limits() != Some(limits) {
             link = committer.renew(link, limits).await?;
         }
@@ -122,6 +125,7 @@ impl Session {
                 open: None,
                 has_failed: false,
                 settings,
+                owners,
                 layout,
                 lease,
                 reader,
@@ -132,7 +136,7 @@ impl Session {
 
     /// Whether it can run the owner's next transaction. Does not block.
     pub(super) fn is_ready(&self, owner: &Owner, limits: ProducerLimits) -> bool {
-        let has_limits = self.chain.as_ref().is_some_and(|chain| chain.producer.limits() == limits);
+        let has_limits = self.chain.as_ref().is_some_and(|chain| chain.producer.limits == limits);
         self.owner == *owner && has_limits && self.open.is_none() && !self.has_failed
     }
 
@@ -156,7 +160,7 @@ impl Session {
         });
         let is_full = copy.bytes() >= repair::MAX_COPY_BYTES;
         copied.map_err(|error| self.failure(error))?;
-        if is_full && !self.settings.owners.needs_whole_copy(&self.owner) {
+        if is_full && !self.owners.needs_whole_copy(&self.owner) {
             self.flush_and_repair().inspect_err(|_| self.has_failed = true)?;
         }
         Ok(())
@@ -171,11 +175,12 @@ impl Session {
             let flushed = self.begin().and_then(|chain| chain.producer.flush());
             flushed.map_err(|error| self.failure(error))?;
             let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
-            if !repair::abort_if_needed(&mut chain.producer, &self.settings, [&chain.marker.outputs; 2], grace)? {
+            let outputs = &chain.marker.outputs;
+            if !repair::abort_if_needed(&mut chain.producer, &self.settings, outputs, outputs, grace)? {
                 return Ok(());
             }
             let Some(copy) = &copy else {
-                self.settings.owners.set_needs_whole_copy(&self.owner);
+                self.owners.set_needs_whole_copy(&self.owner);
                 break;
             };
             open.began = Instant::now();
@@ -225,9 +230,10 @@ impl Session {
         if txn.record.is_some() {
             marker = marker.beside_slots();
         }
-        let appended = marker.outputs.record(&self.reader, rows)?;
-        if is_checking {
-            appended?;
+        if let Some(loss) = marker.outputs.record(&self.reader, rows)?
+            && is_checking
+        {
+            return Err(loss);
         }
         let value = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         open.marker = Some(marker);
@@ -237,7 +243,8 @@ impl Session {
         let offset = offset.ok_or_else(|| SinkError::indeterminate("Kafka did not report the offset of a marker"))?;
         let chain = self.chain.as_mut().ok_or_else(closed)?;
         chain.producer.check_coordinator()?;
-        if offset < mem::replace(&mut chain.markers_end, offset) && is_checking {
+        let earlier_end = mem::replace(&mut chain.markers_end, offset);
+        if is_checking && offset < earlier_end {
             return Err(markers_lost(&self.settings));
         }
         self.settings.claim_logs.of(&self.owner).written(offset, self.owner.as_str(), None);
@@ -270,7 +277,7 @@ impl Session {
         let age = self.age();
         let configured = self.settings.transaction_timeout;
         self.open = None;
-        self.settings.owners.expiries(&self.owner, |expiries| expiries.committed(age, configured));
+        self.owners.expiries(&self.owner, |expiries| expiries.committed(age, configured));
         Ok(mem::take(&mut self.pruned))
     }
 
@@ -286,6 +293,7 @@ impl Session {
         Ok(chain)
     }
 
+    /// Ends the session, and converts the error of its producer.
     fn failure(&mut self, error: DriverError) -> SinkError {
         self.has_failed = true;
         let Some(chain) = &self.chain else { return closed() };
@@ -301,18 +309,16 @@ impl Session {
         }
     }
 
+    /// Explains a temporary error of a transaction that has outlived its timeout, and gives up if that keeps happening.
     fn unless_expired(&self, error: SinkError) -> SinkError {
-        let timeout = self.chain.as_ref().map_or(Duration::MAX, |chain| chain.producer.limits().transaction_timeout);
+        let timeout = self.chain.as_ref().map_or(Duration::MAX, |chain| chain.producer.limits.transaction_timeout);
         let age = self.age();
         if age < timeout || !matches!(error, SinkError::Retry { .. }) {
             return error;
         }
         let fact = format!("a Kafka transaction was open for {age:.1?}, longer than its timeout of {timeout:.1?}");
-        if self
-            .settings
-            .owners
-            .expiries(&self.owner, |expiries| expiries.expired(age, timeout, self.layout.max_timeout))
-        {
+        let max_timeout = self.layout.max_timeout;
+        if self.owners.expiries(&self.owner, |expiries| expiries.expired(age, timeout, max_timeout)) {
             return SinkError::indeterminate(format!("{fact}: {error}"));
         }
         SinkError::capacity(format!(
@@ -333,7 +339,8 @@ impl Drop for Session {
             if is_open && is_reusable {
                 chain.producer.drain();
             }
-            if (!is_open || chain.producer.roll_back())
+            let has_ended = !is_open || chain.producer.roll_back();
+            if has_ended
                 && is_reusable
                 && let Some(mut link) = link
             {

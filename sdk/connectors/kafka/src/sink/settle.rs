@@ -5,14 +5,13 @@
 use std::time::{Duration, Instant};
 
 use ratified_runtime::{Committed, Outcome, SinkError, TxnContext, author::blocking, spi::CommitRecord};
-use tokio::sync::OwnedMutexGuard;
 
 use super::{
     KafkaCommitter,
     claims::{MarkerClaims, in_slot},
     committer::SHORT_WAIT,
     handle::DirectMarker,
-    link::Link,
+    link::{Link, LockedLink},
 };
 
 /// The brokers end a committed transaction within a few milliseconds of their response.
@@ -105,7 +104,7 @@ impl KafkaCommitter {
         &self,
         txn: &TxnContext,
         marker: &DirectMarker,
-    ) -> Result<(OwnedMutexGuard<Link>, bool), SinkError> {
+    ) -> Result<(LockedLink, bool), SinkError> {
         let link = self.link(&txn.client).await;
         if link.log.state.is_committed(txn.txn_id) {
             let settings = self.settings.clone();
@@ -120,11 +119,7 @@ impl KafkaCommitter {
     }
 
     /// Whether the transaction has committed. Fences nothing, and waits for no other transaction.
-    async fn find_commit(
-        &self,
-        txn: &TxnContext,
-        marker: &DirectMarker,
-    ) -> Result<(OwnedMutexGuard<Link>, bool), SinkError> {
+    async fn find_commit(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<(LockedLink, bool), SinkError> {
         let is_committed = |link: &Link| link.log.state.direct_outcome(txn.txn_id) == Some(Outcome::Committed);
         let began = Instant::now();
         loop {
@@ -150,7 +145,7 @@ impl KafkaCommitter {
         }
     }
 
-    async fn read_rest(&self, mut link: OwnedMutexGuard<Link>) -> Result<OwnedMutexGuard<Link>, SinkError> {
+    async fn read_rest(&self, mut link: LockedLink) -> Result<LockedLink, SinkError> {
         let settings = self.settings.clone();
         blocking(move || link.read_rest(&settings).map(|()| link)).await
     }

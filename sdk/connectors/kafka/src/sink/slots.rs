@@ -15,13 +15,13 @@
 use std::{
     collections::BTreeMap,
     io::{Read as _, Write as _},
-    sync::{Mutex, PoisonError},
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 
 use super::markers::Owner;
+use crate::mutex::Mutex;
 
 const VERSION: u8 = 2;
 /// Far above the limit of a record.
@@ -33,7 +33,7 @@ pub(super) struct AllSlots(Mutex<BTreeMap<Owner, Slots>>);
 
 impl AllSlots {
     pub(super) fn with<T>(&self, owner: &Owner, call: impl FnOnce(&mut Slots) -> T) -> T {
-        call(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(owner.clone()).or_default())
+        call(self.0.lock().entry(owner.clone()).or_default())
     }
 }
 

@@ -5,8 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    ops::ControlFlow,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
+    sync::{Arc, mpsc},
     time::{Duration, Instant},
 };
 
@@ -17,13 +16,14 @@ use ratified_runtime::{
 use rdkafka::message::Message as _;
 
 use super::{
-    cluster,
+    admin::Admin,
     config::Settings,
     markers::Unfinished,
     plain::SharedPlain,
-    reader::{Reader, Stop},
+    reader::{Reader, Stop, stop_if},
     scan_clock::MAX_PAUSE,
 };
+use crate::mutex::Mutex;
 
 /// The key of the tombstone that a sweep writes to the marker partition, and then reads up to.
 const BARRIER: &str = " .";
@@ -50,10 +50,6 @@ impl Sweeper {
         Self { settings, plain, schedules: Mutex::default(), unfinished: Mutex::default() }
     }
 
-    fn schedules(&self) -> MutexGuard<'_, BTreeMap<i32, Schedule>> {
-        self.schedules.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Schedules a sweep, because a transaction with rows in this partition has ended.
     pub(super) async fn rows_are_done(self: &Arc<Self>, partition: i32) {
         // A runtime that shuts down skips the blocking tasks that have not started.
@@ -64,7 +60,7 @@ impl Sweeper {
 
     /// Returns a receiver that completes when the sweep's task has started, or `None` if a sweep is already scheduled.
     fn schedule(self: &Arc<Self>, partition: i32) -> Option<tokio::sync::oneshot::Receiver<()>> {
-        let mut schedules = self.schedules();
+        let mut schedules = self.schedules.lock();
         let schedule =
             schedules.entry(partition).or_insert_with(|| Schedule { due: Instant::now(), is_scheduled: false });
         if std::mem::replace(&mut schedule.is_scheduled, true) {
@@ -83,7 +79,10 @@ impl Sweeper {
             let _ = expired.recv();
             sweeper.sweep(partition).inspect_err(|error| {
                 let topic = sweeper.settings.staging_topic();
-                tracing::warn!(topic, partition, %error, "cannot delete finished rows; a later sweep or retention will");
+                tracing::warn!(
+                    topic, partition, %error,
+                    "cannot delete finished rows; a later sweep or retention will"
+                );
             })
         }));
         let retry = async move {
@@ -102,11 +101,11 @@ impl Sweeper {
 
     /// Deletes the partition's rows that no unfinished transaction needs. Blocks.
     fn sweep(&self, partition: i32) -> Result<(), SinkError> {
-        let mut all = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.unfinished.lock();
         let settings = &self.settings;
         let began = Instant::now();
         // Transactions that end from now on schedule the next sweep.
-        self.schedules().insert(partition, Schedule { due: began + settings.sweep_every, is_scheduled: false });
+        self.schedules.lock().insert(partition, Schedule { due: began + settings.sweep_every, is_scheduled: false });
         let recent = all.remove(&partition).filter(|(read_at, _)| read_at.elapsed() < MAX_PAUSE);
         let mut unfinished = recent.map(|(_, unfinished)| unfinished).unwrap_or_default();
         let brokers = settings.brokers.clone().timeout(STEP_TIMEOUT).map_err(SinkError::unusable)?;
@@ -122,13 +121,15 @@ impl Sweeper {
         let barrier = block_on(self.plain.get()?.write_record((&markers, partition), BARRIER, None))?;
         let read = reader.read((&markers, partition), unfinished.read_to(), STEP_TIMEOUT, |message| {
             unfinished.apply(message.offset(), message.key(), message.payload());
-            Ok(if message.offset() >= barrier { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            Ok(stop_if(message.offset() >= barrier))
         });
         read.map_err(Stop::into_error)?;
         let needed = unfinished.needed_from(end);
         all.insert(partition, (began, unfinished));
         if needed > first {
-            block_on(cluster::remove_below(settings, partition, needed))?;
+            block_on(async {
+                Admin::connect(&settings.brokers)?.delete_below(&settings.staging_topic(), partition, needed).await
+            })?;
         }
         Ok(())
     }

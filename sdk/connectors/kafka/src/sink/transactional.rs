@@ -3,7 +3,6 @@
 
 use std::{
     mem,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -28,7 +27,7 @@ use super::{
 use crate::{
     connection::{Brokers, enable_debug_log},
     ends::{connect_early, partitions_of},
-    events::close,
+    events::AutoClose,
     failure::{code_of, error_text, indeterminate_error},
     ffi::{self, KeyValue},
 };
@@ -48,19 +47,13 @@ const ABORT_STEP: Duration = Duration::from_millis(50);
 
 /// The one producer that commits for an owner. The next one that opens with the same transactional id fences it.
 pub(super) struct Transactional {
-    producer: Option<Arc<BaseProducer<Reports>>>,
-    limits: ProducerLimits,
+    producer: AutoClose<BaseProducer<Reports>>,
+    pub(super) limits: ProducerLimits,
     timeout: Duration,
     sent: u32,
     /// Whether rows go to several partitions, so that the queue can fill before any batch does.
     is_spread: bool,
     pub(super) leftovers: Leftovers,
-}
-
-impl Drop for Transactional {
-    fn drop(&mut self) {
-        close(self.producer.take());
-    }
 }
 
 impl Transactional {
@@ -96,19 +89,18 @@ impl Transactional {
             poll_in_background(&producer).map_err(|error| failed(DriverError::ClientCreation(error.to_string())))?;
         }
         let opened = Self {
-            producer: Some(producer),
+            producer: AutoClose::new(producer),
             limits,
             timeout,
             sent: 0,
             is_spread: false,
             leftovers: Leftovers::default(),
         };
-        let client = opened.producer()?.client();
-        connect_early(client, &client.context().markers);
-        opened.producer()?.init_transactions(timeout).map_err(failed)?;
+        connect_early(opened.producer.client(), &markers);
+        opened.producer.init_transactions(timeout).map_err(failed)?;
         opened.update_incidents()?;
-        let reports = client.context();
-        if !reports.uses_counters && !reports.incidents().knows_coordinator() {
+        let reports = opened.reports();
+        if !reports.uses_counters && !reports.incidents.lock().knows_coordinator() {
             reports.distrust_log();
             return Self::open(brokers, id, markers, limits);
         }
@@ -116,7 +108,7 @@ impl Transactional {
     }
 
     fn update_incidents(&self) -> Result<(), SinkError> {
-        if await_incidents(self.producer()?, self.timeout) {
+        if await_incidents(&self.producer, self.timeout) {
             return Ok(());
         }
         Err(SinkError::indeterminate(
@@ -125,30 +117,25 @@ impl Transactional {
         ))
     }
 
-    fn producer(&self) -> Result<&BaseProducer<Reports>, SinkError> {
-        self.producer.as_deref().ok_or_else(|| SinkError::determinate("the producer is closed"))
-    }
-
-    pub(super) fn limits(&self) -> ProducerLimits {
-        self.limits
+    fn reports(&self) -> &Reports {
+        self.producer.context()
     }
 
     pub(super) fn begin(&mut self, is_spread: bool) -> Result<(), DriverError> {
         self.is_spread = is_spread;
-        let producer = self.open_producer()?;
-        poll_all(producer);
-        *producer.context().delivered() = Delivered::default();
-        producer.context().incidents().begin();
-        producer.begin_transaction()
+        poll_all(&self.producer);
+        *self.reports().delivered.lock() = Delivered::default();
+        self.reports().incidents.lock().begin();
+        self.producer.begin_transaction()
     }
 
     /// Whether the producer must be replaced before the next transaction.
     pub(super) fn needs_new_epoch(&self) -> bool {
-        self.producer.as_ref().is_none_or(|producer| producer.context().incidents().needs_new_epoch)
+        self.reports().incidents.lock().needs_new_epoch
     }
 
     fn coordinator_moves(&self) -> u32 {
-        self.producer.as_ref().map_or(0, |producer| producer.context().incidents().coordinator_moves)
+        self.reports().incidents.lock().coordinator_moves
     }
 
     /// Fails if a commit might miss some rows. A new coordinator can admit a partition by an unreplicated record, which
@@ -165,44 +152,40 @@ impl Transactional {
 
     /// Returns the offsets of the transaction's rows. They are complete after a flush.
     pub(super) fn written(&self) -> Spans {
-        self.producer.as_ref().map(|producer| producer.context().delivered().rows.spans()).unwrap_or_default()
+        self.reports().delivered.lock().rows.spans()
     }
 
     /// The root cause of a failure, and its topic if known. Once a transaction has failed, later calls only report
     /// that. The producer must be given up afterwards.
     pub(super) fn explain(&self, error: DriverError) -> (DriverError, Option<String>) {
-        let Ok(producer) = self.open_producer() else { return (error, None) };
-        if let Some((code, _)) = producer.client().fatal_error() {
+        if let Some((code, _)) = self.producer.client().fatal_error() {
             return (DriverError::MessageProduction(code), None);
         }
-        poll(producer, ABORT_STEP);
-        let first = producer.context().delivered().first_failure.clone();
+        poll(&self.producer, ABORT_STEP);
+        let first = self.reports().delivered.lock().first_failure.clone();
         if let Some((error, topic)) = first.filter(|(error, _)| !is_purged(error)) {
             return (error, Some(topic));
         }
         // In a failed transaction, this call sends nothing and returns the reason.
-        let reason = producer.begin_transaction().err();
-        let is_reason = |error: &_| matches!(error, DriverError::Transaction(why) if why.txn_requires_abort());
-        (reason.filter(is_reason).unwrap_or(error), None)
+        match self.producer.begin_transaction() {
+            Err(DriverError::Transaction(why)) if why.txn_requires_abort() => (DriverError::Transaction(why), None),
+            _ => (error, None),
+        }
     }
 
     /// The offset of the last transaction's marker, if the broker reported one.
     pub(super) fn take_marker_offset(&self) -> Option<i64> {
-        self.producer.as_ref()?.context().delivered().marker_offset.take().filter(|offset| *offset >= 0)
+        self.reports().delivered.lock().marker_offset.take().filter(|offset| *offset >= 0)
     }
 
     /// The offsets of the transaction's rows. They are complete after a flush.
     pub(super) fn take_row_offsets(&self) -> Offsets {
-        self.producer.as_ref().map(|producer| mem::take(&mut producer.context().delivered().rows)).unwrap_or_default()
-    }
-
-    fn open_producer(&self) -> Result<&BaseProducer<Reports>, DriverError> {
-        self.producer.as_deref().ok_or(DriverError::Canceled)
+        mem::take(&mut self.reports().delivered.lock().rows)
     }
 
     /// Fetches a topic's metadata, so that the producer knows all its partitions. Returns their number.
     pub(super) fn partitions(&self, topic: &str) -> Result<i32, DriverError> {
-        let partitions = partitions_of(self.open_producer()?.client(), topic, self.timeout)?;
+        let partitions = partitions_of(self.producer.client(), topic, self.timeout)?;
         partitions.ok_or(DriverError::MetadataFetch(Code::UnknownTopicOrPartition))
     }
 
@@ -238,25 +221,24 @@ impl Transactional {
 
     /// Sends rows that have neither headers nor a timestamp, at a fraction of the cost of `send_row`.
     pub(super) fn send_batch(&self, to: (&str, i32), mut rows: &[KeyValue<'_>]) -> Result<(), DriverError> {
-        let producer = self.open_producer()?;
         let began = Instant::now();
-        poll_report(producer);
+        poll_report(&self.producer);
         loop {
             self.check()?;
-            rows = rows.get(ffi::produce_batch(producer, to, rows)?..).unwrap_or_default();
+            rows = rows.get(ffi::produce_batch(&self.producer, to, rows)?..).unwrap_or_default();
             if rows.is_empty() {
                 return Ok(());
             }
             if began.elapsed() > self.limits.transaction_timeout {
                 return Err(DriverError::MessageProduction(Code::QueueFull));
             }
-            await_reports(producer, self.is_spread);
+            await_reports(&self.producer, self.is_spread);
         }
     }
 
     /// Sends a record to the marker topic.
     pub(super) fn send_marker(&mut self, partition: i32, key: &str, value: Option<&[u8]>) -> Result<(), DriverError> {
-        let topic = self.open_producer()?.context().markers.clone();
+        let topic = self.reports().markers.clone();
         let mut record = BaseRecord::with_opaque_to(&topic, MARKER).partition(partition).key(key.as_bytes());
         record.payload = value;
         self.send(record)
@@ -264,14 +246,13 @@ impl Transactional {
 
     fn send(&mut self, mut record: BaseRecord<'_, [u8], [u8], usize>) -> Result<(), DriverError> {
         self.sent = self.sent.wrapping_add(1);
-        let producer = self.open_producer()?;
         if self.sent.is_multiple_of(POLL_EVERY) {
-            poll_report(producer);
+            poll_report(&self.producer);
         }
         let began = Instant::now();
         loop {
             self.check()?;
-            match producer.send(record) {
+            match self.producer.send(record) {
                 Ok(()) => return Ok(()),
                 Err((error, unsent)) => {
                     let is_full = code_of(&error) == Some(Code::QueueFull);
@@ -279,7 +260,7 @@ impl Transactional {
                         return Err(error);
                     }
                     record = unsent;
-                    await_reports(producer, self.is_spread);
+                    await_reports(&self.producer, self.is_spread);
                 }
             }
         }
@@ -287,7 +268,7 @@ impl Transactional {
 
     /// Returns the first delivery failure of the transaction, if there is one.
     fn check(&self) -> Result<(), DriverError> {
-        let first = self.open_producer()?.context().delivered().first_failure.clone();
+        let first = self.reports().delivered.lock().first_failure.clone();
         first.map_or(Ok(()), |(error, _)| Err(error))
     }
 
@@ -302,10 +283,9 @@ impl Transactional {
     }
 
     fn flush_within(&self, timeout: Duration) -> Result<(), DriverError> {
-        let producer = self.open_producer()?;
         let began = Instant::now();
-        while producer.in_flight_count() > 0 {
-            await_reports(producer, true);
+        while self.producer.in_flight_count() > 0 {
+            await_reports(&self.producer, true);
             self.check()?;
             if began.elapsed() > timeout {
                 return Err(DriverError::Flush(Code::OperationTimedOut));
@@ -322,24 +302,23 @@ impl Transactional {
         {
             tracing::debug!(error = error_text(&error), "cannot commit a barrier; replacing the producer");
             self.roll_back();
-            self.open_producer()?.context().incidents().needs_new_epoch = true;
+            self.reports().incidents.lock().needs_new_epoch = true;
         }
         Ok(())
     }
 
     fn commit(&self) -> Result<(), DriverError> {
-        self.open_producer()?.commit_transaction(self.timeout)?;
+        self.producer.commit_transaction(self.timeout)?;
         self.check_end();
         Ok(())
     }
 
     /// Finds out whether the `EndTxn` that has just succeeded was a retry.
     fn check_end(&self) {
-        let Ok(producer) = self.open_producer() else { return };
-        let reports = producer.context();
+        let reports = self.reports();
         // librdkafka may skip the request if no record has reached a broker.
-        let is_expected = reports.delivered().has_records;
-        if await_incidents(producer, self.timeout) && is_expected && !reports.incidents().expect_end() {
+        let is_expected = reports.delivered.lock().has_records;
+        if await_incidents(&self.producer, self.timeout) && is_expected && !reports.incidents.lock().expect_end() {
             reports.distrust_log();
         }
     }
@@ -368,10 +347,9 @@ impl Transactional {
     /// as it must if any record was not acknowledged.
     pub(super) fn roll_back(&mut self) -> bool {
         self.leftovers = Leftovers::default();
-        let Ok(producer) = self.open_producer() else { return false };
         let began = Instant::now();
         // Each call resumes the same abort. The delivery reports of the purged records must be polled in between.
-        while let Err(error) = producer.abort_transaction(ABORT_STEP) {
+        while let Err(error) = self.producer.abort_transaction(ABORT_STEP) {
             let is_retriable = matches!(&error, DriverError::Transaction(why) if why.is_retriable());
             if !is_retriable || began.elapsed() > ABORT_TIMEOUT.min(self.timeout) {
                 tracing::debug!(
@@ -380,7 +358,7 @@ impl Transactional {
                 );
                 return false;
             }
-            poll(producer, POLL);
+            poll(&self.producer, POLL);
         }
         // An abort succeeds only once every delivery report has been handled.
         self.check_end();

@@ -23,14 +23,16 @@ impl Anchor {
     pub(super) fn of(record: &KafkaMessage, leader_epoch: i32) -> Self {
         let mut checksum = crc32fast::Hasher::new();
         checksum.update(&record.timestamp_ms.unwrap_or_default().to_le_bytes());
-        [&record.key, &record.value].into_iter().flatten().for_each(|bytes| checksum.update(bytes));
+        checksum.update(record.key.as_deref().unwrap_or_default());
+        checksum.update(record.value.as_deref().unwrap_or_default());
         Self { offset: record.offset, leader_epoch, checksum: checksum.finalize() }
     }
 
     pub(super) fn is_same_record(self, other: Self) -> bool {
-        let epochs = [self.leader_epoch, other.leader_epoch];
-        (self.offset, self.checksum) == (other.offset, other.checksum)
-            && (self.leader_epoch == other.leader_epoch || epochs.contains(&NO_EPOCH))
+        let lacks_epoch = self.leader_epoch == NO_EPOCH || other.leader_epoch == NO_EPOCH;
+        self.offset == other.offset
+            && self.checksum == other.checksum
+            && (lacks_epoch || self.leader_epoch == other.leader_epoch)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 
-use super::position::KafkaPosition;
+use super::KafkaPosition;
 
 /// When the job last had nothing to read, or began to load the topic, in seconds since the Unix epoch. No tombstone
 /// that it needs expires sooner than `delete.retention.ms` after that.

@@ -3,7 +3,6 @@
 
 use std::{
     collections::BTreeMap,
-    future::Future,
     sync::{Arc, atomic::Ordering},
     thread,
     time::{Duration, Instant},
@@ -18,17 +17,17 @@ use rdkafka::{
 };
 
 use super::{
-    consumer::{cannot, consumer_config, missing, off_thread, to_cause},
+    KafkaPosition, Settings, TopicInfo,
+    consumer::{COMMIT_FAILED, cannot, consumer_config, missing, off_thread, to_cause},
     context::EventContext,
-    offsets::{GroupOffset, RELEASED, STAMP},
-    position::{Ends, KafkaPosition, Origin, Split, TopicInfo},
-    settings::Settings,
+    offsets::{Committed, GroupOffset, RELEASED, STAMP},
+    position::{Ends, Origin, Split},
 };
 use crate::{
     attempts::with_fresh_metadata,
     connection::{Brokers, enable_debug_log},
-    ends::{checked_offsets, ends_of, list_offsets, offsets_of, partitions_of, topic_id_of},
-    events::close,
+    ends::{checked_offsets, ends_of, list_offsets, offset_list, offsets_of, partitions_of, topic_id_of},
+    events::AutoClose,
     failure::{FailureKind, code_of, kind_of},
     ffi,
     login::{ConnectError, first_response},
@@ -43,40 +42,39 @@ const POLL: Duration = Duration::from_millis(10);
 
 type Consumer = BaseConsumer<EventContext>;
 
-/// A consumer of a topic's committed records, whose partitions are assigned by hand.
+/// A consumer of a topic's committed records, whose partitions are assigned by hand. Clones share the consumer.
+///
+/// Some methods poll the consumer to handle its events, and would discard any record that arrives. Their comments say
+/// "Only before reading".
+#[derive(Clone)]
 pub(crate) struct Cluster {
-    /// `None` only while it is dropped.
-    consumer: Option<Arc<Consumer>>,
+    consumer: Arc<AutoClose<Consumer>>,
     topic: Arc<str>,
     group: Arc<str>,
     split: Split,
     /// The partitions of [`Split::SHARED`].
-    assigned: Vec<i32>,
+    assigned: Arc<[i32]>,
     timeout: Duration,
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        close(self.consumer.take());
-    }
 }
 
 impl Cluster {
     /// Connects, whether or not the topic exists.
     pub(crate) async fn connect(settings: &Settings, topic: &Arc<str>) -> Result<Self, Cause> {
-        let Settings { brokers, group, split, .. } = settings;
-        let mut config = consumer_config(brokers, group);
+        let brokers = settings.brokers.clone();
+        let mut config = consumer_config(&brokers, &settings.group);
         enable_debug_log(&mut config, "topic");
-        let context =
-            EventContext { topic: topic.clone(), debug_log: brokers.debug_log.clone(), ..EventContext::default() };
+        let context = EventContext { topic: topic.clone(), debug_log: brokers.debug_log.clone(), ..Default::default() };
         let consumer = brokers.connect(&config, context, Consumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
-        let assigned = settings.assigned_in(topic).collect();
-        let topic = topic.clone();
-        let group = group.clone();
-        let timeout = brokers.call_timeout();
-        let cluster = Self { consumer: Some(consumer), topic, group, split: *split, assigned, timeout };
-        cluster.await_first_response(brokers.clone()).await?;
+        let cluster = Self {
+            consumer: Arc::new(AutoClose::new(consumer)),
+            topic: topic.clone(),
+            group: settings.group.clone(),
+            split: settings.split,
+            assigned: settings.assigned_in(topic).collect(),
+            timeout: brokers.call_timeout(),
+        };
+        cluster.blocking(move |cluster| cluster.await_first_response(&brokers)).await?;
         Ok(cluster)
     }
 
@@ -87,113 +85,110 @@ impl Cluster {
         if info.count.is_none() {
             return Err(missing(topic));
         }
-        info.origin.topic_id = cluster.first_id().await?;
+        info.origin.topic_id = cluster.blocking(Self::first_id).await?;
         Ok((cluster, info))
     }
 
-    fn consumer(&self) -> Result<&Arc<Consumer>, Cause> {
-        self.consumer.as_ref().ok_or_else(|| Cause::new("the consumer is closed"))
+    /// Runs blocking requests on another thread.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> Result<T, Cause> + Send + 'static,
+    ) -> Result<T, Cause> {
+        let cluster = self.clone();
+        off_thread(move || work(&cluster)).await
     }
 
-    /// Waits for the cluster's first response. Must not be called once records are read: it would consume them.
-    async fn await_first_response(&self, brokers: Brokers) -> Result<(), Cause> {
-        let consumer = self.consumer()?.clone();
-        let topic = self.topic.clone();
-        off_thread(move || {
-            let request = |timeout| {
-                let response = consumer.fetch_metadata(Some(&topic), timeout);
-                // Polling runs the error callback, which alone learns of a rejected login.
-                while response.is_err() && consumer.poll(POLL).is_some() {}
-                response
-            };
-            first_response(&brokers, &consumer.context().rejection, request).map(drop).map_err(|why| match why {
-                ConnectError::Refused(_) => Cause::new(why),
-                ConnectError::Failed { .. } | ConnectError::NoToken(_) => Cause::temporary(why),
-            })
-        })
-        .await
+    fn events(&self) -> &EventContext {
+        self.consumer.context()
     }
 
-    /// Returns the topic's id, from librdkafka's log or else from a request. Must not be called once records are read:
-    /// it would consume them.
-    async fn first_id(&self) -> Result<Option<String>, Cause> {
-        if let Some(id) = self.logged_id().await? {
-            return Ok(Some(id));
+    /// Blocks. Only before reading.
+    fn await_first_response(&self, brokers: &Brokers) -> Result<(), Cause> {
+        let request = |timeout| {
+            let response = self.consumer.fetch_metadata(Some(&self.topic), timeout);
+            // Polling runs the error callback, which alone learns of a rejected login.
+            while response.is_err() && self.consumer.poll(POLL).is_some() {}
+            response
+        };
+        match first_response(brokers, &self.events().rejection, request) {
+            Ok(_) => Ok(()),
+            Err(why @ ConnectError::Refused(_)) => Err(Cause::new(why)),
+            Err(why @ (ConnectError::Failed { .. } | ConnectError::NoToken(_))) => Err(Cause::temporary(why)),
         }
-        let id = self.request_id().await?;
+    }
+
+    /// Returns the topic's id, from librdkafka's log or else from a request. Blocks. Only before reading.
+    fn first_id(&self) -> Result<Option<String>, Cause> {
+        let events = self.events();
+        let deadline = Instant::now() + if events.debug_log.topic_ids.is_missing() { POLL } else { ID_TIMEOUT };
+        loop {
+            if let Some(id) = &events.ids.lock().first {
+                return Ok(Some(id.clone()));
+            }
+            if Instant::now() >= deadline {
+                break;
+            }
+            // No partition is assigned, so this poll handles only log lines.
+            let _ = self.consumer.poll(POLL);
+        }
+        let id = self.request_id(self.timeout)?;
         if id.is_some() {
-            let context = self.consumer()?.context();
-            context.ids().is_unlogged = true;
-            context.debug_log.topic_ids.set_missing("topic ids", "the source requests the id for each batch");
+            events.ids.lock().is_unlogged = true;
+            events.debug_log.topic_ids.set_missing("topic ids", "the source requests the id for each batch");
         }
         Ok(id)
     }
 
-    async fn request_id(&self) -> Result<Option<String>, Cause> {
-        let consumer = self.consumer()?.clone();
-        let timeout = self.timeout;
-        off_thread(move || learn_id(&consumer, timeout)).await
+    /// Requests the topic's id, and records it. Blocks.
+    fn request_id(&self, timeout: Duration) -> Result<Option<String>, Cause> {
+        let id = topic_id_of(self.consumer.client(), &self.topic, timeout).map_err(|error| self.undescribed(&error))?;
+        if let Some(id) = &id {
+            self.events().ids.lock().learn(id);
+        }
+        Ok(id)
+    }
+
+    fn undescribed(&self, error: &DriverError) -> Cause {
+        cannot(&format!("describe Kafka topic {}", self.topic), error)
     }
 
     /// Requests the topic's id if [`check_not_recreated`](Self::check_not_recreated) cannot rely on the log.
     pub(super) async fn refresh_unlogged_id(&self) -> Result<(), Cause> {
-        let is_unlogged = self.consumer()?.context().ids().is_unlogged;
-        if is_unlogged {
-            self.request_id().await?;
+        if self.events().ids.lock().is_unlogged {
+            self.blocking(|cluster| cluster.request_id(cluster.timeout)).await?;
         }
         Ok(())
     }
 
-    async fn logged_id(&self) -> Result<Option<String>, Cause> {
-        let consumer = self.consumer()?.clone();
-        off_thread(move || {
-            let is_missing = consumer.context().debug_log.topic_ids.is_missing();
-            let end = Instant::now() + if is_missing { POLL } else { ID_TIMEOUT };
-            loop {
-                let id = consumer.context().ids().first.clone();
-                if id.is_some() || Instant::now() >= end {
-                    return Ok(id);
-                }
-                // No partition is assigned, so this poll handles only log lines.
-                let _ = consumer.poll(POLL);
-            }
-        })
-        .await
-    }
-
     /// Fails if the topic was recreated while it was read, because its offsets then refer to other records.
     pub(super) fn check_not_recreated(&self) -> Result<(), Cause> {
-        let Some(id) = self.consumer()?.context().ids().changed.clone() else { return Ok(()) };
-        let topic = &self.topic;
-        Err(Cause::lost(format!("Kafka topic {topic} was recreated with id {id} while the job read it")))
+        let Some(id) = self.events().ids.lock().changed.clone() else { return Ok(()) };
+        Err(Cause::lost(format!("Kafka topic {} was recreated with id {id} while the job read it", self.topic)))
     }
 
     /// Returns the number of partitions; 0 if the topic does not exist.
     pub(crate) async fn count(&self) -> Result<i32, Cause> {
-        let consumer = self.consumer()?.clone();
-        let topic = self.topic.clone();
-        let timeout = self.timeout;
-        let failed = |error| cannot(&format!("describe Kafka topic {}", self.topic), &error);
-        let count = off_thread(move || Ok(partitions_of(consumer.client(), &topic, timeout))).await?;
-        Ok(count.map_err(failed)?.unwrap_or(0))
+        Ok(self.blocking(|cluster| cluster.request_count(cluster.timeout)).await?.unwrap_or(0))
     }
 
+    /// Blocks.
+    fn request_count(&self, timeout: Duration) -> Result<Option<i32>, Cause> {
+        partitions_of(self.consumer.client(), &self.topic, timeout).map_err(|error| self.undescribed(&error))
+    }
+
+    /// Returns the members of the consumer group.
     pub(crate) async fn members(&self) -> Result<Vec<GroupMember>, Cause> {
-        let consumer = self.consumer()?.clone();
-        let group = self.group.clone();
-        let timeout = self.timeout;
-        let topic = self.topic.clone();
-        off_thread(move || {
+        self.blocking(|Self { consumer, topic, group, timeout, .. }| {
             let began = Instant::now();
             let mut attempt = Duration::from_secs(2);
             loop {
-                let members = group_members(consumer.client(), &group, attempt.min(timeout));
+                let members = group_members(consumer.client(), group, attempt.min(*timeout));
                 match members.map_err(|error| cannot(&format!("describe the consumer group {group}"), &error)) {
-                    Err(error) if error.is_temporary() && began.elapsed() < timeout => thread::sleep(POLL * 10),
+                    Err(error) if error.is_temporary() && began.elapsed() < *timeout => thread::sleep(POLL * 10),
                     members => return members,
                 }
                 // The client forgets a broker that has left the cluster.
-                let _ = consumer.fetch_metadata(Some(&topic), attempt);
+                let _ = consumer.fetch_metadata(Some(topic), attempt);
                 attempt = (attempt * 2).min(Duration::from_secs(10));
             }
         })
@@ -201,7 +196,7 @@ impl Cluster {
     }
 
     /// Marks the group's offsets in the split as obsolete. With `deletes`, removes them if the job has that permission.
-    /// Must not be called once records are read: it would consume them.
+    /// Only before reading.
     pub(crate) async fn release_offsets(&self, deletes: bool) -> Result<(), Cause> {
         let offsets = match self.committed(self.split.partitions(self.count().await?)).await {
             Err(_) if self.is_group_denied() => return Ok(()),
@@ -211,11 +206,8 @@ impl Cluster {
             return Ok(());
         }
         let list = self.stamped(offsets.iter().map(|(partition, offset)| (*partition, offset.next)), RELEASED)?;
-        let consumer = self.consumer()?.clone();
-        let group = self.group.clone();
-        let timeout = self.timeout;
-        off_thread(move || {
-            if deletes && ffi::delete_offsets(consumer.client(), &group, &list, timeout).is_ok() {
+        self.blocking(move |Self { consumer, group, timeout, .. }| {
+            if deletes && ffi::delete_offsets(consumer.client(), group, &list, *timeout).is_ok() {
                 return Ok(());
             }
             let committed = consumer.commit(&list, CommitMode::Sync);
@@ -224,69 +216,70 @@ impl Cluster {
         .await
     }
 
+    /// Whether the brokers have denied the job access to its consumer group.
     pub(super) fn is_group_denied(&self) -> bool {
-        self.consumer.as_ref().is_some_and(|consumer| consumer.context().is_group_denied.load(Ordering::Relaxed))
+        self.events().is_group_denied.load(Ordering::Relaxed)
     }
 
     /// Like [`committed`](Self::committed), with one short attempt. It may be called while records are read.
-    pub(super) async fn committed_now(
-        &self,
-        partitions: impl Iterator<Item = i32>,
-    ) -> Result<BTreeMap<i32, GroupOffset>, Cause> {
+    pub(super) async fn committed_now(&self, partitions: impl Iterator<Item = i32>) -> Result<Committed, Cause> {
         let list = self.list(partitions.map(|partition| (partition, 0)))?;
-        let consumer = self.consumer()?.clone();
         if list.count() == 0 {
             return Ok(BTreeMap::new());
         }
-        let fetch = move || consumer.committed_offsets(list, OFFSETS_TIMEOUT).and_then(|list| group_offsets(&list));
-        off_thread(move || fetch().map_err(to_cause)).await
+        self.blocking(move |cluster| cluster.request_committed(list, OFFSETS_TIMEOUT).map_err(to_cause)).await
     }
 
-    /// Returns the group's committed offsets in these partitions. Must not be called once records are read: it would
-    /// consume them.
-    pub(crate) async fn committed(
-        &self,
-        partitions: impl Iterator<Item = i32>,
-    ) -> Result<BTreeMap<i32, GroupOffset>, Cause> {
+    /// Returns the group's committed offsets in these partitions. Only before reading.
+    pub(crate) async fn committed(&self, partitions: impl Iterator<Item = i32>) -> Result<Committed, Cause> {
         let list = self.list(partitions.map(|partition| (partition, 0)))?;
-        let timeout = self.timeout;
         if list.count() == 0 {
             return Ok(BTreeMap::new());
         }
-        let consumer = self.consumer()?.clone();
-        let topic = self.topic.clone();
-        off_thread(move || {
-            let began = Instant::now();
-            let mut attempt = Duration::from_secs(1);
-            let committed = loop {
-                match consumer.committed_offsets(list.clone(), attempt).and_then(|committed| group_offsets(&committed))
-                {
-                    Err(error) if kind_of(&error) == FailureKind::Transient && began.elapsed() < timeout => {
-                        while consumer.poll(POLL).is_some() {}
-                        if consumer.context().is_group_denied.load(Ordering::Relaxed)
-                            || code_of(&error) == Some(Code::GroupAuthorizationFailed)
-                        {
-                            consumer.context().is_group_denied.store(true, Ordering::Relaxed);
-                            break Err(DriverError::OffsetFetch(Code::GroupAuthorizationFailed));
-                        }
-                        attempt = (attempt * 2).min(timeout.saturating_sub(began.elapsed()));
-                    }
-                    committed => break committed,
-                }
-            };
-            committed.map_err(|error| cannot(&format!("fetch the group's offsets in {topic}"), &error))
+        self.blocking(move |cluster| {
+            let failed = |error| cannot(&format!("fetch the group's offsets in {}", cluster.topic), &error);
+            cluster.retry_committed(&list).map_err(failed)
         })
         .await
+    }
+
+    /// Blocks.
+    fn retry_committed(&self, list: &TopicPartitionList) -> KafkaResult<Committed> {
+        let began = Instant::now();
+        let mut attempt = Duration::from_secs(1);
+        loop {
+            let error = match self.request_committed(list.clone(), attempt) {
+                Err(error) if kind_of(&error) == FailureKind::Transient && began.elapsed() < self.timeout => error,
+                result => return result,
+            };
+            // A denied request may only time out. Polling runs the error callback, which learns the reason.
+            while self.consumer.poll(POLL).is_some() {}
+            if self.is_group_denied() || code_of(&error) == Some(Code::GroupAuthorizationFailed) {
+                self.events().is_group_denied.store(true, Ordering::Relaxed);
+                return Err(DriverError::OffsetFetch(Code::GroupAuthorizationFailed));
+            }
+            attempt = (attempt * 2).min(self.timeout.saturating_sub(began.elapsed()));
+        }
+    }
+
+    /// Blocks.
+    fn request_committed(&self, list: TopicPartitionList, timeout: Duration) -> KafkaResult<Committed> {
+        let list = self.consumer.committed_offsets(list, timeout)?;
+        let offsets = checked_offsets(&list)?;
+        let mut committed = BTreeMap::new();
+        for element in list.elements() {
+            if let Some(&next) = offsets.get(&element.partition()) {
+                committed.insert(element.partition(), GroupOffset { next, stamp: element.metadata().to_owned() });
+            }
+        }
+        Ok(committed)
     }
 
     /// Returns the first offset at or after a time, in the partitions that have one.
     pub(super) async fn offsets_at(&self, info: &TopicInfo, timestamp_ms: i64) -> Result<BTreeMap<i32, i64>, Cause> {
         let list = self.list(info.ends.keys().map(|partition| (*partition, timestamp_ms)))?;
-        let consumer = self.consumer()?.clone();
-        let topic = self.topic.clone();
-        let timeout = self.timeout;
-        off_thread(move || {
-            let found = with_fresh_metadata(consumer.client(), &topic, timeout, |attempt| {
+        self.blocking(move |Self { consumer, topic, timeout, .. }| {
+            let found = with_fresh_metadata(consumer.client(), topic, *timeout, |attempt| {
                 checked_offsets(&consumer.offsets_for_times(list.clone(), attempt)?)
             });
             found.map_err(|error| cannot(&format!("look up a timestamp in {topic}"), &error))
@@ -294,101 +287,102 @@ impl Cluster {
         .await
     }
 
+    /// The partition's end offset as of the last fetch. It takes no request.
     pub(super) fn cached_end(&self, partition: i32) -> Option<i64> {
-        ffi::cached_end(self.consumer.as_ref()?.client(), &self.topic, partition)
+        ffi::cached_end(self.consumer.client(), &self.topic, partition)
     }
 
     /// Fetches the number of partitions, and the first and end offsets of the split's partitions that are not in
-    /// `known`.
+    /// `known`. The future borrows nothing, so it can run in the background.
     pub(super) fn fetch_info(
         &self,
         known: &KafkaPosition,
         timeout: Duration,
     ) -> impl Future<Output = Result<TopicInfo, Cause>> + Send + use<> {
-        let consumer = self.consumer().cloned();
-        let topic = self.topic.clone();
-        let split = self.split;
-        let assigned = self.assigned.clone();
-        let known: Vec<_> = known.offsets().map(|(partition, _)| partition).collect();
-        async move {
-            let consumer = consumer?;
-            off_thread(move || {
-                let count = partitions_of(consumer.client(), &topic, timeout);
-                let count = count.map_err(|error| cannot(&format!("describe Kafka topic {topic}"), &error))?;
-                let is_read = |partition: &i32| split.contains(*partition) || assigned.binary_search(partition).is_ok();
-                let new = (0..count.unwrap_or(0)).filter(is_read).filter(|number| known.binary_search(number).is_err());
-                let new: Vec<_> = new.collect();
-                let list =
-                    |which| list_offsets(&consumer, &topic, new.iter().copied(), which, timeout.min(OFFSETS_TIMEOUT));
-                // A partition that these two requests miss gets its own request, so that its error names it.
-                let [low, high] = [Offset::Beginning, Offset::End]
-                    .map(|which| if new.len() > 1 { list(which).unwrap_or_default() } else { BTreeMap::new() });
-                let ends = new.into_iter().map(|partition| {
-                    let listed = low.get(&partition).copied().zip(high.get(&partition).copied());
-                    let ends = listed.map_or_else(|| ends_of(consumer.client(), (&topic, partition), timeout), Ok);
-                    let (low, high) =
-                        ends.map_err(|error| cannot(&format!("list the offsets of {topic} [{partition}]"), &error))?;
-                    Ok((partition, Ends { low, high }))
-                });
-                let ends: BTreeMap<_, _> = ends.collect::<Result<_, Cause>>()?;
-                let cluster_id = consumer.client().fetch_cluster_id(timeout);
-                let topic_id = consumer.context().ids().first.clone();
-                if topic_id.is_some() && count.is_some() {
-                    // librdkafka might log the first id, but not a change. The next check repeats a failed request.
-                    let _ = learn_id(&consumer, timeout.min(ID_TIMEOUT));
-                }
-                let origin = Origin { topic: topic.to_string(), topic_id, cluster_id, split };
-                Ok(TopicInfo { origin, count, ends, first: BTreeMap::new() })
-            })
-            .await
+        let cluster = self.clone();
+        let known: Vec<_> = known.partitions.keys().copied().collect();
+        off_thread(move || cluster.request_info(&known, timeout))
+    }
+
+    /// Blocks.
+    fn request_info(&self, known: &[i32], timeout: Duration) -> Result<TopicInfo, Cause> {
+        let count = self.request_count(timeout)?;
+        let is_read =
+            |partition: &i32| self.split.contains(*partition) || self.assigned.binary_search(partition).is_ok();
+        let is_new = |partition: &i32| known.binary_search(partition).is_err();
+        let partitions: Vec<_> = (0..count.unwrap_or(0)).filter(is_read).filter(is_new).collect();
+        let ends = self.request_ends(&partitions, timeout)?;
+        let cluster_id = self.consumer.client().fetch_cluster_id(timeout);
+        let topic_id = self.events().ids.lock().first.clone();
+        if topic_id.is_some() && count.is_some() {
+            // librdkafka might log the first id, but not a change. The next check repeats a failed request.
+            let _ = self.request_id(timeout.min(ID_TIMEOUT));
         }
+        let origin = Origin { topic: self.topic.to_string(), topic_id, cluster_id, split: self.split };
+        Ok(TopicInfo { origin, count, ends, first: BTreeMap::new() })
+    }
+
+    /// Blocks.
+    fn request_ends(&self, partitions: &[i32], timeout: Duration) -> Result<BTreeMap<i32, Ends>, Cause> {
+        let topic = &*self.topic;
+        let list_all = |which| {
+            if partitions.len() < 2 {
+                return BTreeMap::new();
+            }
+            let timeout = timeout.min(OFFSETS_TIMEOUT);
+            list_offsets(&self.consumer, topic, partitions.iter().copied(), which, timeout).unwrap_or_default()
+        };
+        let lows = list_all(Offset::Beginning);
+        let highs = list_all(Offset::End);
+        let mut ends = BTreeMap::new();
+        for &partition in partitions {
+            let (low, high) = match (lows.get(&partition), highs.get(&partition)) {
+                (Some(low), Some(high)) => (*low, *high),
+                // A partition that those two requests miss gets its own request, so that its error names it.
+                _ => ends_of(self.consumer.client(), (topic, partition), timeout)
+                    .map_err(|error| cannot(&format!("list the offsets of {topic} [{partition}]"), &error))?,
+            };
+            ends.insert(partition, Ends { low, high });
+        }
+        Ok(ends)
     }
 
     /// Replaces the assignment with these partitions, each with its next offset.
     pub(super) fn assign(&self, wanted: &[(i32, i64)]) -> Result<(), Cause> {
-        let assigned =
-            self.list(wanted.iter().copied()).and_then(|list| self.consumer()?.assign(&list).map_err(to_cause));
+        let assigned = self.list(wanted.iter().copied()).and_then(|list| self.consumer.assign(&list).map_err(to_cause));
         assigned.map_err(|error| Cause::new(format!("cannot read {}: {error}", self.topic)))
     }
 
     /// Returns the next fetched record or error, without waiting.
-    pub(super) fn poll(&self) -> Result<Option<KafkaResult<BorrowedMessage<'_>>>, Cause> {
-        let consumer = self.consumer()?;
+    pub(super) fn poll(&self) -> Option<KafkaResult<BorrowedMessage<'_>>> {
         // A poll returns nothing for a log line, and each metadata refresh queues some for every partition.
         loop {
-            let polled = consumer.poll(Duration::ZERO);
-            if polled.is_some() || !consumer.context().has_logged.swap(false, Ordering::Relaxed) {
-                return Ok(polled);
+            let polled = self.consumer.poll(Duration::ZERO);
+            if polled.is_some() || !self.events().has_logged.swap(false, Ordering::Relaxed) {
+                return polled;
             }
         }
     }
 
     /// The offset of the end-of-partition event that [`poll`](Self::poll) has just returned.
-    pub(super) fn eof_offset(&self, partition: i32) -> Result<i64, Cause> {
-        let consumer = self.consumer()?;
-        Ok(consumer.context().eof.offset(consumer, partition))
+    pub(super) fn eof_offset(&self, partition: i32) -> i64 {
+        self.events().eof.offset(&self.consumer, partition)
     }
 
     /// Returns the consumer's next offset in each assigned partition. It also moves past transaction markers.
     pub(super) fn positions(&self) -> Result<BTreeMap<i32, i64>, Cause> {
-        self.consumer()?.position().map(|positions| offsets_of(&positions)).map_err(to_cause)
+        self.consumer.position().map(|positions| offsets_of(&positions)).map_err(to_cause)
     }
 
     /// Commits a position to the consumer group for lag monitoring, without waiting.
     pub(super) fn commit_offsets(&self, position: &KafkaPosition) {
-        let committed = self
-            .stamped(position.offsets(), STAMP)
-            .and_then(|list| self.consumer()?.commit(&list, CommitMode::Async).map_err(to_cause));
-        if let (Err(error), Some(consumer)) = (committed, &self.consumer) {
-            let commit_warnings = &consumer.context().commit_warnings;
-            commit_warnings.warn(
-                &self.topic,
-                "cannot commit group offsets; lag monitoring is out of date",
-                &error.to_string(),
-            );
+        let list = self.stamped(position.offsets(), STAMP);
+        if let Err(error) = list.and_then(|list| self.consumer.commit(&list, CommitMode::Async).map_err(to_cause)) {
+            self.events().commit_warnings.warn(&self.topic, COMMIT_FAILED, &error.to_string());
         }
     }
 
+    /// Lists offsets to commit, with `stamp` as the metadata of each.
     fn stamped(&self, offsets: impl Iterator<Item = (i32, i64)>, stamp: &str) -> Result<TopicPartitionList, Cause> {
         let list = self.list(offsets)?;
         list.elements().iter_mut().for_each(|element| element.set_metadata(stamp));
@@ -396,30 +390,6 @@ impl Cluster {
     }
 
     fn list(&self, offsets: impl Iterator<Item = (i32, i64)>) -> Result<TopicPartitionList, Cause> {
-        let mut list = TopicPartitionList::new();
-        for (partition, next) in offsets {
-            list.add_partition_offset(&self.topic, partition, Offset::Offset(next)).map_err(to_cause)?;
-        }
-        Ok(list)
+        offset_list(&self.topic, offsets).map_err(to_cause)
     }
-}
-
-/// Requests the topic's id, and records it. Blocks.
-fn learn_id(consumer: &Consumer, timeout: Duration) -> Result<Option<String>, Cause> {
-    let context = consumer.context();
-    let id = topic_id_of(consumer.client(), &context.topic, timeout);
-    let id = id.map_err(|error| cannot(&format!("describe Kafka topic {}", context.topic), &error))?;
-    if let Some(id) = &id {
-        context.ids().learn(id);
-    }
-    Ok(id)
-}
-
-fn group_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, GroupOffset>> {
-    let offsets = checked_offsets(list)?;
-    let stamped = list.elements().into_iter().filter_map(|element| {
-        let next = *offsets.get(&element.partition())?;
-        Some((element.partition(), GroupOffset { next, stamp: element.metadata().to_owned() }))
-    });
-    Ok(stamped.collect())
 }

@@ -1,9 +1,6 @@
 //! The configuration, errors and warnings that all consumers of a source have in common.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use ratified_runtime::{Cause, author::traced_blocking};
 use rdkafka::{
@@ -14,8 +11,10 @@ use rdkafka::{
 use crate::{
     connection::Brokers,
     failure::{FailureKind, code_of, describe, error_text, kind_of},
+    mutex::Mutex,
 };
 
+pub(crate) const COMMIT_FAILED: &str = "cannot commit group offsets; lag monitoring is out of date";
 /// The minimum interval between two warnings about a recurring failure.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -29,7 +28,7 @@ impl LogLimiter {
     }
 
     pub(crate) fn log(&self, log: impl FnOnce()) {
-        let mut at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut at = self.0.lock();
         if at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             *at = Some(Instant::now());
             log();
@@ -60,6 +59,8 @@ pub(crate) fn consumer_config(brokers: &Brokers, group: &str) -> ClientConfig {
     config
 }
 
+/// Describes a failed operation, and decides whether the job retries it.
+///
 /// A rejected login is temporary here. The retry connects again, which reports wrong credentials.
 pub(crate) fn cannot(doing: &str, error: &DriverError) -> Cause {
     let text = describe(doing, error);

@@ -1,7 +1,7 @@
 //! Collects the events of a topic's consumer: errors, ends of partitions, and the topic ids in librdkafka's log.
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -12,13 +12,14 @@ use rdkafka::{
     error::{KafkaError as DriverError, KafkaResult, RDKafkaErrorCode as Code},
 };
 
-use super::consumer::LogLimiter;
+use super::consumer::{COMMIT_FAILED, LogLimiter};
 use crate::{
     debug_log::DebugLog,
     eof::LastEof,
     events::Events,
     failure::{code_of, error_text},
     login::LoginRejection,
+    mutex::Mutex,
 };
 
 /// Collects a consumer's events. librdkafka reads a recreated topic at the old offsets, and only logs the new id.
@@ -29,8 +30,9 @@ pub(crate) struct EventContext {
     pub(crate) ids: Mutex<Ids>,
     pub(crate) commit_warnings: LogLimiter,
     pub(crate) rejection: LoginRejection,
-    /// Requests to the group only time out in this case.
+    /// The brokers have denied access to the consumer group. Requests to the group then only time out.
     pub(crate) is_group_denied: AtomicBool,
+    /// Whether the last poll has handled a log line.
     pub(crate) has_logged: AtomicBool,
     pub(crate) eof: LastEof,
 }
@@ -41,12 +43,6 @@ pub(crate) struct Ids {
     pub(crate) changed: Option<String>,
     /// The topic has an id that the log did not report, so the log would not report a change either.
     pub(crate) is_unlogged: bool,
-}
-
-impl EventContext {
-    pub(crate) fn ids(&self) -> MutexGuard<'_, Ids> {
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Ids {
@@ -72,7 +68,7 @@ impl ClientContext for EventContext {
         if let Some(id) = id_in(message, &self.topic)
             && !self.debug_log.is_suppressed(message)
         {
-            self.ids().learn(id);
+            self.ids.lock().learn(id);
         }
         Events.log(level, what, message);
     }
@@ -91,11 +87,7 @@ impl ClientContext for EventContext {
 impl ConsumerContext for EventContext {
     fn commit_callback(&self, result: KafkaResult<()>, _: &TopicPartitionList) {
         if let Err(error) = result {
-            self.commit_warnings.warn(
-                &self.topic,
-                "cannot commit group offsets; lag monitoring is out of date",
-                &error_text(&error),
-            );
+            self.commit_warnings.warn(&self.topic, COMMIT_FAILED, &error_text(&error));
         }
     }
 }

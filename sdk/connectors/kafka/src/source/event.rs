@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
 
-use super::message::KafkaMessage;
+use super::KafkaMessage;
 
 /// A decoded value with the other parts of its record. It serializes as its value alone.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use ratified_runtime::Cause;
 
 use super::{
-    KafkaPosition,
-    cluster::Cluster,
-    position::{Partition, Split},
-    settings::Settings,
+    Cluster, KafkaPosition, Partition, Settings, TopicInfo,
+    position::{Origin, Split},
     topic::accept,
 };
 
@@ -24,11 +22,12 @@ pub(crate) async fn join(
         let mut joined = info.empty_position();
         for (number, ends) in &info.ends {
             let from = starts.get(&(topic.clone(), *number)).and_then(Option::as_ref);
-            let mut own = info.without_partitions();
-            own.origin.split = Split::only(*number);
-            own.ends = [(*number, *ends)].into();
+            let origin = Origin { split: Split::only(*number), ..info.origin.clone() };
+            let own = TopicInfo { origin, count: info.count, ends: [(*number, *ends)].into(), first: BTreeMap::new() };
             let resolved = KafkaPosition::begin(from, &own).map_err(Cause::new)?;
             let position = accept(settings, resolved)?;
+            // The topic is only as recent as its oldest partition. One that has read nothing cannot have missed a
+            // delete.
             if !position.anchors.is_empty() {
                 joined.caught_up = if joined.anchors.is_empty() {
                     position.caught_up

@@ -13,7 +13,7 @@ use ratified_runtime::{
 };
 use serde::de::DeserializeOwned;
 
-use super::{KafkaMessage, KafkaPosition, KafkaSource, KafkaTyped, event::KafkaEvent, letters, typed::Undecoded};
+use super::{KafkaEvent, KafkaMessage, KafkaPosition, KafkaSource, KafkaTyped, letters, typed::Undecoded};
 use crate::failure::shown;
 
 /// A [`KafkaSource`] or [`KafkaGroup`](crate::KafkaGroup) whose values are deserialized from JSON. An invalid value is

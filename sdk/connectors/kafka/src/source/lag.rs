@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicI64, Ordering},
     },
     time::{Duration, Instant, UNIX_EPOCH},
@@ -19,13 +19,13 @@ use rdkafka::{
 };
 
 use super::{
-    KafkaPosition,
+    KafkaPosition, Settings,
     consumer::{cannot, consumer_config, off_thread},
-    settings::Settings,
 };
 use crate::{
     ends::{list_offsets, offsets_of, partitions_of},
-    events::{Events, close},
+    events::{AutoClose, Events},
+    mutex::Mutex,
 };
 
 /// All partitions of a job share a response for this long.
@@ -54,16 +54,8 @@ impl fmt::Debug for SharedOffsets {
 
 #[derive(Default)]
 struct Cache {
-    consumer: Option<Arc<BaseConsumer<Events>>>,
+    consumer: Option<AutoClose<BaseConsumer<Events>>>,
     topics: BTreeMap<Arc<str>, (Instant, KafkaResult<Offsets>)>,
-}
-
-impl Drop for Cache {
-    fn drop(&mut self) {
-        if let Some(consumer) = self.consumer.take() {
-            close(consumer);
-        }
-    }
 }
 
 struct Offsets {
@@ -79,7 +71,7 @@ impl Cache {
             Some(consumer) => consumer,
             none => {
                 let config = consumer_config(&settings.brokers, &settings.group);
-                none.insert(settings.brokers.connect(&config, Events, BaseConsumer::client)?)
+                none.insert(AutoClose::new(settings.brokers.connect(&config, Events, BaseConsumer::client)?))
             }
         };
         self.topics.retain(|_, (fetched_at, _)| fetched_at.elapsed() < MAX_AGE);
@@ -131,14 +123,15 @@ impl LagProbe<KafkaPosition> for Probe {
         let settings = self.settings.clone();
         let committed = committed.cloned();
         let lag = off_thread(move || {
-            let mut cache = settings.shared_offsets.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let lags = settings.topics.iter().map(|topic| {
-                let lag = cache.lag(&settings, topic, committed.as_ref().and_then(|position| position.topic(topic)));
-                lag.map_err(|error| {
+            let mut cache = settings.shared_offsets.0.lock();
+            let mut total = 0;
+            for topic in &settings.topics {
+                let position = committed.as_ref().and_then(|position| position.topic(topic));
+                total += cache.lag(&settings, topic, position).map_err(|error| {
                     cannot(&format!("list the offsets of {topic} at {}", settings.brokers.sorted_servers()), &error)
-                })
-            });
-            lags.sum::<Result<u64, Cause>>()
+                })?;
+            }
+            Ok(total)
         });
         Ok(progress(lag.await?, &self.last_timestamp))
     }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use ratified_runtime::{Cause, job::DeadLetter};
 use serde::{Deserialize, Serialize};
 
-use super::{KafkaMessage, consumer::off_thread, probe::Probe, readers::ReaderIds, settings::Settings};
-use crate::{events::close, sink::is_topic};
+use super::{KafkaMessage, Settings, consumer::off_thread, probe::Probe, readers::ReaderIds};
+use crate::sink::is_topic;
 
 /// Bytes are encoded like a letter's content.
 #[derive(Serialize, Deserialize)]
@@ -46,17 +46,17 @@ pub(super) fn schemas(letter: &DeadLetter) -> Option<Arc<ReaderIds>> {
 fn with_metadata(record: KafkaMessage, json: &str) -> Result<KafkaMessage, Cause> {
     let Metadata { key, headers, timestamp_ms, empty, .. } = serde_json::from_str(json)
         .map_err(|error| Cause::invalid_record(format!("the letter's metadata is invalid: {error}")))?;
-    let bytes = |text: Option<String>| {
-        let mut encoded = DeadLetter::new("", "", "");
-        let decode = |text| {
-            encoded.content = text;
-            encoded.bytes().map(Bytes::from)
-        };
-        text.map(decode).transpose()
-    };
+    let bytes = |text: Option<String>| text.map(decode_bytes).transpose();
     let headers = headers.into_iter().map(|(name, value)| Ok((name, bytes(value)?))).collect::<Result<_, Cause>>()?;
     let value = record.value.or(empty.then(Bytes::new));
     Ok(KafkaMessage { key: bytes(key)?, value, headers, timestamp_ms, ..record })
+}
+
+/// Reverses the encoding of a letter's content.
+fn decode_bytes(text: String) -> Result<Bytes, Cause> {
+    let mut letter = DeadLetter::new("", "", "");
+    letter.content = text;
+    letter.bytes().map(Bytes::from)
 }
 
 /// The record with only the letter's content, which is a tombstone if it is empty. The partition and offset are -1
@@ -86,12 +86,6 @@ fn parse_position(text: &str) -> Option<(&str, i32, i64)> {
 #[derive(Default)]
 pub(super) struct Originals(BTreeMap<Arc<str>, Arc<Probe>>);
 
-impl Drop for Originals {
-    fn drop(&mut self) {
-        std::mem::take(&mut self.0).into_values().for_each(close);
-    }
-}
-
 impl Originals {
     /// The original record with the letter's content as its value.
     pub(super) async fn restore(&mut self, settings: &Settings, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
@@ -100,7 +94,9 @@ impl Originals {
         let offset = edited.offset;
         if let Some(metadata) = letter.metadata() {
             return with_metadata(edited, metadata);
-        } else if offset < 0 {
+        }
+        if offset < 0 {
+            // The letter names no record to look up.
             return Ok(edited);
         }
         let probe = match self.0.entry(edited.topic.clone()) {

@@ -1,14 +1,16 @@
-//! [`KafkaSource`], which reads Kafka topics as the input of a job. It has one `TopicReader` for each topic. The job
-//! stores the next offsets as a [`KafkaPosition`] in each commit, and the consumer group's offsets only serve lag
-//! monitoring.
+//! [`KafkaSource`], which reads Kafka topics as the input of a job, and its options. The job stores the next offsets as
+//! a [`KafkaPosition`] in each commit, and the consumer group's offsets only serve lag monitoring.
+//!
+//! `reading` implements the source with one `TopicReader` (`topic`) for each topic, whose requests go through
+//! `cluster`. `json` and `typed` decode values. `relocate` computes the positions of an operator's commands.
 
 mod anchor;
 mod batch;
 mod caught_up;
-pub(crate) mod cluster;
+mod cluster;
 pub(crate) mod consumer;
 mod context;
-pub(crate) mod event;
+mod event;
 mod joined;
 mod json;
 mod lag;
@@ -22,9 +24,9 @@ pub(crate) mod readers;
 mod reading;
 mod relocate;
 mod replay;
-pub(crate) mod settings;
+mod settings;
 pub(crate) mod sharing;
-pub(crate) mod start;
+mod start;
 mod tombstones;
 mod topic;
 pub(crate) mod topics;
@@ -47,6 +49,16 @@ use ratified_runtime::{
 };
 use serde::de::DeserializeOwned;
 
+pub(crate) use self::{
+    cluster::Cluster,
+    joined::join,
+    message::LACKS_HEADERS,
+    offsets::{GroupOffsets, parse_offsets, seek_command, unreleased},
+    position::{Partition, TopicInfo},
+    relocate::COMMITTED,
+    settings::Settings,
+    start::Start,
+};
 pub use self::{
     event::KafkaEvent,
     json::{JsonMessage, KafkaJson},
@@ -55,14 +67,12 @@ pub use self::{
     start::StartAt,
     typed::{KafkaTyped, TypedMessage},
 };
-pub(crate) use self::{joined::join, message::LACKS_HEADERS, relocate::COMMITTED};
 use self::{
     lag::{LastTimestamp, SharedOffsets},
     letters::Originals,
     position::Split,
-    settings::{Retentions, Settings},
+    settings::Retentions,
     sharing::Sharing,
-    start::Start,
     topic::TopicReader,
 };
 use crate::{
@@ -110,7 +120,8 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 /// ```no_run
 /// # use ratified_kafka::{Brokers, KafkaError, KafkaSource};
 /// # fn main() -> Result<(), KafkaError> {
-/// # let (worker, workers) = (0, 2);
+/// # let worker = 0;
+/// # let workers = 2;
 /// const SPLITS: u32 = 8;
 /// let brokers = Brokers::new("kafka-1:9092,kafka-2:9092")?;
 /// for split in (worker..SPLITS).step_by(workers) {
@@ -177,6 +188,7 @@ pub struct KafkaSource {
     removed: Vec<KafkaPosition>,
     /// The index of the reader that was polled last.
     turn: usize,
+    /// Whether the last read returned no records.
     was_idle: bool,
     last_timestamp: LastTimestamp,
     /// The job whose name is checked for a `KafkaGroup` at the first seek.
@@ -193,10 +205,9 @@ pub struct KafkaSource {
 
 impl fmt::Debug for KafkaSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let position = &self.position();
         f.debug_struct("KafkaSource")
             .field("settings", &self.settings)
-            .field("position", position)
+            .field("position", &self.position())
             .finish_non_exhaustive()
     }
 }
@@ -280,7 +291,9 @@ impl KafkaSource {
             start: Start::Earliest,
             ..group.clone()
         });
-        source.readers.iter_mut().for_each(|reader| reader.pinned.clone_from(&pinned));
+        if let Some(reader) = source.readers.first_mut() {
+            reader.pinned = pinned;
+        }
         source
     }
 
@@ -293,7 +306,7 @@ impl KafkaSource {
     /// Partitions that are added later are read from their beginning. Default: [`StartAt::Earliest`].
     ///
     /// Without a [`Job`](ratified_runtime::job::Job), store the position yourself when the source
-    /// [commits its start](SourceCapabilities::commits_start).
+    /// [commits its start](ratified_runtime::job::SourceCapabilities::commits_start).
     #[must_use]
     pub fn start_at(mut self, start: StartAt) -> Self {
         self.settings.start = start.into();

@@ -3,13 +3,10 @@
 //! A job puts a stamp in the metadata of each offset. An offset without one was written by someone else, usually by
 //! `kafka-consumer-groups.sh --reset-offsets`.
 
-use std::{
-    collections::BTreeMap,
-    mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, mem, sync::Arc};
 
-use super::position::{KafkaPosition, Partition, TopicInfo};
+use super::{KafkaPosition, Partition, TopicInfo};
+use crate::mutex::Mutex;
 
 /// The stamp of a `KafkaSource`. That of a `KafkaGroup` continues with its store and destination.
 pub(crate) const STAMP: &str = "ratified";
@@ -23,7 +20,11 @@ pub(crate) struct GroupOffset {
     pub(crate) stamp: String,
 }
 
+/// The group's offsets in one topic, by partition.
+pub(crate) type Committed = BTreeMap<i32, GroupOffset>;
+
 impl GroupOffset {
+    /// Whether a program other than Ratified has written this offset.
     pub(crate) fn is_foreign(&self) -> bool {
         self.stamp.split(' ').next() != Some(STAMP)
     }
@@ -31,7 +32,8 @@ impl GroupOffset {
     /// Whether anyone but a `KafkaSource`, or anyone but a `KafkaGroup`, has written this offset. They have separate
     /// positions.
     pub(crate) fn is_of_other_than(&self, is_source: bool) -> bool {
-        self.is_foreign() || if is_source { self.writer().is_some() } else { self.stamp == STAMP }
+        let is_of_other_kind = if is_source { self.writer().is_some() } else { self.stamp == STAMP };
+        self.is_foreign() || is_of_other_kind
     }
 
     /// The coordinator store and the destination of the `KafkaGroup` that wrote this offset.
@@ -67,23 +69,28 @@ pub(crate) fn parse_offsets(text: &str) -> Result<BTreeMap<Partition, i64>, Stri
 }
 
 /// The offsets of other consumers that are ahead of the job, unless the operator has overridden them.
-pub(super) fn foreign_ahead(offsets: &BTreeMap<i32, GroupOffset>, position: &KafkaPosition) -> BTreeMap<i32, i64> {
-    let is_ahead = |partition: &i32, offset: &GroupOffset| {
-        offset.is_of_other_than(position.origin.split.is_fixed())
-            && position.offset(*partition).is_some_and(|next| next < offset.next)
-            && position.overridden.get(partition) != Some(&offset.next)
-    };
-    offsets
-        .iter()
-        .filter(|(partition, offset)| is_ahead(partition, offset))
-        .map(|(number, at)| (*number, at.next))
-        .collect()
+pub(super) fn foreign_ahead(offsets: &Committed, position: &KafkaPosition) -> BTreeMap<i32, i64> {
+    let mut ahead = BTreeMap::new();
+    for (&partition, offset) in offsets {
+        if offset.is_of_other_than(position.origin.split.is_fixed())
+            && position.offset(partition).is_some_and(|next| next < offset.next)
+            && position.overridden.get(&partition) != Some(&offset.next)
+        {
+            ahead.insert(partition, offset.next);
+        }
+    }
+    ahead
+}
+
+/// The offsets that no command has made obsolete.
+pub(crate) fn unreleased(offsets: &Committed) -> BTreeMap<i32, i64> {
+    let current = offsets.iter().filter(|(_, offset)| offset.stamp != RELEASED);
+    current.map(|(partition, offset)| (*partition, offset.next)).collect()
 }
 
 /// The offsets that differ from a new job's start. They include those of an earlier Ratified job.
-pub(super) fn other_start(offsets: &BTreeMap<i32, GroupOffset>, start: &KafkaPosition) -> BTreeMap<i32, i64> {
-    let current = offsets.iter().filter(|(_, offset)| offset.stamp != RELEASED);
-    let mut offsets: BTreeMap<_, _> = current.map(|(partition, offset)| (*partition, offset.next)).collect();
+pub(super) fn other_start(offsets: &Committed, start: &KafkaPosition) -> BTreeMap<i32, i64> {
+    let mut offsets = unreleased(offsets);
     offsets.retain(|partition, next| start.offset(*partition) != Some(*next));
     offsets
 }
@@ -133,16 +140,12 @@ fn command_for(offsets: &BTreeMap<Partition, i64>) -> String {
 
 /// The error of a job whose number of splits has changed. Its own offsets are exact, and the group has those of the
 /// other splits.
-pub(super) fn other_split(stored: &KafkaPosition, info: &TopicInfo, group: &BTreeMap<i32, GroupOffset>) -> String {
-    let current = group.iter().filter(|(_, offset)| offset.stamp != RELEASED);
-    let mut offsets: BTreeMap<_, _> = current.map(|(partition, offset)| (*partition, offset.next)).collect();
+pub(super) fn other_split(stored: &KafkaPosition, info: &TopicInfo, group: &Committed) -> String {
+    let mut offsets = unreleased(group);
     offsets.extend(stored.offsets());
-    let was = stored.origin.split;
-    let is = info.origin.split;
     let fact = format!(
-        "the stored position belongs to split {} of {}, and this is split {} of {}: restore the setting, or stop all \
-         the earlier splits gracefully and",
-        was.number, was.of, is.number, is.of
+        "the stored position belongs to {}: restore the setting, or stop all the earlier splits gracefully and",
+        stored.origin.split.versus(info.origin.split)
     );
     let command = seek_command(offsets.iter().map(|(partition, next)| (&*info.origin.topic, *partition, *next)));
     if info.ends.keys().all(|partition| offsets.contains_key(partition)) {
@@ -164,7 +167,7 @@ pub(crate) fn report_reset<'a>(group: &str, offsets: impl IntoIterator<Item = (&
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GroupOffsets {
     /// The offsets whose output is visible.
-    published: Arc<Mutex<BTreeMap<Partition, i64>>>,
+    pub(crate) published: Arc<Mutex<BTreeMap<Partition, i64>>>,
     /// The offsets that someone else had written when this copy started, until they are reported.
     reset: Arc<Mutex<BTreeMap<Partition, i64>>>,
 }
@@ -174,28 +177,20 @@ impl GroupOffsets {
         Self { published: Arc::default(), reset: Arc::new(Mutex::new(offsets)) }
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
-        self.published.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn reset(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
-        self.reset.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn set(&self, topic: &Arc<str>, partition: i32, next: i64) {
-        self.lock().insert((topic.clone(), partition), next);
+        self.published.lock().insert((topic.clone(), partition), next);
     }
 
     /// Whether a partition that has just been assigned had another offset than `next` when this copy started.
     pub(crate) fn was_reset(&self, topic: &Arc<str>, partition: i32, next: i64) -> bool {
         let partition = (topic.clone(), partition);
-        let is_first = !self.lock().contains_key(&partition);
-        is_first && self.reset().get(&partition).is_some_and(|found| *found != next)
+        let is_first = !self.published.lock().contains_key(&partition);
+        is_first && self.reset.lock().get(&partition).is_some_and(|found| *found != next)
     }
 
     /// Reports all partitions together, once.
     pub(crate) fn report_reset(&self, group: &str) {
-        let reset = mem::take(&mut *self.reset());
+        let reset = mem::take(&mut *self.reset.lock());
         if !reset.is_empty() {
             report_reset(group, reset.iter().map(|((topic, partition), next)| (&**topic, *partition, *next)));
         }

@@ -56,6 +56,12 @@ impl Split {
         u32::try_from(partition).ok().and_then(|partition| partition.checked_rem(self.of)) == Some(self.number)
     }
 
+    /// Names this stored split and the source's own, for an error message.
+    pub(super) fn versus(self, own: Self) -> String {
+        format!("split {} of {}, and this is split {} of {}", self.number, self.of, own.number, own.of)
+    }
+
+    /// Whether this is the split of one partition in a consumer group.
     pub(crate) fn is_one_partition(self) -> bool {
         self.of == u32::MAX
     }
@@ -122,15 +128,16 @@ pub(crate) struct TopicInfo {
 impl TopicInfo {
     /// The offsets of a first start as a position.
     pub(crate) fn start(&self) -> KafkaPosition {
-        KafkaPosition { origin: self.origin.clone(), partitions: self.first.clone(), ..KafkaPosition::default() }
+        KafkaPosition { partitions: self.first.clone(), ..self.empty_position() }
     }
 
     pub(crate) fn empty_position(&self) -> KafkaPosition {
         KafkaPosition { origin: self.origin.clone(), ..KafkaPosition::default() }
     }
 
-    pub(super) fn without_partitions(&self) -> Self {
-        Self { origin: self.origin.clone(), count: self.count, ends: BTreeMap::new(), first: BTreeMap::new() }
+    /// The end offset of each partition.
+    pub(super) fn end_offsets(&self) -> impl Iterator<Item = (i32, i64)> {
+        self.ends.iter().map(|(partition, ends)| (*partition, ends.high))
     }
 
     /// Starts the remaining partitions at their present first offset.
@@ -153,6 +160,11 @@ impl KafkaPosition {
     /// select one with [`topic`](Self::topic) first.
     pub fn offset(&self, partition: i32) -> Option<i64> {
         self.partitions.get(&partition).copied()
+    }
+
+    /// Whether the record at `offset` is still to be read. That includes any record of an unknown partition.
+    pub(crate) fn is_before(&self, partition: i32, offset: i64) -> bool {
+        self.offset(partition).is_none_or(|next| next < offset)
     }
 
     /// Moves each partition forward to `distance` offsets before `target`.
@@ -179,7 +191,7 @@ impl KafkaPosition {
     /// The position belongs to another topic, cluster or split, which is a mistake and not a loss. Or the split has too
     /// many partitions.
     pub(super) fn begin(stored: Option<&Self>, info: &TopicInfo) -> Result<Resolved, String> {
-        let mut position = Self { origin: info.origin.clone(), ..Self::default() };
+        let mut position = info.empty_position();
         let mut losses = Vec::new();
         let Some(stored) = stored else {
             for (partition, ends) in &info.ends {
@@ -261,14 +273,16 @@ impl KafkaPosition {
         if is_replaced || !other.origin.is_same_log(present) {
             self.origin = Origin { split: self.origin.split, ..other.origin.clone() };
         }
-        other.offsets().for_each(|(partition, next)| self.restart(partition, next));
+        for (partition, next) in other.offsets() {
+            self.restart(partition, next);
+        }
         self.anchors.extend(&other.anchors);
         self.schemas = self.schemas.take().or_else(|| other.schemas.clone());
     }
 
-    /// Reads a partition again from its first offset.
-    pub(super) fn restart(&mut self, partition: i32, low: i64) {
-        self.partitions.insert(partition, low);
+    /// Moves a partition to another offset, where its anchor does not apply.
+    pub(super) fn restart(&mut self, partition: i32, next: i64) {
+        self.partitions.insert(partition, next);
         self.anchors.remove(&partition);
     }
 
@@ -312,22 +326,16 @@ impl Origin {
 
     /// Fails if `found` is another topic, cluster or split.
     fn check_same_input(&self, found: &Self) -> Result<(), String> {
-        let advice = OTHER_INPUT;
-        if self.topic != found.topic {
-            return Err(format!("the stored position belongs to topic {}, not {}: {advice}", self.topic, found.topic));
-        }
-        if is_another(self.cluster_id.as_ref(), found.cluster_id.as_ref()) {
-            return Err(format!("the stored position belongs to {}, in another Kafka cluster: {advice}", self.topic));
-        }
-        let was = self.split;
-        let is = found.split;
-        if was != is {
-            return Err(format!(
-                "the stored position belongs to split {} of {}, and this is split {} of {}: {advice}",
-                was.number, was.of, is.number, is.of
-            ));
-        }
-        Ok(())
+        let owner = if self.topic != found.topic {
+            format!("topic {}, not {}", self.topic, found.topic)
+        } else if is_another(self.cluster_id.as_ref(), found.cluster_id.as_ref()) {
+            format!("{}, in another Kafka cluster", self.topic)
+        } else if self.split != found.split {
+            self.split.versus(found.split)
+        } else {
+            return Ok(());
+        };
+        Err(format!("the stored position belongs to {owner}: {OTHER_INPUT}"))
     }
 }
 
@@ -338,10 +346,12 @@ fn is_another(was: Option<&String>, is: Option<&String>) -> bool {
 
 /// Joins the first losses into one message, and counts the rest.
 pub(super) fn summarize_losses(losses: &[String]) -> String {
-    let listed: Vec<_> = losses.iter().take(MAX_LISTED_LOSSES).map(String::as_str).collect();
-    let more = losses.len().saturating_sub(MAX_LISTED_LOSSES);
-    let rest = if more > 0 { format!("; and {more} more partitions") } else { String::new() };
-    format!("{}{rest}", listed.join("; "))
+    match losses.split_at_checked(MAX_LISTED_LOSSES) {
+        Some((listed, rest)) if !rest.is_empty() => {
+            format!("{}; and {} more partitions", listed.join("; "), rest.len())
+        }
+        _ => losses.join("; "),
+    }
 }
 
 /// The maximum number of partitions in one split. Every commit stores the offsets of all of them.

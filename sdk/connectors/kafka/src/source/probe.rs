@@ -1,4 +1,5 @@
-//! Examines partitions one at a time, on a consumer of its own: the client's errors do not name their partition.
+//! Reads single records on a consumer of its own: to compare a position's [`Anchor`]s with the log, to find the
+//! partition that an error of the client does not name, and to restore the record of a dead letter.
 
 use std::{
     sync::Arc,
@@ -7,22 +8,20 @@ use std::{
 
 use ratified_runtime::Cause;
 use rdkafka::{
-    Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer as _},
     error::{KafkaError as DriverError, KafkaResult, RDKafkaErrorCode as Code},
 };
 
 use super::{
-    KafkaMessage, KafkaPosition,
+    KafkaMessage, KafkaPosition, Settings,
     anchor::Anchor,
     consumer::{cannot, consumer_config, off_thread},
     message::Arena,
-    settings::Settings,
 };
 use crate::{
-    ends::{ends_of, partitions_of},
+    ends::{ends_of, offset_list, partitions_of},
     eof::LastEof,
-    events::close,
+    events::AutoClose,
     failure::{FailureKind, code_of, kind_of},
     ffi,
 };
@@ -39,7 +38,8 @@ pub(super) async fn truncated(
         return Ok(Vec::new());
     }
     let position = position.clone();
-    with_probe(settings, topic, move |probe| {
+    let probe = Probe::connect(settings, topic)?;
+    off_thread(move || {
         let mut truncated = Vec::new();
         for (partition, next) in position.offsets() {
             let Some(anchor) = position.anchors.get(&partition) else { continue };
@@ -53,13 +53,15 @@ pub(super) async fn truncated(
 }
 
 /// Repeats a failed read to find its partition and offset.
-pub(super) async fn locate(settings: &Settings, topic: &Arc<str>, positions: Vec<(i32, i64)>) -> Option<Cause> {
-    let reads = with_probe(settings, topic, move |probe| {
-        positions.into_iter().try_for_each(|(partition, next)| {
-            probe.first(partition, next).map(drop).map_err(|error| probe.failed(partition, next, &error))
-        })
-    });
-    reads.await.err()
+pub(super) async fn locate(settings: &Settings, topic: &Arc<str>, positions: Vec<(i32, i64)>) -> Result<(), Cause> {
+    let probe = Probe::connect(settings, topic)?;
+    off_thread(move || {
+        for (partition, next) in positions {
+            probe.first(partition, next).map_err(|error| probe.failed(partition, next, &error))?;
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// Chooses the cause of a failed read, given the result of [`locate`]. A broker that is starting can deny a permission
@@ -72,23 +74,9 @@ pub(super) fn confirm(error: &DriverError, first: Cause, located: Option<Cause>)
     }
 }
 
-async fn with_probe<T: Send + 'static>(
-    settings: &Settings,
-    topic: &Arc<str>,
-    work: impl FnOnce(&Probe) -> Result<T, Cause> + Send + 'static,
-) -> Result<T, Cause> {
-    let probe = Probe::connect(settings, topic)?;
-    off_thread(move || {
-        let result = work(&probe);
-        close(probe);
-        result
-    })
-    .await
-}
-
 /// All calls block.
 pub(super) struct Probe {
-    consumer: Arc<BaseConsumer<LastEof>>,
+    consumer: AutoClose<BaseConsumer<LastEof>>,
     topic: Arc<str>,
     timeout: Duration,
 }
@@ -101,7 +89,7 @@ impl Probe {
         config.remove("client.rack");
         let consumer = settings.brokers.connect(&config, LastEof::default(), BaseConsumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
-        Ok(Self { consumer, topic: topic.clone(), timeout: settings.brokers.call_timeout() })
+        Ok(Self { consumer: AutoClose::new(consumer), topic: topic.clone(), timeout: settings.brokers.call_timeout() })
     }
 
     /// The record at exactly this offset, if it still exists.
@@ -111,7 +99,7 @@ impl Probe {
             {
                 return Ok(None);
             }
-            self.consumer.assign(&self.list(partition, offset)?)?;
+            self.consumer.assign(&offset_list(&self.topic, [(partition, offset)])?)?;
             self.next_record()
         };
         match read() {
@@ -121,6 +109,7 @@ impl Probe {
         }
     }
 
+    /// Whether the partition's log still leads from the anchor to the offset `next`.
     fn is_intact(&self, partition: i32, anchor: Anchor, next: i64) -> KafkaResult<bool> {
         // Retention may remove the anchor at any time, which does not invalidate the position.
         let is_expired = || {
@@ -143,7 +132,7 @@ impl Probe {
             Some(found) if found.offset < next => return Ok(false),
             // Compaction and truncation both remove records. The broker's leader epochs tell them apart (KIP-320).
             _ => {
-                let mut list = self.list(partition, anchor.offset)?;
+                let mut list = offset_list(&self.topic, [(partition, anchor.offset)])?;
                 ffi::set_leader_epoch(&mut list, &self.topic, partition, anchor.leader_epoch);
                 self.consumer.seek_partitions(list, self.timeout)?.elements().iter().try_for_each(|one| one.error())?;
             }
@@ -152,7 +141,7 @@ impl Probe {
     }
 
     fn first(&self, partition: i32, offset: i64) -> KafkaResult<Option<Anchor>> {
-        self.consumer.assign(&self.list(partition, offset)?)?;
+        self.consumer.assign(&offset_list(&self.topic, [(partition, offset)])?)?;
         self.next()
     }
 
@@ -175,7 +164,8 @@ impl Probe {
                     if listed_end.is_none() {
                         listed_end = Some(ends_of(self.consumer.client(), (&self.topic, partition), self.timeout)?.1);
                     }
-                    if Some(reached) >= listed_end {
+                    // A broker that lags reports an end before the one that the leader lists.
+                    if listed_end.is_some_and(|end| reached >= end) {
                         return Ok(None);
                     }
                 }
@@ -186,12 +176,6 @@ impl Probe {
             }
         }
         Err(DriverError::MessageConsumption(Code::OperationTimedOut))
-    }
-
-    fn list(&self, partition: i32, offset: i64) -> KafkaResult<TopicPartitionList> {
-        let mut list = TopicPartitionList::new();
-        list.add_partition_offset(&self.topic, partition, Offset::Offset(offset))?;
-        Ok(list)
     }
 
     fn failed(&self, partition: i32, offset: i64, error: &DriverError) -> Cause {

@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    KafkaPosition,
+    KafkaPosition, TopicInfo,
     anchor::Anchor,
     caught_up::CaughtUp,
-    position::TopicInfo,
     trail::{Run, Trail},
 };
 
@@ -37,8 +36,9 @@ impl Progress {
         self.replaying = self.replay.front().map(|run| run.partition);
         self.trail = Trail::default();
         self.ends = until.map(|info| {
-            let ends = info.ends.iter().map(|(partition, ends)| (*partition, ends.high));
-            ends.filter(|(partition, end)| position.offset(*partition).is_some_and(|next| next < *end)).collect()
+            info.end_offsets()
+                .filter(|(partition, end)| position.offset(*partition).is_some_and(|next| next < *end))
+                .collect()
         });
         self.position = position;
     }
@@ -85,7 +85,8 @@ impl Progress {
     pub(super) fn at_end(&mut self, partition: i32, offset: i64) -> Option<i64> {
         let listed_end = self.ends.as_ref().and_then(|ends| ends.get(&partition)).copied();
         let run_end = self.replay.front().filter(|run| run.partition == partition).map(|run| run.end);
-        if let Some((ends, end)) = self.ends.as_mut().zip(listed_end)
+        if let Some(ends) = &mut self.ends
+            && let Some(end) = listed_end
             && offset >= end
         {
             // Only aborted records and the ends of transactions lie between the last record and this end.
@@ -143,7 +144,7 @@ impl Progress {
     /// Forgets the order of the records before this position, because the job never seeks back to them.
     pub(super) fn forget(&mut self, position: &KafkaPosition) {
         self.trail.forget(position);
-        self.position.overridden.retain(|partition, next| position.offset(*partition) < Some(*next));
+        self.position.overridden.retain(|partition, next| position.is_before(*partition, *next));
     }
 
     pub(super) fn note_caught_up(&mut self) {

@@ -2,7 +2,6 @@
 //! [`TopicReader`], and joins their positions.
 
 use std::{
-    mem,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -15,8 +14,8 @@ use ratified_runtime::{
 };
 
 use super::{
-    KafkaMessage, KafkaPosition, KafkaSource, cluster::Cluster, lag, offsets::Disagreement, position::Split,
-    settings::Settings, start::Start, topic::TopicReader,
+    Cluster, KafkaMessage, KafkaPosition, KafkaSource, Settings, Start, lag, offsets::Disagreement, position::Split,
+    topic::TopicReader,
 };
 
 /// While a backlog remains, a read waits for the next fetch in these steps. A job's idle pause is much longer.
@@ -31,11 +30,12 @@ impl Source for KafkaSource {
     type Position = KafkaPosition;
 
     async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
-        let mut may_follow_group = false;
+        let mut rejects_group = false;
         if let Some(unchecked) = &self.unchecked_job {
             unchecked.check(&self.settings, position).await?;
-            may_follow_group =
-                unchecked.job.as_str() == &*self.settings.group && self.settings.start != Start::GroupOffsets;
+            // A `KafkaGroup` names its consumer group like its job, so only then can its offsets be this job's.
+            let shares_name = unchecked.job.as_str() == &*self.settings.group;
+            rejects_group = shares_name && self.settings.start != Start::GroupOffsets;
         }
         if position.is_some_and(|stored| !stored.is_alone()) && self.settings.split != Split::SHARED {
             return Err(Cause::new(
@@ -43,15 +43,17 @@ impl Source for KafkaSource {
             ));
         }
         self.sharing = position.and_then(|stored| stored.sharing.clone());
-        let removed = position.map(|stored| stored.other_topics(&self.settings.topics));
-        self.removed = removed.transpose().map_err(Cause::new)?.unwrap_or_default();
+        self.removed = match position {
+            Some(stored) => stored.other_topics(&self.settings.topics).map_err(Cause::new)?,
+            None => Vec::new(),
+        };
         let mut disagreement = Disagreement::default();
         for reader in &mut self.readers {
             let stored = position.and_then(|stored| stored.topic(&reader.topic));
-            let mut offsets = reader.seek(&self.settings, stored, may_follow_group).await?;
+            let mut offsets = reader.seek(&self.settings, stored, rejects_group).await?;
             if stored.is_none() && self.settings.start == Start::Earliest {
                 // Offsets before the oldest record hide nothing.
-                offsets.retain(|partition, next| reader.position().offset(*partition) < Some(*next));
+                offsets.retain(|partition, next| reader.position().is_before(*partition, *next));
             } else if stored.is_none() && position.is_some() {
                 // The program says where an added topic starts.
                 offsets.clear();
@@ -71,16 +73,18 @@ impl Source for KafkaSource {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
-        let mut steps = if mem::replace(&mut self.was_idle, true) { 0 } else { FETCH_STEPS };
+        // Only the first read after one with records waits for the next fetch.
+        let mut steps_left = if self.was_idle { 0 } else { FETCH_STEPS };
+        self.was_idle = true;
         loop {
-            match self.read_fetched(max_records).await? {
-                Read::Idle if steps > 0 && self.lag() > 0 => tokio::time::sleep(FETCH_STEP).await,
-                read => {
-                    self.is_caught_up.store(matches!(read, Read::Idle) && self.lag() == 0, Ordering::Relaxed);
-                    return Ok(read);
-                }
+            let read = self.read_fetched(max_records).await?;
+            let is_idle = matches!(read, Read::Idle);
+            if !is_idle || steps_left == 0 || self.lag() == 0 {
+                self.is_caught_up.store(is_idle && self.lag() == 0, Ordering::Relaxed);
+                return Ok(read);
             }
-            steps -= 1;
+            tokio::time::sleep(FETCH_STEP).await;
+            steps_left -= 1;
         }
     }
 
@@ -98,11 +102,12 @@ impl Source for KafkaSource {
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        let capabilities = SourceCapabilities::default().bounded(self.settings.is_bounded).can_rewind(true);
-        let capabilities = capabilities
+        SourceCapabilities::default()
+            .bounded(self.settings.is_bounded)
+            .can_rewind(true)
             .starts_at_end(self.settings.start == Start::Latest)
-            .has_explicit_start(self.settings.start != Start::Earliest);
-        capabilities.commits_start(self.readers.iter().any(|reader| reader.commits_start))
+            .has_explicit_start(self.settings.start != Start::Earliest)
+            .commits_start(self.readers.iter().any(|reader| reader.commits_start))
     }
 
     fn progress(&self) -> SourceProgress {
@@ -135,8 +140,8 @@ impl Source for KafkaSource {
             return Ok(self.handover.hand_over(committed));
         }
         let mut relocation = self.plan_relocation(request, committed).await?;
-        if let Some(Relocation { position, .. }) =
-            relocation.as_mut().filter(|_| self.settings.split.is_one_partition())
+        if self.settings.split.is_one_partition()
+            && let Some(Relocation { position, .. }) = &mut relocation
         {
             // A new start supersedes the offsets that this client has stored for other partitions.
             let history = committed.filter(|_| *request != Relocate::Start);
@@ -222,8 +227,8 @@ impl SourceRecordHooks for KafkaSource {
             }
         };
         let mut records = tokio::time::timeout(PREVIEW_TIME, read).await.ok().flatten().unwrap_or_default();
-        let next = |record: &KafkaMessage| committed.topic(&record.topic)?.offset(record.partition);
-        records.retain(|record| Some(record.offset) < next(record));
+        let committed_to = |record: &KafkaMessage| committed.topic(&record.topic)?.offset(record.partition);
+        records.retain(|record| committed_to(record).is_some_and(|next| record.offset < next));
         Ok(records)
     }
 
@@ -254,16 +259,18 @@ impl KafkaSource {
         let group = &self.settings.group;
         if disagreement.is_empty() {
             return Ok(());
-        } else if has_position {
+        }
+        if has_position {
             return Err(Cause::new(disagreement.with_position(group)));
         }
         // Without a job, the program keeps the position and chooses the start.
         let Some(job) = &self.unchecked_job else { return Ok(()) };
-        let states_start = self.settings.start != Start::Earliest;
-        if job.is_destination_empty().await || (states_start && job.has_committed().await?) {
+        let has_explicit_start = self.settings.start != Start::Earliest;
+        // Nothing can be duplicated in an empty destination. A commit without a position is the operator's consent.
+        if job.is_destination_empty().await || (has_explicit_start && job.has_committed().await?) {
             return Ok(());
         }
-        let command = if states_start { "seek --to initial" } else { "seek --to start" };
+        let command = if has_explicit_start { "seek --to initial" } else { "seek --to start" };
         Err(Cause::new(disagreement.at_first_start(group, command)))
     }
 

@@ -8,13 +8,10 @@ use ratified_runtime::{
 };
 
 use super::{
-    KafkaPosition, KafkaSource, StartAt,
+    Cluster, KafkaPosition, KafkaSource, Partition, Settings, Start, StartAt, TopicInfo,
     caught_up::CaughtUp,
-    cluster::Cluster,
     offsets::{foreign_ahead, parse_offsets},
-    position::{Ends, Partition, Resolved, TopicInfo, summarize_losses},
-    settings::Settings,
-    start::Start,
+    position::{Ends, Resolved, summarize_losses},
     tombstones::OldOffsets,
     topic::{TopicReader, resolve},
 };
@@ -33,7 +30,9 @@ enum Target {
 #[derive(Debug, PartialEq, Eq)]
 struct Moved {
     position: KafkaPosition,
+    /// Describes the move to the operator.
     effect: String,
+    /// Whether the job may read records again.
     repeats: bool,
 }
 
@@ -76,58 +75,57 @@ impl KafkaSource {
         }
     }
 
+    /// Returns the move in one topic, or `None` if the command leaves the topic alone.
     async fn seek_topic(
         &self,
         reader: &TopicReader,
         target: &Target,
         committed: Option<&KafkaPosition>,
     ) -> Result<Option<Moved>, Cause> {
-        let settings = &self.settings;
         let topic = &reader.topic;
-        let named = match target {
-            Target::Offsets(offsets) => offsets.iter().filter(|((name, _), _)| name == topic).collect(),
-            _ => Vec::new(),
-        };
-        let split = settings.split;
-        let is_affected = named.iter().any(|((_, number), _)| !split.is_one_partition() || split.contains(*number));
-        let is_returning = committed.is_some_and(|stored| stored.moved_to.is_some());
-        if matches!(target, Target::Offsets(_)) && !is_affected && !is_returning && !self.handover.is_pending() {
+        let mut offsets = BTreeMap::new();
+        if let Target::Offsets(named) = target {
+            let own = named.iter().filter(|((name, _), _)| name == topic);
+            offsets.extend(own.map(|((_, partition), next)| (*partition, *next)));
+        }
+        // In a consumer group, each partition's source gets the offsets of all partitions.
+        let split = self.settings.split;
+        let is_named = offsets.keys().any(|partition| !split.is_one_partition() || split.contains(*partition));
+        // A move between a source and a group stores the position of every topic.
+        let is_handover = committed.is_some_and(|stored| stored.moved_to.is_some()) || self.handover.is_pending();
+        if matches!(target, Target::Offsets(_)) && !is_named && !is_handover {
             return Ok(None);
         }
-        let (cluster, mut info) = Cluster::open(settings, topic).await?;
+        let (cluster, mut info) = Cluster::open(&self.settings, topic).await?;
         let own = committed.and_then(|stored| stored.topic(topic)).or(reader.pinned.as_ref());
         let from = self.handover.inherit(own, &info);
-        let offsets = match target {
-            Target::All(start) => {
-                info.first = start.offsets(&cluster, &info).await?;
-                info.pin_all();
-                info.first.clone()
-            }
-            _ if from.is_none() && !is_affected => return Ok(None),
-            _ => named.into_iter().map(|((_, partition), next)| (*partition, *next)).collect(),
-        };
+        if let Target::All(start) = target {
+            info.first = start.offsets(&cluster, &info).await?;
+            info.pin_all();
+            offsets = info.first.clone();
+        } else if !is_named {
+            let effect = format!("keeps the committed offsets of {topic}");
+            return Ok(from.map(|position| Moved { position, effect, repeats: false }));
+        }
         if from.is_none() {
-            info.first = settings.start.offsets(&cluster, &info).await?;
+            // The partitions without an offset begin where the program says.
+            info.first = self.settings.start.offsets(&cluster, &info).await?;
         }
-        let is_kept = !matches!(target, Target::All(_)) && !is_affected;
-        match from {
-            Some(position) if is_kept => {
-                Ok(Some(Moved { position, effect: format!("keeps the committed offsets of {topic}"), repeats: false }))
-            }
-            from => {
-                let mut moved = seek(from, &info, &offsets).map_err(Cause::new)?;
-                // A job that cannot read its group does not stop at these offsets either.
-                let found =
-                    cluster.committed(offsets.keys().copied().filter(|number| info.ends.contains_key(number))).await;
-                let ahead = foreign_ahead(&found.unwrap_or_default(), &moved.position);
-                moved.position.overridden.extend(ahead);
-                Ok(Some(moved))
-            }
-        }
+        let mut moved = seek(from, &info, &offsets).map_err(Cause::new)?;
+        // The operator's choice overrides the offsets of other consumers. A job that cannot read its group does not
+        // stop at those either.
+        let partitions = offsets.keys().copied().filter(|partition| info.ends.contains_key(partition));
+        let in_group = cluster.committed(partitions).await.unwrap_or_default();
+        let ahead = foreign_ahead(&in_group, &moved.position);
+        moved.position.overridden.extend(ahead);
+        Ok(Some(moved))
     }
 
     async fn past_loss(&self, committed: Option<&KafkaPosition>) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
-        committed.map(|stored| stored.other_topics(&self.settings.topics)).transpose().map_err(Cause::new)?;
+        if let Some(stored) = committed {
+            // A position of other topics is a mistake, and no loss.
+            stored.other_topics(&self.settings.topics).map_err(Cause::new)?;
+        }
         let mut moves = Vec::new();
         for reader in &self.readers {
             let from = committed.and_then(|stored| stored.topic(&reader.topic)).or(reader.pinned.as_ref());
@@ -148,10 +146,16 @@ async fn past_loss(
         losses.push(old_offsets.describe(topic));
         position.caught_up = CaughtUp::ACCEPTED;
     }
-    let truncated = from.map(|from| keep_truncated(from, &mut position, &info)).unwrap_or_default();
+    if losses.is_empty() {
+        return Ok(None);
+    }
     let mut from = from.cloned();
-    // Offsets that no longer exist are not repeated.
-    from.iter_mut().for_each(|from| from.partitions.extend(&truncated));
+    let mut truncated = BTreeMap::new();
+    if let Some(from) = &mut from {
+        truncated = keep_truncated(from, &mut position, &info);
+        // Offsets that no longer exist are not repeated.
+        from.partitions.extend(&truncated);
+    }
     let (change, repeats) = describe(from.as_ref(), &position);
     let mut effect = format!("{}, so the job {change}", summarize_losses(&losses));
     if !truncated.is_empty() {
@@ -162,7 +166,7 @@ async fn past_loss(
             offsets.join(",")
         );
     }
-    Ok((!losses.is_empty()).then_some(Moved { position, effect, repeats }))
+    Ok(Some(Moved { position, effect, repeats }))
 }
 
 /// The start of a truncated partition has committed records. It therefore stays at its offset, or moves to its end if
@@ -170,11 +174,16 @@ async fn past_loss(
 fn keep_truncated(from: &KafkaPosition, to: &mut KafkaPosition, info: &TopicInfo) -> BTreeMap<i32, i64> {
     let is_same_topic = from.origin.is_same_log(&info.origin)
         && from.offsets().all(|(partition, _)| info.ends.contains_key(&partition));
-    let truncated = from.offsets().filter(|(partition, next)| is_same_topic && to.offset(*partition) < Some(*next));
-    let kept: BTreeMap<_, _> = truncated
-        .filter_map(|(partition, next)| Some((partition, next.min(info.ends.get(&partition)?.high))))
-        .collect();
-    kept.iter().for_each(|(partition, next)| to.restart(*partition, *next));
+    let mut kept = BTreeMap::new();
+    for (partition, next) in from.offsets() {
+        if is_same_topic
+            && to.is_before(partition, next)
+            && let Some(ends) = info.ends.get(&partition)
+        {
+            to.restart(partition, next.min(ends.high));
+            kept.insert(partition, next.min(ends.high));
+        }
+    }
     kept
 }
 
@@ -202,7 +211,7 @@ fn seek(from: Option<KafkaPosition>, info: &TopicInfo, offsets: &BTreeMap<i32, i
     let is_valid =
         |from: &KafkaPosition| from.origin.split == info.origin.split && from.origin.is_same_log(&info.origin);
     let mut position = match &from {
-        _ if is_complete => KafkaPosition { origin: info.origin.clone(), ..KafkaPosition::default() },
+        _ if is_complete => info.empty_position(),
         Some(from) if is_valid(from) => from.clone(),
         Some(_) => {
             return Err(format!("the stored offsets do not belong to the present {topic}; name all its partitions"));
@@ -240,7 +249,8 @@ fn describe(from: Option<&KafkaPosition>, to: &KafkaPosition) -> (String, bool) 
         return (format!("reads the recreated topic {topic}"), false);
     }
     let steps = || to.offsets().map(|(partition, next)| next - from.offset(partition).unwrap_or(0));
-    let (skipped, repeated): (i64, i64) = (steps().map(|n| n.max(0)).sum(), steps().map(|n| (-n).max(0)).sum());
+    let skipped: i64 = steps().filter(|step| *step > 0).sum();
+    let repeated: i64 = steps().filter(|step| *step < 0).map(i64::abs).sum();
     (format!("skips {skipped} and repeats {repeated} offsets of {topic}"), repeated > 0)
 }
 

@@ -5,7 +5,7 @@ use ratified_runtime::{
     spi::{PartitionRun, Replay},
 };
 
-use super::{KafkaMessage, KafkaPosition, KafkaSource, cluster::Cluster, position::TopicInfo};
+use super::{Cluster, KafkaMessage, KafkaPosition, KafkaSource, TopicInfo};
 use crate::sink::is_compacted;
 
 const MAX_NAMED_PARTITIONS: usize = 5;
@@ -20,13 +20,15 @@ impl KafkaSource {
             gone.extend(missing(from.and_then(|from| from.topic(topic)), to, &info));
             may_have_gaps |= is_compacted(&self.settings.brokers, topic).await.unwrap_or(true);
         }
-        let others = gone.split_off(gone.len().min(MAX_NAMED_PARTITIONS)).len();
-        Ok(match (gone.is_empty(), others) {
-            (true, _) if may_have_gaps => Replay::Unknown,
-            (true, _) => Replay::Complete,
-            (false, 0) => Replay::Gone(gone.join(", ")),
-            (false, _) => Replay::Gone(format!("{}, and offsets of {others} more partitions", gone.join(", "))),
-        })
+        if gone.is_empty() {
+            return Ok(if may_have_gaps { Replay::Unknown } else { Replay::Complete });
+        }
+        let others = gone.len().saturating_sub(MAX_NAMED_PARTITIONS);
+        gone.truncate(MAX_NAMED_PARTITIONS);
+        if others > 0 {
+            gone.push(format!("and offsets of {others} more partitions"));
+        }
+        Ok(Replay::Gone(gone.join(", ")))
     }
 
     pub(super) fn runs<'a>(&self, messages: impl Iterator<Item = &'a KafkaMessage>) -> Vec<PartitionRun> {
@@ -55,7 +57,9 @@ fn missing(from: Option<&KafkaPosition>, to: &KafkaPosition, info: &TopicInfo) -
     let of_partition = |(partition, end): (i32, i64)| {
         let ends = info.ends.get(&partition)?;
         let start = from.and_then(|from| from.offset(partition)).unwrap_or(0);
-        let gone = [start..end.min(ends.low), start.max(ends.high)..end].into_iter().find(|range| !range.is_empty())?;
+        let expired = start..end.min(ends.low);
+        let truncated = start.max(ends.high)..end;
+        let gone = [expired, truncated].into_iter().find(|range| !range.is_empty())?;
         Some(format!("offsets {} to {} of {topic}-{partition}", gone.start, gone.end - 1))
     };
     to.offsets().filter_map(of_partition).collect()

@@ -5,12 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use ratified_runtime::Cause;
 use tokio::{sync::Mutex, time::timeout};
 
-use super::{
-    lag::SharedOffsets,
-    offsets::GroupOffsets,
-    position::{Partition, Split, TopicInfo},
-    start::Start,
-};
+use super::{GroupOffsets, Partition, Start, TopicInfo, lag::SharedOffsets, position::Split};
 use crate::{connection::Brokers, sink::tombstone_retention};
 
 #[derive(Debug, Clone)]
@@ -22,8 +17,9 @@ pub(crate) struct Settings {
     /// The partitions of [`Split::SHARED`], in ascending order.
     pub(crate) assigned: Arc<[Partition]>,
     pub(crate) discovery: Duration,
+    /// Whether reading stops at the end offsets that the topics had at the start.
     pub(crate) is_bounded: bool,
-    /// See [`KafkaSource::adopt_group`].
+    /// See [`KafkaSource::adopt_group`](crate::KafkaSource::adopt_group).
     pub(crate) adopts_group: bool,
     /// Unset for a sample of records, which is no start of the job.
     pub(crate) checks_group: bool,
@@ -67,6 +63,7 @@ impl Settings {
     }
 }
 
+/// The timeout of the request for a topic's `delete.retention.ms`.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `delete.retention.ms` of each topic. All partitions of a group share one request.

@@ -1,18 +1,16 @@
 //! Positions of a consumer group's partitions that are committed together.
 //!
-//! For one *turn*, the client of a *lead* partition commits the offsets of its *followers* with its own. A follower's
-//! client names the lead and the turn, and keeps the offset at which the turn began. The module `group::turns` has
-//! the protocol.
+//! Each partition is a client of the coordinator, and a commit belongs to one client. So for a period, called a *turn*,
+//! the client of a *lead* partition commits the offsets of its *followers* with its own. A follower's client names the
+//! lead and the turn, and keeps the offset at which the turn began. A partition that is neither is *alone*. The module
+//! `group::turns` has the protocol.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use ratified_runtime::spi::VersionUpTo;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    KafkaPosition,
-    position::{Origin, Partition},
-};
+use super::{KafkaPosition, Partition, position::Origin};
 
 /// Keeps a lead's position within a transaction's payload.
 const MAX_EARLIER_PARTITIONS: usize = 2000;
@@ -97,50 +95,54 @@ impl KafkaPosition {
         self
     }
 
-    fn earlier(position: Option<&Self>) -> Vec<Earlier> {
-        position
-            .and_then(|position| position.sharing.as_ref())
-            .map(|sharing| sharing.earlier.clone())
-            .unwrap_or_default()
+    /// These offsets with a role, and with the offsets that their client has led before.
+    fn in_turn(self, turn: u64, role: Role, earlier: Vec<Earlier>) -> Self {
+        self.with_sharing(Some(Arc::new(Sharing { turn, role, earlier })))
+    }
+
+    fn earlier(&self) -> Vec<Earlier> {
+        self.sharing.as_ref().map(|sharing| sharing.earlier.clone()).unwrap_or_default()
     }
 
     /// These offsets as the successor of a lead's `own` position.
     pub(crate) fn leading(self, own: Option<&Self>, turn: u64) -> Self {
-        let earlier = without(Self::earlier(own), &self);
-        self.with_sharing(Some(Sharing { turn, role: Role::Lead, earlier }.into()))
+        let earlier = without(own.map(Self::earlier).unwrap_or_default(), &self);
+        self.in_turn(turn, Role::Lead, earlier)
     }
 
     /// This offset as the successor of a follower's `own` position.
     pub(crate) fn following(self, own: Option<&Self>, lead: Partition, turn: u64) -> Self {
-        self.with_sharing(Some(Sharing { turn, role: Role::Follower(lead), earlier: Self::earlier(own) }.into()))
+        self.in_turn(turn, Role::Follower(lead), own.map(Self::earlier).unwrap_or_default())
     }
 
     /// This offset in a new turn, as the successor of `own`. It supersedes all other records of the partition.
     pub(crate) fn succeeding(self, own: Option<&Self>) -> Self {
-        let earlier = own.map(|own| own.former()).unwrap_or_default();
-        let turn = next_turn(own.map(Self::turn));
-        let earlier = without(earlier, &self);
-        self.with_sharing(Some(Sharing { turn, role: Role::Alone, earlier }.into()))
+        let earlier = without(own.map(Self::ever_led).unwrap_or_default(), &self);
+        self.in_turn(next_turn(own.map(Self::turn)), Role::Alone, earlier)
     }
 
     /// The position of `partition`'s client after its turn. `lead` is the position of the client that it follows.
     pub(crate) fn alone(&self, partition: &Partition, lead: Option<&Self>) -> Self {
-        let newest = lead.filter(|lead| self.follows(lead)).and_then(|lead| lead.part(partition));
-        let Some(own) = newest.or_else(|| self.part(partition)).filter(|_| !self.is_alone()) else {
+        if self.is_alone() {
             return self.clone();
-        };
-        let earlier = without(self.former(), &own);
-        own.with_sharing(Some(Sharing { turn: self.turn(), role: Role::Alone, earlier }.into()))
+        }
+        // The lead has the newer offset, unless it is in another turn.
+        let from_lead = lead.filter(|lead| self.follows(lead)).and_then(|lead| lead.part(partition));
+        let Some(own) = from_lead.or_else(|| self.part(partition)) else { return self.clone() };
+        let earlier = without(self.ever_led(), &own);
+        own.in_turn(self.turn(), Role::Alone, earlier)
     }
 
-    /// The offsets of the partitions that this client leads or has led.
-    fn former(&self) -> Vec<Earlier> {
-        let current = self.by_topic().iter().filter(|_| self.is_lead()).map(|topic| Earlier {
-            turn: self.turn(),
-            origin: topic.origin.clone(),
-            partitions: topic.partitions.clone(),
-        });
-        let (mut all, mut count): (Vec<_>, _) = (current.chain(Self::earlier(Some(self))).collect(), 0);
+    /// The offsets of the partitions that this client leads or has led, newest first.
+    fn ever_led(&self) -> Vec<Earlier> {
+        let mut all = Vec::new();
+        if self.is_lead() {
+            for Self { origin, partitions, .. } in self.by_topic() {
+                all.push(Earlier { turn: self.turn(), origin: origin.clone(), partitions: partitions.clone() });
+            }
+        }
+        all.extend(self.earlier());
+        let mut count = 0;
         all.retain(|earlier| {
             count += earlier.partitions.len();
             count <= MAX_EARLIER_PARTITIONS
@@ -150,15 +152,19 @@ impl KafkaPosition {
 
     /// Each partition that this position accounts for, with the turn of its offset.
     pub(crate) fn records(&self) -> Vec<(Partition, u64, Self)> {
-        let earlier = Self::earlier(Some(self))
-            .into_iter()
-            .map(|Earlier { turn, origin, partitions }| (turn, Self { origin, partitions, ..Self::default() }));
-        let all = std::iter::once((self.turn(), self.clone())).chain(earlier);
-        all.flat_map(|(turn, position)| {
-            let parts = position.held().filter_map(|partition| Some((position.part(&partition)?, partition)));
-            parts.map(|(part, partition)| (partition, turn, part)).collect::<Vec<_>>()
-        })
-        .collect()
+        let mut records = Vec::new();
+        let mut add = |turn, position: &Self| {
+            for partition in position.held() {
+                if let Some(part) = position.part(&partition) {
+                    records.push((partition, turn, part));
+                }
+            }
+        };
+        add(self.turn(), self);
+        for Earlier { turn, origin, partitions } in self.earlier() {
+            add(turn, &Self { origin, partitions, ..Self::default() });
+        }
+        records
     }
 }
 
@@ -176,8 +182,7 @@ fn without(mut earlier: Vec<Earlier>, newer: &KafkaPosition) -> Vec<Earlier> {
 pub(crate) mod tests {
     use ratified_runtime::job::{decode_position, encode_position};
 
-    use super::*;
-    use crate::source::position::Split;
+    use crate::source::position::{KafkaPosition, Origin, Partition, Split};
 
     pub(crate) fn partition(number: i32) -> Partition {
         ("t".into(), number)
@@ -226,7 +231,8 @@ pub(crate) mod tests {
             (lead, 2, &shared, r#""0":2,"1":9"#, r#""lead""#.to_owned()),
         ] {
             let json = format!(
-                r#"{{"version":{version},{origin},"partitions":{{{offsets}}},"anchors":{{}},"sharing":{{"turn":7,"role":{sharing}}},"schemas":null}}"#
+                "{{\"version\":{version},{origin},\"partitions\":{{{offsets}}},\"anchors\":{{}},\
+                 \"sharing\":{{\"turn\":7,\"role\":{sharing}}},\"schemas\":null}}"
             );
             assert_eq!(serde_json::to_string(&position).unwrap(), json);
             assert_eq!(decode_position(&encode_position(&position).unwrap()), Ok(position));

@@ -7,7 +7,7 @@ use std::{
 
 use ratified_runtime::Cause;
 
-use super::{cluster::Cluster, offsets::RELEASED, position::TopicInfo};
+use super::{Cluster, TopicInfo, offsets::unreleased};
 
 /// Where a new job starts in each partition that exists at its first start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -49,22 +49,16 @@ impl From<StartAt> for Start {
 impl Start {
     /// The first offsets to read. A partition without an entry starts at its oldest record.
     pub(crate) async fn offsets(self, cluster: &Cluster, info: &TopicInfo) -> Result<BTreeMap<i32, i64>, Cause> {
-        let ends = info.ends.iter().map(|(partition, ends)| (*partition, ends.high));
         match self {
             _ if info.ends.is_empty() => Ok(BTreeMap::new()),
             Self::Earliest => Ok(BTreeMap::new()),
-            Self::Latest => Ok(ends.collect()),
-            Self::GroupOffsets => {
-                let offsets = cluster.committed(info.ends.keys().copied()).await?.into_iter();
-                let current = offsets.filter(|(_, offset)| offset.stamp != RELEASED);
-                Ok(current.map(|(partition, offset)| (partition, offset.next)).collect())
-            }
+            Self::Latest => Ok(info.end_offsets().collect()),
+            Self::GroupOffsets => Ok(unreleased(&cluster.committed(info.ends.keys().copied()).await?)),
             Self::Timestamp(at_ms) => {
                 // The ends predate the lookup, so a record that arrives in between is not skipped.
                 let found = cluster.offsets_at(info, at_ms).await?;
-                Ok(ends
-                    .map(|(partition, end)| (partition, found.get(&partition).map_or(end, |at| end.min(*at))))
-                    .collect())
+                let first = |partition, end: i64| found.get(&partition).map_or(end, |at| end.min(*at));
+                Ok(info.end_offsets().map(|(partition, end)| (partition, first(partition, end))).collect())
             }
         }
     }

@@ -9,12 +9,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use super::{
-    cluster::Cluster,
-    position::{KafkaPosition, TopicInfo},
-    settings::Settings,
-    start::{Start, StartAt},
-};
+use super::{Cluster, KafkaPosition, Settings, Start, StartAt, TopicInfo};
 
 /// The unread offsets whose tombstones may have expired.
 #[derive(Debug, Default)]

@@ -13,18 +13,15 @@ use rdkafka::{Message as _, error::KafkaError as DriverError};
 use tokio::task::JoinHandle;
 
 use super::{
-    KafkaMessage, KafkaPosition,
+    Cluster, KafkaMessage, KafkaPosition, Settings, Start, TopicInfo,
     batch::Batch,
     caught_up::CaughtUp,
-    cluster::Cluster,
     consumer::{LogLimiter, cannot, missing},
     message::Arena,
-    offsets::{GroupOffset, foreign_ahead, other_split, other_start, report_reset, seek_command},
-    position::{Resolved, TopicInfo, summarize_losses},
+    offsets::{Committed, GroupOffset, foreign_ahead, other_split, other_start, report_reset, seek_command},
+    position::{Resolved, summarize_losses},
     probe,
     progress::Progress,
-    settings::Settings,
-    start::Start,
     tombstones::OldOffsets,
 };
 use crate::{
@@ -60,7 +57,7 @@ pub(super) struct TopicReader {
     /// Whether the job has written the group's offsets before. Until then they may be those of a consumer it replaces.
     owns_offsets: bool,
     /// The group's offsets when the job resumed, until they are checked.
-    first_offsets: Option<BTreeMap<i32, GroupOffset>>,
+    first_offsets: Option<Committed>,
     checks_offsets_at: Instant,
     old_offsets: OldOffsets,
     /// The position that was last committed to the group, and when.
@@ -108,12 +105,13 @@ impl TopicReader {
         }
     }
 
-    /// Returns the group's offsets that contradict the position, or the start if there is none.
+    /// Opens a consumer at the `stored` position, or at the source's start if there is none. Returns the consumer
+    /// group's offsets that contradict that point. With `rejects_group`, offsets of a `KafkaGroup` stop a new job.
     pub(super) async fn seek(
         &mut self,
         settings: &Settings,
         stored: Option<&KafkaPosition>,
-        may_follow_group: bool,
+        rejects_group: bool,
     ) -> Result<BTreeMap<i32, i64>, Cause> {
         // A new consumer has nothing that was read ahead.
         self.open = None;
@@ -132,7 +130,7 @@ impl TopicReader {
             )));
         }
         let offsets = self.offsets_to_check(&cluster, &info, stored).await?;
-        if stored.is_none() && may_follow_group {
+        if stored.is_none() && rejects_group {
             reject_group(settings, &self.topic, &offsets)?;
         }
         self.old_offsets = OldOffsets::find(settings, &cluster, &info, &resolved.position).await;
@@ -147,16 +145,18 @@ impl TopicReader {
         let contradicting = if stored.is_some() { ahead.clone() } else { other_start(&offsets, &position) };
         // The caller either stops, or has a reason to ignore them.
         position.overridden.extend(ahead);
-        if stored.is_some() && !mem::replace(&mut self.owns_offsets, true) {
+        if stored.is_some() && !self.owns_offsets {
+            self.owns_offsets = true;
             self.first_offsets = Some(offsets);
         }
+        // These starts move with time, so a later seek without a position must not resolve them again.
         if stored.is_none() && matches!(settings.start, Start::Latest | Start::Timestamp(_)) {
             self.pinned = Some(position.clone());
         }
         self.commits_start =
             has_losses || stored.is_none_or(|stored| stored.partitions.len() < position.partitions.len());
-        self.has_several_partitions = info.count > Some(1);
-        self.ends = info.ends.iter().map(|(partition, ends)| (*partition, ends.high)).collect();
+        self.has_several_partitions = info.count.is_some_and(|count| count > 1);
+        self.ends = info.end_offsets().collect();
         if !settings.repeats_order {
             self.progress = Progress::default();
         }
@@ -180,7 +180,7 @@ impl TopicReader {
         cluster: &Cluster,
         info: &TopicInfo,
         stored: Option<&KafkaPosition>,
-    ) -> Result<BTreeMap<i32, GroupOffset>, Cause> {
+    ) -> Result<Committed, Cause> {
         let is_checked = match stored {
             Some(stored) => self.may_be_reset(stored),
             // A `KafkaGroup` checks its offsets when it chooses its start.
@@ -210,9 +210,7 @@ impl TopicReader {
         }
         // librdkafka would continue after a corrupt batch, and so skip it.
         let records = self.take(max_records).await.inspect_err(|_| self.open = None)?;
-        let Some(Open { cluster, .. }) = &self.open else {
-            return Err(Cause::new("the source is not open; call seek first"));
-        };
+        let Some(Open { cluster, .. }) = &self.open else { return Err(not_open()) };
         // Before any record of a recreated topic is returned.
         cluster.check_not_recreated()?;
         if records.len() < max_records {
@@ -326,7 +324,7 @@ impl TopicReader {
                 "another consumer has moved group {group} beyond the job's position"
             )));
         }
-        offsets.retain(|partition, offset| offset.is_foreign() && position.offset(*partition) >= Some(offset.next));
+        offsets.retain(|partition, offset| offset.is_foreign() && !position.is_before(*partition, offset.next));
         if offsets.iter().any(|(partition, offset)| position.offset(*partition) != Some(offset.next)) {
             match &self.settings.group_offsets {
                 Some(found) => found.report_reset(group),
@@ -350,7 +348,8 @@ impl TopicReader {
             return Ok(());
         }
         let found = running.await.map_err(Cause::new)?;
-        (discovery.running, discovery.next) = (None, Instant::now() + self.settings.discovery);
+        discovery.running = None;
+        discovery.next = Instant::now() + self.settings.discovery;
         match found {
             Err(error) => {
                 let what = format!("cannot check for new partitions at {}", self.settings.brokers.sorted_servers());
@@ -391,17 +390,15 @@ impl TopicReader {
             _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Err(unreadable),
             FailureKind::Permanent(_) => {
                 let located = probe::locate(&self.settings, &self.topic, self.progress.wanted()).await;
-                Err(probe::confirm(&error, unreadable, located))
+                Err(probe::confirm(&error, unreadable, located.err()))
             }
             FailureKind::OutOfRange => {
                 cluster.refresh_unlogged_id().await?;
                 cluster.check_not_recreated()?;
                 // The error does not name the partition, so compare all offsets with the position.
                 let info = cluster.fetch_info(&KafkaPosition::default(), METADATA_TIMEOUT).await?;
-                accept(
-                    &self.settings,
-                    KafkaPosition::begin(Some(self.progress.position()), &info).map_err(Cause::new)?,
-                )?;
+                let resolved = KafkaPosition::begin(Some(self.progress.position()), &info).map_err(Cause::new)?;
+                accept(&self.settings, resolved)?;
                 if self.settings.brokers.may_read_followers() {
                     // A reassigned replica starts empty. The next seek checks the leader for a truncation.
                     return Err(Cause::temporary(format!(
@@ -424,12 +421,11 @@ impl TopicReader {
     /// Polls the records that librdkafka has already fetched, without waiting.
     async fn take(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
         let mut batch = Batch::default();
+        // The partitions whose leader has changed since their last record was read. They may have been truncated.
         let mut unchecked = KafkaPosition::default();
         while !batch.is_over(max_records) {
-            let Some(Open { cluster, started, lagging, .. }) = &mut self.open else {
-                return Err(Cause::new("the source is not open; call seek first"));
-            };
-            let failure = match cluster.poll()? {
+            let Some(Open { cluster, started, lagging, .. }) = &mut self.open else { return Err(not_open()) };
+            let failure = match cluster.poll() {
                 Some(Ok(message)) => {
                     let partition = message.partition();
                     let epoch = ffi::leader_epoch(&message);
@@ -451,7 +447,7 @@ impl TopicReader {
                     None
                 }
                 Some(Err(DriverError::PartitionEOF(partition))) => {
-                    match self.progress.at_end(partition, cluster.eof_offset(partition)?) {
+                    match self.progress.at_end(partition, cluster.eof_offset(partition)) {
                         Some(expected) => lagging.insert(partition, (expected, Instant::now())),
                         None => lagging.remove(&partition),
                     };
@@ -523,12 +519,16 @@ pub(super) async fn resolve(
     Ok((cluster, info, resolved))
 }
 
+fn not_open() -> Cause {
+    Cause::new("the source is not open; call seek first")
+}
+
 fn warn_unchecked(group: &str, error: &Cause) {
     tracing::warn!(%error, "cannot check whether the offsets of consumer group {group} were changed");
 }
 
 /// Stops a new job whose group has the offsets of a `KafkaGroup` that this coordinator does not know.
-fn reject_group(settings: &Settings, topic: &str, offsets: &BTreeMap<i32, GroupOffset>) -> Result<(), Cause> {
+fn reject_group(settings: &Settings, topic: &str, offsets: &Committed) -> Result<(), Cause> {
     let Some((store, destination)) = offsets.values().find_map(GroupOffset::writer) else { return Ok(()) };
     Err(Cause::new(format!(
         "{} has run as a KafkaGroup with coordinator store {store} and destination {destination}, and this job has no \

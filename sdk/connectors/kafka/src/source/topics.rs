@@ -19,10 +19,12 @@ impl KafkaPosition {
         self.by_topic().iter().find(|position| position.origin.topic == topic)
     }
 
+    /// One position for each topic.
     pub(crate) fn by_topic(&self) -> &[Self] {
         if self.topics.is_empty() && self.moved_to.is_none() { slice::from_ref(self) } else { &self.topics }
     }
 
+    /// Reverses [`by_topic`](Self::by_topic).
     pub(super) fn of_topics(topics: Vec<Self>) -> Self {
         match <[Self; 1]>::try_from(topics) {
             Ok([only]) => only,
@@ -79,19 +81,14 @@ impl KafkaPosition {
 
     pub(super) fn after(&self, record: &KafkaMessage) -> Option<Self> {
         let mut position = self.clone();
-        position.pass(record).map(|()| position)
+        position.pass(record)?;
+        Some(position)
     }
 
-    pub(super) fn after_all<'a>(mut self, records: impl Iterator<Item = &'a KafkaMessage>) -> Self {
-        records.for_each(|record| self.pass(record).unwrap_or_default());
-        self
-    }
-
-    fn pass(&mut self, record: &KafkaMessage) -> Option<()> {
-        let topic = match self.topics.is_empty() {
-            true => self,
-            false => self.topics.iter_mut().find(|topic| topic.origin.topic == *record.topic)?,
-        };
+    /// Moves past a record. `None` if the position lacks the record's topic.
+    pub(super) fn pass(&mut self, record: &KafkaMessage) -> Option<()> {
+        let is_own = |topic: &&mut Self| topic.origin.topic == *record.topic;
+        let topic = if self.topics.is_empty() { self } else { self.topics.iter_mut().find(is_own)? };
         topic.partitions.insert(record.partition, record.offset.saturating_add(1));
         topic.anchors.insert(record.partition, Anchor::of(record, NO_EPOCH));
         Some(())
@@ -132,7 +129,8 @@ mod tests {
         let stored = |topic: &str, partitions: &str, rest: &str| {
             let ids = r#""topic_id":null,"cluster_id":null,"split":{"number":0,"of":1}"#;
             format!(
-                r#"{{"version":1,"origin":{{"topic":"{topic}",{ids}}},"partitions":{partitions},"anchors":{{}}{rest},"schemas":null}}"#
+                "{{\"version\":1,\"origin\":{{\"topic\":\"{topic}\",{ids}}},\"partitions\":{partitions},\
+                 \"anchors\":{{}}{rest},\"schemas\":null}}"
             )
         };
         let [a, b] = ["a", "b"].map(|topic| stored(topic, r#"{"0":7}"#, ""));

@@ -48,8 +48,7 @@ impl Trail {
 
     /// Returns the runs to replay after a position. Returns none if any of them has been forgotten.
     pub(super) fn since(&self, position: &KafkaPosition) -> VecDeque<Run> {
-        let is_before = |(partition, end): (&i32, &i64)| position.offset(*partition).is_none_or(|next| next < *end);
-        if self.begin.iter().any(is_before) {
+        if self.begin.iter().any(|(partition, end)| position.is_before(*partition, *end)) {
             return VecDeque::new();
         }
         let is_after = |run: &&Run| position.offset(run.partition).is_some_and(|next| run.end > next);

@@ -16,11 +16,7 @@ use ratified_runtime::{
 };
 
 use super::{
-    KafkaSource,
-    event::KafkaEvent,
-    letters,
-    message::KafkaMessage,
-    position::KafkaPosition,
+    KafkaEvent, KafkaMessage, KafkaPosition, KafkaSource, letters,
     readers::{Part, ReaderIds},
 };
 #[cfg(feature = "avro")]
@@ -167,7 +163,8 @@ impl<T: 'static, S> KafkaTyped<T, S> {
 }
 
 impl<T> KafkaTyped<T> {
-    /// Decodes a record, after fetching the schemas that it needs.
+    /// Decodes a record, after fetching the schemas that it needs. An error stops the job, whereas a record that is
+    /// only [`Undecoded`] becomes a dead letter.
     async fn decode(&mut self, message: &KafkaMessage) -> Result<Result<T, Undecoded>, Cause> {
         loop {
             match (self.decoder.decode)(message, &self.decoder.schemas, false) {
@@ -228,7 +225,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         if self.decoder.schemas.is_outdated() {
             self.refresh_schemas(|_| None).await;
         }
-        let before = self.source.position();
+        let mut before = self.source.position();
         let messages = match self.source.read(max_records).await? {
             Read::Records(messages) => messages,
             Read::Idle => return Ok(Read::Idle),
@@ -247,10 +244,12 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
                 }
                 Err(error) => {
                     let letter = KafkaSource::dead_letter(&message, error.to_string());
-                    let error = at_input(error, letter);
-                    let position = before.after_all(records.iter().map(TypedMessage::message));
-                    let error = error.after_commit();
-                    self.blocked = Some((position, error.clone()));
+                    let error = at_input(error, letter).after_commit();
+                    for record in &records {
+                        before.pass(&record.message);
+                    }
+
+                    self.blocked = Some((before, error.clone()));
                     return if records.is_empty() { Err(error) } else { Ok(Read::Records(records)) };
                 }
             }
@@ -292,15 +291,13 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         request: &Relocate,
         committed: Option<&KafkaPosition>,
     ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
+        // The move concerns only offsets, so the reader schemas stay as they are.
         let bare = committed.map(|position| position.clone().with_schemas(|_| None));
-        let moved = self.source.relocate(request, bare.as_ref()).await?;
+        let Some(mut moved) = self.source.relocate(request, bare.as_ref()).await? else { return Ok(None) };
         let values = committed.and_then(KafkaPosition::values);
         let kept = |topic: &str| committed?.schemas_of(topic).or(values.map(ReaderIds::without_ids));
-        let keep = |position: KafkaPosition| position.with_schemas(kept);
-        Ok(moved.map(|mut moved| {
-            moved.position = moved.position.take().map(keep);
-            moved
-        }))
+        moved.position = moved.position.take().map(|position| position.with_schemas(kept));
+        Ok(Some(moved))
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<TypedMessage<T>, Cause> {
