@@ -24,7 +24,6 @@ pub const DEFAULT_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 pub const MAX_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The default of [`KafkaSinkBuilder::min_retention`]: seven days.
 pub const DEFAULT_MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// The default of [`KafkaTuning::sweep_every`]: one minute.
 const DEFAULT_SWEEP_EVERY: Duration = Duration::from_secs(60);
 const MAX_SWEEP_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_MIN_RETENTION: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);

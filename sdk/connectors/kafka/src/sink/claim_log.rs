@@ -78,10 +78,6 @@ impl Records {
         })
     }
 
-    fn stored_keys(&self, owner: &Owner, key: &str) -> Vec<String> {
-        self.of(owner).filter(|(name, ..)| *name == key).map(|(_, stored_key, _)| stored_key.to_owned()).collect()
-    }
-
     fn take(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
         self.read_to = offset.saturating_add(1);
         let Some(key) = key.and_then(|key| str::from_utf8(key).ok()).filter(|key| key.contains(SEPARATOR)) else {
@@ -131,7 +127,7 @@ impl ClaimLog {
     pub(crate) fn stored_keys(&self, settings: &Settings, owner: &Owner, key: &str) -> Result<Vec<String>, SinkError> {
         let has_read = self.records.lock().clock.is_some();
         let records = if has_read { self.records.lock() } else { self.current(settings)? };
-        Ok(records.stored_keys(owner, key))
+        Ok(records.of(owner).filter(|(name, ..)| *name == key).map(|(_, stored, _)| stored.to_owned()).collect())
     }
 
     /// Reads the partition to its end, and returns its records.

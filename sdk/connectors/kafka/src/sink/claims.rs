@@ -42,10 +42,6 @@ impl MarkerClaims {
         Self { owner: committer.settings.owner(client), client: client.clone(), committer }
     }
 
-    fn key(&self, key: &str) -> String {
-        stored_key(&self.owner, key)
-    }
-
     async fn read<T: Send + 'static>(&self, read: impl FnOnce(&Records) -> T + Send + 'static) -> Result<T, SinkError> {
         let settings = self.committer.settings.clone();
         let owner = self.owner.clone();
@@ -61,13 +57,15 @@ impl MarkerClaims {
     pub(super) async fn tombstones(&self, key: &str) -> Result<Vec<RecordChange>, SinkError> {
         let settings = self.committer.settings.clone();
         let owner = self.owner.clone();
-        let mut keys = Vec::from_iter(settings.slots.with(&owner, |slots| slots.find(key)).map(|slot| self.key(&slot)));
+        let mut keys = Vec::from_iter(
+            settings.slots.with(&owner, |slots| slots.find(key)).map(|slot| stored_key(&self.owner, &slot)),
+        );
         if keys.is_empty() && is_commit_record(key) {
             let key = key.to_owned();
             keys = blocking(move || settings.claim_logs.of(&owner).stored_keys(&settings, &owner, &key)).await?;
         }
         if keys.is_empty() {
-            keys.push(self.key(key));
+            keys.push(stored_key(&self.owner, key));
         }
         Ok(keys.into_iter().map(|key| (key, None)).collect())
     }
@@ -107,7 +105,7 @@ impl ClaimStore for MarkerClaims {
         value.map(Some).ok_or_else(|| {
             SinkError::unusable(format!(
                 "the record {} in Kafka topic {} has an unknown version; use the release that wrote it",
-                self.key(key),
+                stored_key(&self.owner, key),
                 self.committer.settings.markers()
             ))
         })
@@ -122,7 +120,7 @@ impl ClaimStore for MarkerClaims {
         if settings.slots.with(owner, |slots| slots.find(&commit)).is_some() {
             return self.write(in_slot(settings, owner, key, value)).await;
         }
-        self.write((self.key(key), Some([&[VERSION], value].concat()))).await
+        self.write((stored_key(&self.owner, key), Some([&[VERSION], value].concat()))).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), SinkError> {

@@ -51,9 +51,15 @@ pub(super) struct DirectMarker {
 pub(super) enum Staged {
     /// In the records of one partition at the offsets `first..=last`. Records of other transactions may lie between
     /// them.
-    Topic { topic: String, partition: i32, first: i64, last: i64 },
-    /// In a file.
-    File { path: String },
+    Topic {
+        topic: String,
+        partition: i32,
+        first: i64,
+        last: i64,
+    },
+    File {
+        path: String,
+    },
 }
 
 impl KafkaHandle {

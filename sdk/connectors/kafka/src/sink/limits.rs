@@ -29,7 +29,6 @@ pub(super) struct Throughput {
 }
 
 impl Throughput {
-    /// Records that publishing `bytes` took this long.
     pub(super) fn record(&self, bytes: u64, took: Duration) {
         if bytes < MIN_MEASURED_BYTES {
             return;

@@ -56,7 +56,6 @@ impl Owner {
         positive % PARTITIONS
     }
 
-    /// Returns the key of a transaction's begin note.
     pub(super) fn note_key(&self, txn_id: TxnId) -> String {
         format!("{} {txn_id}", self.0)
     }

@@ -29,7 +29,6 @@ pub(super) const STATISTICS_INTERVAL: Duration = Duration::from_millis(50);
 /// One sample may be in the hands of the polling thread, and librdkafka may be writing another.
 const STALE_SAMPLES: u64 = 2;
 
-/// Collects delivery reports.
 #[derive(Default)]
 pub(super) struct Reports {
     pub(super) markers: Arc<str>,

@@ -204,7 +204,6 @@ impl Transactional {
         Ok(())
     }
 
-    /// Sends a staged row to its topic.
     pub(super) fn send_row(&mut self, topic: &str, row: &Row<'_>) -> Result<(), DriverError> {
         let mut record = BaseRecord::with_opaque_to(topic, ROW).partition(row.partition);
         record.key = row.key;
@@ -236,7 +235,6 @@ impl Transactional {
         }
     }
 
-    /// Sends a record to the marker topic.
     pub(super) fn send_marker(&mut self, partition: i32, key: &str, value: Option<&[u8]>) -> Result<(), DriverError> {
         let topic = self.reports().markers.clone();
         let mut record = BaseRecord::with_opaque_to(&topic, MARKER).partition(partition).key(key.as_bytes());

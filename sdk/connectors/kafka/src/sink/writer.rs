@@ -60,7 +60,6 @@ struct Open {
     targets: Vec<Option<u16>>,
 }
 
-/// Where a transaction's rows are staged.
 enum StagingArea {
     Topic {
         plain: Arc<PlainProducer>,
@@ -330,7 +329,6 @@ impl Open {
         handle_index
     }
 
-    /// Sends the buffered rows.
     async fn send(&mut self) -> Result<(), SinkError> {
         self.checksum.update(&self.rows);
         match &self.area {

@@ -45,7 +45,7 @@ type Consumer = BaseConsumer<EventContext>;
 /// A consumer of a topic's committed records, whose partitions are assigned by hand. Clones share the consumer.
 ///
 /// Some methods poll the consumer to handle its events, and would discard any record that arrives. Their comments say
-/// "Only before reading".
+/// "Only before reading". The methods named `request_*` block.
 #[derive(Clone)]
 pub(crate) struct Cluster {
     consumer: Arc<AutoClose<Consumer>>,
@@ -171,12 +171,10 @@ impl Cluster {
         Ok(self.blocking(|cluster| cluster.request_count(cluster.timeout)).await?.unwrap_or(0))
     }
 
-    /// Blocks.
     fn request_count(&self, timeout: Duration) -> Result<Option<i32>, Cause> {
         partitions_of(self.consumer.client(), &self.topic, timeout).map_err(|error| self.undescribed(&error))
     }
 
-    /// Returns the members of the consumer group.
     pub(crate) async fn members(&self) -> Result<Vec<GroupMember>, Cause> {
         self.blocking(|Self { consumer, topic, group, timeout, .. }| {
             let began = Instant::now();
@@ -262,7 +260,6 @@ impl Cluster {
         }
     }
 
-    /// Blocks.
     fn request_committed(&self, list: TopicPartitionList, timeout: Duration) -> KafkaResult<Committed> {
         let list = self.consumer.committed_offsets(list, timeout)?;
         let offsets = checked_offsets(&list)?;
@@ -304,7 +301,6 @@ impl Cluster {
         off_thread(move || cluster.request_info(&known, timeout))
     }
 
-    /// Blocks.
     fn request_info(&self, known: &[i32], timeout: Duration) -> Result<TopicInfo, Cause> {
         let count = self.request_count(timeout)?;
         let is_read =
@@ -322,7 +318,6 @@ impl Cluster {
         Ok(TopicInfo { origin, count, ends, first: BTreeMap::new() })
     }
 
-    /// Blocks.
     fn request_ends(&self, partitions: &[i32], timeout: Duration) -> Result<BTreeMap<i32, Ends>, Cause> {
         let topic = &*self.topic;
         let list_all = |which| {

@@ -163,13 +163,8 @@ impl TopicReader {
         self.progress.seek(position, settings.is_bounded.then_some(&info));
         cluster.assign(&self.progress.wanted())?;
         let discovery = Discovery { next: Instant::now() + settings.discovery, running: None, was_missing: false };
-        self.open = Some(Open {
-            cluster,
-            discovery,
-            warnings: LogLimiter::default(),
-            started: BTreeSet::new(),
-            lagging: BTreeMap::new(),
-        });
+        let warnings = LogLimiter::default();
+        self.open = Some(Open { cluster, discovery, warnings, started: BTreeSet::new(), lagging: BTreeMap::new() });
         Ok(contradicting)
     }
 
