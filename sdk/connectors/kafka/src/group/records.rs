@@ -107,7 +107,7 @@ impl SharedPositions<KafkaPosition> for Partitions {
             stored.iter().filter_map(|(client, position)| Some((self.0.get(client)?, position.as_ref()))).collect();
         let mut resolved = Vec::new();
         for (client, position) in stored {
-            let (Some(partition), Some(position)) = (self.0.get(client), position) else {
+            let Some((partition, position)) = self.0.get(client).zip(position.as_ref()) else {
                 resolved.push(position.clone());
                 continue;
             };

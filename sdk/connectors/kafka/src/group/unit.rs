@@ -175,7 +175,8 @@ impl<S: Source> Instance<S> {
         let Some((stored, writers)) = self.retrying(stop, || self.begin_turn(&settings, partitions)).await? else {
             return Ok(());
         };
-        let (Some(lead), Some(begun)) = (partitions.first(), &stored.position) else { return Ok(()) };
+        let Some(lead) = partitions.first() else { return Ok(()) };
+        let Some(begun) = &stored.position else { return Ok(()) };
         let source = (self.wrap)(KafkaSource::with_settings(settings));
         let is_temporary = |error: &JobError| is_fenced(error) || self.job.retry_delay(error, 0).is_some();
         let watch = turns::watch(|| self.clients(), lead, &stored, writers, is_temporary);

@@ -52,7 +52,9 @@ impl KafkaSource {
             Relocate::At(text) => Target::Offsets(self.own_offsets(text)?),
             _ => return Err(Cause::new("a Kafka source can seek to the start, the end, a time or offsets")),
         };
-        if let (Some(stored), Target::Offsets(_) | Target::Committed) = (committed, &target) {
+        if let Some(stored) = committed
+            && matches!(target, Target::Offsets(_) | Target::Committed)
+        {
             self.handover.check_return(stored)?;
         }
         let mut moves = Vec::new();
