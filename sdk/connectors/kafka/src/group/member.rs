@@ -2,10 +2,8 @@
 //! cause a rebalance.
 
 use std::{
-    collections::BTreeMap,
-    mem,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
         mpsc,
     },
@@ -33,10 +31,10 @@ use crate::{
     events::Events,
     failure::{code_of, error_text, shown},
     members::group_members,
+    mutex::Mutex,
     source::{
-        Settings,
-        cluster::{LogLimiter, cannot, consumer_config, missing},
-        offsets::{Partition, report_reset},
+        GroupOffsets, Partition, Settings,
+        consumer::{COMMIT_FAILED, LogLimiter, cannot, consumer_config, missing},
     },
 };
 
@@ -62,61 +60,6 @@ pub(super) enum Event {
     Failed(Cause),
 }
 
-/// The group's offsets, which the member commits for lag monitoring.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct GroupOffsets {
-    /// The offsets whose output is visible.
-    published: Arc<Mutex<BTreeMap<Partition, i64>>>,
-    /// The offsets that someone else had written when this copy started, until they are reported.
-    reset: Arc<Mutex<BTreeMap<Partition, i64>>>,
-}
-
-impl GroupOffsets {
-    pub(super) fn with_reset(offsets: BTreeMap<Partition, i64>) -> Self {
-        Self { published: Arc::default(), reset: Arc::new(Mutex::new(offsets)) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
-        self.published.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn reset(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
-        self.reset.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn set(&self, topic: &Arc<str>, partition: i32, next: i64) {
-        self.lock().insert((topic.clone(), partition), next);
-    }
-
-    /// Whether a partition that has just been assigned had another offset than `next` when this copy started.
-    pub(crate) fn was_reset(&self, topic: &Arc<str>, partition: i32, next: i64) -> bool {
-        let partition = (topic.clone(), partition);
-        let is_first = !self.lock().contains_key(&partition);
-        is_first && self.reset().get(&partition).is_some_and(|found| *found != next)
-    }
-
-    /// Reports all partitions together, once.
-    pub(crate) fn report_reset(&self, group: &str) {
-        let reset = mem::take(&mut *self.reset());
-        if !reset.is_empty() {
-            report_reset(group, reset.iter().map(|((topic, partition), next)| (&**topic, *partition, *next)));
-        }
-    }
-
-    /// Commits the offsets of the assigned partitions, without waiting.
-    fn commit(&self, consumer: &BaseConsumer<Context>) -> KafkaResult<()> {
-        let mut list = TopicPartitionList::new();
-        for partition in partitions_in(&consumer.assignment()?) {
-            if let Some(next) = self.lock().get(&partition) {
-                list.add_partition_offset(&partition.0, partition.1, Offset::Offset(*next))?;
-            }
-        }
-        let stamp = consumer.context().identity.stamp();
-        list.elements().iter_mut().for_each(|element| element.set_metadata(&stamp));
-        if list.count() == 0 { Ok(()) } else { consumer.commit(&list, CommitMode::Async) }
-    }
-}
-
 fn partitions_in(list: &TopicPartitionList) -> Vec<Partition> {
     list.elements().iter().map(|element| (element.topic().into(), element.partition())).collect()
 }
@@ -138,15 +81,24 @@ impl Context {
         let _ = self.events.send(event);
     }
 
-    fn inspect_at(&self) -> MutexGuard<'_, Instant> {
-        self.inspect_at.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Commits the offsets of the assigned partitions, without waiting.
+    fn commit_offsets(&self, consumer: &BaseConsumer<Self>) -> KafkaResult<()> {
+        let mut list = TopicPartitionList::new();
+        for partition in partitions_in(&consumer.assignment()?) {
+            if let Some(next) = self.offsets.published.lock().get(&partition) {
+                list.add_partition_offset(&partition.0, partition.1, Offset::Offset(*next))?;
+            }
+        }
+        let stamp = self.identity.stamp();
+        list.elements().iter_mut().for_each(|element| element.set_metadata(&stamp));
+        if list.count() == 0 { Ok(()) } else { consumer.commit(&list, CommitMode::Async) }
     }
 
     /// Checks the other members. Returns an error if this job must leave the group to another. Blocks.
     fn inspect(&self, consumer: &BaseConsumer<Self>) -> Result<(), Cause> {
         let group = &*self.group;
         let members = group_members(consumer.client(), group, DESCRIBE_TIMEOUT);
-        *self.inspect_at() = Instant::now() + if members.is_ok() { INSPECT_INTERVAL } else { INSPECT_AGAIN * 3 };
+        *self.inspect_at.lock() = Instant::now() + if members.is_ok() { INSPECT_INTERVAL } else { INSPECT_AGAIN * 3 };
         // The brokers' failure is reported elsewhere.
         let Ok(members) = members else { return Ok(()) };
         let foreign = identity::foreign(&members);
@@ -183,8 +135,11 @@ impl ConsumerContext for Context {
     fn rebalance(&self, consumer: &BaseConsumer<Self>, kind: RDKafkaRespErr, list: &mut TopicPartitionList) {
         let result = if kind == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
             let partitions = partitions_in(list);
-            self.offsets.lock().retain(|partition, _| !partitions.contains(partition));
-            self.send(self.inspect(consumer).map_or_else(Event::Failed, |()| Event::Assigned(partitions)));
+            self.offsets.published.lock().retain(|partition, _| !partitions.contains(partition));
+            match self.inspect(consumer) {
+                Ok(()) => self.send(Event::Assigned(partitions)),
+                Err(conflict) => self.send(Event::Failed(conflict)),
+            }
             // librdkafka keeps using the offsets of its own list.
             let mut list = list.clone();
             list.set_all_offsets(Offset::End)
@@ -199,11 +154,12 @@ impl ConsumerContext for Context {
             let partitions = partitions_in(list);
             let is_lost = has_failed || consumer.assignment_lost();
             self.send(Event::Revoked { partitions, is_lost, hold });
+            // Nothing is ever sent. This returns when the partitions' jobs have ended and dropped `hold`.
             let _ = released.recv();
             self.has_revoked.store(true, Ordering::Relaxed);
             consumer.incremental_unassign(list)
         };
-        *self.inspect_at() = Instant::now() + INSPECT_AGAIN;
+        *self.inspect_at.lock() = Instant::now() + INSPECT_AGAIN;
         if let Err(error) = result {
             self.send(Event::Failed(cannot("apply a partition assignment", &error)));
         }
@@ -277,8 +233,8 @@ fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
     let warnings = LogLimiter::default();
     let topics = settings.topics.join(",");
     let commit = || {
-        if let Err(error) = context.offsets.commit(consumer) {
-            warnings.warn(&topics, "cannot commit group offsets; lag monitoring is out of date", &error_text(&error));
+        if let Err(error) = context.commit_offsets(consumer) {
+            warnings.warn(&topics, COMMIT_FAILED, &error_text(&error));
         }
     };
     let mut committed_at = Instant::now();
@@ -309,7 +265,7 @@ fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
             committed_at = Instant::now();
             commit();
         }
-        let is_due = Instant::now() >= *context.inspect_at();
+        let is_due = Instant::now() >= *context.inspect_at.lock();
         if is_due && let Err(conflict) = context.inspect(consumer) {
             context.send(Event::Failed(conflict));
         }

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use ratified_protocol::WallTime;
 use ratified_runtime::{ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, TxnState};
 
-use super::plan::{PLAN_SUFFIX, client_name};
-use crate::source::{offsets::Partition, topics::MOVED};
+use super::names::{PLAN_SUFFIX, client_name, group_of};
+use crate::source::{Partition, Settings, topics::MOVED};
 
 /// By the coordinator's clock. The id breaks ties.
 pub(crate) type CommitTime = (WallTime, TxnId);
@@ -32,6 +32,7 @@ impl LastCommit {
         self.description.is_some() || self.is_unsettled
     }
 
+    /// Whether the client may have committed after `time`. `None` is before any commit.
     pub(crate) fn may_follow(&self, time: Option<CommitTime>) -> bool {
         self.at > time || self.is_unsettled
     }
@@ -49,13 +50,14 @@ impl Roster {
         let mut clients = BTreeMap::new();
         loop {
             let page = api.clients(&query).await?;
-            clients.extend(page.items.into_iter().filter_map(|item| {
+            for item in page.items {
                 let is_unsettled = item.count(TxnState::Prepared) > 0;
-                let last = item.last_committed;
-                let at = last.as_ref().map(|last| (last.end_time, last.txn_id));
-                let commit = LastCommit { at, is_unsettled, description: last.and_then(|last| last.position) };
-                (at.is_some() || is_unsettled).then_some((item.client_name, commit))
-            }));
+                let at = item.last_committed.as_ref().map(|last| (last.end_time, last.txn_id));
+                if at.is_some() || is_unsettled {
+                    let description = item.last_committed.and_then(|last| last.position);
+                    clients.insert(item.client_name, LastCommit { at, is_unsettled, description });
+                }
+            }
             query.page_token = page.next_page_token;
             if query.page_token.is_none() {
                 return Ok(Self { group: group.to_owned(), clients });
@@ -132,8 +134,14 @@ impl Roster {
     }
 }
 
-/// The group that a `KafkaSource` job corresponds to: `billing` for `billing` and for its split `billing.0`.
-pub(crate) fn group_of(job: &ClientName) -> &str {
-    let split = job.as_str().rsplit_once('.').filter(|(_, number)| number.parse::<u32>().is_ok());
-    split.map_or(job.as_str(), |(group, _)| group)
+/// The partitions of a source's split that the group has committed after `since`.
+pub(crate) fn group_partitions(
+    roster: &Roster,
+    settings: &Settings,
+    since: Option<CommitTime>,
+) -> Vec<(Partition, ClientName)> {
+    let newer =
+        roster.partitions(&settings.topics).filter(|(_, _, last)| last.has_position() && last.may_follow(since));
+    let own = newer.filter(|((_, number), ..)| settings.split.contains(*number));
+    own.map(|(partition, client, _)| (partition, client.clone())).collect()
 }

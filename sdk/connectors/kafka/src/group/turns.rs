@@ -73,14 +73,11 @@ use ratified_runtime::{
     spi::{SplitPositions, StoredPosition},
 };
 
-use super::{parse_client, plan::client_name};
-use crate::{
-    KafkaPosition,
-    source::{
-        offsets::Partition,
-        readers::{ReaderIds, is_recorded},
-        sharing::next_turn,
-    },
+use super::names::{client_name, parse_client};
+use crate::source::{
+    KafkaPosition, Partition,
+    readers::{ReaderIds, is_recorded},
+    sharing::next_turn,
 };
 
 /// The requests to the coordinator that are in flight.
@@ -118,10 +115,13 @@ impl Clients {
     /// The reader schemas of a topic's first partition, which an added one takes over.
     pub(super) async fn first_schemas(&self, topic: &Arc<str>) -> Result<Option<Arc<ReaderIds>>, JobError> {
         let Some(own) = self.read((topic.clone(), 0)).await?.position else { return Ok(None) };
-        let Some(lead) = own.lead().filter(|_| !is_recorded(own.schemas.as_ref())) else {
-            return Ok(own.schemas_of(topic));
-        };
-        Ok(self.read(lead.clone()).await?.position.and_then(|lead| lead.schemas_of(topic)))
+        // A follower that has not recorded its schemas reads as its lead does.
+        if !is_recorded(own.schemas.as_ref())
+            && let Some(lead) = own.lead()
+        {
+            return Ok(self.read(lead.clone()).await?.position.and_then(|lead| lead.schemas_of(topic)));
+        }
+        Ok(own.schemas_of(topic))
     }
 
     async fn replace(&self, seen: Stored, position: KafkaPosition) -> Result<Stored, JobError> {
@@ -129,13 +129,10 @@ impl Clients {
         self.positions.replace(&seen, position, &description).await
     }
 
-    async fn verify_one(&self, partition: Partition) -> Result<(), JobError> {
-        self.positions.verify(&self.client(&partition)?).await
-    }
-
     /// Compares the commits of these partitions' clients with the destination.
     pub(super) async fn verify(&self, partitions: Vec<Partition>) -> Result<(), JobError> {
-        each(partitions, CONCURRENT_CHECKS, |partition| self.verify_one(partition)).await.map(drop)
+        let verify = |partition: Partition| async move { self.positions.verify(&self.client(&partition)?).await };
+        each(partitions, CONCURRENT_CHECKS, verify).await.map(drop)
     }
 
     /// Ends any turn that the partition is part of, and returns its own position.
@@ -224,12 +221,12 @@ impl Clients {
         offsets: KafkaPosition,
     ) -> Result<Stored, JobError> {
         let turn = next_turn(all.values().filter_map(|stored| Some(stored.position.as_ref()?.turn())));
-        let (lead, seen) = all.pop_first().ok_or_else(|| super::invalid("a turn needs a partition"))?;
+        let (lead, seen) = all.pop_first().ok_or_else(|| super::errors::invalid("a turn needs a partition"))?;
         let leading = offsets.clone().leading(seen.position.as_ref(), turn);
         let stored = self.replace(seen, leading).await?;
         let mut followers = Vec::new();
         for (partition, seen) in all {
-            let start = offsets.part(&partition).ok_or_else(|| super::invalid("a partition has no offset"))?;
+            let start = offsets.part(&partition).ok_or_else(|| super::errors::invalid("a partition has no offset"))?;
             followers.push((start.following(seen.position.as_ref(), lead.clone(), turn), seen));
         }
         each(followers, CONCURRENCY, |(position, seen)| self.replace(seen, position)).await?;
@@ -241,7 +238,8 @@ impl Clients {
 /// too, the destination cannot lose theirs without the lead's. Returns only an error.
 pub(super) async fn watch(
     clients: impl Fn() -> Clients,
-    (lead, begun): (Partition, &Stored),
+    lead: &Partition,
+    begun: &Stored,
     writers: Vec<Partition>,
     is_temporary: impl Fn(&JobError) -> bool,
 ) -> JobError {
@@ -257,7 +255,8 @@ pub(super) async fn watch(
         };
         match check.await {
             Err(error) if !is_temporary(&error) => return error,
-            checked => is_covered = checked.unwrap_or(false),
+            Err(_) => {}
+            Ok(has_written) => is_covered = has_written,
         }
     }
     std::future::pending().await

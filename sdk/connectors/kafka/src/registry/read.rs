@@ -7,19 +7,23 @@ use ratified_protocol::Escaped;
 use ratified_runtime::{Cause, value::from_json};
 use serde::de::{DeserializeOwned, value::UnitDeserializer};
 
-use super::{AVRO, JSON, SchemaRegistry, Schemas, client::Registered};
+use super::{
+    AVRO, JSON,
+    client::{Registered, SchemaRegistry},
+    schemas::{DEAD_LETTER_OPTION, Schemas},
+};
 use crate::{
     KafkaEvent, KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped,
     failure::shown,
-    source::typed::{Part, Undecoded},
+    source::{readers::Part, typed::Undecoded},
 };
-
-pub(super) const DEAD_LETTER_OPTION: &str = "SchemaRegistry::dead_letter_schema";
 
 impl Schemas {
     fn reading(mut self, registry: &SchemaRegistry, part: Part, language: &str) -> Self {
         self.registry = Some(registry.clone());
-        self.parts.extend((language == AVRO).then_some(part));
+        if language == AVRO {
+            self.parts.push(part);
+        }
         self
     }
 
@@ -112,7 +116,10 @@ macro_rules! registry_formats {
             }
 
             /// Deserializes each value from JSON in the registry's framing. The schema must exist, but is not applied.
-            pub fn registry_json<T: DeserializeOwned + 'static>(self, registry: &SchemaRegistry) -> KafkaTyped<T, Self> {
+            pub fn registry_json<T: DeserializeOwned + 'static>(
+                self,
+                registry: &SchemaRegistry,
+            ) -> KafkaTyped<T, Self> {
                 typed(self, registry, JSON)
             }
         }

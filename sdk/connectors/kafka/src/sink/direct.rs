@@ -11,12 +11,13 @@ use ratified_runtime::{
 
 use super::{
     KafkaCommitter,
+    chain::closed,
     config::KafkaStep,
     handle::{DirectMarker, KafkaHandle},
+    limits::too_large,
     record::KafkaRecord,
-    routing::Router,
-    session::{Route, Session, closed},
-    writer::{too_large, with_sink_scope},
+    routing::{Router, with_sink_scope},
+    session::{Route, Session},
 };
 use crate::failure::indeterminate;
 
@@ -158,7 +159,9 @@ impl DirectWriter {
         let context = txn.clone();
         let added = self.in_session(move |session| session.add_marker(&context)).await;
         let offset = self.refresh_if_rejected(added).await?;
-        handle.direct.iter_mut().for_each(|marker| marker.offset = Some(offset));
+        if let Some(marker) = &mut handle.direct {
+            marker.offset = Some(offset);
+        }
         self.committer.settings.step(KafkaStep::Prepared);
         Ok(handle)
     }

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use ratified_runtime::Cause;
 
-use super::{KafkaPosition, Settings, cluster::Cluster, offsets::Partition, position::Split, topic::accept};
+use super::{
+    Cluster, KafkaPosition, Partition, Settings, TopicInfo,
+    position::{Origin, Split},
+    topic::accept,
+};
 
 /// The position from which to read these partitions. One without a position starts at its oldest record.
 pub(crate) async fn join(
@@ -18,11 +22,12 @@ pub(crate) async fn join(
         let mut joined = info.empty_position();
         for (number, ends) in &info.ends {
             let from = starts.get(&(topic.clone(), *number)).and_then(Option::as_ref);
-            let mut own = info.without_partitions();
-            own.origin.split = Split::only(*number);
-            own.ends = [(*number, *ends)].into();
+            let origin = Origin { split: Split::only(*number), ..info.origin.clone() };
+            let own = TopicInfo { origin, count: info.count, ends: [(*number, *ends)].into(), first: BTreeMap::new() };
             let resolved = KafkaPosition::begin(from, &own).map_err(Cause::new)?;
             let position = accept(settings, resolved)?;
+            // The topic is only as recent as its oldest partition. One that has read nothing cannot have missed a
+            // delete.
             if !position.anchors.is_empty() {
                 joined.caught_up = if joined.anchors.is_empty() {
                     position.caught_up
