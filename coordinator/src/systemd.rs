@@ -4,6 +4,9 @@
 //! The coordinator counts as alive while its *writer*, the thread that runs the state machine, responds. If the writer
 //! stalls, no request completes. The heartbeats then stop, and the supervisor's watchdog restarts the service (after 30
 //! seconds with the example unit file). A slow disk does not stop the heartbeats: `storage_timeout_ms` covers it.
+//!
+//! The `sd-notify` crate (0.5) is not used. It treats `NOTIFY_SOCKET` as a path, so it cannot reach an abstract socket
+//! (`@name`), and its send blocks the thread while the supervisor's queue is full.
 
 use std::{
     env,

@@ -22,7 +22,7 @@ pub use endpoint::{Endpoint, EndpointError};
 pub use etcd::EtcdConfig;
 pub use postgres::PostgresConfig;
 use ratified_core::Limits;
-use ratified_protocol::ConfigResponse;
+use ratified_protocol::{ConfigResponse, looks_like_url};
 pub use server_name::{ServerName, ServerNameError};
 pub use sources::{ConfigError, Sources};
 pub use tls::{ClientAuth, TlsVersion};
@@ -245,7 +245,7 @@ impl Config {
             return Err(ConfigError::invalid_combination(key, problem));
         }
         self.check_tls()?;
-        if self.data_dir.to_string_lossy().contains("://") {
+        if looks_like_url(&self.data_dir) {
             return Err(ConfigError::invalid_combination("data_dir", "it is a URL; set a local directory".to_owned()));
         }
         self.check_postgres()?;

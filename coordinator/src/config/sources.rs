@@ -2,6 +2,7 @@
 
 use std::{ffi::OsString, fmt, path::PathBuf};
 
+use ratified_protocol::masked_setting;
 use thiserror::Error;
 use toml::Table;
 
@@ -138,8 +139,8 @@ fn syntax_error(error: &toml::de::Error, text: &str) -> String {
 
 /// Returns whether a parser message, which quotes a line of the file, may contain a password.
 fn may_contain_password(message: &str) -> bool {
-    // Redaction changes only text that has the form `user:password@host` or `password=...`.
-    let has_recognizable_password = keys::redact_password(message) != message;
+    // Masking changes only text that has the form of a credential, such as `user:password@host` or `password=...`.
+    let has_recognizable_password = masked_setting(message) != message;
     // A malformed line can hold a password in neither form, such as `postgres_url = "postgres://user:secret`. So any
     // line with a `postgres_*` key or a PostgreSQL URL counts too.
     let mentions_postgres = message.contains("postgres");

@@ -447,9 +447,10 @@ pub(crate) fn describe_key(key: &[u8]) -> String {
         PAYLOAD => "payload",
         AUDIT => {
             let number = <[u8; 8]>::try_from(rest).map(u64::from_be_bytes);
-            return number.map_or_else(|_| format!("audit 0x{}", hex(rest)), |number| format!("audit {number}"));
+            return number
+                .map_or_else(|_| format!("audit 0x{}", hex::encode(rest)), |number| format!("audit {number}"));
         }
-        _ => return format!("key 0x{}", hex(key)),
+        _ => return format!("key 0x{}", hex::encode(key)),
     };
     let (name, suffix) = split_name(rest);
     let mut description = format!("{kind} {}", String::from_utf8_lossy(name));
@@ -459,13 +460,9 @@ pub(crate) fn describe_key(key: &[u8]) -> String {
             description.push_str(&format!(" {}", String::from_utf8_lossy(participant)));
         }
     } else if !suffix.is_empty() {
-        description.push_str(&format!(" 0x{}", hex(suffix)));
+        description.push_str(&format!(" 0x{}", hex::encode(suffix)));
     }
     description
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

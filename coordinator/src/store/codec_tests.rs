@@ -273,7 +273,7 @@ fn golden_records() -> Vec<(Record, &'static str, &'static str)> {
 
 /// Returns the key and the value in hexadecimal.
 fn to_hex(change: &Change) -> (String, String) {
-    (hex(&change.key), hex(change.value.as_deref().unwrap_or_default()))
+    (hex::encode(&change.key), hex::encode(change.value.as_deref().unwrap_or_default()))
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
+use x509_cert::{Certificate, der::Decode as _};
 
 /// The URI and DNS names of a certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -73,74 +74,8 @@ impl CertificateNames {
 ///
 /// Returns `None` if it cannot be parsed. That is not an error, because the value only feeds a metric.
 pub(super) fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
-    const SEQUENCE_TAG: u8 = 0x30;
-    const VERSION_TAG: u8 = 0xa0;
-    // A certificate is a sequence whose first element, `tbsCertificate`, holds the fields (RFC 5280, section 4.1).
-    let outer = DerElement::parse(certificate)?;
-    let mut fields = DerElement::parse(outer.content)?.content;
-    // The version is optional.
-    if fields.first() == Some(&VERSION_TAG) {
-        fields = DerElement::parse(fields)?.rest;
-    }
-    // Skip the serial number, the signature algorithm and the issuer.
-    for _ in 0..3 {
-        fields = DerElement::parse(fields)?.rest;
-    }
-    let validity = DerElement::parse(fields)?;
-    if validity.tag != SEQUENCE_TAG {
-        return None;
-    }
-    let not_before = DerElement::parse(validity.content)?;
-    let not_after = DerElement::parse(not_before.rest)?;
-    unix_seconds(not_after.tag, std::str::from_utf8(not_after.content).ok()?)
-}
-
-/// One tag-length-value element of DER, the binary encoding of certificates.
-struct DerElement<'a> {
-    tag: u8,
-    content: &'a [u8],
-    /// The input after this element.
-    rest: &'a [u8],
-}
-
-impl<'a> DerElement<'a> {
-    /// Parses the first element of `der`.
-    fn parse(der: &'a [u8]) -> Option<Self> {
-        let (&[tag, length_byte], rest) = der.split_first_chunk::<2>()?;
-        let (length, rest) = if length_byte < 0x80 {
-            (usize::from(length_byte), rest)
-        } else {
-            // In the long form, the low seven bits count the bytes of a big-endian length.
-            let (length_bytes, rest) = rest.split_at_checked(usize::from(length_byte & 0x7f))?;
-            if length_bytes.len() > 4 {
-                return None;
-            }
-            (length_bytes.iter().fold(0, |length, &byte| length << 8 | usize::from(byte)), rest)
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        Some(Self { tag, content, rest })
-    }
-}
-
-/// Converts an ASN.1 `UTCTime` (`YYMMDDhhmmssZ`, for 1950 to 2049) or `GeneralizedTime` (`YYYYMMDDhhmmssZ`).
-fn unix_seconds(tag: u8, text: &str) -> Option<u64> {
-    const UTC_TIME_TAG: u8 = 0x17;
-    // Expand a two-digit year. Comparing the text with "50" compares its first two digits, which are the year.
-    let text = match tag {
-        UTC_TIME_TAG if text < "50" => format!("20{text}"),
-        UTC_TIME_TAG => format!("19{text}"),
-        _ => text.to_owned(),
-    };
-    let year = text.get(0..4)?;
-    let month = text.get(4..6)?;
-    let day = text.get(6..8)?;
-    let hour = text.get(8..10)?;
-    let minute = text.get(10..12)?;
-    let second = text.get(12..14)?;
-    // `WallTime` deserializes from RFC 3339, so it can do the calendar arithmetic.
-    let rfc3339 = format!("{year}-{month}-{day}T{hour}:{minute}:{second}Z");
-    let time: ratified_protocol::WallTime = serde_json::from_value(rfc3339.into()).ok()?;
-    Some(time.as_unix_millis() / 1000)
+    let parsed = Certificate::from_der(certificate).ok()?;
+    Some(parsed.tbs_certificate.validity.not_after.to_unix_duration().as_secs())
 }
 
 #[cfg(test)]
@@ -149,12 +84,15 @@ mod tests {
 
     #[test]
     fn parses_both_certificate_time_formats() {
-        // 0x17 is the tag of `UTCTime`, and 0x18 that of `GeneralizedTime`.
-        assert_eq!(unix_seconds(0x17, "270131000000Z"), Some(1_801_353_600));
-        assert_eq!(unix_seconds(0x17, "700101000001Z"), Some(1));
-        assert_eq!(unix_seconds(0x18, "20500101000000Z"), Some(2_524_608_000));
-        assert_eq!(unix_seconds(0x17, "27013"), None);
-        assert_eq!(unix_seconds(0x17, ""), None);
+        // A time before 2050 is a `UTCTime`, and a later one is a `GeneralizedTime`.
+        for (year, expected) in [(1971, 31_536_000), (2049, 2_493_072_000), (2050, 2_524_608_000)] {
+            let mut params = rcgen::CertificateParams::default();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(expiry(certificate.der()), Some(expected), "{year}");
+            assert_eq!(expiry(&certificate.der()[..100].into()), None);
+        }
+        assert_eq!(expiry(&Vec::new().into()), None);
     }
 
     #[test]

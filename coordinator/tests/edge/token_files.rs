@@ -30,8 +30,7 @@ impl Tokens {
     pub(crate) fn issue(&mut self, fields: &str) -> String {
         self.issued += 1;
         let token = encode_token(&[self.issued; 32]);
-        let hash: String =
-            digest(&SHA256, token.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = hex::encode(digest(&SHA256, token.as_bytes()));
         let entry = format!("[[token]]\nname = \"caller-{}\"\nsha256 = [\"{hash}\"]\n{fields}\n", self.issued);
         self.entries.push((token.clone(), entry));
         token

@@ -7,7 +7,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::{
-    MAX_DEPTH, Problem, RAW_VALUE, Schema, decimal,
+    MAX_DEPTH, Problem, RAW_VALUE, Schema,
+    binary::write_long,
+    decimal,
     logical::Logical,
     scalars::nearest_float,
     schema::{Field, Integer, Node, Text},
@@ -56,23 +58,6 @@ fn document(tree: &Tree) -> Result<Cow<'_, str>, Problem> {
         Tree::Null => Err(Problem::invalid("the schema's Json cannot hold None; make the field nullable")),
         _ => Ok(tree.json()?.to_string().into()),
     }
-}
-
-/// The datum of these `bytes`.
-pub fn with_length(bytes: &[u8]) -> Vec<u8> {
-    let mut out = Vec::new();
-    Encoder { schema: &Schema::default(), out: &mut out, depth: 0 }.bytes(bytes, None);
-    out
-}
-
-#[inline]
-pub(super) fn write_long(value: i64, out: &mut Vec<u8>) {
-    let mut zigzag = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    while zigzag >= 0x80 {
-        out.push(zigzag as u8 | 0x80);
-        zigzag >>= 7;
-    }
-    out.push(zigzag as u8);
 }
 
 /// The datum of a field's default. That of a union belongs to the first type that can hold it.

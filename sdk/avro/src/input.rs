@@ -1,6 +1,10 @@
 //! Reads the primitives of a datum. No length in it causes an allocation.
 
-use super::{Problem, ReadOptions, limits::Budget};
+use super::{
+    Problem, ReadOptions,
+    binary::{read_long, truncated},
+    limits::Budget,
+};
 
 /// Items of size zero, such as nulls, take no bytes that could bound their number.
 const EMPTY_ITEMS: u64 = 100_000;
@@ -81,11 +85,6 @@ impl Fallbacks {
 }
 
 #[cold]
-fn truncated() -> Problem {
-    Problem::invalid("the Avro datum is truncated")
-}
-
-#[cold]
 fn too_many_items(count: u64) -> Problem {
     Problem::invalid(format_args!(
         "an array or map declares {count} items; the Avro datum is truncated, or has over {EMPTY_ITEMS} empty items"
@@ -114,15 +113,7 @@ impl<'de> Input<'de> {
 
     #[inline]
     pub(super) fn long(&mut self) -> Result<i64, Problem> {
-        let mut zigzag = 0_u64;
-        for shift in (0..u64::BITS).step_by(7) {
-            let [byte] = self.fixed()?;
-            zigzag |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 && (shift < 63 || byte < 2) {
-                return Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
-            }
-        }
-        Err(Problem::invalid("a number has more than 64 bits"))
+        read_long(&mut self.rest)
     }
 
     #[inline]

@@ -5,6 +5,16 @@
 //!
 //! The rules of `docs/reference/values.md` also apply.
 //!
+//! # Why not `apache-avro`
+//!
+//! As of its version 0.22:
+//!
+//! - It does not limit the nesting of a value. One message of a recursive schema can overflow the stack and end the
+//!   process, where this codec returns an error for a dead letter.
+//! - Its allocation limit is one setting for the whole process, and does not depend on the size of the message.
+//! - It resolves a reader schema only by first building a tree of `Value`s for each message. Its direct deserializer
+//!   panics if it is given a reader schema.
+//!
 //! # The reader schema
 //!
 //! A source resolves each message's schema against the topic's reader schema, as the Avro specification defines it:
@@ -118,6 +128,7 @@
 //! each byte of a `bytes` field, so read large ones into a struct.
 
 mod attempts;
+mod binary;
 mod connect;
 mod de;
 mod decimal;
@@ -143,8 +154,9 @@ use serde::de::{Expected, Unexpected};
 use self::limits::shown;
 pub use self::{
     attempts::{ReadOptions, read_datum, read_datum_with},
+    binary::{read_long, with_length, write_bytes, write_long},
     connect::{ConnectJson, ConnectProblem},
-    encode::{to_datum, with_length},
+    encode::to_datum,
     readers::{Adoption, Readers},
     schema::{NodeSet, Schema},
 };

@@ -1,6 +1,6 @@
 //! Bounds the memory that a schema or a datum can need, and the text that an error can quote.
 
-use ratified_protocol::Escaped;
+use ratified_protocol::{Escaped, shortened};
 
 use super::Problem;
 
@@ -19,7 +19,7 @@ pub(super) const VALUE_BYTES: usize = 32;
 pub(super) const ENTRY_BYTES: usize = 64;
 pub(super) const MAP_BYTES: usize = 512;
 
-const SHOWN_CHARS: usize = 1000;
+const MAX_SHOWN_BYTES: usize = 1000;
 
 /// How many more bytes a decoded value may take. A schema can turn a few bytes into any number of fields, names and
 /// defaults.
@@ -72,10 +72,5 @@ fn count_values(json: &str) -> usize {
 
 /// Escapes a text, and omits the middle of a long one. An error's remedy is at its end.
 pub(super) fn shown(text: &str) -> String {
-    if text.chars().nth(SHOWN_CHARS).is_none() {
-        return Escaped(text).to_string();
-    }
-    let start: String = text.chars().take(SHOWN_CHARS / 3).collect();
-    let end = text.char_indices().nth_back(SHOWN_CHARS / 3).and_then(|(at, _)| text.get(at..)).unwrap_or_default();
-    format!("{} [...] {}", Escaped(&start), Escaped(end))
+    Escaped(&shortened(text, MAX_SHOWN_BYTES)).to_string()
 }

@@ -393,8 +393,8 @@ mod tests {
 
     #[test]
     fn encoded_bytes_match_the_released_format() {
-        let hex: String = write_backup(&[(b"k", b"v")]).iter().map(|byte| format!("{byte:02x}")).collect();
-        let store: String = header().store.to_string().bytes().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(write_backup(&[(b"k", b"v")]));
+        let store = hex::encode(header().store.to_string());
         // 27000000           the length of the store id, 39, followed by the id
         // 2c01000000000000   batch 300
         // e20be84961010000   the time

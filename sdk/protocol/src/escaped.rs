@@ -32,15 +32,21 @@ pub fn needs_escaping(c: char) -> bool {
         || matches!(c, '\u{2060}'..='\u{206f}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
 }
 
-/// Replaces the middle of a text that exceeds `max_bytes` with `...`. The end stays, because it has the remedy.
-pub(crate) fn shorten(text: &str, max_bytes: usize) -> Cow<'_, str> {
+/// Returns the longest prefix of `text` that fits in `max_bytes` and ends between two characters.
+pub fn beginning(text: &str, max_bytes: usize) -> &str {
+    (0..=max_bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
+/// Replaces the middle of a text that exceeds `max_bytes` with ` [...] `. The end stays, because an error ends with its
+/// remedy.
+pub fn shortened(text: &str, max_bytes: usize) -> Cow<'_, str> {
+    const GAP: &str = " [...] ";
     if text.len() <= max_bytes {
         return Cow::Borrowed(text);
     }
-    let kept = max_bytes / 2;
-    let start = (0..=kept).rev().find_map(|at| text.get(..at)).unwrap_or_default();
-    let end = (text.len() - kept..=text.len()).find_map(|at| text.get(at..)).unwrap_or_default();
-    Cow::Owned(format!("{start}...{end}"))
+    let half = max_bytes.saturating_sub(GAP.len()) / 2;
+    let end = (text.len() - half..).find_map(|start| text.get(start..)).unwrap_or_default();
+    Cow::Owned(format!("{}{GAP}{end}", beginning(text, half)))
 }
 
 #[cfg(test)]
@@ -53,5 +59,13 @@ mod tests {
         // override and an invisible tag character.
         let text = "host:7 \"ä\"\n2026-01-01 ERROR\u{1b}[2J\u{202e}\u{e0041}";
         assert_eq!(Escaped(text).to_string(), "host:7 \"ä\"\\n2026-01-01 ERROR\\u{1b}[2J\\u{202e}\\u{e0041}");
+    }
+
+    #[test]
+    fn a_text_is_cut_between_two_characters() {
+        assert_eq!(
+            [0, 1, 2, 3, 4, 9].map(|max| beginning("a\u{e4}b", max)),
+            ["", "a", "a", "a\u{e4}", "a\u{e4}b", "a\u{e4}b"]
+        );
     }
 }

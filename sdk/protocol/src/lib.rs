@@ -30,7 +30,7 @@
 //   value.rs         Timeouts, labels, payloads and other values with limits
 //   ids.rs           Names, transaction ids and epochs
 //   json/            Serde helpers
-//   *.rs             Forwarding and trace headers, escaping, and a job's source position as text
+//   *.rs             Forwarding and trace headers, escaping, masking, and a job's source position as text
 
 mod access;
 mod backup;
@@ -40,6 +40,8 @@ mod forwarding;
 mod ids;
 mod job_position;
 mod json;
+mod location;
+mod redact;
 mod request;
 mod response;
 mod store;
@@ -55,7 +57,7 @@ pub use backup::{
     BACKUP_MEDIA_TYPE, BackupHeader, BackupProblem, BackupReader, BackupSummary, BackupWriter, VisitRecord,
 };
 pub use check_back::{CheckBack, CheckCount, MAX_CHECKS, Verdict};
-pub use escaped::{Escaped, needs_escaping};
+pub use escaped::{Escaped, beginning, needs_escaping, shortened};
 pub use forwarding::{CALLER_HEADER, HOPS_HEADER, NOT_OWNER_HEADER, OWNER_HEADER, PARTITION_HEADER};
 pub use ids::{
     CallerName, CheckpointId, ClientName, Epoch, Generation, IdError, Incarnation, MAX_NAME_CHARS, ParticipantName,
@@ -63,6 +65,8 @@ pub use ids::{
 };
 pub use job_position::{deciding_sink, describe_position};
 pub use json::{MaybeKnown, WireEnum};
+pub use location::looks_like_url;
+pub use redact::{masked_cursor, masked_setting, redacted};
 pub use request::{
     AbortRequest, AcceptRequest, AckRequest, BatchItem, BatchOp, BatchRequest, BeginRequest, CheckRequest,
     CommitRequest, EmptyRequest, EpochRequest, ForgetRequest, MAX_BATCH_BYTES, MAX_BATCH_OPERATIONS, MAX_BODY_BYTES,

@@ -8,6 +8,7 @@ use std::{
     sync::OnceLock,
 };
 
+use ratified_protocol::looks_like_url;
 use thiserror::Error;
 
 use crate::{
@@ -100,7 +101,7 @@ pub(crate) fn remedy(error: &io::Error) -> &'static str {
 /// # Errors
 /// The path contains `://`. The error's kind is `InvalidInput`.
 pub fn check_local(dir: &Path) -> io::Result<()> {
-    if dir.to_string_lossy().contains("://") {
+    if looks_like_url(dir) {
         let why =
             "it is a URL, not a local directory. Pass a path, or use the object store connector for an s3:// bucket";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));

@@ -46,9 +46,14 @@ pub struct Driver<M> {
     is_confirming: bool,
 }
 
-/// The delay before the first retry. It doubles with each further retry, up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// Returns the delay that follows `earlier_delays` others. It doubles from 10 ms up to 500 ms.
+///
+/// The `backoff` crate is not used, because it reads the clock and a random generator for every delay.
+pub fn retry_delay(earlier_delays: u32) -> Duration {
+    const FIRST: Duration = Duration::from_millis(10);
+    const LONGEST: Duration = Duration::from_millis(500);
+    FIRST.saturating_mul(2_u32.saturating_pow(earlier_delays)).min(LONGEST)
+}
 
 impl<M: Machine> Driver<M> {
     /// Creates a driver that retries each of the machine's commands for up to `timeout`.
@@ -147,7 +152,7 @@ impl<M: Machine> Driver<M> {
             // The error is transient, or the auth token must be renewed.
             ErrorClass::Retry | ErrorClass::Login => {}
         }
-        let backoff = MAX_BACKOFF.min(INITIAL_BACKOFF.saturating_mul(1 << self.failures.min(10)));
+        let backoff = retry_delay(self.failures);
         self.failures = self.failures.saturating_add(1);
         let first_sent_at = *self.first_sent_at.get_or_insert(now);
         if now.saturating_sub(first_sent_at) >= self.timeout {

@@ -9,7 +9,7 @@ mod driver;
 mod error;
 
 pub use self::{
-    driver::{Driver, NextAction},
+    driver::{Driver, NextAction, retry_delay},
     error::{MachineError, WriteApplied},
 };
 use crate::etcd::{Txn, TxnResponse};

@@ -15,10 +15,6 @@ use crate::partition::{Partition, Partitions};
 const ID: Uuid = Uuid::from_u128(0x0190_f2c4_7a61_7c3e_9d0a_0d0f_6b1c_2e3f);
 const ID_HEX: &str = "0190f2c47a617c3e9d0a0d0f6b1c2e3f";
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
-}
-
 fn partition(number: u16) -> Partition {
     Partitions::new(64).unwrap().get(number).unwrap()
 }
@@ -29,7 +25,7 @@ fn change(key: &'static str, value: Option<&'static str>) -> Change {
 
 /// Checks that a value encodes to the hex string `golden`, and decodes back to itself.
 fn check_encoding<T: Record + PartialEq + std::fmt::Debug>(record: &T, golden: &str) {
-    assert_eq!(hex(&record.encode()), golden);
+    assert_eq!(hex::encode(record.encode()), golden);
     assert_eq!(T::decode(b"k", &record.encode()).as_ref(), Ok(record));
 }
 
@@ -70,18 +66,18 @@ fn entry_and_cell_match_their_golden_bytes() {
     let entry = Entry { part, changes: vec![change("ab", Some("x")), change("c", None)] };
     let bytes = entry.encode(partition(3), Seq(9));
     // Byte 0 is the version. Bytes 1 to 4 are the checksum.
-    assert_eq!(hex(&bytes[..1]), "01");
+    assert_eq!(hex::encode(&bytes[..1]), "01");
     // The header is `02` epoch, `ac02` batch 300, `01` index, `01` is last. Then `02` counts the changes:
     // - `02 6162` key "ab", `01` `Some`, `01 78` value "x".
     // - `01 63` key "c", `00` `None`.
-    assert_eq!(hex(&bytes[5..]), "02ac020101020261620101780163".to_owned() + "00");
+    assert_eq!(hex::encode(&bytes[5..]), "02ac020101020261620101780163".to_owned() + "00");
     assert_eq!(Entry::decode(partition(3), Seq(9), b"k", &bytes), Ok(entry));
     // A `Cell` packs several keys and values into one value, and omits the prefix that a key shares with the previous
     // key. After the version `01` come:
     // - `00` nothing shared, `03 616162` "aab", `01 78` value "x".
     // - `02` two bytes shared ("aa"), `01 63` "c", `02 797a` value "yz".
     let cell = Cell([("aab".into(), "x".into()), ("aac".into(), "yz".into())].into());
-    assert_eq!(hex(&cell.encode()), "0100036161620178020163".to_owned() + "02797a");
+    assert_eq!(hex::encode(cell.encode()), "0100036161620178020163".to_owned() + "02797a");
     assert_eq!(Cell::decode(b"k", &cell.encode()), Ok(cell));
 }
 

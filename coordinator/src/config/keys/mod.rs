@@ -4,7 +4,7 @@
 
 use std::{ffi::OsStr, net::SocketAddr, path::PathBuf};
 
-use ratified_protocol::ConfigItem;
+use ratified_protocol::{ConfigItem, masked_setting};
 use toml::Value;
 
 use super::{
@@ -134,7 +134,7 @@ impl Key {
     /// Sets the key from a TOML value. The error describes the accepted values.
     pub(super) fn set(&self, config: &mut Config, value: &Value) -> Result<(), String> {
         self.try_set(config, value)
-            .ok_or_else(|| format!("takes {}, not {}", self.accepted_values(), redact_password(&value.to_string())))
+            .ok_or_else(|| format!("takes {}, not {}", self.accepted_values(), masked_setting(&value.to_string())))
     }
 
     /// Validates `value` and stores it in `config`. Returns `None` if it is invalid.
@@ -244,33 +244,4 @@ impl Key {
             Kind::Hours { get_ms, .. } => ms_as_hours(get_ms(config).unwrap_or_default()),
         }
     }
-}
-
-/// Replaces credentials in `text` with `***`, because error messages end up in logs.
-///
-/// This hides a `user:password@` before a host, and everything after `password=`. It deliberately does not parse a URL:
-/// text with a missing scheme, or with an unescaped slash in the password, is not a valid URL but still has a password.
-pub(super) fn redact_password(text: &str) -> String {
-    let is_assignment = |(start, name): &(usize, &str)| {
-        text.get(start + name.len()..).is_some_and(|rest| rest.trim_start().starts_with('='))
-    };
-    let parameter = text.match_indices("password").find(is_assignment);
-    match parameter.and_then(|(start, _)| text.get(..start)) {
-        Some(before) => format!("{}password=***", redact_user_info(before)),
-        None => redact_user_info(text),
-    }
-}
-
-/// Replaces everything between the scheme, if there is one, and the last `@` with `***`.
-fn redact_user_info(text: &str) -> String {
-    let Some((before_host, host)) = text.rsplit_once('@') else { return text.to_owned() };
-    // A password may contain `@` and `://`, so search for the scheme only up to the first `@`.
-    let before_first_at = before_host.split_once('@').map_or(before_host, |(head, _)| head);
-    let visible_len = match before_first_at.find("://") {
-        Some(scheme_len) => scheme_len + 3,
-        // A TOML string is printed with its quotes. Keep the opening one.
-        None if before_host.starts_with('"') => 1,
-        None => 0,
-    };
-    format!("{}***@{host}", before_host.get(..visible_len).unwrap_or_default())
 }

@@ -167,6 +167,8 @@ fn is_same_origin(origin: &str, target: &Authority) -> bool {
 }
 
 /// Parses `name`, `name:port`, `1.2.3.4` or `[::1]:port`. Names ignore case and a trailing dot.
+///
+/// `http::Uri` and `url` would also accept a login or a path, which no browser sends in these headers.
 fn parse_authority(text: &str) -> Option<Authority> {
     let (host, port_suffix) = match text.strip_prefix('[') {
         Some(rest) => {

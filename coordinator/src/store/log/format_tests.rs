@@ -27,10 +27,6 @@ fn encoded_batch() -> Vec<u8> {
     out
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 #[test]
 fn the_header_block_of_version_1_has_these_bytes() {
     let header =
@@ -49,7 +45,7 @@ fn the_header_block_of_version_1_has_these_bytes() {
         "03030303030303030303030303030303",
         "fb85cab19d3661b03e38c5c38e2c7960",
     );
-    assert_eq!(hex(&block[..72]), expected);
+    assert_eq!(hex::encode(&block[..72]), expected);
     assert_eq!(block.len(), 4096);
     assert!(block[72..].iter().all(|byte| *byte == 0));
     assert_eq!(decode_header(&KEY, header.cluster_id, &block), Ok(header));
@@ -78,7 +74,7 @@ fn a_batch_of_version_1_has_these_bytes() {
         "04000000ffffffff676f6e65",
         "0500000000000000656d707479",
     );
-    assert_eq!(hex(&batch[..109]), expected);
+    assert_eq!(hex::encode(&batch[..109]), expected);
     assert_eq!(batch.len(), 512);
     assert!(batch[109..].iter().all(|byte| *byte == 0));
     let written = Batch { number: 0x0102, changes: changes(), rewritten_since: None };
@@ -105,7 +101,7 @@ fn the_end_of_a_segment_of_version_1_has_these_bytes() {
         "2c6891dbc2858466264d28f8c61f07ba",
         "ee5a88897a578896a0de85b6f5d928ee",
     );
-    assert_eq!(hex(&out[..72]), expected);
+    assert_eq!(hex::encode(&out[..72]), expected);
     let decoded = read_batch(&KEY, &out).unwrap();
     assert_eq!((decoded.kind, decoded.number, decoded.bytes), (Kind::EndOfSegment, 0x0102, 512));
 }

@@ -2,10 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use ratified_cluster::machine::retry_delay;
 use tokio::sync::watch;
-
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// How long an operation is retried.
 #[derive(Debug, Clone)]
@@ -55,9 +53,8 @@ impl Attempts<'_> {
         }
         let is_exhausted =
             matches!(self.policy, RetryPolicy::Once) || self.deadline.is_some_and(|deadline| now >= deadline);
-        // The second failure is the first with a pause, so its exponent is 0.
-        let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.failures - 2));
-        (!is_exhausted).then_some(pause.min(LONGEST_PAUSE))
+        // The second failure is the first with a pause.
+        if is_exhausted { None } else { Some(retry_delay(self.failures - 2)) }
     }
 
     /// Returns whether exactly one attempt has failed. That usually means only that an idle connection was closed.
@@ -81,7 +78,7 @@ mod tests {
         assert_eq!(attempts.record_failure(started), Some(Duration::ZERO));
         assert!((1..100).all(|minutes| attempts.record_failure(started + MINUTE * minutes).is_some()));
         stop.send_replace(true);
-        assert_eq!(attempts.record_failure(started + MINUTE * 100), Some(LONGEST_PAUSE));
+        assert_eq!(attempts.record_failure(started + MINUTE * 100), Some(Duration::from_millis(500)));
         assert_eq!(attempts.record_failure(started + MINUTE * 101), None);
     }
 }

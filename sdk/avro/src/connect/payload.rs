@@ -10,7 +10,10 @@ use serde::{
 use serde_json::value::RawValue;
 
 use super::types::{Kind, MAX_DIGITS, Type, is_avro_scale};
-use crate::{decimal, encode::write_long};
+use crate::{
+    binary::{write_bytes, write_long},
+    decimal,
+};
 
 /// The JSON of all defaults that stand for omitted fields. Nothing in the payload bounds that.
 const MAX_DEFAULT_BYTES: usize = 1 << 20;
@@ -29,11 +32,6 @@ struct Writer<'a> {
     of: &'a Type,
     out: &'a mut Vec<u8>,
     default_bytes: &'a Cell<usize>,
-}
-
-fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    write_long(bytes.len() as i64, out);
-    out.extend_from_slice(bytes);
 }
 
 fn base64<E: Error>(text: &str) -> Result<Vec<u8>, E> {

@@ -5,7 +5,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::{encode, from_datum, record, schema};
-use crate::{ConnectJson, ConnectProblem, ReadOptions, Schema, encode::write_long};
+use crate::{ConnectJson, ConnectProblem, ReadOptions, Schema, write_long};
 
 fn array_of(items: Value) -> Value {
     json!({"type": "array", "items": items})

@@ -1,7 +1,12 @@
-//! The subset of Avro's binary encoding that a manifest needs.
+//! The Avro container files of manifests, built from the numbers and byte strings of `ratified-avro`.
+//!
+//! A merge copies each entry's encoded values unchanged, which a codec for serde types cannot do. The writer of
+//! `apache-avro` 0.21 stores the schema as it has parsed it: a `fixed` UUID becomes a string, and a timestamp loses
+//! `adjust-to-utc`.
 
 use std::collections::BTreeMap;
 
+use ratified_avro::{read_long, write_bytes, write_long};
 use serde_json::Value;
 
 const MAGIC: &[u8] = b"Obj\x01";
@@ -13,12 +18,7 @@ pub(crate) struct Encoder(Vec<u8>);
 impl Encoder {
     /// Also encodes an int.
     pub(crate) fn long(&mut self, value: i64) {
-        let mut zigzag = ((value << 1) ^ (value >> 63)).cast_unsigned();
-        while zigzag >= 0x80 {
-            self.0.push(zigzag as u8 | 0x80);
-            zigzag >>= 7;
-        }
-        self.0.push(zigzag as u8);
+        write_long(value, &mut self.0);
     }
 
     pub(crate) fn count(&mut self, value: u64) {
@@ -31,8 +31,7 @@ impl Encoder {
 
     /// Also encodes a string.
     pub(crate) fn bytes(&mut self, value: impl AsRef<[u8]>) {
-        self.count(value.as_ref().len() as u64);
-        self.fixed(value.as_ref());
+        write_bytes(value.as_ref(), &mut self.0);
     }
 
     /// Selects the branch of a `["null", T]` union. A present value must follow.
@@ -51,7 +50,9 @@ impl Encoder {
 
     pub(crate) fn optional_long(&mut self, value: Option<i64>) {
         self.present(value.is_some());
-        value.into_iter().for_each(|value| self.long(value));
+        if let Some(value) = value {
+            self.long(value);
+        }
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -144,9 +145,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn long(&mut self) -> Option<i64> {
-        let length = self.0.iter().take(10).position(|byte| *byte < 0x80)? + 1;
-        let zigzag = self.0.split_off(..length)?.iter().rfold(0_u64, |value, byte| value << 7 | u64::from(byte & 0x7f));
-        Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+        read_long(&mut self.0).ok()
     }
 
     fn bytes(&mut self) -> Option<&'a [u8]> {

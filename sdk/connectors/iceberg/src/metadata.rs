@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, fmt::Display};
 
 use iceberg::spec::{FormatVersion, PartitionSpec, Schema, Transform};
+use ratified_protocol::looks_like_url;
 use ratified_runtime::SinkError;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
@@ -199,7 +200,7 @@ impl Metadata {
 }
 
 pub(crate) fn is_url(path: &str) -> bool {
-    path.starts_with("file:/") || path.contains("://")
+    path.starts_with("file:/") || looks_like_url(path)
 }
 
 fn find<'a>(items: &'a [Value], key: &str, id: i32) -> Result<&'a Value, SinkError> {

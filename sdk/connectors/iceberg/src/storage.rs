@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use object_store::aws::AmazonS3ConfigKey;
 use ratified_lake::Storage;
+use ratified_protocol::looks_like_url;
 use ratified_runtime::SinkError;
 use serde::Deserialize;
 
@@ -61,7 +62,7 @@ fn open(location: &str, options: &Options) -> Result<Storage, SinkError> {
     let path = ["file://", "file:", ""].into_iter().find_map(|scheme| location.strip_prefix(scheme));
     match path.filter(|path| path.starts_with('/')) {
         Some(path) => Storage::open(path, &[]),
-        None if location.contains("://") => {
+        None if looks_like_url(location) => {
             Storage::open(&location.replace('%', "%25").replace('#', "%23").replace('?', "%3F"), options)
         }
         None => Err(SinkError::unusable(format!(

@@ -3,6 +3,7 @@
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use object_store::{ObjectStore, multipart::MultipartStore};
+use ratified_protocol::looks_like_url;
 use ratified_runtime::{
     Cause,
     author::{NameError, Partition},
@@ -134,7 +135,7 @@ impl<R: 'static> ObjectStoreSink<R> {
     pub fn local(root: impl Into<PathBuf>, target: TargetName, format: impl Format<R>) -> ObjectStoreSinkBuilder<R> {
         let root = root.into();
         let connect = move |layout, steps, _| match Local::new(&root, layout, steps) {
-            Err(_) if root.to_string_lossy().contains("://") => Err(ObjectStoreSinkError::Url),
+            Err(_) if looks_like_url(&root) => Err(ObjectStoreSinkError::Url),
             Ok(local) => Ok(Arc::new(local) as Arc<dyn Backend>),
             Err(error) => Err(ObjectStoreSinkError::Root { root, why: error.to_string() }),
         };

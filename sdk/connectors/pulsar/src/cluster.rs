@@ -107,7 +107,7 @@ impl Pulsar {
     }
 }
 
-/// Whether the URL asks for TLS, and its hosts with their ports.
+/// Whether the URL asks for TLS, and its hosts with their ports. `Url` parses each host, but not a list of them.
 pub(crate) fn parse_service_url(url: &str) -> Option<(bool, Vec<String>)> {
     let (scheme, hosts) = url.split_once("://")?;
     let (is_encrypted, default_port) = match scheme {

@@ -18,7 +18,7 @@ use super::{
     decode_body,
 };
 use crate::{
-    escaped::shorten,
+    escaped::shortened,
     ids::{ClientName, ParticipantName, TxnId},
     json::{Strict, TOO_LARGE, bounded_vec},
     response::{Code, Problem},
@@ -171,7 +171,7 @@ impl BatchItem {
                 BatchOp::Get
             }
             other => {
-                let other = shorten(other, MAX_NAME_BYTES);
+                let other = shortened(other, MAX_NAME_BYTES);
                 let detail = format!("op: `{other}` is not one of begin, prepare, commit, abort, ack, get");
                 return Err(Problem::new(Code::InvalidArgument, detail));
             }

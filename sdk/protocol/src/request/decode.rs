@@ -10,7 +10,7 @@ use super::{
     transaction::check_payload_size,
 };
 use crate::{
-    escaped::shorten,
+    escaped::shortened,
     json::TOO_LARGE,
     response::{Code, Problem},
 };
@@ -95,13 +95,13 @@ fn malformed(error: &serde_path_to_error::Error<serde_json::Error>) -> Problem {
     let path = error.path().to_string();
     // The path is `.` for the top level, and `?` for an unknown location.
     let field = if path == "." || path == "?" { "body" } else { &path };
-    let field = shorten(field, MAX_NAME_BYTES);
+    let field = shortened(field, MAX_NAME_BYTES);
     let message = error.inner().to_string();
     if let Some(reason) = message.strip_prefix(TOO_LARGE) {
         let reason = reason.split_once(" at line ").map_or(reason, |(reason, _position)| reason);
         return Problem::new(Code::TooLarge, format!("{field}: {reason}"));
     }
-    Problem::new(Code::InvalidArgument, format!("{field}: {}", shorten(&message, MAX_MESSAGE_BYTES)))
+    Problem::new(Code::InvalidArgument, format!("{field}: {}", shortened(&message, MAX_MESSAGE_BYTES)))
 }
 
 #[cfg(test)]

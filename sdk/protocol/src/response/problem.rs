@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Txn;
 use crate::{
-    escaped::{Escaped, shorten},
+    escaped::{Escaped, shortened},
     ids::Epoch,
     json::{MaybeKnown, WireEnum},
 };
@@ -187,7 +187,7 @@ impl Problem {
             kind: about_blank(),
             title: code.title().to_owned(),
             status: code.status(),
-            detail: shorten(&detail, MAX_DETAIL_BYTES).into_owned(),
+            detail: shortened(&detail, MAX_DETAIL_BYTES).into_owned(),
             code: code.into(),
             retryable: code.is_retryable(),
             is_final: code.is_final(),

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use ratified_protocol::ClientName;
+use ratified_protocol::{ClientName, looks_like_url};
 
 use super::{Capabilities, StateStore, author::client_checksum, services::Services};
 use crate::error::{Cause, SinkError};
@@ -54,7 +54,7 @@ pub fn is_durable(dir: &Path, durable: &[PathBuf]) -> bool {
 }
 
 fn table_url(place: &str) -> Option<String> {
-    place.split(' ').find(|word| word.contains("://")).map(|url| format!("{}/", url.trim_end_matches('/')))
+    place.split(' ').find(|word| looks_like_url(word)).map(|url| format!("{}/", url.trim_end_matches('/')))
 }
 
 /// The canonical form of a path whose last parts may not exist yet.

@@ -24,6 +24,7 @@ use arrow_array::RecordBatch;
 use arrow_schema::{FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;
 use ratified_files::{DirectoryPosition, DirectorySource, OnRewrite, spi::FileRecord};
+use ratified_protocol::looks_like_url;
 use ratified_runtime::{
     Cause, RecordSize,
     job::{
@@ -139,7 +140,7 @@ impl ParquetSource {
         let limit = max_page_bytes.clone();
         let open = move |path: &Path, file| ParquetFile::open(path, file, &given)?.checked(limit.load(Relaxed));
         let files = DirectorySource::of_rows(path.clone(), &footer::LAYOUT, open);
-        let files = if path.to_string_lossy().contains("://") && !path.exists() { files.s3() } else { files };
+        let files = if looks_like_url(&path) && !path.exists() { files.s3() } else { files };
         Self { path, files, follows: false, max_page_bytes, migrated: None, is_unmigrated: false }
     }
 
@@ -247,7 +248,7 @@ impl ParquetSource {
     fn glob_check(&self) -> impl FnOnce() -> Result<(), Cause> + use<> {
         let list = self.files.lister();
         let path = self.path.clone();
-        move || match path.exists() || path.to_string_lossy().contains("://") || !list()?.is_empty() {
+        move || match path.exists() || looks_like_url(&path) || !list()?.is_empty() {
             true => Ok(()),
             false => {
                 Err(Cause::new(format!("cannot read {}: no file matches; check the path or the glob", path.display())))
