@@ -3,8 +3,8 @@
 //! This is a hot path: the threads that run the state machine log four lines per transaction. Every thread therefore
 //! reuses one buffer, so that formatting does not allocate. Spans are ignored, because only libraries open them.
 //!
-//! The formatters of `tracing-subscriber` (0.3) are not used. Its text format escapes terminal codes only in messages and
-//! errors, and writes a `Display` field as it is. A caller's text could thus end the line or forge a field.
+//! The formatters of `tracing-subscriber` (0.3) are not used. Its text format escapes terminal codes only in messages
+//! and errors, and writes a `Display` field as it is. A caller's text could thus end the line or forge a field.
 
 use std::{
     cell::RefCell,

@@ -4,11 +4,7 @@ use ratified_lake::{excerpt, format::NewColumn, quoted};
 use ratified_runtime::SinkError;
 use serde_json::{Value, json};
 
-use crate::{
-    create,
-    metadata::{Metadata, invalid},
-    snapshot::Commit,
-};
+use crate::{create, errors::invalid, metadata::Metadata, snapshot::Commit};
 
 /// It edits the schema as JSON, which keeps members that this release does not know.
 pub(crate) fn commit(table: &Metadata, columns: &[NewColumn]) -> Result<Commit, SinkError> {

@@ -9,9 +9,9 @@ use ratified_runtime::{SinkError, author::Place};
 use tokio::sync::OnceCell;
 
 use crate::{
-    Properties,
     catalog::{Catalog, Loaded, Snapshots, is_sigv4_property, parse_url},
     create,
+    properties::Properties,
     storage::{self, Access, StorageCache},
     table::LoadedTable,
 };

@@ -10,7 +10,7 @@ use ratified_runtime::SinkError;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    Properties,
+    properties::Properties,
     schema::{UUID_EXTENSION, position},
 };
 

@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    Properties,
-    metadata::{Metadata, is_url, unsupported},
+    errors::{malformed_note, unsupported},
+    metadata::{Metadata, is_url},
     metrics::{ColumnMetrics, Modes},
+    properties::Properties,
     schema,
     transform::{self, Failure},
     value::{self, Encoded},
@@ -43,10 +44,6 @@ impl StagedLayout {
             _ => Self::deserialize(stored).map_err(malformed_note),
         }
     }
-}
-
-pub(crate) fn malformed_note(problem: impl std::fmt::Display) -> SinkError {
-    SinkError::unusable(format!("the note of the staged Iceberg files is malformed: {problem}; restore it"))
 }
 
 pub(crate) fn partition_types(spec: &PartitionSpec, schema: &Schema) -> Result<Vec<PrimitiveType>, SinkError> {

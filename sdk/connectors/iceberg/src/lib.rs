@@ -21,6 +21,7 @@ mod avro;
 mod catalog;
 mod config;
 mod create;
+mod errors;
 mod evolution;
 mod history;
 mod layout;
@@ -29,6 +30,7 @@ mod merge;
 mod metadata;
 mod metrics;
 mod pins;
+mod properties;
 mod schema;
 mod snapshot;
 mod storage;
@@ -39,10 +41,7 @@ mod value;
 use ratified_lake::LakeSink;
 pub use ratified_lake::arrow;
 
-pub use self::config::IcebergTable;
+pub use crate::config::IcebergTable;
 
 /// Appends serde records or Arrow batches to an [`IcebergTable`]. See [`LakeSink`] for the constructors and options.
 pub type IcebergSink<R> = LakeSink<IcebergTable, R>;
-
-/// Iceberg's catalog and table properties.
-type Properties = std::collections::BTreeMap<String, String>;

@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 
 use crate::{
     avro::{self, Encoder},
-    layout::{malformed_note, partition_types},
+    errors::malformed_note,
+    layout::partition_types,
     metrics::ColumnMetrics,
     snapshot::NewSnapshot,
     value::Encoded,

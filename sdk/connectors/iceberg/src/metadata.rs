@@ -10,7 +10,11 @@ use ratified_runtime::SinkError;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
-use crate::{Properties, schema};
+use crate::{
+    errors::{invalid, unsupported},
+    properties::Properties,
+    schema,
+};
 
 /// Counts the sink's appends to a table of format version 1, which has no sequence numbers.
 pub(crate) const APPENDS: &str = "ratified.appends";
@@ -65,14 +69,6 @@ pub(crate) fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + D
     from: D,
 ) -> Result<T, D::Error> {
     Option::deserialize(from).map(Option::unwrap_or_default)
-}
-
-pub(crate) fn unsupported(feature: impl Display, remedy: &str) -> SinkError {
-    SinkError::unusable(format!("the Iceberg table uses {feature}, which this sink does not support; {remedy}"))
-}
-
-pub(crate) fn invalid(problem: impl Display) -> SinkError {
-    SinkError::unusable(format!("invalid Iceberg metadata: {problem}; check the table with another client"))
 }
 
 impl Metadata {

@@ -7,7 +7,7 @@ use ratified_lake::format::{Bound, ColumnStatistics};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Properties,
+    properties::Properties,
     schema::primitive_type,
     value::{Encoded, decimal_bytes},
 };

@@ -17,8 +17,8 @@ use uuid::Uuid;
 
 use crate::{
     avro::Decoder,
+    errors::invalid,
     manifest,
-    metadata::invalid,
     snapshot::{Commit, NewSnapshot, parse_list},
     table::LoadedTable,
 };

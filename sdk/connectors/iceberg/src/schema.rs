@@ -9,7 +9,7 @@ use ratified_runtime::SinkError;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::metadata::{invalid, unsupported};
+use crate::errors::{invalid, unsupported};
 
 pub(crate) const UUID_EXTENSION: &str = "arrow.uuid";
 

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::{
-    Properties,
     history::{HEAD_KEY, TXN_ID},
     metadata::{APPENDS, Metadata, Snapshot},
+    properties::Properties,
 };
 
 /// A century, which overrides the table's `history.expire.max-ref-age-ms`.

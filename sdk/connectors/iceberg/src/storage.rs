@@ -9,7 +9,7 @@ use ratified_protocol::looks_like_url;
 use ratified_runtime::SinkError;
 use serde::Deserialize;
 
-use crate::Properties;
+use crate::properties::Properties;
 
 /// Options of the S3 client. A later entry overrides an earlier one.
 pub(crate) type Options = Vec<(String, String)>;

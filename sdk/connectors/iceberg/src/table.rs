@@ -22,11 +22,12 @@ use uuid::Uuid;
 use crate::{
     add_columns,
     catalog::{Catalog, Snapshots},
+    errors::invalid,
     evolution, history,
     layout::{FileLayout, StagedLayout, partition_types},
     manifest,
     merge::{self, Decoded},
-    metadata::{Metadata, invalid},
+    metadata::Metadata,
     snapshot::{Commit, NewSnapshot},
     storage::Access,
 };

@@ -26,6 +26,7 @@
 mod admin;
 mod cluster;
 mod error;
+mod lock;
 mod message;
 mod schema;
 mod sink;

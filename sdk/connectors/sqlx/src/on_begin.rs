@@ -14,14 +14,6 @@ const MISMATCH: &str = "on_begin found that the database does not match the job'
 
 pub(crate) type OnBegin<C> = Box<dyn for<'a> Fn(&'a mut C, &'a CommittedPosition) -> HandlerFuture<'a> + Send + Sync>;
 
-/// What a transaction needs before its first record.
-#[derive(Default)]
-pub(crate) struct Prologue {
-    /// Set if the transaction continues the job's input.
-    pub(crate) position: Option<CommittedPosition>,
-    pub(crate) has_run: bool,
-}
-
 impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// Runs `check` first in each transaction of the handler, with the committed position. After `false`, the job
     /// commits nothing and stops. Use it to notice that the program which this job replaces has run again, or to lock a

@@ -25,10 +25,9 @@ use crate::{
     statements::Statements as _,
     store::Store,
     survey::LastSurvey,
-    transaction::LastCommit,
+    transaction::{DEFAULT_TIMEOUT, LastCommit},
 };
 
-pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITE_TIME: Duration = Duration::from_millis(500);
 /// PostgreSQL keeps every version of a row until the commit, so a long transaction slows a handler that updates rows
 /// repeatedly.
@@ -352,6 +351,50 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         } else {
             capabilities
         }
+    }
+
+    /// Calls `clear` before the handler's next call whenever its earlier work may have been undone, or another copy of
+    /// the job or a command may have written. Use it to empty a cache that the handler fills through `db`.
+    ///
+    /// ```no_run
+    /// use std::{collections::HashMap, sync::{Arc, Mutex}};
+    /// use ratified::prelude::*;
+    ///
+    /// type Ids = Arc<Mutex<HashMap<String, i64>>>;
+    ///
+    /// async fn add_post(db: &mut sqlx::PgConnection, ids: Ids, author: &str) -> Result<(), BoxError> {
+    ///     let upsert = "INSERT INTO authors (name) VALUES ($1) ON CONFLICT (name) DO UPDATE SET name = $1 RETURNING id";
+    ///     let cached = ids.lock().unwrap().get(author).copied();
+    ///     let id = match cached {
+    ///         Some(id) => id,
+    ///         None => sqlx::query_scalar(upsert).bind(author).fetch_one(&mut *db).await?,
+    ///     };
+    ///     ids.lock().unwrap().insert(author.to_owned(), id);
+    ///     sqlx::query("INSERT INTO posts (author) VALUES ($1)").bind(id).execute(db).await?;
+    ///     Ok(())
+    /// }
+    ///
+    /// fn posts(pool: &sqlx::PgPool) -> SqlSink<sqlx::PgPool, String> {
+    ///     let ids = Ids::default();
+    ///     let cache = ids.clone();
+    ///     SqlSink::each(pool, "posts", move |db, author: &String| Box::pin(add_post(db, ids.clone(), author)))
+    ///         .on_invalidate(move || cache.lock().unwrap().clear())
+    /// }
+    /// ```
+    ///
+    /// It runs before the first call, and after a rejected record, a split batch, a retry, a takeover, a command or a
+    /// restore of the database. It does not run while one copy commits undisturbed, and never during a handler's call.
+    ///
+    /// * It can run in the middle of a transaction whose earlier records still commit.
+    /// * It does not report the writes of other programs and jobs, or the handler's own nested rollbacks. Run `redrive`
+    ///   with a version of the program that makes this call too.
+    /// * Each transaction updates one more row of the control tables. The copies of a consumer group and the workers of
+    ///   an engine therefore take turns, and each change of writer clears the cache. They are often faster without one.
+    /// * Each call adds a callback. A panic in one stops the job.
+    #[must_use]
+    pub fn on_invalidate(mut self, clear: impl Fn() + Send + Sync + 'static) -> Self {
+        self.handler.invalidation.callbacks.push(Box::new(clear));
+        self
     }
 }
 

@@ -13,7 +13,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use ratified_runtime::{SinkError, direct::Marker};
+use ratified_runtime::{SinkError, direct::Marker, spi::CommittedPosition};
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use crate::{
@@ -26,12 +26,12 @@ use crate::{
     inserts::Required,
     pipelined::is_postgres,
     sharing::{COUNT_READS, SHARED_SNAPSHOT, SHARED_STATE, check_state, take_reads},
-    sink::DEFAULT_TIMEOUT,
     statements::{Expected, Isolation, Kind, LOCK_TIMEOUT, NOT_UNDONE, Reply, Scope, Statements},
     store,
     survey::Survey,
 };
 
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const SWALLOWED: &str = "the handler ignored a failed statement, which has aborted its transaction. Return the error, \
     or run the statement in a nested transaction with db.begin(). If it pipelines statements, await all and return the \
     first one's error";
@@ -49,11 +49,19 @@ pub(crate) const SHARED_TEMPORARY_TABLE: &str = "a temporary table with ON COMMI
 const NOT_TRANSACTIONAL: &str = "the handler has written a table that cannot roll back, such as a MyISAM or MEMORY \
     table. Convert it to InnoDB, and undo its changes for the input after the job's position";
 
+/// What a transaction needs before its first record.
+#[derive(Default)]
+pub(crate) struct Prologue {
+    /// Set if the transaction continues the job's input.
+    pub(crate) position: Option<CommittedPosition>,
+    pub(crate) has_run: bool,
+}
+
 /// A transaction of a [`SqlSink`](crate::SqlSink). It takes a connection at its first record.
 pub struct SqlTransaction<D: Driver> {
     pub(crate) name: String,
     pub(crate) open: Option<Open<D>>,
-    pub(crate) prologue: crate::on_begin::Prologue,
+    pub(crate) prologue: Prologue,
     /// Set if the transaction decides a checkpoint.
     pub(crate) attachments: Option<Arc<Attachments<D>>>,
 }

@@ -142,16 +142,6 @@ impl Topic {
         Ok(Self(Arc::new(Shared { log: Arc::new(log), buffers: Mutex::default() })))
     }
 
-    /// Returns the topic as a sink. Readers see a transaction's messages once it is committed.
-    pub fn sink(&self) -> TopicSink {
-        TopicSink::new(self.clone())
-    }
-
-    /// Returns the topic as a source. It reads in commit order, unless you [set another order](TopicReader::order).
-    pub fn reader(&self) -> TopicReader {
-        TopicReader::new(self.clone())
-    }
-
     /// Writes messages without a transaction, and returns when all are durable. Readers see them at once, with `client`
     /// as the sender.
     ///

@@ -13,7 +13,7 @@ use super::{
     http::{self, Response},
     sigv4::Signer,
 };
-use crate::Properties;
+use crate::properties::Properties;
 
 pub(super) enum Auth {
     Anonymous,

@@ -11,7 +11,7 @@ use reqwest::{
 use serde::de::DeserializeOwned;
 
 use super::{failure::Failure, sigv4::Signer};
-use crate::Properties;
+use crate::properties::Properties;
 
 /// Asks the catalog for storage credentials.
 pub(super) const DELEGATION: &str = "x-iceberg-access-delegation";

@@ -31,8 +31,8 @@ use self::{
 };
 pub(crate) use self::{http::parse_url, sigv4::is_property as is_sigv4_property};
 use crate::{
-    Properties,
     metadata::{Metadata, null_as_default},
+    properties::Properties,
     snapshot::Commit,
     storage::{Options, Vended},
 };

@@ -11,7 +11,7 @@ use reqwest::{
     header::{AUTHORIZATION, HeaderValue},
 };
 
-use crate::{Properties, storage::Options};
+use crate::{properties::Properties, storage::Options};
 
 const CREDENTIALS: [(&str, &str); 3] = [
     ("rest.access-key-id", "aws_access_key_id"),

@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 use iceberg::spec::{Datum, FieldSummary, FormatVersion, ManifestContentType, ManifestFile, PrimitiveType};
 
 pub(crate) use self::entries::Decoded;
-use crate::{Properties, snapshot::NewSnapshot};
+use crate::{properties::Properties, snapshot::NewSnapshot};
 
 const DEFAULT_MIN_COUNT: usize = 100;
 const DEFAULT_TARGET_BYTES: i64 = 8 << 20;

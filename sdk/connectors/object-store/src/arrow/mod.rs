@@ -50,15 +50,12 @@ pub use self::{
     cast::conform,
     derive::{schema_of, schema_with},
     row::json_rows,
+    temporal::UNDECLARED_UNIT,
 };
 pub(crate) use self::{
     dictionaries::dictionaries_fit, origin::Origin, row::ArrowValue, size::data_bytes, table_rules::COLUMN_DEFAULT,
 };
 use crate::format::{invalid_record, misconfigured};
-
-/// The metadata key of a timestamp field whose unit was not declared. An integer that would be a time in the first
-/// years after 1970 is then rejected, because it probably counts a larger unit. The value is the remedy.
-pub const UNDECLARED_UNIT: &str = "ratified.undeclared_unit";
 
 /// Converts records to a batch with exactly this schema. Fields match columns by name, and an absent nullable column
 /// is null. Dates, times and decimals are accepted as text, which is how `chrono` and decimal types serialize. An

@@ -9,6 +9,10 @@ use chrono::{
 };
 use ratified_runtime::value::PlainTime;
 
+/// The metadata key of a timestamp field whose unit was not declared. An integer that would be a time in the first
+/// years after 1970 is then rejected, because it probably counts a larger unit. The value is the remedy.
+pub const UNDECLARED_UNIT: &str = "ratified.undeclared_unit";
+
 /// Times are computed in nanoseconds.
 const SECOND: i128 = 1_000_000_000;
 const DAY: i128 = 86_400 * SECOND;

@@ -21,12 +21,12 @@ use tokio::time::Instant;
 use super::{
     history::Attempt,
     manifest::{Span, Status},
-    session::lock,
     stored::{self, entry_id},
 };
 use crate::{
     admin::Response,
     error::{Error, Result},
+    lock::lock,
     message::EntryId,
     topic::Topic,
     wire::{Client, TxnId, retrying},

@@ -27,11 +27,12 @@ use super::{
     markers::MarkerLog,
     output::Output,
     repair::Repair,
-    session::{Session, lock},
+    session::Session,
     transactions::PulsarTransaction,
 };
 use crate::{
     error::{Error, Result},
+    lock::lock,
     message::EntryId,
     wire::TxnId,
 };

@@ -8,12 +8,13 @@ use super::{
     manifest::{Span, Status},
     orphans::stop,
     output::{Output, Sending},
-    session::{SentBatches, lock},
+    session::SentBatches,
     stored::{self, Stored},
 };
 use crate::{
     admin::Response,
     error::{Error, Result},
+    lock::lock,
     wire::{Client, TxnId},
 };
 

@@ -24,6 +24,7 @@ use super::{
 use crate::{
     Pulsar,
     error::{Error, Result},
+    lock::lock,
     topic::Topic,
     wire::{Client, Coordinators, TxnId},
 };
@@ -51,10 +52,6 @@ pub(super) struct Session {
     keeper: Once,
     warning: Once,
     pub(super) open: Mutex<Vec<TxnId>>,
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A marker log that is returned to its slot only after a complete, successful call.

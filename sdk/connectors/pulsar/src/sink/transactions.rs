@@ -19,11 +19,12 @@ use super::{
     encoding::{Envelope, Format, Serde, TopicSchema, value_of},
     markers::MarkerLog,
     output::{Output, Sending},
-    session::{Session, lock},
+    session::Session,
 };
 use crate::{
     PulsarMessage,
     error::{Error, Result},
+    lock::lock,
     message::EntryId,
     topic::Topic,
     wire::{Client, TxnId},

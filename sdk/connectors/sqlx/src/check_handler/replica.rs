@@ -23,8 +23,8 @@ use crate::{
     dialect::Postgres,
     failure::KEPT_STATEMENT,
     on_begin::OnBegin,
-    sink::DEFAULT_TIMEOUT,
     statements::{NOT_UNDONE, Statements as _},
+    transaction::DEFAULT_TIMEOUT,
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

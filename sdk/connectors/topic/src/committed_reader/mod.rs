@@ -126,6 +126,13 @@ struct Progress {
     is_caught_up: bool,
 }
 
+impl Topic {
+    /// Returns the topic as a source. It reads in commit order, unless you [set another order](TopicReader::order).
+    pub fn reader(&self) -> TopicReader {
+        TopicReader::new(self.clone())
+    }
+}
+
 impl TopicReader {
     pub(super) fn new(topic: Topic) -> Self {
         let order = Order::default();

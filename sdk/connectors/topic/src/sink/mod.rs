@@ -55,9 +55,10 @@ struct Staged {
     item: u32,
 }
 
-impl TopicSink {
-    pub(super) const fn new(topic: Topic) -> Self {
-        Self { topic }
+impl Topic {
+    /// Returns the topic as a sink. Readers see a transaction's messages once it is committed.
+    pub fn sink(&self) -> TopicSink {
+        TopicSink { topic: self.clone() }
     }
 }
 
@@ -84,7 +85,6 @@ impl TwoPhaseSink for TopicSink {
         }
     }
 
-    // Generates the trait's deprecated getters, which return parts of `capabilities`.
     async fn writer(&self) -> Result<TopicWriter, SinkError> {
         Ok(TopicWriter::new(self.topic.clone()))
     }
