@@ -46,7 +46,8 @@ impl Supervisor {
         let address = match parse_address(&name) {
             Ok(address) => address,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, ?name, %error, "NOTIFY_SOCKET is not a usable socket; systemd notifications are disabled");
+                tracing::warn!(target: LOG_TARGET, ?name, %error,
+                    "NOTIFY_SOCKET is not a usable socket; systemd notifications are disabled");
                 return Self::default();
             }
         };

@@ -74,7 +74,10 @@ impl fmt::Display for Outcome {
 #[non_exhaustive]
 pub enum MigrateError {
     /// The directory holds no store.
-    #[error("no store found in {}; pass the data_dir of the old coordinator. A new coordinator needs no migration", .0.display())]
+    #[error(
+        "no store found in {}; pass the data_dir of the old coordinator. A new coordinator needs no migration",
+        .0.display()
+    )]
     NoStore(PathBuf),
     /// The old store has never written a record.
     #[error("the store in {} has no records; check the path, or start ratifyd on an empty directory", .0.display())]
@@ -83,10 +86,16 @@ pub enum MigrateError {
     #[error("{} is in use by a coordinator or another migration; stop that process and retry", .0.display())]
     InUse(PathBuf),
     /// A file has a name that the migration needs.
-    #[error("{} already exists, and the migration needs that name; move it out of the data directory and retry", .0.display())]
+    #[error(
+        "{} already exists, and the migration needs that name; move it out of the data directory and retry",
+        .0.display()
+    )]
     Occupied(PathBuf),
     /// Archiving the old store would break the link that leads to it.
-    #[error("{} is a relative symbolic link, which moving would break; replace it with an absolute link and retry", .0.display())]
+    #[error(
+        "{} is a relative symbolic link, which moving would break; replace it with an absolute link and retry",
+        .0.display()
+    )]
     RelativeLink(PathBuf),
     /// A coordinator has opened the archived store, which may now be newer than the converted one.
     #[error(

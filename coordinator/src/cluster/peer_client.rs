@@ -148,7 +148,8 @@ impl PeerClient {
             match build_client(&self.tls_files, self.uses_https) {
                 Ok(client) => http.client = client,
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, %error, "cannot reload the certificate for peers; keeping the previous one")
+                    tracing::error!(target: LOG_TARGET, %error,
+                        "cannot reload the certificate for peers; keeping the previous one")
                 }
             }
         }

@@ -21,7 +21,10 @@ pub enum ErrorKind {
 #[non_exhaustive]
 pub enum StoreError {
     /// Another process holds the data directory's lock.
-    #[error("{} is in use by another coordinator; stop that one first, or give this one a data directory of its own", path.display())]
+    #[error(
+        "{} is in use by another coordinator; stop that one first, or give this one a data directory of its own",
+        path.display()
+    )]
     Locked {
         /// The data directory.
         path: PathBuf,

@@ -195,7 +195,8 @@ impl Writer {
             Ok(()) => {}
             // The check wrote nothing, so memory still matches the store and the writer can continue.
             Err(error) if was_ownership_check && error.kind() == ErrorKind::Indeterminate => {
-                tracing::warn!(target: LOG_TARGET, %error, "cannot confirm ownership of the store; waiting reads fail and can be retried");
+                tracing::warn!(target: LOG_TARGET, %error,
+                    "cannot confirm ownership of the store; waiting reads fail and can be retried");
                 for (ticket, code) in self.pipeline.fail_ownership_check() {
                     self.reply(ticket, Err(code));
                 }

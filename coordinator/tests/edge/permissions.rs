@@ -320,8 +320,8 @@ async fn whoami_returns_the_permissions_of_the_caller() {
     let token = tokens.issue("write = [\"orders.*\"]\nmetrics = true\nexpires = 2999-01-31T00:00:00Z");
     let granted = json!({"name": "caller-1", "expires": "2999-01-31T00:00:00.000Z", "read": [], "write": ["orders.*"],
         "enlist": [], "apply": [], "operate": [], "metrics": true, "admin": false});
-    let unrestricted = json!({"name": null, "expires": null, "read": ["*"], "write": ["*"], "enlist": ["*"], "apply": ["*"],
-        "operate": ["*"], "metrics": true, "admin": true});
+    let unrestricted = json!({"name": null, "expires": null, "read": ["*"], "write": ["*"], "enlist": ["*"],
+        "apply": ["*"], "operate": ["*"], "metrics": true, "admin": true});
     for (config, expected) in [(tokens.config(), granted), (crate::support::config(), unrestricted)] {
         let handle = start(&StoreControl::new(), config).await;
         let request = Http::to(&handle).request("GET", "/v1/whoami").header("authorization", bearer(&token));

@@ -111,7 +111,8 @@ fn settle_documents<T>(mut base: Fallbacks, mut reading: Reading<T>, read: Read<
         for field in each(fields) {
             let changed = base.with(field, form_of(field, base, &reading, read)?);
             if changed != base {
-                (base, reading) = (changed, read(changed)?);
+                reading = read(changed)?;
+                base = changed;
             }
         }
         if base == before {

@@ -245,7 +245,8 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
     type Error = Problem;
 
     hints! {
-        Any: deserialize_any(), deserialize_bool(), deserialize_map(), deserialize_unit(), deserialize_unit_struct(&'static str);
+        Any: deserialize_any(), deserialize_bool(), deserialize_map(), deserialize_unit(),
+            deserialize_unit_struct(&'static str);
         Ignored: deserialize_ignored_any();
         Option: deserialize_option();
         Integer: deserialize_i8(), deserialize_i16(), deserialize_i32(), deserialize_i64(), deserialize_i128();

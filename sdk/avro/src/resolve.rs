@@ -32,7 +32,10 @@ impl Schema {
 }
 
 fn has_full_name(writer: &Node, reader: &Node) -> bool {
-    matches!((writer, reader), (Node::Record(a, _), Node::Record(b, _)) | (Node::Enum(a, _), Node::Enum(b, _)) if a.full == b.full)
+    match (writer, reader) {
+        (Node::Record(a, _), Node::Record(b, _)) | (Node::Enum(a, _), Node::Enum(b, _)) => a.full == b.full,
+        _ => false,
+    }
 }
 
 fn is_same_type(writer: &Node, reader: &Node) -> bool {

@@ -61,7 +61,8 @@ impl EtcdError {
 
     /// Returns whether the etcd user lacks a permission.
     pub fn is_denied(&self) -> bool {
-        matches!(self, Self::Error { code, message } if *code == PERMISSION_DENIED || message.contains("permission denied"))
+        matches!(self, Self::Error { code, message }
+            if *code == PERMISSION_DENIED || message.contains("permission denied"))
     }
 
     /// Returns how the caller must handle this error.

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn removed_outcome_key_can_be_added_again() {
-        let (client, id): (ClientName, _) = ("c".parse().unwrap(), TxnId::FIRST);
+        let client: ClientName = "c".parse().unwrap();
+        let id = TxnId::FIRST;
         let mut dirty = DirtyKeys::default();
         dirty.add(Key::Outcome(client.clone(), id), false);
         dirty.remove_outcome(&client, id);

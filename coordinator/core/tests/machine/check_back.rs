@@ -348,9 +348,13 @@ fn stuck_listing_shows_the_group_and_the_consequence_of_each_choice() {
     assert_eq!(
         item["choices"],
         json!([
-            {"choice": "START_JOB", "means": "start any instance of g: it checks the local transaction and reports the outcome"},
-            {"choice": "COMMIT", "means": "its data becomes visible once the commit is applied by the job, which must be running"},
-            {"choice": "ABORT", "means": "the message is discarded even if the local transaction of g committed; check that transaction first"},
+            {"choice": "START_JOB",
+             "means": "start any instance of g: it checks the local transaction and reports the outcome"},
+            {"choice": "COMMIT",
+             "means": "its data becomes visible once the commit is applied by the job, which must be running"},
+            {"choice": "ABORT",
+             "means": "the message is discarded even if the local transaction of g committed; check that transaction \
+                       first"},
         ])
     );
 }

@@ -117,8 +117,10 @@ fn item_shows_the_owner_the_awaited_event_and_the_operators_choices() {
     assert_eq!(
         prepared["choices"],
         json!([
-            {"choice": "START_JOB", "means": "on restart the job finishes the transaction; nothing is lost or duplicated"},
-            {"choice": "COMMIT", "means": "its data becomes visible once the commit is applied by the job, which must be running"},
+            {"choice": "START_JOB",
+             "means": "on restart the job finishes the transaction; nothing is lost or duplicated"},
+            {"choice": "COMMIT",
+             "means": "its data becomes visible once the commit is applied by the job, which must be running"},
             {"choice": "ABORT", "means": "its staged data is discarded when its sink next runs; a job restored from \
                 checkpoint 42 fails because it needs that data"},
         ])

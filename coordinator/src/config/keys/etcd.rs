@@ -31,7 +31,8 @@ macro_rules! optional_file {
 pub(super) const ETCD_KEYS: &[Key] = &[
     Key {
         name: "store",
-        description: "where the state is stored: in data_dir or PostgreSQL for one coordinator, or in etcd for a cluster",
+        description: "where the state is stored: in data_dir or PostgreSQL for one coordinator, or in etcd for a \
+                      cluster",
         kind: Kind::Text {
             accepts: "\"embedded\", \"etcd\" or \"postgres\"",
             get: |c| c.store.as_str().to_owned(),

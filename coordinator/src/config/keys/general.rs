@@ -18,7 +18,8 @@ pub(super) const KEYS: &[Key] = &[
     },
     Key {
         name: "operator_listen",
-        description: "additional listen address for operators, with 64 reserved connections and reserved queue capacity",
+        description: "additional listen address for operators, with 64 reserved connections and reserved queue \
+                      capacity",
         kind: Kind::Text {
             accepts: "an address and port such as \"127.0.0.1:7118\", or an empty string",
             get: |c| c.operator_listen.map(|address| address.to_string()).unwrap_or_default(),

@@ -86,7 +86,8 @@ enum Kind {
 ///
 /// `field * scale` stores the value in a smaller unit. For example, `periods.gc_ms * 1000` is configured in seconds.
 macro_rules! integer {
-    ($name:literal, $min:literal ..= $max:expr, $unit:literal, $($field:ident).+ $(* $scale:literal)?, $description:literal) => {
+    ($name:literal, $min:literal ..= $max:expr, $unit:literal, $($field:ident).+ $(* $scale:literal)?,
+     $description:literal) => {
         Key {
             name: $name,
             description: $description,

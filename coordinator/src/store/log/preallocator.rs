@@ -143,7 +143,8 @@ impl Shared {
             Ok(file) => {
                 let was_low_on_space = self.status.set_low_on_space(false);
                 if was_low_on_space {
-                    tracing::info!(target: LOG_TARGET, path = %path.display(), bytes, "disk space is available again; allocated the next segment");
+                    tracing::info!(target: LOG_TARGET, path = %path.display(), bytes,
+                        "disk space is available again; allocated the next segment");
                 }
                 state.ready = Some(PreallocatedSegment { file, bytes });
                 state.last_error = None;
@@ -181,7 +182,8 @@ fn remove_oldest_first(dir: &Dir, obsolete: &mut Vec<String>) {
     for name in obsolete.iter() {
         if let Err(error) = dir.remove(name) {
             let path = dir.path_of(name);
-            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "cannot remove an old segment; the next start retries");
+            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error,
+                "cannot remove an old segment; the next start retries");
             break;
         }
         removed += 1;
@@ -190,7 +192,8 @@ fn remove_oldest_first(dir: &Dir, obsolete: &mut Vec<String>) {
     if removed > 0
         && let Err(error) = dir.sync()
     {
-        tracing::warn!(target: LOG_TARGET, %error, "cannot sync the segment directory; removed segments may reappear after a crash");
+        tracing::warn!(target: LOG_TARGET, %error,
+            "cannot sync the segment directory; removed segments may reappear after a crash");
     }
 }
 

@@ -204,7 +204,8 @@ impl PostgresStore {
         if has_lost_writes && let Some(ownership) = self.ownership {
             let halted = self.tables.with_retries("halt", &self.retry, |tables| tables.halt(ownership.owner.store_id));
             if let Err(error) = halted {
-                tracing::error!(%error, "cannot record the lost writes; run `ratifyd accept-restore` before the next start");
+                tracing::error!(%error,
+                    "cannot record the lost writes; run `ratifyd accept-restore` before the next start");
             }
         }
         result

@@ -65,17 +65,20 @@ pub(crate) fn ownership_change(ownership: &Ownership, is_quiet: bool) {
         // A generation is an optional fencing token that the owner supplies itself, such as an attempt number.
         OwnershipEvent::Opened { generation } => {
             let generation = generation.map(Generation::as_u64);
-            tracing::info!(target: TARGET, %client, %epoch, owner, previous_owner, generation, "client opened by a new owner");
+            tracing::info!(target: TARGET, %client, %epoch, owner, previous_owner, generation,
+                "client opened by a new owner");
         }
         // `given` is the outdated epoch in the request.
         OwnershipEvent::CallFenced { given } => {
-            tracing::warn!(target: TARGET, %client, %epoch, owner, previous_owner, %given, "rejected a request from a fenced owner");
+            tracing::warn!(target: TARGET, %client, %epoch, owner, previous_owner, %given,
+                "rejected a request from a fenced owner");
         }
         // `by` is the process that tried to open the client.
         OwnershipEvent::OpenFenced { by, generation } => {
             let by = quoted_or_dash(by.as_ref());
             let generation = generation.map(Generation::as_u64);
-            tracing::warn!(target: TARGET, %client, %epoch, owner, previous_owner, by, generation, "rejected an open from a fenced owner");
+            tracing::warn!(target: TARGET, %client, %epoch, owner, previous_owner, by, generation,
+                "rejected an open from a fenced owner");
         }
     }
 }

@@ -48,7 +48,8 @@ pub fn log_to_stderr(format: LogFormat, max_queued_bytes: usize) -> io::Result<(
     let filter = parsed.unwrap_or_else(|_| Targets::new().with_default(DEFAULT_LEVEL));
     tracing::subscriber::set_global_default(Logger(queue).with(filter)).map_err(io::Error::other)?;
     if let Some(error) = filter_error {
-        tracing::warn!(target: LOG_TARGET, value = ?directives, error, "{FILTER_VARIABLE} is invalid; logging at level {DEFAULT_LEVEL}");
+        tracing::warn!(target: LOG_TARGET, value = ?directives, error,
+            "{FILTER_VARIABLE} is invalid; logging at level {DEFAULT_LEVEL}");
     }
     panic::set_hook(Box::new(|info| tracing::error!(target: LOG_TARGET, panic = %info, "a thread panicked")));
     Ok(())

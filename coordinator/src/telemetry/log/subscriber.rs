@@ -267,7 +267,8 @@ mod tests {
             let name = "two \"words\"";
             let absent = None::<u64>;
             let trace = Some(tracing::field::display("7f"));
-            tracing::info!(target: "t", client = %"orders.0", name, count = 7, is_ok = true, absent, trace, "{}", "begun");
+            tracing::info!(target: "t", client = %"orders.0", name, count = 7, is_ok = true, absent, trace,
+                "{}", "begun");
             tracing::error!(target: "t", error = %"two words", path = ?"a\nb", "a \"line\"\nof \u{1b}one");
         });
         queue.flush(Duration::from_secs(60));
@@ -288,8 +289,14 @@ mod tests {
     #[test]
     fn json_line_keeps_the_types_of_its_fields() {
         let expected = [
-            r#"{"timestamp":"","level":"INFO","fields":{"message":"begun","client":"orders.0","name":"two \"words\"","count":7,"is_ok":true,"trace":"7f"},"target":"t"}"#,
-            r#"{"timestamp":"","level":"ERROR","fields":{"message":"a \"line\"\nof \u001bone","error":"two words","path":"\"a\\nb\""},"target":"t"}"#,
+            concat!(
+                r#"{"timestamp":"","level":"INFO","fields":{"message":"begun","client":"orders.0","#,
+                r#""name":"two \"words\"","count":7,"is_ok":true,"trace":"7f"},"target":"t"}"#,
+            ),
+            concat!(
+                r#"{"timestamp":"","level":"ERROR","fields":{"message":"a \"line\"\nof \u001bone","#,
+                r#""error":"two words","path":"\"a\\nb\""},"target":"t"}"#,
+            ),
         ];
         assert_eq!(logged_lines(LogFormat::Json, r#"{"timestamp":""#.len()), expected);
     }

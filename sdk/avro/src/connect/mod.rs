@@ -136,9 +136,11 @@ mod tests {
 
     #[test]
     fn each_type_is_converted_and_a_repeated_schema_is_parsed_once() {
-        let decimal = |scale| json!({"type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": scale}});
+        let name = "org.apache.kafka.connect.data.Decimal";
+        let decimal = |scale| json!({"type": "bytes", "name": name, "parameters": {"scale": scale}});
         let map = |keys| json!({"type": "map", "keys": {"type": keys}, "values": {"type": "int8", "optional": true}});
-        let fields = json!([{"field": "a", "type": "int16"}, {"field": "b", "type": "string", "optional": true, "default": "x"},
+        let fields = json!([{"field": "a", "type": "int16"},
+            {"field": "b", "type": "string", "optional": true, "default": "x"},
             {"field": "c", "type": "boolean", "optional": true}]);
         let record = json!({"type": "struct", "fields": fields});
         let cases = [

@@ -328,7 +328,8 @@ proptest! {
 
     #[test]
     fn a_datum_is_read_only_whole(number: String, long: i64, bytes: Vec<u8>, scores: BTreeMap<String, Option<i32>>) {
-        let link = |next, payment| Some(Box::new(Chain { payment, bytes: bytes.clone(), scores: scores.clone(), next }));
+        let link = |next, payment|
+            Some(Box::new(Chain { payment, bytes: bytes.clone(), scores: scores.clone(), next }));
         let payments = [Payment::Voucher { number: number.clone() }, Payment::Long(long), Payment::Card { number }];
         let value = payments.into_iter().fold(None, link).unwrap();
         let schema = chain();
@@ -344,7 +345,8 @@ proptest! {
 /// `scripts/campaign numbers` runs this with serde_json's `arbitrary_precision` too.
 #[test]
 fn json_numbers_are_written_and_read_as_numbers() {
-    let schema = r#"{"type": "record", "name": "R", "fields": [{"name": "a", "type": "long"}, {"name": "b", "type": "double"}]}"#;
+    let schema = r#"{"type": "record", "name": "R",
+        "fields": [{"name": "a", "type": "long"}, {"name": "b", "type": "double"}]}"#;
     let schema = Schema::parse([schema]).unwrap();
     let value = serde_json::json!({"a": -3, "b": 0.1});
     let mut datum = Vec::new();

@@ -16,7 +16,7 @@ use crate::{
     errors::{malformed_note, unsupported},
     metadata::{Metadata, is_url},
     metrics::{ColumnMetrics, Modes},
-    properties::Properties,
+    properties::{Properties, has_value},
     schema,
     transform::{self, Failure},
     value::{self, Encoded},
@@ -77,7 +77,7 @@ impl FileLayout {
     pub(crate) fn new(metadata: &Metadata) -> Result<Self, SinkError> {
         metadata.writable_version()?;
         let properties = metadata.properties.clone();
-        if properties.get("write.upsert.enabled").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        if has_value(&properties, "write.upsert.enabled", "true") {
             return Err(unsupported("upserts (write.upsert.enabled)", "unset the property to allow plain appends"));
         }
         if let Some(format) = properties.get("write.format.default").filter(|f| !f.eq_ignore_ascii_case("parquet")) {

@@ -28,18 +28,9 @@ const CONTENT_DATA: i64 = 0;
 /// Format version 1 requires a block size, which no reader uses.
 const BLOCK_BYTES: i64 = 64 << 20;
 
-/// Returns the manifest and its entry in the manifest list. A version 3 table gets a version 2 manifest.
+/// Returns the manifest and its entry in the manifest list. A version 3 table gets a version 2 manifest. `extra` is
+/// one more entry for the file's header.
 pub(crate) fn encode(
-    snapshot: &NewSnapshot<'_>,
-    schema: &Schema,
-    spec: &PartitionSpec,
-    files: &[DataFile],
-) -> Result<(Vec<u8>, ManifestFile), SinkError> {
-    encode_with(snapshot, schema, spec, files, None)
-}
-
-/// Like [`encode`], with one more entry in the file's header.
-pub(crate) fn encode_with(
     snapshot: &NewSnapshot<'_>,
     schema: &Schema,
     spec: &PartitionSpec,
@@ -126,15 +117,19 @@ fn entry(
     if is_v1 {
         out.long(snapshot.id);
     } else {
+        out.optional_long(Some(snapshot.id));
         // Both sequence numbers are inherited from the manifest list.
-        [Some(snapshot.id), None, None].into_iter().for_each(|number| out.optional_long(number));
+        out.optional_long(None);
+        out.optional_long(None);
         out.long(CONTENT_DATA);
     }
     out.bytes(snapshot.table.absolute(&file.path));
     out.bytes("PARQUET");
     for value in partition {
         out.present(value.is_some());
-        value.iter().try_for_each(|value| partition_value(out, value))?;
+        if let Some(value) = value {
+            partition_value(out, value)?;
+        }
     }
     out.count(file.rows);
     out.count(file.bytes);
@@ -148,8 +143,12 @@ fn entry(
     metric(out, &columns, |column| column.nans, Encoder::count);
     metric(out, &columns, |column| Some(&column.lower.as_ref()?.0), Encoder::bytes);
     metric(out, &columns, |column| Some(&column.upper.as_ref()?.0), Encoder::bytes);
-    // No key metadata, split offsets, equality ids or sort order.
-    (0..if is_v1 { 3 } else { 4 }).for_each(|_| out.present(false));
+    out.present(false); // key_metadata
+    out.present(false); // split_offsets
+    if !is_v1 {
+        out.present(false); // equality_ids
+    }
+    out.present(false); // sort_order_id
     Ok(())
 }
 

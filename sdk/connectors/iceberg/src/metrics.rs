@@ -40,8 +40,12 @@ impl Mode {
     }
 }
 
-/// The metrics mode of each column outside lists and maps, by field id, and the mode of all others.
-pub(crate) struct Modes(HashMap<i32, Mode>, Mode);
+/// How much a manifest says about each column, by the table's properties `write.metadata.metrics.*`.
+pub(crate) struct Modes {
+    /// The columns outside lists and maps.
+    by_field_id: HashMap<i32, Mode>,
+    others: Mode,
+}
 
 impl Modes {
     /// Like Java, it ignores an invalid mode, and limits the columns that get the built-in default.
@@ -54,15 +58,13 @@ impl Modes {
             let inferred = if rank < limit.unwrap_or(DEFAULT_MAX_INFERRED_COLUMNS) { DEFAULT_MODE } else { Mode::None };
             (id, own.or(default).unwrap_or(inferred))
         };
-        Self(
-            leaves(schema.as_struct().fields()).into_iter().enumerate().map(mode).collect(),
-            default.unwrap_or(DEFAULT_MODE),
-        )
+        let by_field_id = leaves(schema.as_struct().fields()).into_iter().enumerate().map(mode).collect();
+        Self { by_field_id, others: default.unwrap_or(DEFAULT_MODE) }
     }
 
     /// Parquet's bounds must be long enough for the longest that a manifest takes.
     pub(crate) fn bound_bytes(&self) -> usize {
-        let bytes = self.0.values().map(|mode| match mode {
+        let bytes = self.by_field_id.values().map(|mode| match mode {
             Mode::Full => MAX_BOUND_BYTES,
             Mode::Truncate(characters) => characters.saturating_mul(char::MAX.len_utf8()),
             Mode::None | Mode::Counts => 0,
@@ -97,7 +99,10 @@ impl ColumnMetrics {
     pub(crate) fn new(column: &ColumnStatistics, schema: &Schema, modes: &Modes) -> Option<Self> {
         let id = column.field_id?;
         let kind = primitive_type(schema, id)?;
-        let mode = modes.0.get(&id).copied().unwrap_or(modes.1);
+        let mode = modes.by_field_id.get(&id).copied().unwrap_or(modes.others);
+        if mode == Mode::None {
+            return None;
+        }
         // Parquet counts an empty list as a null element, so its counts do not describe the elements.
         let has_counts = !column.repeated;
         let bound = |bound: &Option<Bound>, is_upper: bool| {
@@ -112,7 +117,7 @@ impl ColumnMetrics {
             encode(bound, kind, if is_upper { 0.0 } else { -0.0 })
         };
         let is_float = matches!(kind, PrimitiveType::Float | PrimitiveType::Double);
-        (mode != Mode::None).then(|| Self {
+        Some(Self {
             id,
             bytes: column.bytes,
             values: has_counts.then_some(column.values),

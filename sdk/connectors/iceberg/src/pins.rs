@@ -88,7 +88,7 @@ impl Pins for LoadedTable {
         manifests.retain(|manifest| !removed.iter().any(|name| name_of(manifest) == Some(name)));
         for (name, object) in added {
             let header = (HEADER, BASE64_STANDARD.encode(object));
-            let (bytes, mut listed) = manifest::encode_with(&snapshot, &schema, &spec, &[], Some(header))?;
+            let (bytes, mut listed) = manifest::encode(&snapshot, &schema, &spec, &[], Some(header))?;
             let directory = table.manifest_directory();
             let unique = attempt.as_fields().0;
             listed.manifest_path = format!("{directory}/ratified-{unique:08x}-{name}.avro");

@@ -143,9 +143,10 @@ impl<'a> NewSnapshot<'a> {
     pub(crate) fn commit(&self, append: &Append, assigned_rows: Option<u64>, now_ms: i64) -> Commit {
         let mut summary = summary(&append.files, self.parent);
         summary.extend([(TXN_ID.to_owned(), append.txn_id.to_string()), (HEAD_KEY.to_owned(), append.key.clone())]);
-        let is_v1 = self.version == FormatVersion::V1;
         let mut properties = Properties::from([(append.key.clone(), append.txn_id.to_string())]);
-        properties.extend(is_v1.then(|| (APPENDS.to_owned(), self.table.appends().saturating_add(1).to_string())));
+        if self.version == FormatVersion::V1 {
+            properties.insert(APPENDS.to_owned(), self.table.appends().saturating_add(1).to_string());
+        }
         properties.extend(append.record.clone());
         let snapshot = self.describe(&summary, assigned_rows, now_ms);
         let mut branch = self.table.main_branch().cloned().unwrap_or_default();
@@ -191,10 +192,14 @@ fn summary(files: &[DataFile], parent: Option<&Snapshot>) -> Properties {
         ("position-deletes", 0),
         ("equality-deletes", 0),
     ] {
-        summary.extend((added > 0).then(|| (format!("added-{name}"), added.to_string())));
+        if added > 0 {
+            summary.insert(format!("added-{name}"), added.to_string());
+        }
         let key = format!("total-{name}");
         let before = parent.map_or(Some(0), |parent| parent.summary.get(&key)?.parse().ok());
-        summary.extend(before.map(|before| (key, added.saturating_add(before).to_string())));
+        if let Some(before) = before {
+            summary.insert(key, added.saturating_add(before).to_string());
+        }
     }
     summary
 }

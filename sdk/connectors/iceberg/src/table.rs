@@ -175,7 +175,7 @@ impl Table for LoadedTable {
             return Ok(Attempt::Conflict);
         };
         let snapshot = NewSnapshot::new(&self.metadata, Uuid::new_v4())?;
-        let (manifest, listed) = manifest::encode(&snapshot, &staged.schema, &spec, &append.files)?;
+        let (manifest, listed) = manifest::encode(&snapshot, &staged.schema, &spec, &append.files, None)?;
         let types = partition_types(&spec, &staged.schema)?;
         let write_list = async {
             let parent = snapshot.parent.and_then(|parent| parent.manifest_list.as_deref());

@@ -98,6 +98,15 @@ impl Local {
         let root = store.path_to_filesystem(&Path::from("x"))?.parent().unwrap_or(root).to_owned();
         Ok(Self { disk: Arc::new(Disk { store, root, failed_sync: FailedSync::default() }), layout, steps })
     }
+
+    /// Handles a staged file that is gone: either another committer has renamed it, or it is lost.
+    async fn published_by_another(&self, file: &ObjectFile) -> Result<bool, SinkError> {
+        match self.inspect(file).await? {
+            Found::Same => Ok(false),
+            Found::Missing => Err(lost(&file.key)),
+            Found::Different(why) => Err(not_as_staged(&file.key, OBJECT, &why)),
+        }
+    }
 }
 
 #[async_trait]
@@ -122,7 +131,7 @@ impl Backend for Local {
         blocking(move || disk.try_to_move(&layout, &client, &target)).await?;
         let begun = self.disk.store.put_multipart_opts(&staged, PutMultipartOptions::default()).await;
         let upload = begun.map_err(failed("begin", &staged))?;
-        let state = Mutex::new((0, Some(upload)));
+        let state = Mutex::new(Progress { next_part: 0, upload: Some(upload) });
         Ok(Box::new(LocalUpload {
             disk: self.disk.clone(),
             steps: self.steps.clone(),
@@ -152,15 +161,14 @@ impl Backend for Local {
             Found::Same => return Ok(false),
             Found::Different(why) => return Err(not_as_staged(key, OBJECT, &why)),
         }
-        let from = key.staged(&txn.client);
-        let path = self.disk.path(&from)?;
+        let staged = self.disk.path(&key.staged(&txn.client))?;
+        let path = staged.clone();
         match blocking(move || Ok(compare_file(&path, bytes, crc32)?)).await? {
             Found::Same => {}
             Found::Different(why) => return Err(not_as_staged(key, OBJECT, &why)),
             Found::Missing => return self.published_by_another(file).await,
         }
         self.steps.pass(&ObjectStep::Reveal { key: &key.to_string(), index })?;
-        let staged = self.disk.path(&from)?;
         let target = self.disk.path(&key.path())?;
         let is_first = index == 0;
         match blocking(move || put_in_place(&staged, &target, is_first)).await? {
@@ -271,17 +279,6 @@ impl Backend for Local {
     }
 }
 
-impl Local {
-    /// Handles a staged file that is gone: either another committer has renamed it, or it is lost.
-    async fn published_by_another(&self, file: &ObjectFile) -> Result<bool, SinkError> {
-        match self.inspect(file).await? {
-            Found::Same => Ok(false),
-            Found::Missing => Err(lost(&file.key)),
-            Found::Different(why) => Err(not_as_staged(&file.key, OBJECT, &why)),
-        }
-    }
-}
-
 fn permanent_or_retry(error: FileError) -> SinkError {
     error.permanent_or(SinkError::indeterminate)
 }
@@ -328,13 +325,19 @@ fn put_in_place(staged: &FsPath, target: &FsPath, is_first: bool) -> Result<Move
     }
 }
 
-/// A file being staged, and the number of its next part.
+/// A file being staged.
 struct LocalUpload {
     disk: Arc<Disk>,
     steps: Steps,
     key: ObjectKey,
     staged: Path,
-    state: Mutex<(usize, Option<Box<dyn MultipartUpload>>)>,
+    state: Mutex<Progress>,
+}
+
+struct Progress {
+    next_part: usize,
+    /// `None` once the file is closed.
+    upload: Option<Box<dyn MultipartUpload>>,
 }
 
 #[async_trait]
@@ -342,16 +345,17 @@ impl Upload for LocalUpload {
     async fn put(&self, part: usize, data: Bytes) -> Result<(), SinkError> {
         self.steps.pass(&ObjectStep::PutPart { key: &self.key.to_string(), part })?;
         let mut state = self.state.lock().await;
-        let (next, upload) = &mut *state;
-        let Some(upload) = upload.as_mut().filter(|_| *next == part) else {
-            return Err(SinkError::indeterminate(format!("part {part} of {} is out of order", self.key)));
+        let Progress { next_part, upload } = &mut *state;
+        let upload = match upload {
+            Some(upload) if *next_part == part => upload,
+            _ => return Err(SinkError::indeterminate(format!("part {part} of {} is out of order", self.key))),
         };
-        *next = part.saturating_add(1);
+        *next_part = part.saturating_add(1);
         upload.put_part(data.into()).await.map_err(failed("write", &self.staged))
     }
 
     async fn close(&self) -> Result<(), SinkError> {
-        let Some(mut upload) = self.state.lock().await.1.take() else { return Ok(()) };
+        let Some(mut upload) = self.state.lock().await.upload.take() else { return Ok(()) };
         upload.complete().await.map(drop).map_err(failed("sync", &self.staged))
     }
 

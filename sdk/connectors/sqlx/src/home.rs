@@ -109,7 +109,8 @@ impl<D: Driver> Control<D> {
             let schema = other.control.schema;
             match relation {
                 Relation::Same { spelling } => {
-                    tracing::warn!(job = %job.name, ?schema, "continuing with the control tables of another schema; keep them");
+                    tracing::warn!(job = %job.name, ?schema,
+                        "continuing with the control tables of another schema; keep them");
                     let spelling = spelling.unwrap_or_else(|| self.table.clone());
                     return Ok(Home { spelling, elsewhere: Some(schema), doubtful: None, ..home });
                 }

@@ -30,7 +30,7 @@ use crate::{
 
 #[derive(Default)]
 pub(crate) struct Invalidation {
-    callbacks: Vec<Box<dyn Fn() + Send + Sync>>,
+    pub(crate) callbacks: Vec<Box<dyn Fn() + Send + Sync>>,
     is_stale: AtomicBool,
     /// That of this sink's last transaction, whatever its outcome.
     token: Mutex<Uuid>,

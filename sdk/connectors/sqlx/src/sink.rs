@@ -363,7 +363,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// type Ids = Arc<Mutex<HashMap<String, i64>>>;
     ///
     /// async fn add_post(db: &mut sqlx::PgConnection, ids: Ids, author: &str) -> Result<(), BoxError> {
-    ///     let upsert = "INSERT INTO authors (name) VALUES ($1) ON CONFLICT (name) DO UPDATE SET name = $1 RETURNING id";
+    ///     let upsert = "INSERT INTO authors (name) VALUES ($1)
+    ///                   ON CONFLICT (name) DO UPDATE SET name = $1 RETURNING id";
     ///     let cached = ids.lock().unwrap().get(author).copied();
     ///     let id = match cached {
     ///         Some(id) => id,

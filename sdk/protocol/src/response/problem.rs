@@ -19,7 +19,8 @@ pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 
 /// Defines [`Code`] from rows of the form `Variant = wire name, HTTP status, is retryable, is final, title;`.
 macro_rules! codes {
-    ($($(#[$doc:meta])* $variant:ident = $name:literal, $status:literal, $retryable:literal, $is_final:literal, $title:literal;)*) => {
+    ($($(#[$doc:meta])* $variant:ident = $name:literal, $status:literal, $retryable:literal,
+       $is_final:literal, $title:literal;)*) => {
         /// The error codes that this release knows. A response may carry a newer one; see [`MaybeKnown`].
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Code {

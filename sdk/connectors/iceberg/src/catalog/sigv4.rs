@@ -11,7 +11,10 @@ use reqwest::{
     header::{AUTHORIZATION, HeaderValue},
 };
 
-use crate::{properties::Properties, storage::Options};
+use crate::{
+    properties::{Properties, has_value},
+    storage::Options,
+};
 
 const CREDENTIALS: [(&str, &str); 3] = [
     ("rest.access-key-id", "aws_access_key_id"),
@@ -34,8 +37,7 @@ impl Signer {
     /// `None` unless the properties enable signing. Without `rest.*` credentials, it uses those of the user's S3
     /// settings.
     pub(super) fn new(properties: &Properties, s3: &Options) -> Result<Option<Self>, SinkError> {
-        let is = |key: &str, wanted: &str| properties.get(key).is_some_and(|value| value.eq_ignore_ascii_case(wanted));
-        if !is("rest.sigv4-enabled", "true") && !is("rest.auth.type", "sigv4") {
+        if !has_value(properties, "rest.sigv4-enabled", "true") && !has_value(properties, "rest.auth.type", "sigv4") {
             return Ok(None);
         }
         let region =
@@ -45,8 +47,8 @@ impl Signer {
         })?;
         let own = CREDENTIALS.iter().filter_map(|(from, to)| Some(((*to).to_owned(), properties.get(*from)?.clone())));
         let own: Options = own.collect();
-        let options =
-            [&[("aws_region".to_owned(), region.clone())], &(if own.is_empty() { s3 } else { &own })[..]].concat();
+        let mut options = vec![("aws_region".to_owned(), region.clone())];
+        options.extend_from_slice(if own.is_empty() { s3 } else { &own });
         let service = properties.get("rest.signing-name").map_or("execute-api", String::as_str).to_owned();
         Ok(Some(Self { credentials: Storage::aws_credentials(&options)?, service, region }))
     }

@@ -55,14 +55,18 @@ impl<'a> Decoded<'a> {
             let mut block = block.to_vec();
             decoded.codec()?.decompress(&mut block).ok()?;
             let mut decoder = Decoder::new(&block);
-            (0..count).try_for_each(|_| decoded.copy_entry(&mut decoder, &stored))?;
-            decoder.is_empty().then_some(())?;
+            for _ in 0..count {
+                decoded.copy_entry(&mut decoder, &stored)?;
+            }
+            if !decoder.is_empty() {
+                return None;
+            }
         }
-        let live = listed
-            .added_files_count
-            .zip(listed.existing_files_count)
-            .map(|(added, existing)| u64::from(added) + u64::from(existing));
-        live.is_none_or(|live| live == decoded.files as u64).then_some(decoded)
+        // The manifest list's counts, if it has them, show whether an entry was missed.
+        match (listed.added_files_count, listed.existing_files_count) {
+            (Some(added), Some(existing)) if u64::from(added) + u64::from(existing) != decoded.files as u64 => None,
+            _ => Some(decoded),
+        }
     }
 
     pub(super) fn is_like(&self, other: &Self) -> bool {
@@ -106,7 +110,7 @@ impl<'a> Decoded<'a> {
             out.long(snapshot_id);
         } else {
             // Only an added entry inherits its sequence numbers.
-            let inherited = Some(self.listed.sequence_number).filter(|_| status != STATUS_EXISTING);
+            let inherited = if status == STATUS_EXISTING { None } else { Some(self.listed.sequence_number) };
             out.optional_long(Some(snapshot_id));
             out.optional_long(Some(number(SEQUENCE_NUMBER).or(inherited)?));
             out.optional_long(number(FILE_SEQUENCE_NUMBER).or(inherited));
@@ -115,10 +119,13 @@ impl<'a> Decoded<'a> {
         if self.version == FormatVersion::V3 {
             let own = number(FIRST_ROW_ID.into());
             out.optional_long(own.or(self.next_row_id));
-            self.next_row_id =
-                self.next_row_id.map(|next| if own.is_some() { next } else { next.saturating_add(rows) });
+            // Only an entry that inherits its row ids uses up the manifest's.
+            if own.is_none() {
+                self.next_row_id = self.next_row_id.map(|next| next.saturating_add(rows));
+            }
         }
-        (self.files, self.rows) = (self.files + 1, self.rows.checked_add(rows.try_into().ok()?)?);
+        self.rows = self.rows.checked_add(rows.try_into().ok()?)?;
+        self.files += 1;
         Some(())
     }
 }

@@ -14,7 +14,10 @@ use std::cmp::Ordering;
 use iceberg::spec::{Datum, FieldSummary, FormatVersion, ManifestContentType, ManifestFile, PrimitiveType};
 
 pub(crate) use self::entries::Decoded;
-use crate::{properties::Properties, snapshot::NewSnapshot};
+use crate::{
+    properties::{Properties, has_value},
+    snapshot::NewSnapshot,
+};
 
 const DEFAULT_MIN_COUNT: usize = 100;
 const DEFAULT_TARGET_BYTES: i64 = 8 << 20;
@@ -28,7 +31,7 @@ pub(crate) fn choose<'a>(
     version: FormatVersion,
     properties: &Properties,
 ) -> Vec<&'a ManifestFile> {
-    if !properties.get("commit.manifest-merge.enabled").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+    if !has_value(properties, "commit.manifest-merge.enabled", "true") {
         return Vec::new();
     }
     let min_count = properties.get("commit.manifest.min-count-to-merge").and_then(|count| count.parse().ok());
@@ -108,22 +111,20 @@ fn merge_group(
 
 /// `None` if the bounds cannot be compared, which leaves the manifest without summaries.
 fn combine(summaries: &[&FieldSummary], kind: &PrimitiveType) -> Option<FieldSummary> {
-    let extreme = |is_lower: bool| {
-        let bounds =
-            summaries.iter().filter_map(|each| if is_lower { &each.lower_bound } else { &each.upper_bound }.as_ref());
-        let values =
-            bounds.map(|bytes| Datum::try_from_bytes(bytes, kind.clone()).ok().filter(|value| !value.is_nan()));
-        let values = values.collect::<Option<Vec<_>>>()?.into_iter();
-        let compare = |a: &Datum, b: &Datum| a.partial_cmp(b).unwrap_or(Ordering::Equal);
-        if is_lower { values.min_by(compare) } else { values.max_by(compare) }
-            .map(|value| value.to_bytes())
-            .transpose()
-            .ok()
-    };
-    (*kind != PrimitiveType::Uuid).then_some(FieldSummary {
+    // Readers disagree about the order of UUIDs.
+    if *kind == PrimitiveType::Uuid {
+        return None;
+    }
+    let parse = |bytes: &[u8]| Datum::try_from_bytes(bytes, kind.clone()).ok().filter(|value| !value.is_nan());
+    let lower: Vec<_> =
+        summaries.iter().flat_map(|each| &each.lower_bound).map(|bytes| parse(bytes)).collect::<Option<_>>()?;
+    let upper: Vec<_> =
+        summaries.iter().flat_map(|each| &each.upper_bound).map(|bytes| parse(bytes)).collect::<Option<_>>()?;
+    let compare = |a: &&Datum, b: &&Datum| a.partial_cmp(b).unwrap_or(Ordering::Equal);
+    Some(FieldSummary {
         contains_null: summaries.iter().any(|each| each.contains_null),
         contains_nan: summaries.iter().try_fold(false, |any, each| Some(any | each.contains_nan?)),
-        lower_bound: extreme(true)?,
-        upper_bound: extreme(false)?,
+        lower_bound: lower.iter().min_by(compare).map(Datum::to_bytes).transpose().ok()?,
+        upper_bound: upper.iter().max_by(compare).map(Datum::to_bytes).transpose().ok()?,
     })
 }

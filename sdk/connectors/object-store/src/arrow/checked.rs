@@ -121,7 +121,10 @@ macro_rules! integers {
     ($($method:ident($kind:ty)),*) => {$(
         #[inline]
         fn $method(self, value: $kind) -> Result<S::Ok, S::Error> {
-            if self.column.data_type().is_integer() { self.inner.$method(value) } else { self.serialize_i128(value.into()) }
+            if self.column.data_type().is_integer() {
+                return self.inner.$method(value);
+            }
+            self.serialize_i128(value.into())
         }
     )*};
 }

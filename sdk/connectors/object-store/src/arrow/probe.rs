@@ -98,7 +98,8 @@ impl<'de> Probe<'_> {
                 other => other,
             });
         };
-        let (route, next) = (Route { path, ..route }, Self::Along(Route { path, ..route }));
+        let route = Route { path, ..route };
+        let next = Self::Along(route);
         match step {
             Step::Some => visitor.visit_some(next),
             Step::Field(name) => visitor.visit_map(MapDeserializer::new([(*name, next)].into_iter())),

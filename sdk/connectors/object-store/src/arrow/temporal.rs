@@ -15,7 +15,7 @@ pub const UNDECLARED_UNIT: &str = "ratified.undeclared_unit";
 
 /// Times are computed in nanoseconds.
 const SECOND: i128 = 1_000_000_000;
-const DAY: i128 = 86_400 * SECOND;
+pub(super) const DAY: i128 = 86_400 * SECOND;
 /// The years 1 to 9999, which SQL engines and Python can read.
 const YEARS: Range<i128> = -719_162 * DAY..2_932_897 * DAY;
 
@@ -28,6 +28,15 @@ static DATE: Format = LazyLock::new(|| StrftimeItems::new("%Y-%m-%d").collect())
 static MINUTES: Format = LazyLock::new(|| StrftimeItems::new("%H:%M").collect());
 static SECONDS: Format = LazyLock::new(|| StrftimeItems::new(":%S%.f").collect());
 static OFFSET: Format = LazyLock::new(|| StrftimeItems::new("%#z").collect());
+
+pub(super) const fn nanos_per(unit: TimeUnit) -> i128 {
+    match unit {
+        TimeUnit::Second => SECOND,
+        TimeUnit::Millisecond => 1_000_000,
+        TimeUnit::Microsecond => 1_000,
+        TimeUnit::Nanosecond => 1,
+    }
+}
 
 /// The type of a date, time or timestamp column.
 #[derive(Clone, Copy)]
@@ -56,13 +65,13 @@ impl Temporal {
             DataType::Timestamp(unit, Some(_)) => (Kind::Instant, unit),
             _ => return None,
         };
-        let (unit, unit_name) = match unit {
-            TimeUnit::Second => (SECOND, "seconds"),
-            TimeUnit::Millisecond => (1_000_000, "milliseconds"),
-            TimeUnit::Microsecond => (1_000, "microseconds"),
-            TimeUnit::Nanosecond => (1, "nanoseconds"),
+        let unit_name = match unit {
+            TimeUnit::Second => "seconds",
+            TimeUnit::Millisecond => "milliseconds",
+            TimeUnit::Microsecond => "microseconds",
+            TimeUnit::Nanosecond => "nanoseconds",
         };
-        Some(Self { kind, unit, unit_name })
+        Some(Self { kind, unit: nanos_per(unit), unit_name })
     }
 
     /// Validates a number of units. The error is the remedy.

@@ -1,6 +1,6 @@
 //! Turns a record into a message of the topic's schema.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use magnetar_proto::pb::{SingleMessageMetadata, schema::Type};
@@ -10,7 +10,7 @@ use serde::{Serialize, de::IgnoredAny};
 use serde_json::Value;
 
 use super::{inferred::describe, shapes::Shapes};
-use crate::{PulsarMessage, PulsarSchema, error::Error, topic::Topic};
+use crate::{PulsarMessage, PulsarSchema, error::Error, lock::lock, topic::Topic};
 
 /// A record reveals only the fields that have values, so the fullest of this many is used.
 const DESCRIBED_RECORDS: usize = 100;
@@ -47,15 +47,15 @@ impl TopicSchema {
         let invalid = |cause| Error::Permanent(format!("cannot use the schema of {topic}: {cause}"));
         let parsed = match schema.kind() {
             Type::Avro => Some(schema.parsed().map_err(invalid)?),
-            kind => schema.parsed().ok().filter(|_| kind == Type::Json),
+            Type::Json => schema.parsed().ok(),
+            _ => None,
         };
         Ok(Self { version, schema, parsed, shapes: Mutex::default() })
     }
 
     /// Whether this is a derived schema that cannot describe the JSON of a record, such as another variant of an enum.
     pub(super) fn is_too_narrow(&self, json: &[u8]) -> bool {
-        let shapes = || self.shapes.lock().unwrap_or_else(PoisonError::into_inner);
-        self.schema.is_inferred() && !shapes().fits(json, || self.check(json).is_ok())
+        self.schema.is_inferred() && !lock(&self.shapes).fits(json, || self.check(json).is_ok())
     }
 
     /// Whether a string in a `serde_json::Value` can become the text of a document.
@@ -96,7 +96,7 @@ pub(super) enum Format<R> {
 }
 
 impl<R> Format<R> {
-    /// Shows a record in a dead letter.
+    /// Returns the function that gives a record's content for a dead letter.
     pub(super) fn content(&self) -> impl Fn(&R) -> Option<Vec<u8>> + Send + Sync + use<R> {
         let (message, json) = match self {
             Self::Raw(message) => (Some(*message), None),
@@ -132,7 +132,9 @@ impl<R> Serde<R> {
         out: &mut Vec<u8>,
     ) -> Result<bool, SinkError> {
         let kind = schema.map(|schema| schema.schema.kind());
-        if let Some(schema) = schema.and_then(|schema| schema.parsed.as_ref()).filter(|_| kind == Some(Type::Avro)) {
+        if kind == Some(Type::Avro)
+            && let Some(TopicSchema { parsed: Some(schema), .. }) = schema
+        {
             return (self.avro)(schema, record, out).map_err(|problem| match problem {
                 Problem::Invalid(why) => SinkError::invalid_record(format!("the topic's Avro schema: {why}")),
                 Problem::Mismatch(why) => SinkError::unusable(format!(
@@ -144,10 +146,16 @@ impl<R> Serde<R> {
         (self.json)(record, out).map_err(SinkError::invalid_record)?;
         if out == b"null" {
             return Ok(false);
-        } else if kind == Some(Type::String) && !self.keeps_json && out.starts_with(b"\"") {
+        }
+        if kind == Some(Type::String) && !self.keeps_json && out.starts_with(b"\"") {
             *out = serde_json::from_slice::<String>(out).map_err(SinkError::invalid_record)?.into();
         }
-        schema.filter(|schema| !schema.schema.is_inferred()).map_or(Ok(()), |schema| schema.check(out))?;
+        // A record that does not fit a derived schema is not an error; see `is_too_narrow`.
+        if let Some(known) = schema
+            && !known.schema.is_inferred()
+        {
+            known.check(out)?;
+        }
         Ok(true)
     }
 

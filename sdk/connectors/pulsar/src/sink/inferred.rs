@@ -56,14 +56,17 @@ impl<'a> Serializer for Describer<'a> {
 
     types! {
         Ok("boolean".into()) => Value: serialize_bool(bool);
-        Ok("int".into()) => Value: serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_u8(u8), serialize_u16(u16);
+        Ok("int".into()) => Value: serialize_i8(i8), serialize_i16(i16), serialize_i32(i32),
+            serialize_u8(u8), serialize_u16(u16);
         Ok("long".into()) => Value: serialize_i64(i64), serialize_u32(u32), serialize_u64(u64);
         Ok("float".into()) => Value: serialize_f32(f32);
         Ok("double".into()) => Value: serialize_f64(f64);
-        Ok("string".into()) => Value: serialize_char(char), serialize_str(&str), serialize_unit_variant(&str, u32, &str);
+        Ok("string".into()) => Value: serialize_char(char), serialize_str(&str),
+            serialize_unit_variant(&str, u32, &str);
         Err(Error) => Value: serialize_bytes(&[u8]), serialize_none(), serialize_unit(), serialize_unit_struct(&str);
         Err(Error) => Never: serialize_map(Option<usize>), serialize_tuple(usize), serialize_tuple_struct(&str, usize);
-        Err(Error) => Never: serialize_tuple_variant(&str, u32, &str, usize), serialize_struct_variant(&str, u32, &str, usize);
+        Err(Error) => Never: serialize_tuple_variant(&str, u32, &str, usize),
+            serialize_struct_variant(&str, u32, &str, usize);
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Value, Error> {
@@ -116,10 +119,14 @@ impl SerializeStruct for Parts<'_> {
     type Error = Error;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-        self.parts.extend(self.describer.of(value).ok().filter(|_| is_name(name)).map(|kind| match kind.is_array() {
-            true => json!({"name": name, "type": kind, "default": null}),
-            false => json!({"name": name, "type": kind}),
-        }));
+        match self.describer.of(value) {
+            // An array is a union with null.
+            Ok(kind @ Value::Array(_)) if is_name(name) => {
+                self.parts.push(json!({"name": name, "type": kind, "default": null}));
+            }
+            Ok(kind) if is_name(name) => self.parts.push(json!({"name": name, "type": kind})),
+            _ => {}
+        }
         Ok(())
     }
 

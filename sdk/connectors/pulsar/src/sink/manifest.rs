@@ -83,7 +83,10 @@ mod tests {
         let span = Span { partition: Some(2), first: EntryId(7, 0), last: EntryId(8, 1), entries: 3 };
         let manifest =
             Manifest { previous: 5, rows: vec![span], confirms: true, replaces: vec!["1:9".parse().unwrap()] };
-        let json = r#"{"previous":5,"rows":[{"partition":2,"first":[7,0],"last":[8,1],"entries":3}],"confirms":true,"replaces":[{"coordinator":1,"number":9}]}"#;
+        let json = concat!(
+            r#"{"previous":5,"rows":[{"partition":2,"first":[7,0],"last":[8,1],"entries":3}],"confirms":true,"#,
+            r#""replaces":[{"coordinator":1,"number":9}]}"#,
+        );
         assert_eq!(serde_json::to_string(&manifest).unwrap(), json);
     }
 }

@@ -221,7 +221,8 @@ impl<R> PulsarSink<R> {
     pub fn key<K: Into<Option<String>>>(mut self, key: impl Fn(&R) -> K + Send + Sync + 'static) -> Self {
         self.settings.has_keys = true;
         self.annotated(move |record, Envelope { metadata, .. }| {
-            (metadata.partition_key, metadata.partition_key_b64_encoded) = (key(record).into(), None)
+            metadata.partition_key = key(record).into();
+            metadata.partition_key_b64_encoded = None;
         })
     }
 

@@ -20,7 +20,7 @@ use crate::{
     wire::{Client, Coordinators, Producer, Receipt, TxnId},
 };
 
-/// Each for all partitions together.
+/// These limits apply to all partitions together.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
 const MAX_UNCONFIRMED_BYTES: usize = 8 << 20;
 /// The repair of a larger transaction reads its rows back from the broker.
@@ -38,7 +38,7 @@ struct Partition {
     span: Option<Span>,
 }
 
-/// They serve one transaction at a time, and are reused after it has committed.
+/// The partitions' producers and batches. They serve one transaction at a time, and are reused after its commit.
 pub(super) struct Output {
     partitions: Vec<Partition>,
     pub(super) schema: Option<Arc<TopicSchema>>,
@@ -49,7 +49,7 @@ pub(super) struct Output {
     /// Whether the broker has accepted a producer without the topic's schema.
     accepts_any: bool,
     pub(super) has_key_shared: bool,
-    /// Takes messages without a key until its batch is full.
+    /// Modulo the number of partitions, the one that takes messages without a key until its batch is full.
     sticky: usize,
     /// The partitions that have full batches.
     ready: Vec<usize>,
@@ -115,9 +115,16 @@ impl Output {
                 Some(schema) => Some((None, schema.clone())),
                 None => client.schema(topic, None).await?.map(|(version, schema)| (Some(version), schema)),
             };
-            found.iter().filter(|_| !settings.is_raw).try_for_each(|(_, schema)| schema.require_supported(topic))?;
-            self.schema =
-                found.map(|(version, schema)| TopicSchema::new(version, schema, topic).map(Arc::new)).transpose()?;
+            self.schema = match found {
+                Some((version, schema)) => {
+                    // A raw sink encodes nothing, so it can write with any type of schema.
+                    if !settings.is_raw {
+                        schema.require_supported(topic)?;
+                    }
+                    Some(Arc::new(TopicSchema::new(version, schema, topic)?))
+                }
+                None => None,
+            };
         }
         let schema = self.schema.as_ref().map(|known| &known.schema);
         let open = |(index, topic): (usize, Topic)| async move {
@@ -223,7 +230,9 @@ impl Output {
         self.buffered_bytes += partition.batches.push(envelope, value, version, limits);
         if !partition.batches.full.is_empty() {
             self.ready.push(index);
-            self.sticky += usize::from(index == self.sticky % count);
+            if index == self.sticky % count {
+                self.sticky += 1;
+            }
         }
         if self.buffered_bytes >= MAX_BUFFERED_BYTES {
             self.close_batches();

@@ -294,7 +294,8 @@ impl<T> PulsarSource<T> {
 
     fn foreign_subscription(&self) -> Cause {
         let subscription = self.subscription.as_deref().unwrap_or_default();
-        Cause::new(format!("the subscription {subscription} of {} retains the input of another job", self.topic)).with_remedy(
+        let why = format!("the subscription {subscription} of {} retains the input of another job", self.topic);
+        Cause::new(why).with_remedy(
             "Give this job another name or subscription. Only if the other job is gone for good, take its subscription \
              over with `accept`",
         )

@@ -84,14 +84,12 @@ fn at(text: &str, old: &[Cursor], ends: &[Cursor]) -> Result<Vec<Cursor>> {
     cursors.resize(count, Cursor::new(EntryId::EARLIEST));
     for part in text.split(',') {
         let (index, id) = part.trim().split_once('=').unwrap_or(("0", part));
-        let found = index
-            .parse()
-            .ok()
-            .and_then(|index: usize| cursors.get_mut(index).zip(ends.get(index)))
-            .zip(EntryId::parse(id).filter(|id| id.is_entry()));
         let invalid =
             || Error::Permanent(format!("{part:?} is not PARTITION=LEDGER:ENTRY with a partition below {count}"));
-        let ((cursor, end), next) = found.ok_or_else(invalid)?;
+        let index: usize = index.parse().map_err(|_| invalid())?;
+        let cursor = cursors.get_mut(index).ok_or_else(invalid)?;
+        let end = ends.get(index).ok_or_else(invalid)?;
+        let next = EntryId::parse(id).filter(|id| id.is_entry()).ok_or_else(invalid)?;
         if next.previous() > end.entry {
             return Err(Error::Permanent(format!(
                 "{part:?} is after the partition's end, {}, and would skip future messages; correct it, or use `--to \
@@ -104,6 +102,7 @@ fn at(text: &str, old: &[Cursor], ends: &[Cursor]) -> Result<Vec<Cursor>> {
     Ok(cursors)
 }
 
+/// The position after the messages that the broker has lost, or `None` if it has lost none.
 async fn past_loss(
     places: &[Place],
     empty: PulsarPosition,
@@ -118,10 +117,10 @@ async fn past_loss(
                 // Another cluster may have lower ids.
                 let is_other = PulsarStart::Latest.after(place).await? < cursor.entry
                     || place.is_rebuilt(cursor.retained()).await?;
-                match place.acknowledged().await?.filter(|_| cursor.compacted_to.is_some()) {
+                match place.acknowledged().await? {
                     _ if is_other => Cursor::new(EntryId::EARLIEST),
-                    Some(end) => Cursor { compacted_to: Some(end), ..*cursor },
-                    None => Cursor::new(cursor.entry),
+                    Some(end) if cursor.compacted_to.is_some() => Cursor { compacted_to: Some(end), ..*cursor },
+                    _ => Cursor::new(cursor.entry),
                 }
             }
             verified => verified.map(|_| *cursor)?,

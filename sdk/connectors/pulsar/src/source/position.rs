@@ -147,7 +147,11 @@ mod tests {
 
     #[test]
     fn version_1_is_read_and_written_unchanged() {
-        let stored = r#"{"version":1,"topic":"persistent://t/n/a","partitions":[{"entry":[-1,-1],"state":"new","time":0},{"entry":[7,2],"state":{"inside":3},"time":9},{"entry":[8,-1],"state":"held","time":9,"revision":4}]}"#;
+        let stored = concat!(
+            r#"{"version":1,"topic":"persistent://t/n/a","partitions":[{"entry":[-1,-1],"state":"new","time":0},"#,
+            r#"{"entry":[7,2],"state":{"inside":3},"time":9},{"entry":[8,-1],"state":"held","time":9,"#,
+            r#""revision":4}]}"#,
+        );
         let position: PulsarPosition = serde_json::from_str(stored).unwrap();
         assert_eq!(
             (position.to_string(), serde_json::to_string(&position).unwrap()),

@@ -115,7 +115,8 @@ impl Schemas {
             return writer.resolved(reader, true);
         }
         if let Adoption::Extended(first) = self.readers.adopt(version, writer, self.readers.is_after_first(version)) {
-            tracing::warn!(%topic, "the reader schema changes: version {version} adds to version {first}, whose names and units stay");
+            tracing::warn!(%topic,
+                "the reader schema changes: version {version} adds to version {first}, whose names and units stay");
             self.written.clear();
         }
         let resolved = self.readers.resolve(writer);

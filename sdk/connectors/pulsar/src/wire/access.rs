@@ -3,11 +3,14 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::{Duration, Instant},
 };
 
-use crate::error::{Error, Result};
+use crate::{
+    error::{Error, Result},
+    lock::lock,
+};
 
 /// An error that lasts longer is taken for a revoked credential.
 const MAX_OUTAGE: Duration = Duration::from_secs(5 * 60);
@@ -23,7 +26,7 @@ pub(super) struct Access(Mutex<HashMap<String, Option<Instant>>>);
 impl Access {
     /// Records a result, and makes an [ambiguous](Error::is_ambiguous) error temporary during an outage.
     pub(super) fn check<T>(&self, scope: &str, result: Result<T>, now: Instant) -> Result<T> {
-        let mut scopes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut scopes = lock(&self.0);
         match &result {
             Ok(_) => {
                 scopes.insert(scope.to_owned(), None);

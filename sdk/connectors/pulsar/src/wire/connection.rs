@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -22,6 +22,7 @@ use super::{command, frame, routes::Routes};
 use crate::{
     Pulsar,
     error::{Error, Result},
+    lock::lock,
 };
 
 /// The first version with transaction coordinators that a client connects to.
@@ -41,10 +42,6 @@ pub(super) struct Connection {
     next_id: AtomicU64,
     pub(super) timeout: Duration,
     pub(super) max_message_bytes: usize,
-}
-
-fn lock(routes: &Mutex<Routes>) -> MutexGuard<'_, Routes> {
-    routes.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Connection {

@@ -5,7 +5,7 @@ use std::{
     fmt,
     str::FromStr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -22,6 +22,7 @@ use tokio::{
 use super::{Client, command, connection::Connection};
 use crate::{
     error::{Error, Result},
+    lock::lock,
     topic::Topic,
 };
 
@@ -90,18 +91,18 @@ impl Coordinators {
     }
 
     pub(crate) fn remember(&self, txn: TxnId, outcome: Outcome) {
-        let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outcomes = lock(&self.outcomes);
         outcomes.push_front((txn, outcome));
         outcomes.truncate(REMEMBERED_OUTCOMES);
     }
 
     pub(crate) fn outcome(&self, txn: TxnId) -> Option<Outcome> {
-        let outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let outcomes = lock(&self.outcomes);
         outcomes.iter().find(|(other, _)| *other == txn).map(|(_, outcome)| *outcome)
     }
 
     fn connections(&self) -> MutexGuard<'_, HashMap<u64, Arc<Connection>>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.connections)
     }
 
     /// Fails if transactions are disabled.
@@ -160,7 +161,10 @@ impl Coordinators {
     pub(crate) async fn begin(&self, timeout: Duration) -> Result<TxnId> {
         let tc_id = self.own().await?;
         let txn_ttl_millis = Some(timeout.as_millis() as u64);
-        let request = |request_id| command!(NewTxn, new_txn: pb::CommandNewTxn { request_id, txn_ttl_millis, tc_id: Some(tc_id), scalable: None });
+        let request = |request_id| {
+            let new = pb::CommandNewTxn { request_id, txn_ttl_millis, tc_id: Some(tc_id), scalable: None };
+            command!(NewTxn, new_txn: new)
+        };
         let read = |response: BaseCommand| {
             let response = response.new_txn_response.unwrap_or_default();
             Error::check(response.error, response.message.as_deref())?;
@@ -197,7 +201,10 @@ impl Coordinators {
         let txnid_most_bits = Some(txn.coordinator);
         let txnid_least_bits = Some(txn.number);
         let txn_action = Some(action.into());
-        let request = |request_id| command!(EndTxn, end_txn: pb::CommandEndTxn { request_id, txnid_most_bits, txnid_least_bits, txn_action, scalable: None });
+        let request = |request_id| {
+            let end = pb::CommandEndTxn { request_id, txnid_most_bits, txnid_least_bits, txn_action, scalable: None };
+            command!(EndTxn, end_txn: end)
+        };
         let read = |response: BaseCommand| {
             let response = response.end_txn_response.unwrap_or_default();
             Error::check(response.error, response.message.as_deref())

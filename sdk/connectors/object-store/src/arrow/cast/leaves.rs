@@ -13,11 +13,15 @@ use ratified_runtime::Cause;
 
 use super::{convert, invalid_value};
 use crate::{
-    arrow::{ArrowValue, Origin, exact::whole_float, to_record_batch},
+    arrow::{
+        ArrowValue, Origin,
+        exact::whole_float,
+        temporal::{DAY, nanos_per},
+        to_record_batch,
+    },
     format::misconfigured,
 };
 
-const DAY: i128 = 86_400_000_000_000;
 const MILLISECOND: i64 = 1_000_000;
 /// A Parquet interval: months, days and milliseconds, each an unsigned little-endian integer of 32 bits.
 pub(crate) const STORED_INTERVAL: DataType = DataType::FixedSizeBinary(12);
@@ -97,9 +101,10 @@ fn number(array: &ArrayRef, wanted: &DataType, path: &str) -> Result<ArrayRef, C
         _ => {
             let converted = convert(array, wanted, path)?;
             let is_exact = convert(&converted, found, path)?.to_data() == array.to_data();
-            is_exact
-                .then_some(converted)
-                .ok_or_else(|| invalid_value(path, format!("converting {found} to {wanted} would round it")))
+            if !is_exact {
+                return Err(invalid_value(path, format!("converting {found} to {wanted} would round it")));
+            }
+            Ok(converted)
         }
     }
 }
@@ -146,13 +151,7 @@ impl Clock {
             DataType::Duration(unit) => (Kind::Duration, unit),
             _ => return None,
         };
-        let unit = match unit {
-            TimeUnit::Second => 1_000_000_000,
-            TimeUnit::Millisecond => 1_000_000,
-            TimeUnit::Microsecond => 1_000,
-            TimeUnit::Nanosecond => 1,
-        };
-        Some(Self { kind, unit })
+        Some(Self { kind, unit: nanos_per(unit) })
     }
 
     /// INT96 does not say whether it has a zone, so it also fills a column without one.
@@ -179,8 +178,10 @@ fn rescale(array: &ArrayRef, from: Clock, to: Clock, path: &str) -> Result<Int64
     }
     counts.try_unary(|count| {
         let nanos = i128::from(count) * from.unit;
-        let why = if nanos % step == 0 { "it is out of range" } else { "a part of it would be dropped" };
-        i64::try_from(nanos / to.unit).ok().filter(|_| nanos % step == 0).ok_or_else(|| invalid_value(path, why))
+        if nanos % step != 0 {
+            return Err(invalid_value(path, "a part of it would be dropped"));
+        }
+        i64::try_from(nanos / to.unit).map_err(|_| invalid_value(path, "it is out of range"))
     })
 }
 
@@ -213,7 +214,7 @@ fn read_intervals(stored: &FixedSizeBinaryArray) -> ArrayRef {
 }
 
 fn whole_millis<T: TryFrom<i64>>(nanos: i64) -> Option<T> {
-    (nanos % MILLISECOND == 0).then(|| T::try_from(nanos / MILLISECOND).ok())?
+    if nanos % MILLISECOND == 0 { T::try_from(nanos / MILLISECOND).ok() } else { None }
 }
 
 fn write_intervals(intervals: &IntervalMonthDayNanoArray, path: &str) -> Result<ArrayRef, Cause> {
@@ -229,11 +230,9 @@ fn write_intervals(intervals: &IntervalMonthDayNanoArray, path: &str) -> Result<
 }
 
 fn without_months(intervals: &IntervalMonthDayNanoArray, path: &str) -> Result<ArrayRef, Cause> {
-    let narrow = |IntervalMonthDayNano { months, days, nanoseconds }| {
-        let millis = whole_millis(nanoseconds).filter(|_| months == 0);
-        millis
-            .map(|millis| IntervalDayTime::new(days, millis))
-            .ok_or_else(|| invalid_value(path, "it is not days and milliseconds"))
+    let narrow = |IntervalMonthDayNano { months, days, nanoseconds }| match whole_millis(nanoseconds) {
+        Some(millis) if months == 0 => Ok(IntervalDayTime::new(days, millis)),
+        _ => Err(invalid_value(path, "it is not days and milliseconds")),
     };
     Ok(Arc::new(intervals.try_unary::<_, IntervalDayTimeType, _>(narrow)?))
 }
