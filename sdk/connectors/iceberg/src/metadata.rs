@@ -2,7 +2,7 @@
 //!
 //! Schemas and specs are parsed on demand, so a past commit can be proved after the table gains an unsupported feature.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::collections::BTreeMap;
 
 use iceberg::spec::{FormatVersion, PartitionSpec, Schema, Transform};
 use ratified_protocol::looks_like_url;

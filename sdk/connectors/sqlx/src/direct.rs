@@ -16,9 +16,8 @@ use crate::{
     handler::Function,
     pipelined::is_postgres,
     pool_use::WRITES_THROUGH_POOL,
-    sink::DEFAULT_TIMEOUT,
     statements::{Expected, Kind, Scope, Statements as _, bytes, text},
-    transaction::{Checks, Open, Prologue, SHARED_TEMPORARY_TABLE},
+    transaction::{Checks, DEFAULT_TIMEOUT, Open, Prologue, SHARED_TEMPORARY_TABLE},
 };
 
 const STALE_READS: &str = "several records have shared a transaction at REPEATABLE READ, so a read after a lock can be \
