@@ -16,6 +16,8 @@ async fn topic(nats: &Nats, name: &str, durability: Durability) -> Topic {
 }
 
 mod contract {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
     use async_trait::async_trait;
 
     use super::{
