@@ -321,8 +321,7 @@ async fn whoami_returns_the_permissions_of_the_caller() {
     let granted = json!({"name": "caller-1", "expires": "2999-01-31T00:00:00.000Z", "read": [], "write": ["orders.*"],
         "enlist": [], "apply": [], "operate": [], "metrics": true, "admin": false});
     let unrestricted = json!({"name": null, "expires": null, "read": ["*"], "write": ["*"], "enlist": ["*"],
-        "apply": ["*"],
-        "operate": ["*"], "metrics": true, "admin": true});
+        "apply": ["*"], "operate": ["*"], "metrics": true, "admin": true});
     for (config, expected) in [(tokens.config(), granted), (crate::support::config(), unrestricted)] {
         let handle = start(&StoreControl::new(), config).await;
         let request = Http::to(&handle).request("GET", "/v1/whoami").header("authorization", bearer(&token));

@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    Properties,
-    metadata::{Metadata, is_url, unsupported},
+    errors::{malformed_note, unsupported},
+    metadata::{Metadata, is_url},
     metrics::{ColumnMetrics, Modes},
+    properties::{Properties, has_value},
     schema,
     transform::{self, Failure},
     value::{self, Encoded},
@@ -43,10 +44,6 @@ impl StagedLayout {
             _ => Self::deserialize(stored).map_err(malformed_note),
         }
     }
-}
-
-pub(crate) fn malformed_note(problem: impl std::fmt::Display) -> SinkError {
-    SinkError::unusable(format!("the note of the staged Iceberg files is malformed: {problem}; restore it"))
 }
 
 pub(crate) fn partition_types(spec: &PartitionSpec, schema: &Schema) -> Result<Vec<PrimitiveType>, SinkError> {
@@ -80,7 +77,7 @@ impl FileLayout {
     pub(crate) fn new(metadata: &Metadata) -> Result<Self, SinkError> {
         metadata.writable_version()?;
         let properties = metadata.properties.clone();
-        if properties.get("write.upsert.enabled").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        if has_value(&properties, "write.upsert.enabled", "true") {
             return Err(unsupported("upserts (write.upsert.enabled)", "unset the property to allow plain appends"));
         }
         if let Some(format) = properties.get("write.format.default").filter(|f| !f.eq_ignore_ascii_case("parquet")) {

@@ -2,14 +2,19 @@
 //!
 //! Schemas and specs are parsed on demand, so a past commit can be proved after the table gains an unsupported feature.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::collections::BTreeMap;
 
 use iceberg::spec::{FormatVersion, PartitionSpec, Schema, Transform};
+use ratified_protocol::looks_like_url;
 use ratified_runtime::SinkError;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
-use crate::{Properties, schema};
+use crate::{
+    errors::{invalid, unsupported},
+    properties::Properties,
+    schema,
+};
 
 /// Counts the sink's appends to a table of format version 1, which has no sequence numbers.
 pub(crate) const APPENDS: &str = "ratified.appends";
@@ -64,14 +69,6 @@ pub(crate) fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + D
     from: D,
 ) -> Result<T, D::Error> {
     Option::deserialize(from).map(Option::unwrap_or_default)
-}
-
-pub(crate) fn unsupported(feature: impl Display, remedy: &str) -> SinkError {
-    SinkError::unusable(format!("the Iceberg table uses {feature}, which this sink does not support; {remedy}"))
-}
-
-pub(crate) fn invalid(problem: impl Display) -> SinkError {
-    SinkError::unusable(format!("invalid Iceberg metadata: {problem}; check the table with another client"))
 }
 
 impl Metadata {
@@ -199,7 +196,7 @@ impl Metadata {
 }
 
 pub(crate) fn is_url(path: &str) -> bool {
-    path.starts_with("file:/") || path.contains("://")
+    path.starts_with("file:/") || looks_like_url(path)
 }
 
 fn find<'a>(items: &'a [Value], key: &str, id: i32) -> Result<&'a Value, SinkError> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Txn;
 use crate::{
-    escaped::{Escaped, shorten},
+    escaped::{Escaped, shortened},
     ids::Epoch,
     json::{MaybeKnown, WireEnum},
 };
@@ -19,7 +19,8 @@ pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 
 /// Defines [`Code`] from rows of the form `Variant = wire name, HTTP status, is retryable, is final, title;`.
 macro_rules! codes {
-    ($($(#[$doc:meta])* $variant:ident = $name:literal, $status:literal, $retryable:literal, $is_final:literal, $title:literal;)*) => {
+    ($($(#[$doc:meta])* $variant:ident = $name:literal, $status:literal, $retryable:literal,
+       $is_final:literal, $title:literal;)*) => {
         /// The error codes that this release knows. A response may carry a newer one; see [`MaybeKnown`].
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Code {
@@ -187,7 +188,7 @@ impl Problem {
             kind: about_blank(),
             title: code.title().to_owned(),
             status: code.status(),
-            detail: shorten(&detail, MAX_DETAIL_BYTES).into_owned(),
+            detail: shortened(&detail, MAX_DETAIL_BYTES).into_owned(),
             code: code.into(),
             retryable: code.is_retryable(),
             is_final: code.is_final(),
