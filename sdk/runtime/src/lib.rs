@@ -36,7 +36,6 @@
 
 mod api;
 mod backoff;
-mod beginning;
 mod boxed;
 mod caller_loop;
 mod client;

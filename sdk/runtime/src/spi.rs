@@ -13,7 +13,6 @@ pub use crate::{
         connection::tls::crypto_provider,
     },
     backoff::RetryDelays,
-    beginning::beginning,
     caller_loop::SelfCheckpointing,
     commit::{Action, EarlierDestination, EngineDriven, Interruption, Point, metrics},
     connector::{

@@ -14,8 +14,8 @@ const MAX_CYCLE: usize = 5;
 
 #[rustfmt::skip]
 const PROTOCOL: &[&str] = &[
-    "escaped", "forwarding", "job_position", "trace", "json", "ids", "value", "txn_state", "check_back", "store",
-    "backup", "response", "request", "access",
+    "escaped", "location", "redact", "forwarding", "job_position", "trace", "json", "ids", "value", "txn_state",
+    "check_back", "store", "backup", "response", "request", "access",
 ];
 
 const CORE: &[&str] = &["types", "client_map", "preserver", "waiting", "state", "requests", "machine", "recovery"];
@@ -35,7 +35,7 @@ const SERVER: &[&str] = &[
 #[rustfmt::skip]
 const RUNTIME: &[&str] = &[
     // Leaves.
-    "beginning", "plural", "redact", "boxed", "ids", "store_identity", "span", "warnings", "error", "disk", "drill",
+    "plural", "redact", "boxed", "ids", "store_identity", "span", "warnings", "error", "disk", "drill",
     "value", "backoff",
     // The pending ids, and the coordinator's HTTP API.
     "pending", "api",

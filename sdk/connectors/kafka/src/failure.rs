@@ -1,11 +1,11 @@
 //! Classifies librdkafka's errors, and converts them to [`SinkError`]s that name the failed operation and its remedy.
 
-use ratified_protocol::Escaped;
+use ratified_protocol::{Escaped, shortened};
 use ratified_runtime::{SinkError, spi::Certainty};
 use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 
-/// The most characters of a record's or another client's text that a message shows.
-const SHOWN_CHARS: usize = 400;
+/// The most bytes of a record's or another client's text that a message shows.
+const SHOWN_BYTES: usize = 400;
 
 /// The class of a librdkafka error, which determines how the caller handles it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,12 +121,7 @@ pub(crate) fn error_text(error: &DriverError) -> String {
 
 /// Escapes a record's or another client's text, and omits the middle of a long one.
 pub(crate) fn shown(text: &str) -> String {
-    if text.chars().nth(SHOWN_CHARS).is_none() {
-        return Escaped(text).to_string();
-    }
-    let start: String = text.chars().take(SHOWN_CHARS / 2).collect();
-    let end = text.char_indices().nth_back(SHOWN_CHARS / 2).and_then(|(at, _)| text.get(at..)).unwrap_or_default();
-    format!("{} [...] {}", Escaped(&start), Escaped(end))
+    Escaped(&shortened(text, SHOWN_BYTES)).to_string()
 }
 
 /// Returns a message with the failed operation, the error and, if the error is permanent, its remedy.

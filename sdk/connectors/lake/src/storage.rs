@@ -18,6 +18,7 @@ use object_store::{
     local::LocalFileSystem,
     path::Path,
 };
+use ratified_protocol::looks_like_url;
 use ratified_runtime::{SinkError, author::blocking, spi::not_as_staged};
 use url::Url;
 
@@ -291,7 +292,7 @@ fn optional<T>(result: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
 }
 
 fn parse_location(location: &str) -> Result<Url, String> {
-    if location.contains("://") || location.starts_with("file:") {
+    if looks_like_url(location) || location.starts_with("file:") {
         let url = Url::parse(&format!("{}/", location.trim_end_matches('/'))).map_err(|error| error.to_string())?;
         if url.password().is_some() || url.query().is_some() || url.fragment().is_some() {
             return Err("the URL has a password, query or fragment".to_owned());

@@ -1,10 +1,11 @@
 //! Encodes a sink's handle (its description of one transaction's staged data) as JSON, and verifies the round trip
 //! before a commit depends on it.
 
+use ratified_protocol::beginning;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::{beginning::beginning, connector::erased::AnyHandle};
+use crate::connector::erased::AnyHandle;
 
 /// The maximum number of bytes of a handle that an error quotes.
 const MAX_EXCERPT_BYTES: usize = 500;

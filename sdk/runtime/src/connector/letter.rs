@@ -3,11 +3,11 @@
 use std::{borrow::Cow, hash::Hasher as _};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use ratified_protocol::{ClientName, Escaped, TxnId};
+use ratified_protocol::{ClientName, Escaped, TxnId, beginning};
 use serde::{Deserialize, Serialize, Serializer, de::IgnoredAny, ser::SerializeStruct as _};
 use siphasher::sip::SipHasher13;
 
-use crate::{beginning::beginning, error::Cause};
+use crate::error::Cause;
 
 const BASE64_PREFIX: &str = "base64:";
 const METADATA_SEPARATOR: &str = " | metadata: ";

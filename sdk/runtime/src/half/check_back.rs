@@ -86,7 +86,7 @@ impl<S: TwoPhaseSink> Instance<S> {
             }
         };
         // The coordinator logs `by`, the name of the reporting instance. `beginning` truncates it to the field's limit.
-        let reporter = crate::beginning::beginning(self.client.as_str(), 256).to_owned();
+        let reporter = ratified_protocol::beginning(self.client.as_str(), 256).to_owned();
         let request = CheckRequest {
             group: self.group.clone(),
             verdict: local_outcome,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use ratified_runtime::spi::beginning;
+use ratified_protocol::beginning;
 
 use super::{settings::Settings, shape::Shape};
 use crate::records::text_columns::Spelling;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ratified_runtime::spi::beginning;
+use ratified_protocol::beginning;
 use serde::de;
 use thiserror::Error;
 

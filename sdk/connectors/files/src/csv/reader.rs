@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use csv::ByteRecord;
-use ratified_runtime::spi::beginning;
+use ratified_protocol::beginning;
 use serde::de::DeserializeOwned;
 
 use super::{

@@ -186,13 +186,13 @@ impl<T: Send + 'static> DirectoryReader<T> {
             self.journal.push(Step::Entries(mem::take(&mut plan.entries)));
         }
         self.queued_bytes = plan.queue.iter().map(|file| file.size).sum();
-        if !plan.is_stale {
-            self.total_bytes = plan.total_bytes;
+        self.plan = plan;
+        if !self.plan.is_stale {
+            self.total_bytes = self.plan.total_bytes;
             let pause = self.files.settings.poll_interval.unwrap_or(POLL_INTERVAL);
-            let next = plan.next_listing.unwrap_or_else(|| Instant::now() + pause);
+            let next = self.plan.next_listing.unwrap_or_else(|| Instant::now() + pause);
             self.next_listing = if self.waits_for_input() { next } else { Instant::now() };
         }
-        self.plan = plan;
         Ok(has_work)
     }
 

@@ -4,9 +4,10 @@ pub(crate) mod columns;
 
 use std::{marker::PhantomData, path::PathBuf};
 
+use ratified_protocol::beginning;
 use ratified_runtime::{
     job::{JobInput, JobSource},
-    spi::{JobHooks, LongNumbers, beginning},
+    spi::{JobHooks, LongNumbers},
     value::{Json, from_json},
 };
 use serde::de::DeserializeOwned;

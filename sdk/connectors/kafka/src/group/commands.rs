@@ -86,6 +86,7 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
         return job.operate(Vec::new()).await.map(drop);
     }
     let roster = load_roster(api, &source_settings.group).await?;
+    let roster = roster.with_sources(&job.positions(names::owner())).await?;
     let settings = as_group(&source_settings, &source_settings.group);
     let partitions = all_partitions(&settings, &roster, &command).await.map_err(JobError::Source)?;
     let mut predecessors = BTreeSet::new();

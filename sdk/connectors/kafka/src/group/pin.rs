@@ -59,6 +59,7 @@ async fn attempt(
 ) -> Result<Plans, JobError> {
     let (plans, absent) = load(api, positions, settings).await?;
     let roster = Roster::load(api, &settings.group).await.map_err(RuntimeError::from)?;
+    let roster = roster.with_sources(positions).await?;
     let is_migrating = |client: &ClientName| {
         !absent.is_empty() && predecessors.contains(client) && !roster.has_positions(&settings.topics)
     };

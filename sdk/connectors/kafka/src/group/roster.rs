@@ -6,30 +6,42 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ratified_protocol::WallTime;
-use ratified_runtime::{ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, TxnState};
+use ratified_runtime::{
+    ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, TxnState, job::JobError, spi::SplitPositions,
+};
 
 use super::names::{PLAN_SUFFIX, client_name, group_of};
-use crate::source::{Partition, Settings, topics::MOVED};
+use crate::{
+    KafkaPosition,
+    source::{Partition, Settings},
+};
 
 /// By the coordinator's clock. The id breaks ties.
 pub(crate) type CommitTime = (WallTime, TxnId);
-
-/// Descriptions of positions are truncated, so only this much of a topic's name is looked for.
-const TOPIC_CHARS: usize = 40;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LastCommit {
     at: Option<CommitTime>,
     /// Whether the client has a prepared transaction. Only opening the client with its sink finds the outcome.
     is_unsettled: bool,
-    /// The position as text.
-    description: Option<String>,
+    /// `false` before the first commit, and after a reset.
+    stores_position: bool,
+    /// The position of a `KafkaSource`, once [`Roster::with_sources`] has read it.
+    source: Option<KafkaPosition>,
 }
 
 impl LastCommit {
-    /// A reset leaves a commit without a position.
     pub(crate) fn has_position(&self) -> bool {
-        self.description.is_some() || self.is_unsettled
+        self.stores_position || self.is_unsettled
+    }
+
+    /// Whether a group has started to take over from this `KafkaSource`.
+    fn has_moved(&self) -> bool {
+        self.source.as_ref().is_some_and(|position| position.moved_to.is_some())
+    }
+
+    fn has_read(&self, topic: &str) -> bool {
+        self.source.as_ref().is_some_and(|position| position.topic(topic).is_some())
     }
 
     /// Whether the client may have committed after `time`. `None` is before any commit.
@@ -54,8 +66,8 @@ impl Roster {
                 let is_unsettled = item.count(TxnState::Prepared) > 0;
                 let at = item.last_committed.as_ref().map(|last| (last.end_time, last.txn_id));
                 if at.is_some() || is_unsettled {
-                    let description = item.last_committed.and_then(|last| last.position);
-                    clients.insert(item.client_name, LastCommit { at, is_unsettled, description });
+                    let stores_position = item.last_committed.is_some_and(|last| last.position.is_some());
+                    clients.insert(item.client_name, LastCommit { at, is_unsettled, stores_position, source: None });
                 }
             }
             query.page_token = page.next_page_token;
@@ -63,6 +75,22 @@ impl Roster {
                 return Ok(Self { group: group.to_owned(), clients });
             }
         }
+    }
+
+    /// Reads the stored positions of `<group>` and `<group>.<number>`, which [`sources`](Self::sources) needs.
+    pub(super) async fn with_sources(mut self, positions: &SplitPositions) -> Result<Self, JobError> {
+        for (client, last) in &mut self.clients {
+            if !last.stores_position || (client.as_str() != self.group && group_of(client) != self.group) {
+                continue;
+            }
+            last.source = match positions.read(client).await {
+                Ok(stored) => stored.position,
+                // A job with another kind of source may have such a name too.
+                Err(JobError::Position(_)) => None,
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(self)
     }
 
     pub(crate) fn last_commit(&self, client: &str) -> Option<CommitTime> {
@@ -103,14 +131,8 @@ impl Roster {
         &'a self,
         topics: &'a [Arc<str>],
     ) -> impl Iterator<Item = (&'a ClientName, &'a LastCommit)> {
-        let has_plan = self.newest_plan().is_some();
         self.clients.iter().filter(move |(client, last)| {
-            let text = last.description.as_deref().unwrap_or_default();
-            // A job without the builder has no description, and the fields of its position are shown instead.
-            let is_kafka = topics.iter().any(|topic| text.contains(&format!("{topic:.TOPIC_CHARS$}")))
-                || text.contains(MOVED)
-                || !has_plan && text.contains("origin");
-            client.as_str() == self.group || group_of(client) == self.group && is_kafka
+            client.as_str() == self.group || last.has_moved() || topics.iter().any(|topic| last.has_read(topic))
         })
     }
 
@@ -120,8 +142,10 @@ impl Roster {
         let plan = self.newest_plan();
         let partitions = self.partitions(topics).filter_map(|(_, _, last)| last.at).max();
         let is_newer = |last: &LastCommit| {
-            let Some(text) = &last.description else { return last.is_unsettled };
-            last.may_follow(plan) && (text.contains(MOVED) || last.may_follow(partitions))
+            if !last.stores_position {
+                return last.is_unsettled;
+            }
+            last.may_follow(plan) && (last.has_moved() || last.may_follow(partitions))
         };
         self.sources(topics).filter(|(_, last)| is_newer(last)).map(|(client, _)| client.clone()).collect()
     }

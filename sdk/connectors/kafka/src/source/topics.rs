@@ -9,8 +9,6 @@ use super::{
     readers::{ReaderIds, Values},
 };
 
-/// Begins the topic name and the description of a position that has moved.
-pub(crate) const MOVED: &str = "(moved to group";
 const DISPLAYED_PARTITIONS: usize = 8;
 
 impl KafkaPosition {
@@ -35,7 +33,7 @@ impl KafkaPosition {
     /// The last position of a job that a consumer group continues. No source resumes from it.
     pub(crate) fn moved(last: Option<&Self>, group: &str) -> Self {
         let topics = last.map(Self::by_topic).unwrap_or_default().to_vec();
-        Self { moved_to: Some(group.to_owned()), ..Self::holding(format!("{MOVED} {group})"), topics) }
+        Self { moved_to: Some(group.to_owned()), ..Self::holding(format!("(moved to group {group})"), topics) }
     }
 
     fn holding(topic: String, topics: Vec<Self>) -> Self {

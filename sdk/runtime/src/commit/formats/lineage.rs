@@ -2,12 +2,11 @@
 
 use std::time::UNIX_EPOCH;
 
-use ratified_protocol::{CheckpointId, LastCommitted, Payload, TxnId, WallTime};
+use ratified_protocol::{CheckpointId, LastCommitted, Payload, TxnId, WallTime, beginning};
 use serde::{Deserialize, Serialize};
 
 use super::{Envelope, Notes};
 use crate::{
-    beginning::beginning,
     commit::error::{Result, RuntimeError},
     connector::{Slot, author::Version},
     redact::{MAX_STORED_BYTES, redacted},

@@ -4,13 +4,11 @@ mod first_start;
 mod preflight;
 mod published;
 
-pub(crate) use self::published::LastPublished;
-
 use std::{collections::BTreeSet, sync::Arc};
 
 use ratified_protocol::{ClientItem, ClientName, Epoch, MaybeKnown, Txn, TxnId, TxnState};
 
-pub(crate) use self::first_start::rows_without_position;
+pub(crate) use self::{first_start::rows_without_position, published::LastPublished};
 use crate::{
     api::TxnQuery,
     backoff::RetryLimit,

@@ -2,11 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use ratified_protocol::{ClientName, Escaped, LastCommitted, Outcome, describe_position};
+use ratified_protocol::{ClientName, Escaped, LastCommitted, Outcome, beginning, describe_position};
 
 use super::{Finished, engine::engine_ledger};
 use crate::{
-    beginning::beginning,
     commit::{
         claims::{Chain, Foreign, Ledger, WriterClaim, adopt_all, catch_up, rivals, store_error, withdraw},
         error::{Loss, Result, RuntimeError},

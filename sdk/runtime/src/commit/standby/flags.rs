@@ -10,7 +10,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_protocol::{ClientName, Incarnation, OpenRequest, ShortText, TxnId, WallTime};
+use ratified_protocol::{ClientName, Incarnation, OpenRequest, ShortText, TxnId, WallTime, beginning};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -18,7 +18,6 @@ use uuid::Uuid;
 use super::heartbeat::within;
 use crate::{
     api::CoordinatorApi,
-    beginning::beginning,
     commit::{claims::store_error, error::Result, formats::wall_time},
     connector::{ClaimStore, Claims, author::Version},
     error::SinkError,

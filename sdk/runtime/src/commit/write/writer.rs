@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use ratified_protocol::beginning;
 use sync_wrapper::SyncWrapper;
 
 use super::{Sealed, Transactions, WriteSettings};
 use crate::{
     backoff::{Retrier, RetryLimit},
-    beginning::beginning,
     boxed::boxed,
     commit::{
         claims::{Chain, record_for},

@@ -2,7 +2,9 @@
 
 use std::fmt::{self, Display, Write as _};
 
-use crate::{beginning::beginning, error::SinkError};
+use ratified_protocol::beginning;
+
+use crate::error::SinkError;
 
 /// The directory value that readers take for null.
 const NULL: &str = "__HIVE_DEFAULT_PARTITION__";

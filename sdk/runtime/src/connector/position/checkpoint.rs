@@ -5,8 +5,9 @@
 //!             version u8 = 4  as version 3, with three u64 before the state: recent inputs, rejections and sink streak
 //! ```
 
+use ratified_protocol::beginning;
+
 use super::PositionError;
-use crate::beginning::beginning;
 
 const VERSION: u8 = 3;
 /// Written only while the dead-letter budget has something to remember.

@@ -6,11 +6,10 @@ use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
 
-use ratified_protocol::Escaped;
+use ratified_protocol::{Escaped, beginning};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::read;
-use crate::beginning::beginning;
 
 const MAX_QUOTED_BYTES: usize = 100;
 const MAX_LISTED: usize = 5;

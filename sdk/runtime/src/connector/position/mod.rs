@@ -20,15 +20,14 @@ mod tests;
 
 use std::fmt;
 
-use serde::{Serialize, de::DeserializeOwned};
-use thiserror::Error;
-
 pub(crate) use self::{
     checkpoint::{Checkpoint, RecentRejections, take_counted},
     contents::{digest, find_loss},
     pieces::Appended,
 };
-use crate::beginning::beginning;
+use ratified_protocol::beginning;
+use serde::{Serialize, de::DeserializeOwned};
+use thiserror::Error;
 
 /// The version byte in front of a stored position.
 const VERSION: u8 = 2;

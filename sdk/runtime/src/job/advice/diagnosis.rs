@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use ratified_protocol::{ClientName, Code, TxnId, describe_position};
+use ratified_protocol::{ClientName, Code, TxnId, beginning, describe_position};
 use tokio::time::timeout;
 
 use super::remedy::{Facts, LastCommit, Stop};
 use crate::{
-    beginning::beginning,
     boxed::boxed,
     commit::{Conflict, Inspection, Inspector, LastPublished, Loss, Published, RuntimeError},
     connector::{

@@ -3,11 +3,10 @@
 //! A state directory is searched at every start. A shared coordinator and the destination's records are searched only
 //! for a job without a position. A table's sink needs neither search, because any rows stop such a job.
 
-use ratified_protocol::ClientName;
+use ratified_protocol::{ClientName, beginning};
 
 use crate::{
     api::{ClientQuery, CoordinatorApi},
-    beginning::beginning,
     boxed::boxed,
     commit::{Conflict, Inspection, Inspector, MAX_DESTINATION_BYTES, RuntimeError},
     connector::{

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ratified_protocol::ClientName;
+use ratified_protocol::{ClientName, beginning};
 use tokio::sync::Mutex;
 
 use super::{
@@ -12,7 +12,6 @@ use super::{
     operator::{Operator, Part},
 };
 use crate::{
-    beginning::beginning,
     boxed::boxed,
     commit::Inspector,
     error::{Cause, ErrorScope},

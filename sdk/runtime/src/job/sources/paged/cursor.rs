@@ -2,12 +2,12 @@
 
 use std::{fmt, hash::Hasher as _, sync::Arc};
 
+use ratified_protocol::beginning;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use siphasher::sip::SipHasher13;
 
 use crate::{
-    beginning::beginning,
     error::{Cause, CauseExt as _},
     redact::masked_cursor,
 };
