@@ -28,7 +28,7 @@ const ENDLESS: u64 = u64::MAX;
 /// Emits each multiple of `every` with the sum of the numbers up to it.
 fn running_sums(end: u64, every: u64) -> Pipeline<CustomSource<Numbers>, String, false> {
     let add = move |(sum, padding): &mut (u64, String), number: u64, emit: &mut Vec<String>| {
-        *sum = *sum + number;
+        *sum += number;
         *padding = "x".repeat(20_000);
         emit.extend(number.is_multiple_of(every).then(|| format!("{number}:{sum}")));
         Ok(())

@@ -57,7 +57,7 @@ impl Shop {
 
     fn job_into<S: TwoPhaseSink<Record = u64>>(&self, end: u64, sink: S) -> JobBuilder<CustomSource<Numbers>, S> {
         let add = |(sum, padding): &mut (u64, String), number: u64, emit: &mut Vec<u64>| {
-            *sum = *sum + number;
+            *sum += number;
             *padding = "x".repeat(20_000);
             emit.push(*sum);
             Ok(())

@@ -256,8 +256,8 @@ async fn a_migration_may_leave_out_a_stored_field_but_not_misname_one() {
     let world = World::start().await;
     let new = State::<u64>::version(2);
     let old = below(5).stateful(State::version(1), |state: &mut Stored, number, _| {
-        state.seen = state.seen + 1;
-        state.total = state.total + number;
+        state.seen += 1;
+        state.total += number;
         Ok(())
     });
     let printing = |end, state| {

@@ -134,7 +134,7 @@ async fn check_from(
                     next + row
                 );
             }
-            next = next + rows;
+            next += rows;
             largest = largest.max(rows);
         }
         assert_eq!(source.position(), expected[next - 1].1);

@@ -86,7 +86,8 @@ use crate::{
 ///
 /// * `7`, `1.50` and `true` are numbers and booleans. A cell that a number would change is text, such as `007` or a
 ///   number with too many digits. So are `TRUE` and an empty cell. A row is bad if a field rejects that, as
-///   `Option<u32>` rejects an empty cell. The fields beside a `#[serde(flatten)]` field read cells as in a plain struct.
+///   `Option<u32>` rejects an empty cell. The fields beside a `#[serde(flatten)]` field read cells as in a plain
+///   struct.
 /// * A `String` field that gets a number stops the job. List its column in [`text_columns`](Self::text_columns).
 /// * A column needs its field's exact name, unless [`require_columns`](Self::require_columns) lists the field.
 /// * A value that no field reads stops the job, unless its column is listed there or [ignored](Self::ignore_column).

@@ -13,9 +13,9 @@ use super::{
     unread::{self, CheckedRows},
 };
 
-const BUFFERED_RULE: &str = "an enum or a flattened struct gets cells such as 7, 1.50 and true as numbers and booleans, \
-    and all others, such as 007, TRUE and an empty cell, as text. For a text field, list its column in text_columns. \
-    For another field, use a plain struct as the row type, and convert it with #[serde(try_from)]";
+const BUFFERED_RULE: &str = "an enum or a flattened struct gets cells such as 7, 1.50 and true as numbers and \
+    booleans, and all others, such as 007, TRUE and an empty cell, as text. For a text field, list its column in \
+    text_columns. For another field, use a plain struct as the row type, and convert it with #[serde(try_from)]";
 
 /// How the rows of one file are deserialized.
 #[derive(Debug)]

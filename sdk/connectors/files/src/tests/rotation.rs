@@ -81,7 +81,7 @@ impl Logger {
     fn write(&mut self, pauses: bool) {
         let start = if self.is_paused { "" } else { "line " };
         append(&self.path(0), format!("{start}{}\n{}", self.lines, if pauses { "line " } else { "" }));
-        self.lines = self.lines + 1;
+        self.lines += 1;
         self.is_paused = pauses;
         self.touch(&self.path(0));
     }

@@ -11,10 +11,7 @@ use ratified_runtime::{
 };
 
 use super::names::{PLAN_SUFFIX, client_name, group_of};
-use crate::{
-    KafkaPosition,
-    source::{Partition, Settings},
-};
+use crate::source::{KafkaPosition, Partition, Settings};
 
 /// By the coordinator's clock. The id breaks ties.
 pub(crate) type CommitTime = (WallTime, TxnId);

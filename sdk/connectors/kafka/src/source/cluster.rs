@@ -85,7 +85,7 @@ impl Cluster {
         if info.count.is_none() {
             return Err(missing(topic));
         }
-        info.origin.topic_id = cluster.blocking(Self::first_id).await?;
+        info.origin.topic_id = cluster.first_id().await?;
         Ok((cluster, info))
     }
 
@@ -117,24 +117,32 @@ impl Cluster {
         }
     }
 
-    /// Returns the topic's id, from librdkafka's log or else from a request. Blocks. Only before reading.
-    fn first_id(&self) -> Result<Option<String>, Cause> {
+    /// Waits briefly for librdkafka to log the topic's id. Blocks. Only before reading.
+    fn logged_id(&self) -> Option<String> {
         let events = self.events();
         let deadline = Instant::now() + if events.debug_log.topic_ids.is_missing() { POLL } else { ID_TIMEOUT };
         loop {
             if let Some(id) = &events.ids.lock().first {
-                return Ok(Some(id.clone()));
+                return Some(id.clone());
             }
             if Instant::now() >= deadline {
-                break;
+                return None;
             }
             // No partition is assigned, so this poll handles only log lines.
             let _ = self.consumer.poll(POLL);
         }
-        let id = self.request_id(self.timeout)?;
+    }
+
+    /// Returns the topic's id, from the log or else from a request. These are two tasks, so that a stop skips the
+    /// second.
+    async fn first_id(&self) -> Result<Option<String>, Cause> {
+        if let Some(id) = self.blocking(|cluster| Ok(cluster.logged_id())).await? {
+            return Ok(Some(id));
+        }
+        let id = self.blocking(|cluster| cluster.request_id(cluster.timeout)).await?;
         if id.is_some() {
-            events.ids.lock().is_unlogged = true;
-            events.debug_log.topic_ids.set_missing("topic ids", "the source requests the id for each batch");
+            self.events().ids.lock().is_unlogged = true;
+            self.events().debug_log.topic_ids.set_missing("topic ids", "the source requests the id for each batch");
         }
         Ok(id)
     }
@@ -241,7 +249,7 @@ impl Cluster {
         .await
     }
 
-    /// Blocks.
+    /// Blocks. Only before reading.
     fn retry_committed(&self, list: &TopicPartitionList) -> KafkaResult<Committed> {
         let began = Instant::now();
         let mut attempt = Duration::from_secs(1);

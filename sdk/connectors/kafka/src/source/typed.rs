@@ -80,8 +80,8 @@ pub(crate) struct Decoder<T> {
     pub(crate) schemas: Schemas,
 }
 
-/// A [`KafkaSource`] or [`KafkaGroup`] of typed values. It is created by `with_metadata`, `avro`, `registry_json` or
-/// `connect_json`.
+/// A [`KafkaSource`] or [`KafkaGroup`](crate::KafkaGroup) of typed values. It is created by `with_metadata`, `avro`,
+/// `registry_json` or `connect_json`.
 pub struct KafkaTyped<T, S = KafkaSource> {
     pub(crate) source: S,
     pub(crate) decoder: Arc<Decoder<T>>,

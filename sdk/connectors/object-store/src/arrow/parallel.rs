@@ -144,8 +144,8 @@ impl Parallel {
             self.columns = self.new_columns()?;
         }
         let bytes = data_bytes(batch);
-        self.rows = self.rows + batch.num_rows();
-        self.bytes = self.bytes + bytes;
+        self.rows += batch.num_rows();
+        self.bytes += bytes;
         if bytes < MIN_PARALLEL_BYTES {
             self.columns.iter_mut().zip(&leaves).try_for_each(|(column, leaf)| column.write(leaf))?;
             return self.wait();

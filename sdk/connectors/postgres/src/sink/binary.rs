@@ -139,7 +139,7 @@ fn numeric(number: PlainDecimal, out: &mut Vec<u8>) -> Option<()> {
     while count < places || whole > 0 {
         let rest = if count < places { &mut fraction } else { &mut whole };
         *digits.get_mut(count)? = (*rest % 10_000) as u16;
-        *rest = *rest / 10_000;
+        *rest /= 10_000;
         count += 1;
     }
     let weight = ((count - places) as u16).wrapping_sub(1);

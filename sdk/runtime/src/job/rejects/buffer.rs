@@ -67,7 +67,7 @@ impl ReplayBuffer {
 
     pub(super) fn account(&mut self, inputs: usize, bytes: usize, record_bytes: usize) {
         self.record_bytes = record_bytes;
-        self.inputs = self.inputs + inputs;
+        self.inputs += inputs;
         self.output_bytes = self.output_bytes.saturating_add(bytes);
         if inputs == 0 {
             self.retired.pop_front();

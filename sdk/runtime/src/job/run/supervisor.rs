@@ -148,7 +148,7 @@ impl Supervisor {
                 } else if restarts >= RESTARTS_AT_FULL_SIZE {
                     self.driver.read_size.halve();
                 }
-                restarts = restarts + 1;
+                restarts += 1;
                 outage = Some(error);
                 delay
             } else {

@@ -516,7 +516,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         };
         self.checkpoints.commit(Commit { position, description, totals, recent, saved: None }).await?;
         self.note_unreported(end);
-        self.committed_letters = self.committed_letters + rejected;
+        self.committed_letters += rejected;
         self.open.rows_in = self.open.rows_in.saturating_sub(rows_in);
         let causes = self.causes();
         let topics = self.topics(end);
