@@ -205,6 +205,9 @@ impl TlsSettings {
         let leaf = chain.first();
         let names = leaf.map(CertificateNames::from_certificate).unwrap_or_default();
         let expires = leaf.and_then(certificate::expiry);
+        if expires.is_none() {
+            tracing::warn!("cannot read the expiry time of tls_certificate, so its metric is missing or outdated");
+        }
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|e| file_error("tls_key", &self.key, &e))?;
         let roots =
             client_ca.zip(self.client_ca.as_ref()).map(|(pem, path)| parse_client_cas(path, &pem)).transpose()?;

@@ -6,10 +6,19 @@ use tracing::{Dispatch, Instrument as _, Span, instrument::WithSubscriber as _};
 pub(crate) const JOB_TARGET: &str = "ratified_runtime::job";
 const NAME: &str = "job";
 
+/// The layer that prints warnings for a program without a subscriber. `warnings.rs` implements it.
+pub(crate) struct Stderr;
+
 /// Runs `work` in a job's span, whose parent is the span of the first poll.
 pub(crate) async fn in_job_span<F: Future>(name: ClientName, work: F) -> F::Output {
     // At a lower level, a filter that shows only warnings would drop the name.
-    work.instrument(tracing::error_span!(target: JOB_TARGET, NAME, %name)).await
+    let span = if Dispatch::default().is::<Stderr>() {
+        // A parent would be released through the thread's subscriber, which is another one once the job has ended.
+        tracing::error_span!(target: JOB_TARGET, parent: None, NAME, %name)
+    } else {
+        tracing::error_span!(target: JOB_TARGET, NAME, %name)
+    };
+    work.instrument(span).await
 }
 
 /// A task that outlives its caller must not keep any other span open, such as that of the request which opened a sink.

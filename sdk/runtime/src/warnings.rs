@@ -22,7 +22,7 @@ use tracing_subscriber::{
 
 use crate::{
     redact::{MAX_SHOWN_BYTES, escaped, redacted},
-    span::JOB_TARGET,
+    span::{JOB_TARGET, Stderr},
 };
 
 static STDERR: LazyLock<Dispatch> = LazyLock::new(|| {
@@ -48,12 +48,10 @@ fn is_printed(metadata: &Metadata<'_>) -> bool {
     }
 }
 
-/// Prints each event as one line, with its credentials masked.
-struct Stderr;
-
 /// The only field of a job's span.
 struct JobName(String);
 
+/// Prints each event as one line, with its credentials masked.
 impl Layer<Registry> for Stderr {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, Registry>) {
         let Some(span) = context.span(id) else { return };

@@ -139,7 +139,7 @@ async fn output_does_not_depend_on_rejections_partial_commits_or_restarts() {
         let case = cases().new_tree(&mut runner).unwrap().current();
         let bad = case.bad.iter().copied().flat_map(outputs_of).collect::<Vec<_>>();
         let capacity = case.capacity;
-        world.sink.validate(if case.batch % 3 == 0 { "write" } else { "pre_commit" }, move |records| {
+        world.sink.validate(if case.batch.is_multiple_of(3) { "write" } else { "pre_commit" }, move |records| {
             let invalid = records.iter().any(|record| bad.contains(record)).then(|| SinkError::invalid_record("bad"));
             invalid.or_else(|| (records.len() > capacity).then(|| SinkError::capacity("full")))
         });

@@ -44,7 +44,8 @@ pub enum FileSourceError {
     },
     /// A line is malformed, and the source declares no encoding.
     #[error("{}: line {line} is not UTF-8 text; set encoding to the file's encoding, such as windows-1252. If only \
-        some lines are damaged, set encoding to UTF-8, which makes them dead letters", path.display())]
+        some lines are damaged, set encoding to UTF-8, which makes them dead letters. If other files or earlier \
+        lines are UTF-8, convert only the unread text with iconv instead", path.display())]
     #[non_exhaustive]
     Encoding {
         /// The file.

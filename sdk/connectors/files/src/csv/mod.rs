@@ -279,7 +279,7 @@ impl<T> CsvSource<T> {
         self
     }
 
-    /// Sets the file's encoding. A byte order mark overrides it. Default: UTF-8.
+    /// Sets the file's encoding. A byte order mark overrides it. Default: UTF-8, and a malformed row stops a job.
     #[must_use]
     pub fn encoding(mut self, encoding: TextEncoding) -> Self {
         self.cursor.tail.encoding = Some(encoding);

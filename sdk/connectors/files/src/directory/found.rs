@@ -131,6 +131,11 @@ pub(super) fn over_limit(stamp: u64, limit: usize) -> u64 {
     stamp ^ u64::from(tag((limit as u64).to_le_bytes()))
 }
 
+/// The stamp of a file that needs another visit once an encoding is declared.
+pub(super) fn lacks_encoding(stamp: u64) -> u64 {
+    over_limit(stamp, 0)
+}
+
 /// The stamp of a file that needs another visit once it has settled.
 pub(super) fn incomplete(stamp: u64) -> u64 {
     stamp ^ u64::from(u32::MAX)

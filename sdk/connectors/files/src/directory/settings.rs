@@ -10,7 +10,13 @@ use std::{
 
 use ratified_runtime::spi::{IndexStorage, Notices, OwnFiles};
 
-use super::{bucket::client::Client, found::over_limit, pages::StoredPages, position, rewrite::OnRewrite};
+use super::{
+    bucket::client::Client,
+    found::{lacks_encoding, over_limit},
+    pages::StoredPages,
+    position,
+    rewrite::OnRewrite,
+};
 use crate::{bytes::read_options::Tail, error::FileSourceError};
 
 #[derive(Debug, Clone, Default)]
@@ -54,15 +60,18 @@ impl Settings {
 
     /// Whether a file that has this stamp now needs no visit.
     pub(crate) fn is_unchanged(&self, known: &position::Entry, stamp: u64) -> bool {
-        known.stamp == stamp || self.tail.objects.is_some_and(|limit| known.stamp == over_limit(stamp, limit))
+        known.stamp == stamp
+            || self.tail.objects.is_some_and(|limit| known.stamp == over_limit(stamp, limit))
+            || (self.tail.encoding.is_none() && known.stamp == lacks_encoding(stamp))
     }
 
     /// The stamp of a file that is set aside after so many lines.
     pub(crate) fn stamp_after(&self, error: &FileSourceError, stamp: u64, lines: u64) -> u64 {
-        // `ReadAgain` would repeat the records before the document.
+        // `ReadAgain` would repeat the records before the error.
         let may_resume = lines == 0 || self.on_rewrite != OnRewrite::ReadAgain;
         match error {
             FileSourceError::DocumentTooLong { limit, .. } if may_resume => over_limit(stamp, *limit),
+            FileSourceError::Encoding { .. } if may_resume => lacks_encoding(stamp),
             _ => stamp,
         }
     }

@@ -291,9 +291,10 @@ fn next_text(reader: &mut LineReader, skip_blank: bool) -> Result<Option<NextTex
     while let Some(taken) = reader.input.take_line(limit.max(MAX_BAD_BYTES))? {
         let path = reader.input.path();
         let line = reader.position().lines;
+        let is_passed = reader.input.is_rereading || reader.input.tail.passed_line == Some(line);
         match taken.kind {
             TakenKind::LongDocument => return Err(FileSourceError::DocumentTooLong { path: path.into(), line, limit }),
-            TakenKind::BrokenJson { offset } if reader.input.tail.passed_line != Some(line) => {
+            TakenKind::BrokenJson { offset } if !is_passed => {
                 return Err(FileSourceError::BrokenJson { path: path.into(), line, offset });
             }
             _ => {}

@@ -44,18 +44,25 @@ impl<T: Send + 'static> Demand<'_, T> {
                 decoder.decode(Self { records, ..self }, out)
             })?,
         };
+        // A job that is past a malformed header has committed it, and continues.
+        if let Some(header) = decoder.input().malformed_header.filter(|header| start.offset <= header.end) {
+            return Err(FileSourceError::Encoding { path: decoder.input().path().to_owned(), line: header.line });
+        }
         records.iter().try_for_each(FileRecord::check_encoding)?;
         Ok((records, end))
     }
 }
 
-/// Like [`fill`], with one row in each record. For text that a job has read before, so no encoding is checked.
+/// Like [`fill`], with one row in each record. For text that a job has read before, so nothing in it stops the job.
 pub(super) fn reread<T: Send, D: Decode<T> + ?Sized>(
     decoder: &mut D,
     start: FilePosition,
     max_records: usize,
 ) -> Result<(Vec<FileRecord<T>>, FilePosition), FileSourceError> {
-    fill(decoder, start, max_records, |decoder, max, out| decoder.decode(Demand::rows(max), out))
+    decoder.input().is_rereading = true;
+    let read = fill(decoder, start, max_records, |decoder, max, out| decoder.decode(Demand::rows(max), out));
+    decoder.input().is_rereading = false;
+    read
 }
 
 pub(crate) trait Decode<T>: Reader {

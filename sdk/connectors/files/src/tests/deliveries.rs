@@ -160,6 +160,43 @@ async fn a_source_that_stopped_at_malformed_text_resumes_once_its_encoding_is_de
 }
 
 #[tokio::test]
+async fn a_malformed_header_or_title_stops_the_source_before_its_first_row() {
+    for (content, line) in [(&b"id,Stra\xdfe\n1,a\n"[..], 1), (b"Export\nUms\xe4tze\nid,name\n1,a\n", 2)] {
+        let skipped = if line == 1 { 0 } else { 2 };
+        let error = rows::<Map>(content, |csv| csv.skip_lines(skipped)).await.unwrap_err();
+        assert!(error.contains(&format!("line {line} is not UTF-8 text")), "{error}");
+        let declared = rows::<Map>(content, |csv| csv.skip_lines(skipped).encoding(TextEncoding::WINDOWS_1252)).await;
+        assert_eq!(declared.unwrap().iter().flatten().count(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_was_set_aside_for_its_text_is_read_once_an_encoding_is_declared() {
+    let (dir, path) = file(b"Ren\xe9\nAda\n");
+    backdate(&path);
+    let lines = || LineSource::new(dir.path());
+    let mut source = DirectorySource::new(lines()).set_aside_bad_files(true);
+    let (letters, _) = read_all(&mut source, None, 9).await.unwrap();
+    assert_eq!(Vec::from_iter(letters.iter().map(FileRecord::value)), [None]);
+    let position = source.position();
+    let mut unchanged = DirectorySource::new(lines()).set_aside_bad_files(true);
+    assert!(read_all(&mut unchanged, Some(&position), 9).await.unwrap().0.is_empty());
+    let mut declared = DirectorySource::new(lines().encoding(TextEncoding::WINDOWS_1252));
+    let (records, _) = read_all(&mut declared, Some(&position), 9).await.unwrap();
+    assert_eq!(Vec::from_iter(records.iter().filter_map(FileRecord::value)), ["René", "Ada"]);
+}
+
+#[tokio::test]
+async fn broken_json_before_the_position_does_not_stop_a_preview() {
+    let text = "{\"a\":1}{\"a\":,}\n{\"a\":3}\n";
+    let (_dir, path) = file(text);
+    let end = FilePosition { offset: text.len() as u64, lines: 3, crc32: crc32fast::hash(text.as_bytes()) };
+    let mut source = FileSource::from(JsonLinesSource::<Map>::new(&path));
+    let records = ratified_runtime::spi::SourceRecordHooks::preview(&mut source, &end, 9).await.unwrap();
+    assert_eq!(Vec::from_iter(records.iter().map(|record| record.value().is_some())), [true, false, true]);
+}
+
+#[tokio::test]
 async fn half_a_character_of_a_truncated_line_does_not_stop_the_source() {
     for content in [&b"{\"a\":\"\xc3\n{}\n"[..], b"{}\n{\"a\":\"\xc3"] {
         let (_dir, path) = file(content);

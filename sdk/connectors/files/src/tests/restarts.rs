@@ -38,7 +38,10 @@ fn nasty() -> impl Strategy<Value = Vec<u8>> {
 fn valid_file() -> impl Strategy<Value = (u8, Vec<u8>)> {
     use ::csv::{QuoteStyle, Terminator, WriterBuilder};
 
-    let field = prop_oneof![150 => "[a1ä ,;\t\"\r\n\u{feff}]{0,6}", 1 => (9000..12_000_usize).prop_map(|n| "1,\"a\r\n".repeat(n))];
+    let field = prop_oneof![
+        150 => "[a1ä ,;\t\"\r\n\u{feff}]{0,6}",
+        1 => (9000..12_000_usize).prop_map(|n| "1,\"a\r\n".repeat(n)),
+    ];
     let rows = prop::collection::vec(prop::collection::vec(field, 4), 0..8);
     let ends = select(vec![Terminator::CRLF, Terminator::Any(b'\n'), Terminator::Any(b'\r')]);
     let quoting = select(vec![QuoteStyle::Necessary, QuoteStyle::Always]);

@@ -80,12 +80,8 @@ pub(super) async fn open(
     }
     let mut targets = Vec::new();
     for (topic, partitions) in outputs {
-        targets.push(SharedTarget::new(Target::new(
-            topic,
-            partitions,
-            &take_configs(topic),
-            &settings.brokers.config(),
-        )));
+        let target = Target::new(topic, partitions, &take_configs(topic), &settings.brokers.config());
+        targets.push(SharedTarget::new(target));
     }
     if !unreplicated.is_empty() {
         settings.replication_warning.call_once(|| {

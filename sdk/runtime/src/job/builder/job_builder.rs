@@ -167,7 +167,7 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// The first start rejects a sink or store that would be lost with the host, unless it is in a
     /// [`durable_dir`](Self::durable_dir). Examples are a `FileSink`, a local lake table, a `Spool::directory` and a
     /// `StateDirectory`. A lake sink with many partitions spills rows to a temporary file, so it needs a writable
-    /// `TMPDIR`. That file need not survive a restart. `redrive` needs a writable `TMPDIR` too.
+    /// `TMPDIR`. So do `redrive` and a source that reads a bucket. These files need not survive a restart.
     ///
     /// # Identity
     /// Two deployments with one name in one destination are the same job if they share a table, topic or target.

@@ -61,6 +61,14 @@ impl EarlyOffsets {
     }
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MalformedHeader {
+    /// The first malformed line.
+    pub(crate) line: u64,
+    /// The offset of the first row.
+    pub(crate) end: u64,
+}
+
 #[derive(Debug)]
 pub(crate) struct Input {
     facts: Arc<FileFacts>,
@@ -88,6 +96,10 @@ pub(crate) struct Input {
     object_end: Option<u64>,
     /// The memory of the rows that were taken from a binary file, which its offsets do not show.
     pub(crate) decoded_bytes: u64,
+    /// Set if the CSV header, or a line above it, needs a declared encoding.
+    pub(crate) malformed_header: Option<MalformedHeader>,
+    /// Whether a job has passed this text before, so that broken JSON in it must not stop it again.
+    pub(crate) is_rereading: bool,
 }
 
 impl Input {
@@ -124,6 +136,8 @@ impl Input {
             early_bad_lines: EarlyOffsets::default(),
             object_end: None,
             decoded_bytes: 0,
+            malformed_header: None,
+            is_rereading: false,
         };
         input.start_line()?;
         Ok(input)

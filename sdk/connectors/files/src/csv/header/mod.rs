@@ -19,7 +19,10 @@ use super::{
 };
 use crate::{
     FilePosition, FileSourceError,
-    bytes::{input::Input, letter_context::CsvHeader},
+    bytes::{
+        input::{Input, MalformedHeader},
+        letter_context::CsvHeader,
+    },
 };
 
 #[derive(Debug)]
@@ -129,6 +132,7 @@ impl Search<'_> {
                 #[serde(tag)]";
             doubt = Some(why.to_owned());
         }
+        self.input.malformed_header = self.malformed_text_up_to(row)?;
         self.input.seek(&row.end)?;
         let trim = self.settings.trim.unwrap_or(trim);
         let plain_quotes = match &self.input.facts().header {
@@ -142,6 +146,15 @@ impl Search<'_> {
         let row_type = RowType::new(self.shape, self.settings.decimal_comma);
         let max_rows = size::max_rows(&columns, &added);
         Ok(Some(Header { line: row.line, end: row.end, columns, row_type, added, max_rows, records, doubt }))
+    }
+
+    /// A job must stop before it commits such a header. Declaring the encoding later would change the committed text.
+    fn malformed_text_up_to(&mut self, header: &Candidate) -> Result<Option<MalformedHeader>, FileSourceError> {
+        self.input.seek(&FilePosition::default())?;
+        let length = header.end.offset.saturating_sub(self.input.position().offset);
+        let lines = self.input.ahead_up_to(length as usize).split_inclusive(|byte| *byte == b'\n');
+        let malformed = (1..).zip(lines).find(|(_, text)| self.input.needs_encoding(text));
+        Ok(malformed.map(|(line, _)| MalformedHeader { line, end: header.end.offset }))
     }
 
     /// Whether the quotes below the header are ordinary characters. Reads the whole file.
