@@ -73,6 +73,7 @@ impl DeltaLayout {
         names.sort();
         Ok(Self {
             stored: StoredLayout {
+                // Only partition directories need version 2, so earlier releases can commit all other files.
                 version: VersionUpTo::clamped(if names.is_empty() { 1 } else { 2 }),
                 schema: json!(*snapshot.schema()),
                 partition_columns: names,

@@ -4,9 +4,9 @@
 //! includes writer versions 3 to 6. The sink enforces constraints and defaults itself, and rejects the other features.
 //! It then gives the kernel a state without them, and without `checkpointProtection`, which the kernel does not know.
 //!
-//! That state is never stored. No commit has a protocol action, a schema change restores the constraints, and a log
-//! checkpoint copies both from the log. A note lists the constraints that its rows have passed, and a commit fails if
-//! the table has others.
+//! That state, from `for_writing`, is never stored. No commit has a protocol action, a schema change restores the
+//! constraints, and a log checkpoint copies both from the log. A transaction's staged file list names the constraints
+//! that its rows have passed, and a commit fails if the table has others.
 
 use std::sync::Arc;
 
@@ -55,7 +55,6 @@ fn is_hidden(feature: &TableFeature) -> bool {
     VALUE_RULES.contains(feature) || matches!(feature, TableFeature::Unknown(name) if name == CHECKPOINT_PROTECTION)
 }
 
-/// The same state without the hidden features and CHECK constraints. It is never stored.
 pub(crate) fn for_writing(snapshot: &SnapshotRef) -> KernelResult<SnapshotRef> {
     let table = snapshot.table_configuration();
     let stored = table.protocol();

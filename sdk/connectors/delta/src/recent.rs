@@ -15,7 +15,6 @@ pub(crate) fn files(snapshot: &Snapshot) -> impl Iterator<Item = (u64, &FileMeta
     all.iter().skip(all.len().saturating_sub(MAX_FILES)).map(|file| (file.version, &file.location))
 }
 
-/// Whether a listing has this file as it was.
 pub(crate) fn is_unchanged(known: &FileMeta, listed: &[FileMeta]) -> bool {
     // HTTP headers have whole seconds, while listings may have fractions.
     let resolution_ms = if known.location.scheme() == "file" { 1 } else { 1000 };
@@ -38,7 +37,7 @@ struct ApplicationVersion {
     version: i64,
 }
 
-/// The head that a log file sets for this key.
+/// The head, or latest transaction id, that a log file sets for this client's key.
 pub(crate) fn head_in(log_file: &[u8], key: &str) -> Option<TxnId> {
     let actions = serde_json::Deserializer::from_slice(log_file).into_iter::<Action>();
     let versions: Vec<_> = actions.map_while(Result::ok).filter_map(|action| action.txn).collect();

@@ -45,7 +45,7 @@ pub(crate) struct DeltaSnapshot {
     pub(crate) snapshot: SnapshotRef,
     heads: Mutex<Heads>,
     appended: OnceLock<Appended>,
-    /// Shared by all versions that were loaded by continuing one log.
+    /// Shared by versions that were loaded by continuing one log. A new value starts a search for overwritten commits.
     lineage: u64,
 }
 
@@ -65,7 +65,8 @@ impl DeltaSnapshot {
         static LINEAGES: AtomicU64 = AtomicU64::new(0);
 
         let lineage = earlier.map_or_else(|| LINEAGES.fetch_add(1, Ordering::Relaxed), |earlier| earlier.lineage);
-        // A committer that slept through log cleanup can create a version that a checkpoint has already passed.
+        // A committer that slept through log cleanup can create a version that a checkpoint has already passed. No
+        // reader sees that append, so the heads of a checkpointed version must be read from the log.
         let is_checkpointed = snapshot.log_segment().checkpoint_version == Some(snapshot.version());
         let earlier = earlier.filter(|earlier| earlier.version() == snapshot.version() || !is_checkpointed);
         let heads = earlier.and_then(|earlier| earlier.heads_of(&snapshot)).unwrap_or_default();

@@ -145,7 +145,7 @@ impl fmt::Debug for DeltaTable {
 #[async_trait]
 impl TableFormat for DeltaTable {
     fn place(&self) -> Place {
-        // Loading the table reports why. A directory here would first make a job without a disk ask for `durable_dir`.
+        // `load` reports the error. A directory here would first make a job without a disk ask for `durable_dir`.
         let Ok(kernel) = self.kernel() else { return Place::named("a Delta table with invalid settings") };
         let url = kernel.storage.url();
         match url.to_file_path() {
@@ -209,7 +209,7 @@ async fn create_file(storage: &Storage, name: &str, content: String) -> Result<b
     }
 }
 
-/// Whether S3 has only met another request for the same key. The client reports that as an existing file.
+/// Whether S3 has only rejected a concurrent request for the same key. The client reports that as an existing file.
 fn is_overlap(error: &object_store::Error) -> bool {
     let text = error.to_string();
     ["ConditionalRequestConflict", "OperationAborted"].iter().any(|code| text.contains(code))

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{create, errors::invalid, metadata::Metadata, snapshot::Commit};
 
-/// It edits the schema as JSON, which keeps members that this release does not know.
+/// Edits the schema as JSON, which keeps members that this release does not know. Schema id -1 is the one just added.
 pub(crate) fn commit(table: &Metadata, columns: &[NewColumn]) -> Result<Commit, SinkError> {
     let mut schema = table.schema_json()?.clone();
     let mut last_id = table.last_column_id;

@@ -47,7 +47,6 @@ fn columns(fields: &Fields, last_id: &mut i32) -> Result<Vec<NestedFieldRef>, St
     fields.iter().zip(ids).map(|(field, id)| column(id, field.name(), field, last_id)).collect()
 }
 
-/// A column to add to a table, numbered after `last_id`.
 pub(crate) fn optional_column(field: &Field, last_id: &mut i32) -> Result<NestedFieldRef, String> {
     column(next(last_id), field.name(), &field.clone().with_nullable(true), last_id)
 }

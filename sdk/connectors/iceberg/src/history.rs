@@ -1,4 +1,4 @@
-//! Compares the head, which is a table property, with the snapshots.
+//! Compares the head, the table property with a client's latest transaction id, with the snapshots.
 
 use ratified_runtime::{SinkError, TxnId};
 
@@ -11,7 +11,8 @@ pub(crate) const HEAD_KEY: &str = "ratified.head-key";
 /// Fails if a snapshot shows that `txn` was appended under `key`. The metadata must have all snapshots.
 pub(crate) fn check_not_appended(table: &Metadata, key: &str, txn: TxnId) -> Result<(), SinkError> {
     let txn = txn.to_string();
-    // The sinks of one job share their transaction ids, and earlier releases did not record the key.
+    // The sinks of one job share their transaction ids, and earlier releases did not record the key. A snapshot without
+    // a key counts as ours, unless another sink's head has this id.
     let is_another_sinks = table.properties.iter().any(|(other, value)| other != key && *value == txn);
     let is_ours = |snapshot: &&Snapshot| {
         snapshot.summary.get(TXN_ID) == Some(&txn)

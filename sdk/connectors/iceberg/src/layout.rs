@@ -22,8 +22,8 @@ use crate::{
     value::{self, Encoded},
 };
 
-/// Also covers the encodings of partition values and metrics in the same note. Version 2 is written only if the note's
-/// paths are URLs.
+/// The format of `StagedLayout`, and of the partition values and metrics in the same note. Version 2 is written only if
+/// the note's paths are URLs, so that earlier releases can commit all other notes.
 const VERSION: u64 = 2;
 
 /// The schema and spec of staged files, as the note stores them.
@@ -50,7 +50,6 @@ pub(crate) fn partition_types(spec: &PartitionSpec, schema: &Schema) -> Result<V
     spec.fields().iter().map(|field| partition_type(field, schema)).collect()
 }
 
-/// The type of a partition field's values.
 fn partition_type(field: &PartitionField, schema: &Schema) -> Result<PrimitiveType, SinkError> {
     match schema.field_by_id(field.source_id).map(|source| field.transform.result_type(&source.field_type)) {
         Some(Ok(Type::Primitive(kind))) => Ok(kind),

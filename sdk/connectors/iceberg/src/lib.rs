@@ -13,8 +13,9 @@
 //! let sink = IcebergSink::<Order>::records(table).create_table().partition_by(["bucket(16, customer)"]);
 //! ```
 //!
-//! Each commit adds a snapshot and stores its transaction id in a table property, in one conditional request. The
-//! property survives compaction and snapshot expiry, so a commit with an unknown outcome is never applied twice.
+//! Each commit adds a snapshot and stores its transaction id in a table property, the *head*, in one conditional
+//! request. The head survives compaction and snapshot expiry, so a commit with an unknown outcome is never applied
+//! twice. `ratified-lake` runs the commit protocol, and lists the files of a pending transaction in a *note*.
 
 mod add_columns;
 mod avro;

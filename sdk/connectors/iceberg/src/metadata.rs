@@ -76,7 +76,6 @@ impl Metadata {
         self.location.trim_end_matches('/')
     }
 
-    /// The format version, if the sink can append to this table.
     pub(crate) fn writable_version(&self) -> Result<FormatVersion, SinkError> {
         if self.properties.contains_key("encryption.key-id") {
             return Err(unsupported("table encryption (encryption.key-id)", "use server-side encryption instead"));
@@ -156,6 +155,7 @@ impl Metadata {
 
     pub(crate) fn current_snapshot(&self) -> Result<Option<&Snapshot>, SinkError> {
         let main = self.main_branch().and_then(|branch| branch.get("snapshot-id")?.as_i64());
+        // Some writers store -1 for a table without snapshots.
         let Some(id) = main.or(self.current_snapshot_id.filter(|id| *id != -1)) else { return Ok(None) };
         let found = self.snapshots.iter().find(|snapshot| snapshot.snapshot_id == id);
         found.map(Some).ok_or_else(|| invalid(format!("the current snapshot {id} is missing")))
@@ -180,7 +180,6 @@ impl Metadata {
         if is_url(path) { path.to_owned() } else { format!("{}/{path}", self.location()) }
     }
 
-    /// The location for new manifests.
     pub(crate) fn manifest_directory(&self) -> String {
         match self.properties.get("write.metadata.path") {
             Some(path) => path.trim_end_matches('/').to_owned(),

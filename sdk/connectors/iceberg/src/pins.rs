@@ -1,8 +1,8 @@
 //! Data that the table refers to, so that the removal of orphan files leaves it.
 //!
-//! A record is a table property. The objects of a group are in the snapshot of the tag `ratified-state-<group>`, which
-//! has no parent and no rows. Each is the header `ratified.object`, in base64, of an empty manifest named
-//! `ratified-<8 hex digits>-<name>.avro`.
+//! A *record* is a table property, and holds a job's latest position. A *group* is the state store of one sink. Its
+//! objects are in the snapshot of the tag `ratified-state-<group>`, which has no parent and no rows. Each object is the
+//! header `ratified.object`, in base64, of an empty manifest named `ratified-<8 hex digits>-<name>.avro`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -2,7 +2,6 @@
 
 pub(crate) type Properties = std::collections::BTreeMap<String, String>;
 
-/// Whether a property has this value, ignoring case.
 pub(crate) fn has_value(properties: &Properties, key: &str, wanted: &str) -> bool {
     properties.get(key).is_some_and(|value| value.eq_ignore_ascii_case(wanted))
 }

@@ -1,4 +1,7 @@
 //! Builds the manifest list and the conditional catalog request of one commit attempt.
+//!
+//! The *head* is the table property named by `Append::key`. It holds the id of the client's latest transaction, and so
+//! proves whether an attempt with an unknown outcome was applied.
 
 use std::collections::HashSet;
 
@@ -18,7 +21,7 @@ use crate::{
     properties::Properties,
 };
 
-/// A century, which overrides the table's `history.expire.max-ref-age-ms`.
+/// A century, so that the table's `history.expire.max-ref-age-ms` cannot expire the tag that holds a job's state.
 const TAG_AGE_MS: i64 = 100 * 365 * 24 * 60 * 60 * 1000;
 
 /// The catalog applies all updates if all requirements hold, and otherwise none.
@@ -57,6 +60,7 @@ pub(crate) struct EncodedList {
 impl<'a> NewSnapshot<'a> {
     pub(crate) fn new(table: &'a Metadata, attempt: Uuid) -> Result<Self, SinkError> {
         let (high, low) = attempt.as_u64_pair();
+        // A random id that is not negative.
         let id = (high ^ low).cast_signed() & i64::MAX;
         let directory = table.manifest_directory();
         Ok(Self {
@@ -121,7 +125,8 @@ impl<'a> NewSnapshot<'a> {
         snapshot
     }
 
-    /// Moves a tag to this snapshot, which has no rows.
+    /// Moves a tag to this snapshot, which has no rows and is on no branch. Its manifests carry copies of a job's state
+    /// (`pins.rs`). The tag keeps snapshot expiry and the removal of orphan files from deleting them.
     pub(crate) fn tag(&self, name: &str, assigned_rows: Option<u64>, now_ms: i64) -> Commit {
         let earlier = self.table.tagged(name).map(|snapshot| snapshot.snapshot_id);
         Commit {
@@ -139,16 +144,21 @@ impl<'a> NewSnapshot<'a> {
         }
     }
 
-    /// No requirement can guard a property. The head is safe because it changes only together with `main`.
+    /// No requirement can guard a property. The head is safe because it changes only together with the guarded `main`.
     pub(crate) fn commit(&self, append: &Append, assigned_rows: Option<u64>, now_ms: i64) -> Commit {
         let mut summary = summary(&append.files, self.parent);
+        // `history.rs` searches for these if a catalog has dropped the head.
         summary.extend([(TXN_ID.to_owned(), append.txn_id.to_string()), (HEAD_KEY.to_owned(), append.key.clone())]);
         let mut properties = Properties::from([(append.key.clone(), append.txn_id.to_string())]);
         if self.version == FormatVersion::V1 {
+            // `Table::version` must grow with each append, so that a restored table is noticed. Version 1 has no
+            // sequence numbers to show that.
             properties.insert(APPENDS.to_owned(), self.table.appends().saturating_add(1).to_string());
         }
+        // A job that keeps its state in the table stores its source position in one more property.
         properties.extend(append.record.clone());
         let snapshot = self.describe(&summary, assigned_rows, now_ms);
+        // `set-snapshot-ref` replaces the whole reference, so it must repeat the branch's retention settings.
         let mut branch = self.table.main_branch().cloned().unwrap_or_default();
         let fixed = [("action", "set-snapshot-ref"), ("ref-name", "main"), ("type", "branch")];
         branch.extend(fixed.map(|(key, value)| (key.to_owned(), json!(value))));

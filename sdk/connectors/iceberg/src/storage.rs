@@ -100,7 +100,7 @@ impl StorageCache {
     }
 }
 
-/// The way to a table's files, as of one response of the catalog.
+/// The settings and credentials for a table's files, as of one response of the catalog.
 pub(crate) struct Access {
     pub(crate) catalog: Properties,
     pub(crate) vended: Vec<Vended>,

@@ -59,7 +59,7 @@ impl LoadedTable {
     pub(crate) async fn read(&self, location: &str) -> Result<Bytes, SinkError> {
         let (path, storage) = self.resolve(location)?;
         match async { storage.store().get(&path).await?.bytes().await }.await {
-            // If snapshot expiry removed it, the table has changed, and the commit protocol retries.
+            // If snapshot expiry removed the file, the table has changed, so the commit protocol retries anyway.
             Err(object_store::Error::NotFound { .. }) => Err(invalid(format!("the file {location:?} is missing"))),
             result => result.map_err(store_error("read", &path)),
         }

@@ -1,21 +1,17 @@
 //! A client's claim records, as files in its staging directory.
 //!
-//! A table can be restored or recreated without that directory, as when an Iceberg catalog fails over. The records must
-//! then go back in time with the table. So each receipt has a copy of them, and the copy of the table's head stands in
-//! for the files until the next write restores it.
-//!
-//! A cleaner can also remove the directory from an intact table. The table's head then stands in for the records.
-//!
-//! Such inferred records prove the commit, but hold no position. A job that keeps its state here finds that in the
-//! table's [copy](crate::pins) of its last decision. If the job is running, it writes its records again.
+//! A cleaner can remove that directory from an intact table. The records are then *inferred* from the table's head.
+//! Those prove the commit, but hold no position. A job that keeps its state here finds its position in the table's
+//! [copy](crate::pins) of its last decision. A running job writes its records again.
 //!
 //! # Restored and recreated tables
 //!
-//! After a restore, the latest receipt contradicts the table: it has another table id, a higher version or a later
-//! head. `commit` and `verify_committed` report this as a loss. If the snapshots still have the receipt's transaction,
-//! only the head was lost. That is a different error, because the remedy for a loss would duplicate rows.
+//! A table can also be restored or recreated without that directory, as when an Iceberg catalog fails over. The latest
+//! receipt then contradicts the table: it has another table id, a higher version or a later head. `commit` and
+//! `verify_committed` report this as a loss.
 //!
-//! The claim records hold the position that `seek --to destination` returns to:
+//! The records hold the position that `seek --to destination` returns to, so they must go back in time with the table.
+//! Each receipt therefore has a copy of them:
 //!
 //! 1. While the contradiction exists, reads return the copy in the receipt of the table's head. A table without a head
 //!    has no records.
@@ -24,9 +20,6 @@
 //!
 //! A job writes no records to its dead-letter table. If it keeps its state in the destination, it names its last commit
 //! instead. The receipts are then deleted if the table has lost only later commits.
-//!
-//! A handle with another table id is a loss if it names the same location. With another location, the program has moved
-//! to a new table.
 
 use std::sync::Arc;
 
@@ -84,7 +77,7 @@ impl LakeClaims {
         Ok(Records::RolledBack(view, copies))
     }
 
-    /// The records of a head that has neither records nor a receipt. A reset leaves the receipt.
+    /// Infers the records of a head that has neither records nor a receipt. The command `reset` leaves the receipt.
     async fn infer(&self, keys: &[String]) -> Result<Vec<String>, SinkError> {
         if keys.iter().any(|key| is_commit_record(key)) {
             return Ok(Vec::new());
@@ -110,6 +103,7 @@ impl LakeClaims {
         let has_pins = table.as_ref().is_some_and(|table| pins::of(&**table, &self.target.settings).is_some());
         let pinned = table.as_ref().and_then(|table| pins::decision(&**table, &self.target.settings, &self.client));
         let cleaned = self.remember(|memory| {
+            // If the table has a newer decision, another process has taken over, and these records are obsolete.
             let is_newest = memory.own_decision().is_some_and(|(own, _)| pinned.is_none_or(|(key, _)| key <= own));
             if has_pins && is_newest { memory.cleaned_away(&keys) } else { Vec::new() }
         });
@@ -130,7 +124,6 @@ impl LakeClaims {
         Ok(keys)
     }
 
-    /// `None` if the table does not exist.
     async fn writable(&self) -> Result<Option<Staging>, SinkError> {
         match self.records().await? {
             Records::NoTable => Ok(None),
@@ -209,6 +202,7 @@ impl ClaimStore for LakeClaims {
         staging.write_claim(key, value).await?;
         self.remember(|memory| memory.wrote(key, value));
         drop(turn);
+        // An empty decision only requests an epoch, and has no position to preserve.
         if Claims::is_decision(key) && !value.is_empty() {
             pins::save(&self.target, &self.client, key, value).await?;
         }

@@ -8,9 +8,9 @@
 //! A commit takes these steps:
 //!
 //! 1. Load the table. Check its id, and that it is not older than the latest receipt.
-//! 2. Settle the head, whichever transaction it names: write its receipt, then delete its note and staged files. If it
-//!    is this transaction, return. At the first commit, and after another writer has changed a version, first search
-//!    for an [overwritten](crate::overwritten) commit.
+//! 2. Settle the head, whichever transaction it names: write its receipt, then delete its note and staged files. At the
+//!    first commit, and after another writer has changed a version, search for an [overwritten](crate::overwritten)
+//!    commit. If the head is this transaction, return.
 //! 3. Read this transaction's note, then its receipt. A receipt proves the commit. If both are missing, reject the
 //!    commit.
 //! 4. Check the schema, and copy the files to their final names unless a copy is younger than five minutes. The store
@@ -22,18 +22,15 @@
 //! The first attempt of the process that staged the files skips the reads of steps 3 and 4. It [knows](crate::memory)
 //! the note, and an unchanged head shows that nobody has appended the transaction.
 //!
-//! The condition admits one of any racing or late attempts. A transaction loses its note before it stops being the
-//! head, so a committer that loads a later state cannot append it again. Deleting receipts can cause a rejection, but
-//! no duplicate.
+//! The condition admits only one of any racing or late attempts. By rule 3, a committer that loads a later state finds
+//! no note to append again. Deleting receipts can therefore cause a rejection, but no duplicate.
 //!
 //! Success is always confirmed by a new load. A Delta committer that sleeps through log cleanup can create a version
 //! that no reader sees, and another writer can overwrite a version. The next round finds that the head has not moved,
 //! and appends again.
 //!
-//! An error is returned only if another load shows an unchanged table. After 16 rounds, the committer returns a
-//! temporary error. An empty transaction writes only a receipt.
-//!
-//! Opening a committer and listing write nothing. The first claim or writer creates a missing table.
+//! An empty transaction writes only a receipt. Opening a committer and listing write nothing. The first claim or writer
+//! creates a missing table.
 
 use std::{collections::HashMap, fmt, sync::Arc};
 
@@ -74,7 +71,7 @@ struct ClientState {
     verified: Option<Receipt>,
     /// The transaction that this committer has just appended at its first attempt, and the number of its files.
     appended: Option<(TxnId, usize)>,
-    /// The lineage of the table that was last searched for overwritten commits.
+    /// The `Table::lineage` at the last search for overwritten commits. A new lineage needs a new search.
     searched: Option<u64>,
     commits: u64,
 }
@@ -170,6 +167,7 @@ impl LakeCommitter {
     /// Gives the head a receipt and deletes its staged data, whichever transaction it names.
     async fn settle(&self, view: &View, name: &ClientName, client: &mut ClientState) -> Result<(), SinkError> {
         let View { staging, state, .. } = view;
+        // The load confirms this committer's own append, so the history and the files are known without a listing.
         if let Some((head, files)) = client.appended.take().filter(|(txn, _)| state.head == Some(*txn)) {
             let known = self.target.memories.with(name, |memory| memory.claims().cloned());
             self.write_receipt(view, head, staging.copy_claims(known).await?).await?;
@@ -215,7 +213,7 @@ impl LakeCommitter {
         )))
     }
 
-    /// The handle's table, if the program now names another one.
+    /// The handle's table, if the program has moved to another. A new table id at the same location is a loss instead.
     fn other_table<'a>(&self, view: Option<&View>, handle: &'a LakeHandle) -> Option<&'a str> {
         let is_other = view.is_none_or(|view| view.state.table != handle.table);
         handle.place.as_deref().filter(|place| is_other && *place != self.target.format.place().to_string())
@@ -288,7 +286,7 @@ impl SinkCommitter for LakeCommitter {
                 return Err(earlier.map_or_else(|| self.target.missing(), |earlier| self.staged_elsewhere(earlier)));
             };
             let revision = view.table.revision();
-            // A failure stands only if the table is unchanged: otherwise the commit may just have been completed.
+            // This error is returned only if the table is unchanged. Otherwise the commit may just have been completed.
             if let Some((_, error)) = failure.take_if(|(failed_at, _)| *failed_at == revision) {
                 return Err(error.or_scope(ErrorScope::Sink));
             }
@@ -358,7 +356,7 @@ impl SinkCommitter for LakeCommitter {
         if let Some(why) = contradiction {
             return Err(self.lost_history(&why));
         }
-        // Only a newer commit allows a receipt to be pruned.
+        // Only a newer commit allows a receipt to be pruned. Without one, a missing receipt means a lost commit.
         if view.is_after_head(txn_id)
             && view.staging.proof(txn_id).await?.is_none()
             && view.staging.receipts().await?.iter().all(|(other, _)| *other < txn_id)
@@ -381,6 +379,7 @@ impl SinkCommitter for LakeCommitter {
     }
 }
 
+/// Whether an operator has accepted the loss of this commit, by creating an empty receipt file.
 async fn is_waived(view: &View, txn: TxnId) -> Result<bool, SinkError> {
     Ok(matches!(view.staging.proof(txn).await?, Some(Proof::Waived)))
 }

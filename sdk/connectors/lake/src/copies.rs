@@ -12,10 +12,8 @@ use object_store::{
     },
 };
 
-/// An error quotes this much of a response.
 const QUOTED_CHARS: usize = 1024;
 
-/// Creates HTTP clients for which a copy fails unless its response confirms it.
 #[derive(Debug)]
 pub(crate) struct ConfirmingConnector;
 
@@ -50,7 +48,6 @@ impl HttpService for ConfirmingClient {
     }
 }
 
-/// Whether this is the whole result of a copy.
 fn is_confirmation(body: &str) -> bool {
     body.contains("<ETag") && body.trim_end().ends_with("</CopyObjectResult>")
 }

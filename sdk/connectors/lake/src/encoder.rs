@@ -49,7 +49,6 @@ const SLICE_BYTES_PER_COLUMN: usize = 4 << 10;
 /// Memory that the Parquet writer does not report: per file, and per column chunk's metadata.
 const FILE_OVERHEAD_BYTES: usize = 12 << 10;
 const CHUNK_OVERHEAD_BYTES: usize = 1536;
-/// One partition per this much memory is encoded as its rows arrive. The others are spilled.
 const BYTES_PER_OPEN_PARTITION: usize = 32 << 20;
 
 pub(crate) struct Encoder {
@@ -68,11 +67,10 @@ pub(crate) struct Encoder {
     pub(crate) closed: Vec<(usize, PutPayload)>,
 }
 
+/// The memory of row groups that are in progress (`encoding`), and of finished ones (`encoded`).
 #[derive(Clone, Copy, Default)]
 struct Usage {
-    /// Row groups in progress. Limited to a quarter of the memory.
     encoding: usize,
-    /// Finished row groups. Limited to half of the memory.
     encoded: usize,
 }
 

@@ -18,7 +18,8 @@
 //!   statistics.
 //! - The receipt is `receipts/<txn>.json`. It has a table id, version and head at which the transaction was committed,
 //!   and a copy of the claim records.
-//! - Claim records are at `claims/<key>`. The runtime writes a job's owner and last commit there.
+//! - Claim records are at `claims/<key>`. The runtime writes a job's owner and last commit there. A job that keeps its
+//!   state in the destination also writes *decisions*: records that decide a commit or an epoch.
 //! - The handle is at the coordinator. It has the table's id and location, the staging directory and the note's
 //!   checksum.
 //!

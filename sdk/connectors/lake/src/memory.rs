@@ -12,7 +12,7 @@ use crate::stored::{Note, Receipt};
 
 /// After an idle period, the schema and the credentials from a catalog may be out of date.
 pub(crate) const MAX_TABLE_AGE: Duration = Duration::from_secs(5);
-/// Another process may commit what an engine has prepared here.
+/// Bounds `Memory::prepared`. Under an engine, another process may commit, and nothing here then removes the entry.
 const MAX_PREPARED: usize = 16;
 
 #[derive(Default)]
@@ -46,7 +46,6 @@ struct Prepared {
 #[derive(Clone, Default)]
 pub(crate) struct Known {
     pub(crate) value: Option<Vec<u8>>,
-    /// This process has written it.
     is_own: bool,
 }
 
@@ -62,7 +61,8 @@ impl Memory {
         self.prepared.contains_key(&txn)
     }
 
-    /// The transaction's note, if this head proves that it was never appended. A head never returns.
+    /// Forgets the transaction. Returns its note if `head` is still the head that lacked it. That proves that it was
+    /// never appended, because a head never returns to an earlier value.
     pub(crate) fn take_unappended(&mut self, txn: TxnId, head: Option<TxnId>) -> Option<Arc<Note>> {
         self.prepared.remove(&txn).filter(|prepared| prepared.head == head).map(|prepared| prepared.note)
     }
@@ -101,7 +101,7 @@ impl Memory {
         self.claims.as_ref()
     }
 
-    /// The newest decision that this process has written, with its value.
+    /// The newest decision that this process has written. Keys sort by age, and an empty value only requests an epoch.
     pub(crate) fn own_decision(&self) -> Option<(&str, &[u8])> {
         self.own_records().filter(|(key, value)| Claims::is_decision(key) && !value.is_empty()).last()
     }
@@ -111,8 +111,8 @@ impl Memory {
         own.filter_map(|(key, known)| Some((key.as_str(), known.value.as_deref()?)))
     }
 
-    /// The records of this process that a cleaner has removed. Any other job or command that removes them also leaves a
-    /// decision of its own, and a restore brings back older ones.
+    /// The records of this process that a cleaner has removed. Empty if `keys` has an unknown record, which no cleaner
+    /// adds: another job or a command leaves a decision of its own, and a restore brings back older records.
     pub(crate) fn cleaned_away(&self, keys: &[String]) -> Vec<(String, Vec<u8>)> {
         let is_known = |key| self.claims.as_ref().is_some_and(|claims| claims.contains_key(key));
         if !keys.iter().all(is_known) {
@@ -138,10 +138,10 @@ pub(crate) struct Changes(Mutex<Unpinned>);
 
 #[derive(Default)]
 pub(crate) struct Unpinned {
-    /// Cleared by a new object. A removal can wait for the next one.
+    /// The table has a copy of each object. Cleared by a new object; a removal can wait for the next one.
     pub(crate) is_pinned: bool,
     pub(crate) deleted: BTreeSet<String>,
-    /// The catalog has rejected a pin.
+    /// The catalog has rejected a pin, so `pins::save` tries no more.
     pub(crate) is_unsupported: bool,
 }
 

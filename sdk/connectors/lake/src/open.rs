@@ -26,7 +26,7 @@ pub(crate) struct Open {
     pub(crate) partitions: Partitions,
     pub(crate) pending: Vec<Rows>,
     pub(crate) pending_bytes: usize,
-    /// The length of `pending` before the last write.
+    /// The length of `pending` before the last write, to which `undo_write` truncates it.
     pub(crate) undo_length: usize,
     /// Yields the encoder when it is idle. It uploads nothing, so nothing is staged after an abort.
     encoder: BoxFuture<'static, Result<Encoder, SinkError>>,
@@ -90,7 +90,6 @@ impl Open {
         Ok(self)
     }
 
-    /// Also returns the note, if there are files.
     pub(crate) async fn finish(
         mut self,
         layout: &dyn Layout,

@@ -27,6 +27,7 @@ pub(crate) async fn find(view: &View) -> Result<Option<TxnId>, SinkError> {
         // Another committer may have added a receipt since this state was loaded.
         let was_appended = receipt.head == Some(txn) && receipt.table_version <= state.table_version;
         // A receipt has the version at which its commit was last seen as the head, which may be long after the append.
+        // A commit that was already the head before the recent versions is therefore not missing from them.
         if was_appended && table.head_at(&staging.key, recent.after_version).await? != Some(txn) {
             return Ok(Some(txn));
         }

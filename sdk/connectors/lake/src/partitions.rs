@@ -38,7 +38,6 @@ impl Partitions {
         Ok(Rows { bytes: memory_size(&batch) + partitions.len() * 32, batch, partitions })
     }
 
-    /// See [`Rows::partitions`].
     pub(crate) fn of_rows(&mut self, layout: &dyn Layout, batch: &RecordBatch) -> Result<Vec<usize>, SinkError> {
         let keys = layout.partition_keys(batch)?;
         if keys.is_empty() {

@@ -3,9 +3,9 @@
 //! This concerns a job that keeps its state in the destination, if its staging directory is inside a table that offers
 //! [`Pins`]. The staging directory stays authoritative, and a copy is read only once its original is gone.
 //!
-//! * The newest decision is a record of the table. An append sets it. A decision without an append takes a commit of
-//!   its own.
-//! * The objects of the state store are pinned before a decision that may refer to them.
+//! * A *decision* is the claim record by which such a job decides a commit, with its position. Their keys sort by age.
+//! * The table stores the newest decision. An append sets it. A decision without an append takes a commit of its own.
+//! * To *pin* an object of the state store is to copy it into the table, before any decision that may refer to it.
 
 use ratified_runtime::{ClientName, SinkError, TxnId, spi::commit_of_decision};
 
@@ -33,7 +33,6 @@ fn record(settings: &Settings, client: &ClientName, key: &str, value: &[u8]) -> 
     (record_key(settings, client), format!("{key} {}", String::from_utf8_lossy(value)))
 }
 
-/// The key and the value of the decision that the table has.
 pub(crate) fn decision<'a>(
     table: &'a dyn Table,
     settings: &Settings,
@@ -43,7 +42,7 @@ pub(crate) fn decision<'a>(
     Some((key, value.as_bytes()))
 }
 
-/// The record that the append of this transaction sets.
+/// The newest decision as a record of the table, if it commits this transaction. The append then stores it.
 pub(crate) fn for_append(
     target: &Target,
     table: &dyn Table,
@@ -57,7 +56,7 @@ pub(crate) fn for_append(
     })
 }
 
-/// Pins the state store and this decision, unless an append is about to do the latter.
+/// Pins the state store. Also stores this decision in the table, unless the append of its transaction is about to.
 pub(crate) async fn save(target: &Target, client: &ClientName, key: &str, value: &[u8]) -> Result<(), SinkError> {
     if target.unpinned.lock().is_unsupported {
         return Ok(());
@@ -87,7 +86,7 @@ async fn try_save(target: &Target, client: &ClientName, key: &str, value: &[u8])
             Some(attempt) => attempt,
             None => {
                 let stored = decision(&*table, settings, client);
-                // A replaced owner must not overwrite its successor's.
+                // A replaced owner must not overwrite its successor's decision. The same commit needs no new record.
                 let is_outdated = stored.is_none_or(|(stored, _)| stored < key)
                     && stored.and_then(|(_, value)| commit_of_decision(value)) != commit;
                 if is_appended || !is_outdated {

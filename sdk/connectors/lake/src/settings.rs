@@ -32,7 +32,6 @@ pub(crate) struct Settings {
     pub(crate) staging_prefix: Option<String>,
     pub(crate) staging_location: Option<String>,
     pub(crate) staging_options: Vec<(String, String)>,
-    /// The opened `staging_location`.
     pub(crate) staging_storage: Arc<OnceLock<Result<Storage, SinkError>>>,
     pub(crate) unknown_fields: UnknownFields,
     pub(crate) file_bytes: Option<u64>,

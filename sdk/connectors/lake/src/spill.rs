@@ -54,7 +54,6 @@ impl Spill {
         self.batches.contains_key(&partition)
     }
 
-    /// Whether the file or its index has reached its limit.
     pub(crate) fn is_full(&self, index_bytes: usize) -> bool {
         self.length > MAX_BYTES || self.count * size_of::<Range<u64>>() > index_bytes
     }

@@ -25,7 +25,6 @@ const CONCURRENT_REQUESTS: usize = 16;
 /// A file that moves between stores passes through memory.
 const CONCURRENT_TRANSFERS: usize = 2;
 
-/// The content of a receipt file.
 pub(crate) enum Proof {
     Receipt(Receipt),
     /// An empty file, by which an operator accepts that the commit is missing.
@@ -86,7 +85,6 @@ impl Staging {
         Ok(directories.iter().filter_map(|name| name.rsplit_once('-')?.0.parse().ok()).collect())
     }
 
-    /// The start of the final names of a transaction's files.
     pub(crate) fn file_stem(&self, txn: TxnId) -> String {
         format!("part-{txn}-{}", digest(&self.key))
     }
@@ -235,7 +233,7 @@ impl Staging {
         self.storage.delete(expired).await
     }
 
-    /// Deletes the chosen receipts. The newest of them goes last.
+    /// The newest receipt goes last, so that it still shows a loss if the deletion is interrupted.
     pub(crate) async fn delete_receipts(&self, is_chosen: impl Fn(TxnId) -> bool) -> Result<(), SinkError> {
         let ids = self.receipts().await?.into_iter().map(|(txn, _)| txn);
         let mut chosen: BTreeSet<TxnId> = ids.filter(|txn| is_chosen(*txn)).collect();

@@ -12,7 +12,6 @@ use crate::{format::Table, pins, staging, storage::Storage, target::Target};
 pub(crate) struct LakeState(pub(crate) Target);
 
 impl LakeState {
-    /// `None` if the table does not exist.
     async fn directory(&self) -> Result<Option<Directory>, Cause> {
         let Some(table) = self.0.recent().await.map_err(Cause::new)? else { return Ok(None) };
         let (storage, path) = staging::state_directory(table.storage(), &self.0.settings).map_err(Cause::new)?;
@@ -32,6 +31,7 @@ impl StateStore for LakeState {
         let Directory { storage, path, .. } = self.directory().await?.ok_or_else(|| Cause::new(self.0.missing()))?;
         storage.write(&path.join(name), bytes.into()).await.map_err(Cause::new)?;
         let mut unpinned = self.0.unpinned.lock();
+        // `pins::save` then copies the object into the table before the next decision.
         unpinned.is_pinned = false;
         unpinned.deleted.remove(name);
         Ok(())
@@ -65,6 +65,7 @@ impl StateStore for LakeState {
         let Some(Directory { table, storage, path }) = self.directory().await? else { return Ok(()) };
         storage.delete(vec![path.join(name)]).await.map_err(Cause::new)?;
         if pins::of(&*table, &self.0.settings).is_some() {
+            // The table keeps its copy until the next pin. Until then, `get` and `list` must hide that copy.
             self.0.unpinned.lock().deleted.insert(name.to_owned());
         }
         Ok(())

@@ -124,7 +124,6 @@ impl Storage {
         &self.url
     }
 
-    /// The absolute path or the URL of an object, for messages.
     pub(crate) fn display(&self, path: &Path) -> String {
         if self.local.is_some() { format!("/{path}") } else { format!("s3://{}/{path}", self.url.authority()) }
     }
@@ -163,7 +162,7 @@ impl Storage {
         Ok(())
     }
 
-    /// Returns whether S3 has deleted them all.
+    /// Returns whether S3 has deleted them all. Otherwise the caller must delete them one by one.
     pub(crate) async fn delete_in_bulk(&self, paths: Vec<Path>) -> bool {
         let open = || {
             let enabled = ("aws_disable_bulk_delete".to_owned(), "false".to_owned());

@@ -19,7 +19,6 @@ use crate::{
 
 type Loaded = (Instant, Arc<dyn Table>);
 
-/// The table of one sink.
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) format: Arc<dyn TableFormat>,
@@ -187,7 +186,6 @@ impl Target {
     }
 }
 
-/// The table lacks data that was staged or committed.
 pub(crate) fn loss(fact: String) -> SinkError {
     SinkError::lost(fact).with_scope(ErrorScope::Sink)
 }

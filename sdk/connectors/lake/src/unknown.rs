@@ -179,7 +179,6 @@ impl Unknown {
     }
 }
 
-/// The fields with one more column, at the path `parent`.
 pub(crate) fn with_column(fields: &[FieldRef], parent: &[String], column: &Field) -> Vec<FieldRef> {
     let Some((name, rest)) = parent.split_first() else { return [fields, &[column.clone().into()]].concat() };
     let widen = |field: &FieldRef| {
@@ -218,7 +217,6 @@ fn new_field(name: &str, path: &str, found: &Found, declared: Declared<'_>) -> O
     Some(field.with_nullable(true))
 }
 
-/// Applies the declared types of fields inside a new struct.
 fn with_declared(field: Field, path: &str, declared: Declared<'_>) -> Field {
     let child = |child: &FieldRef| {
         let path = format!("{path}.{}", child.name());

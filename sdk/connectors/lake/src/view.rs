@@ -14,18 +14,17 @@ use crate::{
 pub(crate) struct View {
     pub(crate) table: Arc<dyn Table>,
     pub(crate) staging: Staging,
+    /// The table's id, version and head, in the form that a receipt would store.
     pub(crate) state: Receipt,
 }
 
-/// A view that was compared with an earlier state.
 pub(crate) struct Inspected {
     pub(crate) view: View,
-    /// Why the table cannot descend from that state: it was restored or recreated, and its staging directory was not.
+    /// Set if the table was restored or recreated, and its staging directory was not. It says what differs.
     pub(crate) contradiction: Option<String>,
 }
 
 impl View {
-    /// `None` if the table does not exist.
     pub(crate) async fn find(target: &Target, client: &ClientName) -> Result<Option<Self>, SinkError> {
         let Some(table) = target.find().await? else { return Ok(None) };
         Self::of(target, client, table).await.map(Some)
@@ -80,7 +79,7 @@ impl View {
         let Some(known) = known else { return Ok(None) };
         let of_head = if known.head == self.state.head { None } else { self.receipt_of_head().await? };
         let contradiction = known.contradiction(&self.state, of_head.as_ref());
-        // If only the head was lost, the remedy for lost history would duplicate rows.
+        // If a catalog has dropped only the head, the remedy for lost history would duplicate rows.
         if let Some(replaced) = known.head.filter(|head| contradiction.is_some() && Some(*head) != self.state.head) {
             self.table.check_not_appended(&self.staging.key, replaced).await?;
         }

@@ -101,7 +101,6 @@ impl<R> LakeWriter<R> {
         Ok(())
     }
 
-    /// Stricter than the check at commit, because these rows may have arrived after the table changed.
     fn check_table(&self) -> Result<(), SinkError> {
         self.table.check(&self.layout.stored())?;
         match reassigned_name(self.layout.schema().fields(), self.table.layout()?.schema().fields()) {
@@ -115,8 +114,8 @@ impl<R> LakeWriter<R> {
         }
     }
 
-    /// This writer's share of the sink's memory.
     fn memory_bytes(&self) -> usize {
+        // The writers share the limit. The sink itself holds one more reference.
         let writers = (Arc::strong_count(&self.writers) - 1).max(1);
         (self.target.settings.memory_bytes / writers).max(MIN_MEMORY_BYTES)
     }
@@ -149,7 +148,6 @@ impl<R> LakeWriter<R> {
         }
     }
 
-    /// Rejects a record that would add too many columns, or one with too long a name.
     fn check_size(&self, records: &[R]) -> Result<(), SinkError> {
         let settings = &self.target.settings;
         let schema = self.layout.schema();
@@ -331,6 +329,7 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         self.set_table(table)?;
         self.check_table().map_err(|error| error.with_scope(ErrorScope::Sink))?;
         handle.content = content?;
+        // Lets a commit in this process skip reading the note, if the head has not moved by then.
         if let Ok((_, Some(note))) = finished
             && let Ok(head) = self.table.head(&head_key(&self.target.settings, &txn.client)).await
         {
@@ -380,7 +379,7 @@ impl<R: Send + 'static> WriterRecordHooks for LakeWriter<R> {
         let records = slice::from_ref(record);
         match self.validate(&mut Partitions::default(), records) {
             Err(error) if self.may_need_columns(&error, records) => self.check_with_columns(records),
-            // `write` reports that, so that the job can divide the transaction.
+            // `write` reports a capacity error, so that the job can divide the transaction.
             Err(error) if error.scope() == ErrorScope::Capacity => Ok(()),
             checked => checked.map(drop),
         }

@@ -52,7 +52,7 @@ pub enum ObjectStep<'a> {
     Reveal {
         /// Its key.
         key: &'a str,
-        /// The number of objects that this commit has already published.
+        /// Its position among the transaction's objects. All earlier ones are already published.
         index: usize,
     },
     /// A commit cleans up its staging folder.
@@ -75,7 +75,6 @@ pub enum ObjectStep<'a> {
 /// A hook that is called before each step. If it returns an error, the step fails with that error.
 pub(super) type StepHook = Arc<dyn Fn(&ObjectStep<'_>) -> io::Result<()> + Send + Sync>;
 
-/// The sink's step hook, if it has one.
 #[derive(Clone, Default)]
 pub(super) struct Steps(Option<StepHook>);
 
@@ -89,7 +88,6 @@ impl Steps {
     }
 }
 
-/// A file that is to be staged.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
     pub(super) key: ObjectKey,
@@ -97,10 +95,8 @@ pub(super) struct Place {
     pub(super) content_type: Arc<str>,
 }
 
-/// One kind of store.
 #[async_trait]
 pub(super) trait Backend: Send + Sync + 'static {
-    /// Returns the location of the sink's output.
     fn place(&self) -> ratified_runtime::author::Place;
 
     /// Returns how many parts of a transaction may be in flight at once. With 1, parts arrive in order.
@@ -133,11 +129,9 @@ pub(super) trait Backend: Send + Sync + 'static {
     /// The client's claim records. They are in the staging area, which readers already skip.
     fn claims(&self, client: &ClientName) -> Claims;
 
-    /// Adds the state store that lies beside the output.
     fn with_state_store(&self, capabilities: Capabilities) -> Capabilities;
 }
 
-/// A file being staged.
 #[async_trait]
 pub(super) trait Upload: Send + Sync {
     /// Stages a part. All parts but the last have the same length.

@@ -28,9 +28,7 @@ use ratified_runtime::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The default number of records per Arrow batch.
 const DEFAULT_BATCH_ROWS: usize = 8192;
-/// The largest value of `batch_rows`.
 const MAX_BATCH_ROWS: usize = 1024 * 1024;
 /// The default row group size: 32 MiB. A writer buffers up to one row group per open target.
 pub const DEFAULT_ROW_GROUP_BYTES: usize = 32 * 1024 * 1024;
@@ -190,7 +188,6 @@ impl<R> Parquet<R> {
         self
     }
 
-    /// The indexes of the columns that are written.
     fn projection(&self) -> Result<Vec<usize>, Cause> {
         if let Some(name) = self.omitted.iter().find(|name| self.schema.stored.fields().find(name).is_none()) {
             return Err(misconfigured(format!("the Parquet schema has no column {name:?}; correct omit_columns")));
@@ -362,7 +359,6 @@ struct ParquetEncoder<R> {
     pending: Vec<RecordBatch>,
     pending_rows: usize,
     pending_bytes: usize,
-    /// The `pending_bytes` at which a row group starts.
     group_start_bytes: usize,
     batch_rows: usize,
     row_group_bytes: usize,

@@ -16,7 +16,6 @@ use super::{
     names::{Layout, ObjectKey},
 };
 
-/// How many objects are inspected concurrently.
 const INSPECTIONS_IN_FLIGHT: usize = 8;
 
 /// Publishes or removes staged objects.
@@ -45,7 +44,7 @@ impl SinkCommitter for ObjectCommitter {
         if let Some(manifest) = handle.manifest {
             match manifest.read(&*self.backend, &self.layout, txn).await? {
                 Some(files) => handle.files = files,
-                // A crash may have left the empty staging folder.
+                // The manifest is gone, and every object is published. A crash may have left the empty staging folder.
                 None => return self.backend.discard(txn, None).await.map(|()| Committed::Already),
             }
         }
@@ -77,6 +76,7 @@ impl SinkCommitter for ObjectCommitter {
         let mut newest = Newest::default();
         let mut visit = |key: &str, _| {
             newest.extend(ObjectKey::parse(key).filter(|key| key.is_of(&self.layout, client)).map(|key| key.txn_id()));
+            // The listing may skip ids that are too old to be among the newest.
             newest.floor()
         };
         let is_complete = self.backend.visit_keys(&mut visit).await?;
@@ -93,7 +93,6 @@ impl ObjectCommitter {
         Self { backend, layout }
     }
 
-    /// Returns for each object whether it is already visible.
     async fn inspect_all(&self, txn: &TxnContext, handle: &ObjectHandle) -> Result<Vec<bool>, SinkError> {
         let inspections = handle.files.iter().map(|file| self.is_published(txn, file));
         stream::iter(inspections.collect::<Vec<_>>()).buffered(INSPECTIONS_IN_FLIGHT).try_collect().await

@@ -82,7 +82,6 @@ pub enum ObjectStoreSinkError {
     Url,
 }
 
-/// The settings that the writers of one sink share.
 pub(super) struct Settings<R> {
     pub(super) format: Arc<dyn Format<R>>,
     pub(super) extension: Extension,
@@ -183,9 +182,7 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
         self
     }
 
-    /// Sets the size of all parts but a file's last, [`MIN_PART_BYTES`] to [`MAX_PART_BYTES`].
-    ///
-    /// Default: 8 MiB.
+    /// Sets the size of all parts but a file's last, [`MIN_PART_BYTES`] to [`MAX_PART_BYTES`]. Default: 8 MiB.
     #[must_use]
     pub fn part_bytes(mut self, bytes: usize) -> Self {
         self.part_bytes = bytes;
@@ -193,9 +190,7 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Sets the size at which a file is rolled, 1 to [`MAX_FILE_BYTES`]. A file may exceed it by one record or by the
-    /// format's buffer.
-    ///
-    /// Default: 256 MiB.
+    /// format's buffer. Default: 256 MiB.
     #[must_use]
     pub fn file_bytes(mut self, bytes: u64) -> Self {
         self.file_bytes = bytes;
@@ -203,7 +198,6 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Sets the age at which a file is rolled, at least 1 ms. Every checkpoint also closes all files.
-    ///
     /// Default: 15 minutes.
     #[must_use]
     pub fn file_age(mut self, age: Duration) -> Self {
@@ -212,7 +206,6 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Limits the files per transaction, 1 to [`MAX_FILES`]. A job that needs more takes an early checkpoint.
-    ///
     /// Default: 20,000.
     #[must_use]
     pub fn max_files(mut self, files: u32) -> Self {
@@ -221,7 +214,6 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Limits the open targets per transaction, 1 to [`MAX_TARGETS`]. A job that needs more takes an early checkpoint.
-    ///
     /// Default: 10,000.
     #[must_use]
     pub fn max_targets(mut self, targets: usize) -> Self {
@@ -230,7 +222,6 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Limits the encoded bytes buffered across all targets. Above it, the file with the largest buffer is rolled.
-    ///
     /// Default: 1 GiB.
     #[must_use]
     pub fn max_buffer_bytes(mut self, bytes: usize) -> Self {

@@ -22,7 +22,7 @@ const BULK_DELETE: &str =
 const LOST_PARTS: &str =
     "the store has lost staged parts, unless the checksum settings have changed since they were staged";
 
-/// Codes of passing trouble, which are retried even with status 401 or 403.
+/// Codes of temporary failures, which are retried even with status 401 or 403.
 const TEMPORARY_CODES: [&str; 8] = [
     // A process that was paused after signing a request gets one of these once.
     "RequestTimeTooSkewed",
@@ -35,7 +35,7 @@ const TEMPORARY_CODES: [&str; 8] = [
     "RequestLimitExceeded",
 ];
 
-/// Statuses of passing trouble, which are retried with any code.
+/// Statuses of temporary failures, which are retried with any code.
 const TEMPORARY_STATUSES: [u16; 6] = [408, 429, 500, 502, 503, 504];
 
 /// S3 error codes that no retry fixes, with their remedies. A client renews a role's token before it expires, so an

@@ -116,7 +116,6 @@ pub trait Encoder<R>: Send {
     fn finish(self: Box<Self>, out: &mut Vec<u8>) -> Result<(), Cause>;
 }
 
-/// Gives a cause a scope, unless it has one.
 pub(super) fn scoped(cause: Cause, scope: ErrorScope) -> Cause {
     match SinkError::Rejected(cause).or_scope(scope) {
         SinkError::Rejected(cause) => cause,

@@ -2,7 +2,7 @@
 //!
 //! One key such as `a//b` fails its whole page. S3 can start a page at any key, which allows stepping over such keys,
 //! and over old objects. Apart from partitions, all keys of this sink are at most two segments below the listed folder.
-//! They sort after `<folder>/0`.
+//! They sort after `<folder>/0`. Keys that are equal up to their transaction id form a *series*, which sorts by time.
 
 use std::any::Any;
 
@@ -24,7 +24,7 @@ const PAGE_KEYS: usize = 1000;
 /// A transaction id starts with a 48-bit timestamp.
 const END_OF_TIME: u64 = 1 << 48;
 
-/// Receives keys and sizes, in any order and possibly twice. May return an id below which it needs no objects.
+/// Receives keys and sizes, in any order and possibly twice. May return a *floor*: an id below which it needs no keys.
 pub(super) type Visit<'a> = &'a mut (dyn FnMut(&str, u64) -> Option<TxnId> + Send);
 
 pub(super) async fn visit_folder(store: &impl ObjectStore, folder: &Path, visit: Visit<'_>) -> Result<(), Error> {
@@ -121,6 +121,7 @@ pub(super) async fn seek_through(pages: &dyn Pages, folder: &Path, visit: Visit<
     let mut after = format!("{prefix}0");
     let mut scan = Scan { pages, folder, prefix, visit, floor: None, size: PAGE_KEYS, count: 0 };
     while let Some(next) = scan.step(&after).await? {
+        // A page that lies within one series suggests a long one, which is bisected instead of listed.
         after = match series_of(&next).filter(|(series, _)| after.starts_with(series)) {
             Some((series, _)) => {
                 scan.newest_first(&series, next).await?;
@@ -199,14 +200,14 @@ impl Scan<'_> {
     }
 }
 
-/// A key's start up to the transaction id, and that id's timestamp. Keys of one series sort by time.
+/// A key's series, and the timestamp of its transaction id.
 fn series_of(key: &str) -> Option<(String, u64)> {
     let id = ObjectKey::parse(key)?.txn_id().to_string();
     let time = u64::from_str_radix(&id.get(..13)?.replace('-', ""), 16).ok()?;
     Some((key.rsplit_once(&id)?.0.to_owned(), time))
 }
 
-/// Sorts after every key of the series that is older than `time`, and before all others.
+/// Sorts after every key of the series that is older than `time`, and before all others. `g` follows all hex digits.
 fn key_at(series: &str, time: u64) -> String {
     if time == END_OF_TIME { format!("{series}g") } else { format!("{series}{:08x}-{:04x}", time >> 16, time & 0xffff) }
 }

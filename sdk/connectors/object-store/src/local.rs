@@ -91,15 +91,14 @@ impl Disk {
 }
 
 impl Local {
-    /// # Errors
-    /// The root is not a usable directory.
     pub(super) fn new(root: &FsPath, layout: Layout, steps: Steps) -> Result<Self, StoreError> {
         let store = LocalFileSystem::new_with_prefix(root)?.with_fsync(true);
+        // The store resolves its root but does not expose it. `sync_up` compares paths with that resolved form.
         let root = store.path_to_filesystem(&Path::from("x"))?.parent().unwrap_or(root).to_owned();
         Ok(Self { disk: Arc::new(Disk { store, root, failed_sync: FailedSync::default() }), layout, steps })
     }
 
-    /// Handles a staged file that is gone: either another committer has renamed it, or it is lost.
+    /// The result of `reveal` for a staged file that is gone: another committer has renamed it, or it is lost.
     async fn published_by_another(&self, file: &ObjectFile) -> Result<bool, SinkError> {
         match self.inspect(file).await? {
             Found::Same => Ok(false),
@@ -269,7 +268,6 @@ impl Backend for Local {
             let mut ids = Vec::new();
             for entry in entries {
                 let name = entry.map_err(at("list", &folder))?.file_name();
-                // Entries with other names do not belong to this sink.
                 ids.extend(name.to_str().and_then(|name| name.parse::<TxnId>().ok()));
             }
             ids.sort_unstable();
@@ -325,7 +323,6 @@ fn put_in_place(staged: &FsPath, target: &FsPath, is_first: bool) -> Result<Move
     }
 }
 
-/// A file being staged.
 struct LocalUpload {
     disk: Arc<Disk>,
     steps: Steps,

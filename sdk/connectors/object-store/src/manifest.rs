@@ -64,6 +64,7 @@ impl Manifest {
             if ObjectKey::parse(key).is_some_and(|key| key.belongs_to(txn) && key.layout() == layout) {
                 sizes.insert(key.to_owned(), size);
             }
+            // Lets the listing skip older transactions.
             Some(txn_id)
         };
         if !backend.visit_keys(&mut visit).await? {

@@ -43,12 +43,9 @@ const MARK: &str = "ratified-mark";
 /// one response is not enough.
 const COMPLETE_ATTEMPTS: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The longest upload id or part tag that is accepted.
 const MAX_TAG_BYTES: usize = 1024;
-/// Longest marker that is read.
 const MAX_MARKER_BYTES: u64 = 16 * 1024;
 
-/// A store with multipart uploads.
 pub(super) struct Multipart<S> {
     store: Arc<S>,
     layout: Layout,
@@ -301,7 +298,6 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
         for location in self.list(&folder).await? {
             let Some(rest) = location.prefix_match(&folder) else { continue };
             let names: Vec<String> = rest.map(|part| part.as_ref().to_owned()).collect();
-            // Objects with other names do not belong to this sink.
             if let [txn_id, number] = names.as_slice()
                 && (FileNumber::parse(number).is_some() || number == MANIFEST)
             {
@@ -312,7 +308,6 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
     }
 }
 
-/// An upload in progress.
 struct MultipartUpload<S> {
     store: Arc<S>,
     steps: Steps,

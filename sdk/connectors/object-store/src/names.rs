@@ -13,13 +13,11 @@ use thiserror::Error;
 
 /// The folder of all keys that readers must ignore. No target has this name: targets start with a letter or digit.
 const RESERVED: &str = "_ratified";
-/// The name of a transaction's manifest in its staging folder.
 pub(super) const MANIFEST: &str = "manifest";
 /// Longest prefix, in bytes: keys stay well below the 1024 bytes that S3 allows.
 pub(super) const MAX_PREFIX_BYTES: usize = 256;
 const TXN_ID_CHARS: usize = 36;
 
-/// The folders of a sink under its key prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Layout {
     prefix: Arc<str>,
@@ -32,7 +30,6 @@ impl Layout {
         Some(Self { prefix: Arc::from(path.as_ref()) })
     }
 
-    /// Returns the folder of all staged data.
     pub(super) fn staging(&self) -> Path {
         self.path(RESERVED)
     }
@@ -66,7 +63,6 @@ impl Layout {
         self.path(&format!("{RESERVED}/{}/{}/{MANIFEST}", txn.client, txn.txn_id))
     }
 
-    /// Returns the folder of a target's objects.
     pub(super) fn target_folder(&self, target: &TargetName) -> Path {
         self.path(target.as_str())
     }
@@ -246,7 +242,6 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// A text that is not the key of an object of this sink.
 #[derive(Debug, Error)]
 #[error("{0:?} is not the key of an object of this sink")]
 pub(super) struct NotAKey(String);

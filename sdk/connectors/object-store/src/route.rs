@@ -23,7 +23,6 @@ impl<R> Route<R> {
         Self { default, target: None, partition: None, split: None }
     }
 
-    /// The target of all records, unless they are routed.
     pub(super) fn only_target(&self) -> Option<&TargetName> {
         self.target.is_none().then_some(&self.default)
     }

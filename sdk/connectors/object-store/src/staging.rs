@@ -21,7 +21,7 @@ use ratified_runtime::{Cause, ErrorScope, SinkError, TxnContext};
 /// The most parts that S3 allows in one file.
 const MAX_PARTS: usize = 10_000;
 
-/// The files of an open transaction. Dropping it cancels the uploads in flight.
+/// Dropping it cancels the uploads in flight.
 pub(super) struct Staging<R> {
     settings: Arc<Settings<R>>,
     backend: Arc<dyn Backend>,
@@ -45,7 +45,6 @@ struct OpenFile<R> {
 /// The encoded bytes of one file, which are split into parts.
 struct Output {
     upload: Arc<LazyUpload>,
-    /// Encoded and not yet sent.
     buffer: Vec<u8>,
     parts: usize,
     bytes: u64,
@@ -191,7 +190,6 @@ impl<R: 'static> Staging<R> {
         Ok(())
     }
 
-    /// Starts the upload of a part, once the number in flight is below the limit.
     async fn send(&mut self, upload: Arc<LazyUpload>, part: usize, data: Bytes) -> Result<(), SinkError> {
         check_part(&upload, part)?;
         self.spawn(async move { upload.put(part, data).await }).await

@@ -161,7 +161,7 @@ impl<R: Send + 'static> ObjectWriter<R> {
                 Ok(added) => self.staged_bytes = self.staged_bytes.saturating_add(added),
                 Err(error) => {
                     staging.drain().await;
-                    // A format that batches records may fail because of another one.
+                    // A format that converts several records at once may have failed on a different one.
                     let is_this_record = match error.scope() {
                         ErrorScope::Record => self.settings.format.borrowed_rows() == 1,
                         scope => scope == ErrorScope::Capacity,

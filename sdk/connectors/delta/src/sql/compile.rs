@@ -100,7 +100,6 @@ impl<'a> Compiler<'a> {
         Ok(Node::Compare([expect(a, kind, left)?, expect(b, kind, right)?].into(), holds))
     }
 
-    /// `None` if the expression is not a reference to a column.
     fn column(self, expression: &Expr) -> Result<Option<(Vec<usize>, &'a DataType)>, String> {
         let Some(names) = column_names(expression) else { return Ok(None) };
         let found = find_column(self.columns, &names);

@@ -22,7 +22,6 @@ const PROPERTY: &str = "delta.constraints.";
 /// Bounds the depth of the expression tree.
 const MAX_SQL_BYTES: usize = 64 << 10;
 
-/// A table's CHECK constraints.
 pub(crate) struct Constraints(Vec<Constraint>);
 
 struct Constraint {
@@ -44,7 +43,6 @@ impl Constraints {
         Ok(Self(constraints))
     }
 
-    /// Each constraint's text, by its property.
     pub(crate) fn texts(&self) -> BTreeMap<String, String> {
         self.0.iter().map(|constraint| (constraint.property.clone(), constraint.sql.clone())).collect()
     }

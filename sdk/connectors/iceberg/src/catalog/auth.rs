@@ -101,6 +101,7 @@ impl OAuth {
         let request = self.client.post(self.url.clone()).form(&self.form);
         let grant: Grant = http::send(request, None, Certainty::Determinate).await?.json()?;
         let seconds = grant.expires_in.as_u64().or_else(|| grant.expires_in.as_str()?.parse().ok());
+        // Renews after four fifths of the lifetime, before requests start to fail.
         let renew_after = Duration::from_secs(seconds.unwrap_or(3600)) / 5 * 4;
         Ok(cached.insert(Token { value: grant.access_token, requested, renew_after }).value.clone())
     }

@@ -5,7 +5,7 @@
 use ratified_lake::excerpt;
 use serde_json::Value;
 
-/// Error types that mean passing trouble, with any status.
+/// Error types of temporary failures, with any status.
 const TEMPORARY_TYPES: &[&str] = &[
     // AWS.
     "BandwidthLimitExceeded",
@@ -40,14 +40,13 @@ const TEMPORARY_TYPES: &[&str] = &[
     "temporarily_unavailable",
 ];
 
-/// Messages of passing trouble that has no type of its own. A catalog may forward the throttling of STS or KMS, and a
-/// process may be paused after it has signed a request.
+/// Messages of temporary failures that have no type of their own. A catalog may forward the throttling of STS or KMS,
+/// and a process may be paused after it has signed a request.
 const TEMPORARY_TEXTS: [&str; 2] = ["rate exceeded", "signature expired"];
 
 /// Where a body names its type: in the REST specification, in AWS, in Databricks and in OAuth.
 const TYPE_POINTERS: [&str; 4] = ["/error/type", "/__type", "/error_code", "/error"];
 
-/// A response whose status is not a success.
 pub(super) struct Failure {
     status: u16,
     types: Vec<String>,
@@ -67,7 +66,6 @@ impl Failure {
         Self { status, types, message, is_json: json.is_object() }
     }
 
-    /// Whether the type or the message shows passing trouble, whatever the status says.
     pub(super) fn names_passing_trouble(&self) -> bool {
         let message = self.message.to_ascii_lowercase();
         TEMPORARY_TYPES.iter().any(|name| self.has_type(name))

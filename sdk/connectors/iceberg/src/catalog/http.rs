@@ -39,7 +39,6 @@ pub(super) fn join<'a>(base: &Url, segments: impl IntoIterator<Item = &'a str>) 
     url
 }
 
-/// A client for requests to `url`.
 pub(super) fn client(url: &Url, properties: &Properties) -> Result<Client, SinkError> {
     let mut headers = HeaderMap::new();
     let named = properties.iter().filter_map(|(key, value)| Some((key.strip_prefix("header.")?, value)));
@@ -63,7 +62,6 @@ pub(super) fn client(url: &Url, properties: &Properties) -> Result<Client, SinkE
     builder.build().map_err(SinkError::unusable)
 }
 
-/// A complete response with any status.
 pub(super) struct Response {
     pub(super) status: u16,
     /// `None` for a success.
@@ -116,7 +114,6 @@ impl Response {
         self.failure.as_ref().is_some_and(is_of_kind)
     }
 
-    /// Converts an unsuccessful status to an error.
     pub(super) fn check(&self) -> Result<(), SinkError> {
         let Some(failure) = &self.failure else { return Ok(()) };
         Err(match failure.remedy() {

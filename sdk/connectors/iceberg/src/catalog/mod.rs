@@ -45,7 +45,6 @@ pub(crate) struct Catalog {
     auth: Auth,
     signer: Option<Signer>,
     vending: Mutex<Vending>,
-    /// Whether a load has found the table.
     was_found: AtomicBool,
     namespace: Vec<String>,
     name: String,
@@ -76,7 +75,6 @@ struct LoadResponse {
     storage_credentials: Vec<Vended>,
 }
 
-/// A table as the catalog returned it.
 pub(crate) struct Loaded {
     pub(crate) metadata: Metadata,
     /// The catalog's properties and the table's, which include storage settings.
@@ -141,7 +139,6 @@ impl Catalog {
         })
     }
 
-    /// `None` if the table does not exist.
     pub(crate) async fn load(&self, snapshots: Snapshots, wants_vended: bool) -> Result<Option<Loaded>, SinkError> {
         let query = [("snapshots", if matches!(snapshots, Snapshots::All) { "all" } else { "refs" })];
         let plain = || self.client.get(&self.table_url).query(&query).header("cache-control", "no-cache");
@@ -152,7 +149,7 @@ impl Catalog {
             self.send(plain, Certainty::Determinate).await?
         };
         if response.status == 404 && !response.has_failed(Failure::names_passing_trouble) {
-            // A gateway returns its own 404 while it has no route to the catalog.
+            // A gateway returns its own 404, without JSON, while it has no route to the catalog.
             let is_unrouted = self.was_found.load(Relaxed) && response.has_failed(|failure| !failure.is_json);
             return if is_unrouted { Err(response.temporary()) } else { Ok(None) };
         }

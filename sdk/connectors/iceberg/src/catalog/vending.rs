@@ -7,7 +7,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Vending {
-    /// A property sets the header.
+    /// A client property sets the delegation header, so a load adds none.
     Configured,
     Untried,
     /// The catalog has accepted the last request.
@@ -24,7 +24,7 @@ impl Vending {
         }
     }
 
-    /// Whether a refusal with this status is an outage. A job that has had credentials may have no others.
+    /// Whether to retry a refusal with this status. A job that has had vended credentials may have no others to use.
     pub(super) fn is_outage(self, status: u16) -> bool {
         self == Self::Accepted && status != 403
     }

@@ -56,15 +56,14 @@ pub(crate) fn choose<'a>(
     if small.len() < 2 { Vec::new() } else { small }
 }
 
-/// A manifest that replaces others.
 pub(crate) struct Merged {
     pub(crate) listed: ManifestFile,
     pub(crate) bytes: Vec<u8>,
-    /// Their locations.
+    /// The locations of the manifests that it replaces.
     pub(crate) replaced: Vec<String>,
 }
 
-/// Merges each group of like manifests. `types` are those of the partition fields.
+/// Merges each set of manifests with the same Avro type, numbered from 1. `types` are those of the partition fields.
 pub(crate) fn merge(snapshot: &NewSnapshot<'_>, manifests: Vec<Decoded<'_>>, types: &[PrimitiveType]) -> Vec<Merged> {
     let mut groups: Vec<Vec<Decoded<'_>>> = Vec::new();
     for manifest in manifests {

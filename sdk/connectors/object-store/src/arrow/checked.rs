@@ -20,9 +20,9 @@ use super::{
 };
 use crate::shown::{excerpt, quoted};
 
-/// The settings and the outcome of converting one batch.
 pub(super) struct Conversion {
-    /// Set when an error is the fault of the record's type or of the table.
+    /// Set just before an error that is the fault of the record's type or of the table. `BatchBuilder::push` then stops
+    /// the job instead of rejecting one record.
     pub(super) is_mismatch: Cell<bool>,
     /// `None` for a file, where an unknown field is like any other difference from the schema.
     pub(super) unknown_fields: Option<UnknownFields>,
@@ -36,12 +36,11 @@ impl Conversion {
     }
 }
 
-/// The destination of a value.
 #[derive(Clone, Copy)]
 pub(super) struct Column<'a> {
     pub(super) field: &'a Field,
     pub(super) conversion: &'a Conversion,
-    /// `false` inside a map, whose shape is part of the record's content.
+    /// `false` inside a map, whose shape is part of the record's content. A mismatch there rejects only that record.
     is_typed: bool,
 }
 

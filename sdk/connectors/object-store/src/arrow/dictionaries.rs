@@ -29,7 +29,6 @@ fn has_useless_dictionary(chunk: &ColumnChunkMetaData) -> bool {
         && plain_bytes(chunk).is_some_and(|plain| chunk.uncompressed_size() * 3 >= plain * 2)
 }
 
-/// The size of the values without a dictionary.
 fn plain_bytes(chunk: &ColumnChunkMetaData) -> Option<i64> {
     let values = chunk.num_values() - i64::try_from(chunk.statistics()?.null_count_opt()?).ok()?;
     match chunk.column_type() {

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use arrow_schema::TimeUnit;
 
-/// Whether a float with this many significant bits holds the integer.
 pub(super) fn fits_mantissa(value: i128, bits: u32) -> bool {
     let magnitude = value.unsigned_abs();
     magnitude.leading_zeros() + magnitude.trailing_zeros() + bits >= u128::BITS
@@ -53,7 +52,6 @@ pub(crate) fn fits_scale(text: &str, scale: i8) -> bool {
         .all(|digit| digit == b'0')
 }
 
-/// The text before and after the decimal point, without the sign.
 fn split_digits(text: &str) -> (&str, &str) {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     unsigned.split_once('.').unwrap_or((unsigned, ""))

@@ -28,7 +28,6 @@ pub fn finish_file(writer: &mut ArrowWriter<Vec<u8>>) -> Result<ParquetMetaData,
     for_old_readers(writer.inner_mut(), &metadata).map(|()| metadata)
 }
 
-/// Changes the footer at the end of `output`.
 pub(super) fn for_old_readers(output: &mut Vec<u8>, metadata: &ParquetMetaData) -> Result<(), ParquetError> {
     let columns = metadata.file_metadata().schema_descr().num_columns();
     if !column_orders(output, columns).is_some_and(|orders| orders.contains(&IEEE_754_ORDER)) {

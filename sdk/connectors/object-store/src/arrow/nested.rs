@@ -15,7 +15,6 @@ use super::{
 };
 use crate::shown::{listed, quoted};
 
-/// The serializer of a struct, list or map.
 pub(super) struct Nested<'a, C> {
     inner: C,
     column: Column<'a>,
@@ -63,6 +62,7 @@ impl<'a, C> Nested<'a, C> {
         }
     }
 
+    /// An error that stops the job. `BatchBuilder::push` reads the flag, because a serde error carries only text.
     fn stop<E: Error>(&self, why: String) -> E {
         self.column.conversion.is_mismatch.set(true);
         E::custom(why)
@@ -79,7 +79,6 @@ impl<'a, C> Nested<'a, C> {
         self.column.child(field)
     }
 
-    /// The defaults of the children that the record has omitted.
     #[cold]
     fn defaults<E: Error>(&self) -> Result<Vec<(Column<'a>, Value)>, E> {
         let omitted = self.children.iter().zip(&self.supplied).filter(|(_, is_supplied)| !**is_supplied);

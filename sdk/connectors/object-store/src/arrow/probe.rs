@@ -13,7 +13,6 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-/// A type's request for a value.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Request {
     Primitive(DataType),

@@ -44,7 +44,6 @@ impl<'a> ArrowValue<'a> {
         Self { are_floats_whole, ..self }
     }
 
-    /// Looks a dictionary's value up.
     #[inline]
     fn resolved(self) -> Self {
         let array = self.array;
@@ -119,7 +118,7 @@ impl<'a> ArrowValue<'a> {
         serializer.serialize_str(&text)
     }
 
-    /// A letter has the number of units for a time that has no text.
+    /// For a time without a text form: a dead letter gets its number of units, and any other use gets `error`.
     fn count<S: Serializer>(self, error: S::Error, serializer: S) -> Result<S::Ok, S::Error> {
         let counts = self.is_letter.then(|| counts(&self.array.slice(self.index, 1)).ok()).flatten();
         counts.ok_or(error)?.value(0).serialize(serializer)

@@ -12,13 +12,13 @@ use serde_json::Value;
 /// The metadata key of a column's default, as JSON. An empty value means that the sink cannot evaluate the default.
 pub const COLUMN_DEFAULT: &str = "ratified.default";
 
-/// The fate of a field without a column.
 pub(super) enum Verdict {
     Skip,
     Reject(&'static str),
     Stop,
 }
 
+/// Decides on a field without a column. Under `Add`, `Stop` makes the lake writer add the column and convert again.
 pub(super) fn apply_policy(policy: UnknownFields, shape: impl FnOnce() -> Shape) -> Verdict {
     match policy {
         UnknownFields::Ignore => Verdict::Skip,

@@ -38,7 +38,6 @@ pub(super) const fn nanos_per(unit: TimeUnit) -> i128 {
     }
 }
 
-/// The type of a date, time or timestamp column.
 #[derive(Clone, Copy)]
 pub(crate) struct Temporal {
     kind: Kind,
@@ -124,7 +123,6 @@ impl Temporal {
     }
 }
 
-/// The input that remains to be parsed.
 struct Text<'a>(&'a str);
 
 impl Text<'_> {

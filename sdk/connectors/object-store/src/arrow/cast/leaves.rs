@@ -191,7 +191,6 @@ pub(crate) fn counts(array: &dyn Array) -> Result<Int64Array, Cause> {
     Ok(convert(&integers, &DataType::Int64, "")?.as_primitive().clone())
 }
 
-/// The inverse of [`counts`].
 pub(crate) fn from_counts(counts: Int64Array, wanted: &DataType, path: &str) -> Result<ArrayRef, Cause> {
     retyped(&convert(&(Arc::new(counts) as ArrayRef), &integer_of(wanted), path)?, wanted)
 }

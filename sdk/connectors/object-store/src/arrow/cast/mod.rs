@@ -59,6 +59,7 @@ pub(crate) fn cast_column(array: &ArrayRef, found: &Field, wanted: &DataType, pa
 
 #[derive(Clone, Copy)]
 struct Cast {
+    /// `Some` for a table. `None` for a file, which has no such policy.
     unknown_fields: Option<UnknownFields>,
     allows_missing: bool,
 }
@@ -109,7 +110,6 @@ impl Cast {
         Err(self.mismatch_of_extra(why, array, wanted, prefix))
     }
 
-    /// Whether a column that the schema lacks is left out.
     fn skips(self, field: &Field) -> bool {
         match self.unknown_fields {
             Some(UnknownFields::Ignore) => true,
@@ -231,7 +231,6 @@ fn check_nulls(column: &ArrayRef, field: &Field, parent: Option<&StructArray>, p
     Ok(())
 }
 
-/// A column that repeats its default.
 fn defaults(field: &FieldRef, rows: usize) -> Result<ArrayRef, Cause> {
     let schema = Arc::new(Schema::new(vec![field.clone()]));
     let one = to_record_batch(&schema, &[serde_json::Map::new()]).map_err(misconfigured)?;

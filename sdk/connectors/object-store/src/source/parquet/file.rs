@@ -37,7 +37,6 @@ pub(super) struct ParquetFile {
     group: Option<Group>,
 }
 
-/// The row group that is being read.
 struct Group {
     reader: ParquetRecordBatchReader,
     /// Rows that are decoded, but not returned yet.

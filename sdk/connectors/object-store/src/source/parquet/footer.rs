@@ -1,4 +1,4 @@
-//! Identifies a Parquet file. Everything here blocks.
+//! Identifies a Parquet file. Its first row tells a rewrite from a new delivery. Everything here blocks.
 
 use std::{
     fs::File,

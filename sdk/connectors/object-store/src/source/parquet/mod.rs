@@ -87,9 +87,10 @@ pub struct ParquetSource {
     follows: bool,
     /// Shared with the function that opens the files.
     max_page_bytes: Arc<AtomicU64>,
-    /// A position of version 1, and its equivalent.
+    /// A position of version 1, which counts files and has no `directory`, and its equivalent in the current format.
     migrated: Option<(ParquetPosition, DirectoryPosition)>,
-    /// Nothing was read since a seek to that position. The job then sees its equivalent as progress, and commits it.
+    /// Nothing was read since a seek to that position, so `position` still returns it. After the next read, the job
+    /// sees the equivalent as progress, and commits it.
     is_unmigrated: bool,
 }
 
