@@ -172,7 +172,7 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         );
         let written =
             session.query_typed("write the decision ABORT", &abort, &[(&id, Type::UUID), (&client, Type::TEXT)]).await;
-        // The local transaction is running. Nothing is wrong with the session.
+        // The local transaction is still running and holds the key. The session stays usable.
         if written.as_ref().is_err_and(|failure| failure.is(&SqlState::LOCK_NOT_AVAILABLE)) {
             self.end(session, "ROLLBACK").await?;
             return Ok(Verdict::Unknown);
@@ -215,7 +215,6 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         self.settle(&agreeing, differing).await.map_err(failed)
     }
 
-    /// Records the results of the comparison, and removes old rows.
     async fn settle(&self, agreeing: &[HalfId], differing: Vec<HalfId>) -> Result<Tended, Failure> {
         let session = self.begin().await?;
         let settled = self.note(&session, "SETTLED", agreeing).await?;
@@ -302,6 +301,7 @@ fn agrees(state: Result<HalfState, HalfError>, is_commit: bool) -> Result<Option
         Ok(HalfState::Unknown) => Ok(None),
         Ok(HalfState::Committed) => Ok(Some(is_commit)),
         Ok(HalfState::Rollback(_)) => Ok(Some(!is_commit)),
+        // A message that the coordinator does not know counts as rolled back.
         Err(HalfError::NotKnown { code: Code::OutcomeExpired | Code::TxnNotFound | Code::ClientNotFound, .. }) => {
             Ok(Some(!is_commit))
         }

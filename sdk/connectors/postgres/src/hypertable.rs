@@ -17,8 +17,7 @@ pub(crate) fn hypertable_id(chunk: &str) -> Option<u32> {
     hypertable.parse().ok()
 }
 
-/// The hypertable's name for a chunk's constraint. An index has the chunk's name as a prefix, and a key has two
-/// numbers.
+/// The hypertable's name for a chunk's constraint. An index is prefixed with the chunk, and a key with two numbers.
 pub(crate) fn parent_constraint<'a>(chunk: &str, name: &'a str) -> &'a str {
     let after_number = |text: &'a str| {
         let (number, rest) = text.split_once('_')?;

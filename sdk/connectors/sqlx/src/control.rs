@@ -32,11 +32,12 @@ pub(crate) struct Control<D: Driver> {
     /// The table is that of [`SqlSink::dead_letters`](crate::SqlSink::dead_letters).
     pub(crate) has_letters: bool,
     pub(crate) letter_table: OnceCell<LetterTable>,
+    /// Which control tables have the job's position. See `home`.
     pub(crate) home: OnceCell<Home>,
     /// Stands in for `home` while the table does not exist.
     pub(crate) no_home: Home,
     pub(crate) lease: Lease<D>,
-    /// The last token of the table, and a condition that holds while it is valid.
+    /// The table's last token, which changes if it is recreated, and an SQL condition that holds while it is valid.
     pub(crate) token: Mutex<Option<(String, String)>>,
     /// The sink is a job's dead-letter sink, with any handler.
     is_for_letters: AtomicBool,
@@ -54,7 +55,7 @@ pub(crate) struct Job<D: Driver> {
 }
 
 impl<D: Driver> Job<D> {
-    /// That of the first sink.
+    /// The `Control` of the job's first SQL sink, which is its output.
     pub(crate) fn output(&self) -> Option<Arc<Control<D>>> {
         self.output.get()?.upgrade()
     }
@@ -273,8 +274,8 @@ impl<D: Driver> Control<D> {
 
     pub(crate) async fn commit_alone(&self, change: &str, marker: Marker<'_>) -> Result<(), SinkError> {
         if !D::QUERIES_SEVERAL {
-            // Reading the count would hold the marker's lock between two requests. This way, the server logs each
-            // conflict.
+            // This driver would hold the marker's lock between two requests to read the count, so a conflict fails the
+            // statement instead. The server then logs each conflict.
             let mut connection = self.connect().await?;
             let sql = format!("{}; {}; COMMIT", D::Dialect::begin_control(), D::Dialect::required(change));
             return connection
@@ -308,14 +309,14 @@ impl<D: Driver> Control<D> {
             checked => checked?,
         };
         if self.has_rows().await? {
-            // The first transaction then stops with its own remedy.
+            // If they have escaped, the first transaction stops the job with a more precise remedy.
             return Ok(!self.has_escaped_rows().await?);
         }
         let Some(query) = D::Dialect::hidden_rows(&self.table) else { return Ok(false) };
         Ok(!self.run(&query).await?.0.is_empty())
     }
 
-    /// Whether the job's handler has committed rows by itself.
+    /// Whether rows have escaped: the job's handler has committed them by itself, without the position.
     async fn has_escaped_rows(&self) -> Result<bool, SinkError> {
         let Some(job) = self.job() else { return Ok(false) };
         let name = text::<D::Dialect>(&format!("escaped/{}/{}", job.name, self.home().await?.spelling));
@@ -334,7 +335,7 @@ impl<D: Driver> Control<D> {
     }
 
     pub(crate) async fn evict(&self, lock: i64) -> Result<(), SinkError> {
-        // No handler has run without them.
+        // No handler has run without the control tables.
         let Some(Tables { schema, .. }) = self.existing_tables().await? else { return Ok(()) };
         for statement in self.run(&D::Dialect::evictions(lock, schema)).await?.0 {
             match self.run(&statement).await {

@@ -40,7 +40,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// * `seek`, `accept`, `reset` and `redrive` do not call the function. After you have moved the job, set the row
     ///   yourself.
     /// * If the other program locks the row before its other statements, do the same in [`on_begin`](Self::on_begin).
-    /// * The sink must be the first one of `Job::named` or `JobSink::named`.
+    /// * The sink must be the one that commits the position: the only sink of `Job::named` or `JobSink::named`, or the
+    ///   first member of its `Composite`.
     #[must_use]
     pub fn cursor_row<P, F>(mut self, compare_and_set: F) -> Self
     where
@@ -57,7 +58,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
                 let first = compare_and_set(D::lend(connection), &change);
                 let mut has_matched = first.await?;
                 if !has_matched && !positions.has_output() {
-                    // This is how a job or a loop starts at the row.
+                    // A commit without records may adopt the position that the other program has stored in the row.
                     change.previous = Some(change.next.clone());
                     let second = compare_and_set(D::lend(connection), &change);
                     has_matched = second.await?;

@@ -85,7 +85,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
 
     async fn run_prologue(&self, open: &mut Open<D>, position: Option<&CommittedPosition>) -> Result<(), Failure> {
         if self.handler.invalidation.replace_token(&mut open.connection).await? {
-            // Its row count is a `SELECT` that reads no table.
+            // In MySQL, its row count is a `SELECT` that reads no table, which must not count as a read of the handler.
             open.reads = open.reads.map(|reads| reads + 1);
         }
         let Some(position) = position else { return Ok(()) };
@@ -131,7 +131,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         }
     }
 
-    /// A batch handler and a spool share a transaction in any case. The flush checks any other.
+    /// Warns if several records share a MySQL snapshot and the flush does not check that (`reads` is `None`). That
+    /// applies to a batch handler and a spool, which share a transaction in any case.
     fn count_applied(&self, open: &mut Open<D>, records: usize) {
         let had_several = open.applied > 1;
         open.applied += records;
@@ -263,7 +264,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
     }
 
     async fn evict(&self, key: &str) -> Result<(), SinkError> {
-        // Each opening of a client comes here. Its last owner may have been a command, or a version without a cache.
+        // This runs whenever a client opens. Its last owner may have been a command, or a version without a cache.
         self.handler.invalidation.mark_stale();
         let table = &self.control.home().await?.spelling;
         self.control.evict(lock(&self.control.marker_name(key), table)).await

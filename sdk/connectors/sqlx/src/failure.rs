@@ -69,7 +69,6 @@ impl Failure {
         }
     }
 
-    /// Adds the record's index to an error.
     pub(crate) fn locate(index: Option<usize>, error: SinkError) -> SinkError {
         match index {
             Some(index) => error.at_record(index),
@@ -134,8 +133,7 @@ impl Failure {
         self.origin == Origin::Program && CONFLICTS.iter().any(|conflict| text.contains(conflict))
     }
 
-    /// Whether the program blames a record with the text of a tokio-postgres error, which is the same for every error
-    /// of the server.
+    /// Whether the program blames a record with tokio-postgres's "db error", the text of every error of the server.
     pub(crate) fn may_hide_conflict(&self) -> bool {
         let text = self.cause.to_string();
         let is_opaque = text.contains("db error") && !text.contains(SQLX_PREFIX) && !text.contains("ERROR: ");

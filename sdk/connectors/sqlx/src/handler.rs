@@ -24,8 +24,7 @@ use crate::{
 
 /// The size that jobs give other sinks. A batch of it has space for 31 parameters per record.
 const STANDARD_BATCH: usize = 2048;
-/// A larger batch needs fewer statements. This one is a multiple, so splitting it into standard ones leaves no
-/// remainder.
+/// A larger batch needs fewer statements. As a multiple, this one splits into standard ones without a remainder.
 pub(crate) const LARGE_BATCH: usize = 3 * STANDARD_BATCH;
 
 /// The result of a handler. Write it as `Box::pin(async move { ...; Ok(()) })`.
@@ -83,7 +82,7 @@ impl BatchSizes {
 
     fn succeeded(&self, records: usize) {
         self.proven.fetch_max(records, Relaxed);
-        // One large record must not keep all later batches small.
+        // The limit grows again by about 3%, because one large record must not keep all later batches small.
         self.limit.fetch_max(records + records.div_ceil(32), Relaxed);
     }
 }

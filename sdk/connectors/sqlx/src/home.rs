@@ -1,9 +1,8 @@
-//! Finds the control tables that have a job's position, and the name under which they know its table.
+//! Finds the control tables that have a job's position, and the name (its *spelling*) under which they know its table.
 //!
 //! 1. The control tables in the search path, or in the default database, are used if their marker is for this table,
 //!    unless a [rebuilt table](crate::rebuilds) has replaced it.
-//! 2. Otherwise any other readable ones with such a marker are. The job keeps using them, so it also fences an older
-//!    copy.
+//! 2. Otherwise any other readable ones with such a marker are. The job keeps using them, which fences an older copy.
 //! 3. Otherwise this is a first start, unless another marker is for a table that may have become this one.
 
 use std::sync::PoisonError;
@@ -45,7 +44,7 @@ impl<D: Driver> Control<D> {
     pub(crate) async fn home(&self) -> Result<&Home, SinkError> {
         let search = || async {
             let home = Box::pin(self.find_home()).await.map_err(Some)?;
-            // A parked job must search again once a migration has created its table.
+            // `Err(None)` keeps the result out of the cache: a waiting job must search again once its table exists.
             if home.table_schema.is_empty() && !self.is_for_letters() {
                 return Err(None);
             }
@@ -86,8 +85,8 @@ impl<D: Driver> Control<D> {
                         .confirm_home(&live, Home { spelling: spelling.unwrap_or(home.spelling), ..home })
                         .await;
                 }
-                // Another tenant's job has these control tables. With another target, this one stops before it fences
-                // that job.
+                // The marker is that of another tenant's job. With the qualified name as its target, this job stops
+                // before it fences that one.
                 Relation::Namesake { spelling } if spelling == self.table && recorded.control.schema != own.schema => {
                     home.spelling = qualified::<D::Dialect>(&own.schema, &own.name);
                 }
@@ -96,7 +95,7 @@ impl<D: Driver> Control<D> {
         }
 
         let mut others = self.recorded_elsewhere(default.as_ref(), &job.name).await?;
-        // A backup of the control tables may match too.
+        // A backup of the control tables may match too, so the best fit is sorted last and tried first.
         others.sort_by_key(|other| {
             (
                 other.written_id() == Some(own.id.as_str()),
@@ -185,7 +184,6 @@ impl<D: Driver> Control<D> {
         }
     }
 
-    /// The schema of the control tables, if they exist.
     pub(crate) async fn control_schema(&self) -> Result<Option<String>, SinkError> {
         if let Some(schema) = &self.home().await?.elsewhere {
             return Ok(Some(schema.clone()));
@@ -252,7 +250,7 @@ impl<D: Driver> Control<D> {
     pub(crate) async fn table_token(&self) -> Result<Option<String>, SinkError> {
         self.checked_table().await?;
         let markers = &self.tables().await?.markers;
-        // Any other sink would pay a request for each transaction.
+        // In MySQL, only the job's output has a token. Any other sink would pay a request for each transaction.
         if !D::Dialect::HAS_STABLE_IDS && !self.is_output() {
             return Ok(None);
         }

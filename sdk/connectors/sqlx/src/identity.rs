@@ -34,7 +34,6 @@ impl Name {
     }
 }
 
-/// A table in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Table {
     pub(crate) schema: String,
@@ -127,8 +126,8 @@ impl Recorded {
         }
     }
 
-    /// The id of the table that the job last wrote, unless a restore has changed all ids. Empty if that table was
-    /// replaced.
+    /// The id of the table that the job last wrote, or empty if that was replaced. `None` if no valid id is recorded,
+    /// as in MySQL or after a restore.
     pub(crate) fn written_id(&self) -> Option<&str> {
         self.marker.target_id.as_ref().filter(|_| !self.control.id.is_empty())?;
         match tokens_in(&self.tokens).find(|(_, token)| self.is_current(token)) {
@@ -147,8 +146,7 @@ impl Recorded {
         })
     }
 
-    /// Whether this may be a rebuild of the live job, and neither its backup nor a job that ended long before its
-    /// recent commits.
+    /// Whether this may be a rebuild of the live job: neither its backup, nor a job that ended long before its commits.
     pub(crate) fn ran_beside(&self, live: &Self) -> bool {
         // An id begins with its time, in 48 bits.
         let millis = |txn: &TxnId| u128::from_be_bytes(*txn.as_bytes()) >> 80;

@@ -2,6 +2,11 @@
 //! [`SqlSink`].
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// Terms of this crate:
+// * A *marker* is a row of a control table that holds a client's position. Each commit replaces it by compare-and-set.
+// * The *guard* is the SQL that prevents or detects a handler's own COMMIT or ROLLBACK.
+// * Rows have *escaped* if a handler has committed them without the marker. An `escaped` row then stops every start.
+// * The *flush* follows the handler's last call. It runs deferred checks, and restores the session's role.
 mod after_commit;
 mod attachments;
 mod check;

@@ -28,6 +28,7 @@ fn is_table(name: &str) -> String {
     format!("TABLE_SCHEMA = {schema} AND TABLE_NAME = {}", text::<MySql>(&table))
 }
 
+/// Fails with `SUBQUERY_HAS_SEVERAL_ROWS`, which `is_conflict` recognizes, unless the condition holds.
 fn fail_unless(condition: &str) -> String {
     format!("SELECT (SELECT 'checked' UNION ALL SELECT 'failed' FROM DUAL WHERE NOT ({condition}))")
 }
@@ -195,8 +196,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         format!("SET autocommit = 0; {level} START TRANSACTION")
     }
 
-    /// Nothing prevents a COMMIT, or the implicit one of DDL. But either also commits this row. The timeout frees the
-    /// locks of a dead host.
+    /// Nothing prevents a COMMIT, or the implicit one of DDL. But either also commits the `escaped` row, which only the
+    /// sink's own commit deletes first. The timeout frees the locks of a dead host.
     fn guard(Scope { schema, markers, escaped, lock, idle_timeout, .. }: &Scope) -> String {
         let name = lock_name(*lock, schema);
         format!(

@@ -6,8 +6,7 @@
 //! Further calls also distinguish a conflict from a bad record, if the handler has discarded PostgreSQL's message:
 //!
 //! * A deadlock either passes, or leaves another session waiting for a lock of an earlier record.
-//! * A serialization failure recurs as long as the snapshot lasts. It needs another transaction that has committed
-//!   since.
+//! * A serialization failure recurs as long as the snapshot lasts, and needs another transaction's later commit.
 
 use std::{any::TypeId, time::Duration};
 
@@ -22,7 +21,7 @@ use crate::{
     transaction::Open,
 };
 
-/// A record that gives only the consequence this often has a handler that ignores the error.
+/// A record that gives only "transaction is aborted" this often has a handler that ignores the real error.
 const MAX_CALLS: usize = 32;
 /// A record that is blamed this often without the server's message is taken to be invalid.
 const MAX_OPAQUE_CALLS: usize = 3;
@@ -36,7 +35,7 @@ pub(crate) fn is_postgres<D: Driver>() -> bool {
 }
 
 fn max_calls<D: Driver>(failure: &Failure, call: Duration) -> usize {
-    // The rollback checks a message that the handler has kept.
+    // If the handler's text names a conflict, the rollback verifies that, and no further call is needed.
     let lacks_message = is_postgres::<D>() && failure.origin == Origin::Program && !failure.mentions_conflict();
     match failure.kind {
         Kind::Swallowed => MAX_CALLS,
@@ -107,8 +106,7 @@ impl<D: Driver, R: Sync> Handler<D, R> {
     }
 }
 
-/// Whether a call has lasted long enough for the server to detect a deadlock, and this transaction still blocks
-/// another.
+/// Whether the call was long enough for the server to detect a deadlock, and this transaction still blocks another.
 async fn may_be_deadlocked<D: Driver>(open: &mut Open<D>, call: Duration) -> Result<bool, Failure> {
     let query = format!(
         "SELECT 'blocked' FROM pg_locks WHERE interval '{} ms' >= current_setting('deadlock_timeout')::interval \

@@ -1,8 +1,7 @@
 //! PostgreSQL's statements and error codes.
 //!
 //! The handler's transaction reads no row of a control table. At SERIALIZABLE, a read takes a predicate lock on a page
-//! or on the whole table, and unrelated jobs would abort each other. The checks therefore commit first, in the same
-//! request.
+//! or table, and unrelated jobs would abort each other. So the checks commit first, in the same request.
 
 use ratified_postgres_connect::{COCKROACH_DB, SetupError, is_gateway_error};
 use ratified_runtime::spi::sql_tables::staged_queries;
@@ -25,8 +24,7 @@ fn guard_cursor() -> String {
     )
 }
 
-/// The timeouts free the locks of a dead host. An eviction finds the session by its advisory lock and its lock on the
-/// markers.
+/// The timeouts free a dead host's locks. An eviction finds the session by its advisory lock and its lock on markers.
 fn protections(Scope { markers, lock, idle_timeout, .. }: &Scope) -> String {
     format!(
         "SET LOCAL idle_in_transaction_session_timeout = {timeout}; SET LOCAL tcp_user_timeout = {timeout}; SET LOCAL \
@@ -37,7 +35,8 @@ fn protections(Scope { markers, lock, idle_timeout, .. }: &Scope) -> String {
     )
 }
 
-/// Begins the handler's transaction. It inherits the mode from before the setting, which a rollback then cannot undo.
+/// Commits the checks, and begins the handler's transaction. That stays writable, because a chained transaction
+/// inherits its mode. Any read-only default is committed by then, so a write after the handler's own ROLLBACK fails.
 fn chain(scope: &Scope) -> String {
     let setting = if scope.guards_session { "SET default_transaction_read_only = on;" } else { "" };
     format!("{setting} COMMIT AND CHAIN; {}", protections(scope))
@@ -89,8 +88,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         Some(format!("SELECT '', '' FROM pg_constraint WHERE condeferrable LIMIT 1; {}", sharing::find_settings()))
     }
 
-    /// A pooler would pass the setting on to other clients. Only without one do the driver's startup parameters reach
-    /// the server.
+    /// A pooler would pass `chain`'s read-only default on to other clients. Only without a pooler do the driver's
+    /// startup parameters reach the server.
     fn session(login_setting: Option<&str>) -> String {
         let name = text::<Self>(login_setting.unwrap_or_default());
         format!("SELECT name FROM pg_settings WHERE name = {name} AND source = 'client'")
@@ -133,8 +132,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         format!("WITH changed AS ({change} RETURNING 1) SELECT (1 / count(*))::text FROM changed")
     }
 
-    /// The search for a conflicting key takes no predicate lock. A missing row is inserted empty, which fails the
-    /// statement.
+    /// The search for a conflicting key takes no predicate lock. A missing row is inserted empty, and so fails.
     fn replace_unread(table: &str, name: &str, previous: &str, value: &str) -> Option<String> {
         let [previous, value] = [previous, value].map(|text| bytes::<Self>(text.as_bytes()));
         Some(format!(
@@ -217,6 +215,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         format!("{change}; {restore} COMMIT")
     }
 
+    /// Every check fails by a division by zero.
     fn is_conflict(error: &ServerError) -> bool {
         error.sqlstate == "22012"
     }

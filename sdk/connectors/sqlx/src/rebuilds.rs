@@ -77,7 +77,7 @@ impl<D: Driver> Control<D> {
     }
 }
 
-/// The statements of the manual. They keep the positions of other jobs, and change nothing when they are repeated.
+/// The statements that move a rebuilt job's position. They keep those of other jobs, and are safe to repeat.
 pub(crate) fn move_positions<DB: Statements>(from: &str, to: &str) -> String {
     let [rebuilt, live] = [from, to].map(|schema| qualified::<DB>(schema, MARKERS));
     let mut sql = format!("BEGIN; DELETE FROM {live} WHERE name IN (SELECT CONCAT('{LETTERS}', name) FROM {rebuilt});");

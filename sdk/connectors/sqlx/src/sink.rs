@@ -301,8 +301,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self.write_ahead()
     }
 
-    /// Whether the database's default level gives a transaction one snapshot, and the program has made no choice about
-    /// it.
+    /// Whether the default level gives a transaction one snapshot, and the program has made no choice about that.
     pub(crate) fn may_read_stale_rows(&self) -> bool {
         let has_chosen = self.isolation.is_some() || self.has_chosen_sharing;
         D::Dialect::STALE_READS.is_some() && !has_chosen && !self.control.is_for_letters()
@@ -334,7 +333,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         if let Some(overwrites) = self.overwrites {
             capabilities = capabilities.overwrites(move || ready(Ok(overwrites)));
         }
-        // A cursor row has the position, whatever becomes of the job's.
+        // A cursor row keeps the position even if the job loses its own, so a start cannot repeat output.
         let is_safe = self.is_idempotent || self.move_row.is_some();
         capabilities = capabilities.needs_position(move || {
             let control = for_position.clone();

@@ -81,7 +81,7 @@ impl<D: Driver> StateStore for Store<D> {
     }
 
     async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Cause> {
-        // A trial reads its spool before the decision.
+        // A spooled transaction may be tried out, and so read back, before the decision has written it.
         if let Some(content) = self.0.job().and_then(|job| job.deciding.get(name)) {
             return Ok(Some(content));
         }

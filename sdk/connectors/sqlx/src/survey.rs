@@ -23,8 +23,7 @@ const TIME_DIVISOR: u32 = 100;
 #[derive(Debug)]
 pub(crate) struct Survey {
     pub(crate) may_defer: bool,
-    /// The settings that can change a statement's result, with their values outside any handler. `None` if the catalog
-    /// is unreadable.
+    /// The settings that can change a result, with their values outside a handler. `None` if they are unreadable.
     pub(crate) settings: Option<Vec<[String; 2]>>,
     expires_at: Instant,
 }
@@ -41,7 +40,6 @@ impl Survey {
 pub(crate) struct LastSurvey(Mutex<Option<Arc<Survey>>>);
 
 impl LastSurvey {
-    /// Searches, unless the last result is recent.
     pub(crate) async fn current<D: Driver>(&self, control: &Control<D>) -> Result<Arc<Survey>, SinkError> {
         let started = Instant::now();
         let last = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();

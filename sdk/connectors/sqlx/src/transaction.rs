@@ -100,7 +100,7 @@ pub(crate) struct Open<D: Driver> {
     has_all_records: bool,
     has_savepoint: bool,
     checks: Checks,
-    /// The result of [`COUNT_READS`] that shows that the program has read nothing.
+    /// In MySQL, the result of [`COUNT_READS`] at the start. A higher one at the flush shows that the handler has read.
     pub(crate) reads: Option<u64>,
     acquired_at: Instant,
     turn: OwnedMutexGuard<Option<LastCommit>>,
@@ -314,7 +314,7 @@ impl<D: Driver> Open<D> {
         Ok(!self.control.run(&format!("SELECT name FROM {markers} WHERE name = {escaped}")).await?.0.is_empty())
     }
 
-    /// Returns `false` if the flush needs a request of its own. Otherwise the handler is not called again.
+    /// Returns whether the flush can share the commit's request. If so, the handler must not be called again.
     pub(crate) fn leave_flush_to_commit(&mut self) -> bool {
         let is_left = !self.has_savepoint && !self.checks.survey.may_defer;
         self.has_all_records |= is_left;
@@ -323,7 +323,7 @@ impl<D: Driver> Open<D> {
 
     /// The statement that finds what the records have shared. It is empty, or ends with a semicolon.
     fn sharing_check(&mut self) -> String {
-        // A later flush follows only the function of the cursor row.
+        // Only the first flush checks. A later one follows only the function of the cursor row.
         if !std::mem::take(&mut self.checks.isolates_records) || self.calls < 2 {
             String::new()
         } else if is_postgres::<D>() {
@@ -398,7 +398,7 @@ impl<D: Driver> Open<D> {
             .and_then(|previous| D::Dialect::replace_unread(&self.scope.markers, &name, previous, marker.value));
         sql += &D::Dialect::commit(&self.scope, &without_read.unwrap_or_else(|| D::Dialect::required(change)));
         if D::TRACKS_TRANSACTIONS {
-            // The driver has yet to commit the transaction that it knows of.
+            // The driver still counts its transaction as open, and needs an empty one to commit. The lease keeps that.
             sql += "; START TRANSACTION";
         }
         self.execute_commit(&sql, marker).await?;

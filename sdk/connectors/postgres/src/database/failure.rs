@@ -15,7 +15,6 @@ use tokio_postgres::{
 const READ_ONLY: &str = "the server is a standby, or default_transaction_read_only is on, as during a switchover or \
     when the disk is full. A running job continues once the server allows writes";
 
-/// A call that failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
     doing: String,
@@ -54,7 +53,7 @@ impl Failure {
         }
     }
 
-    /// A failure of the statements that begin each transaction. They divide by zero on another server than the first.
+    /// A failure of the statements that begin each transaction. They divide by zero after a restart or a failover.
     pub(super) fn of_prelude(self) -> Self {
         if !self.is(&SqlState::DIVISION_BY_ZERO) {
             return self;
@@ -103,14 +102,12 @@ impl Failure {
         self.db_error().is_some_and(|error| error.code() == state)
     }
 
-    /// Returns `None` for a permanent failure. For a temporary one, returns whether it is known to have changed
-    /// nothing.
+    /// `None` for a permanent failure. For a temporary one, whether it is known to have changed nothing.
     pub(crate) fn certainty(&self) -> Option<Certainty> {
         match &self.why {
             Why::Other { certainty, .. } => *certainty,
             Why::Driver(error) => match error.as_db_error() {
                 Some(response) => of_response(response.code(), response.routine(), response.message()),
-                // The connection has failed or is misconfigured.
                 None => of_driver(error),
             },
         }

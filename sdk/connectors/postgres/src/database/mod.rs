@@ -238,7 +238,6 @@ impl Database {
         self.password.as_ref().is_some_and(RotatingPassword::may_be_rotating)
     }
 
-    /// The TLS configuration for a new connection, unless TLS is disabled.
     pub(crate) fn load_tls(&self) -> Result<Option<rustls::ClientConfig>, String> {
         match &self.tls {
             _ if self.config.get_ssl_mode() == SslMode::Disable => Ok(None),
@@ -275,12 +274,10 @@ impl fmt::Debug for Database {
     }
 }
 
-/// Fails with the message that `key` must be `bounds`, unless the setting is valid.
 pub(crate) fn require(is_valid: bool, key: &'static str, bounds: &'static str) -> Result<(), PostgresError> {
     if is_valid { Ok(()) } else { Err(PostgresError::OutOfBounds { key, bounds }) }
 }
 
-/// Checks the name of something in the database.
 pub(crate) fn checked_name(what: &'static str, name: impl Into<String>) -> Result<String, PostgresError> {
     let name = name.into();
     let is_valid = (1..=MAX_IDENTIFIER_BYTES).contains(&name.len()) && !name.contains('\0');

@@ -25,10 +25,8 @@ use tokio_postgres::{
 
 use super::{Database, Failure, silence::warn_if_slow, value_at};
 
-/// Parameters of a statement.
 pub(crate) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
 
-/// Parameters with their types.
 pub(crate) type TypedValues<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 
 /// A connection. When it is dropped the server undoes whatever was not committed or prepared.
@@ -38,7 +36,7 @@ pub(crate) struct Session {
     /// The hosts and the database, for errors and warnings.
     address: String,
     timeout: Duration,
-    /// The database and the process id of the open transaction, if calls may last for as long as it works.
+    /// Set by `allow_slow_calls`: the server process whose activity extends the timeout, and how to reach it.
     worker: Mutex<Option<Box<(Database, i32)>>>,
     /// The statements that begin each transaction; empty if calls run as they are.
     prelude: String,
@@ -53,7 +51,6 @@ impl Drop for Session {
 }
 
 impl Session {
-    /// Connects as this application.
     pub(crate) fn connect<'a>(database: &'a Database, application: &'a str) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(async move {
             let address = database.address();
@@ -99,17 +96,15 @@ impl Session {
         self.connection.abort_handle()
     }
 
-    /// Whether the server may still be there.
     pub(crate) fn is_open(&self) -> bool {
         !self.client.is_closed()
     }
 
-    /// Returns the timeout of a call in milliseconds, the unit of the server's settings.
     pub(crate) fn timeout_ms(&self) -> u128 {
         self.timeout.as_millis()
     }
 
-    /// Waits for a call until the timeout.
+    /// Waits for a call until the timeout. With a `worker`, waits again for as long as that process is busy.
     pub(crate) async fn within<T>(
         &self,
         doing: &str,
@@ -129,7 +124,7 @@ impl Session {
                 break;
             }
             if !is_working(database, *pid, doing).await {
-                // The response may be on its way.
+                // The server may just have finished, so its response gets one last, short wait.
                 wait /= 10;
             }
         }
@@ -159,7 +154,6 @@ impl Session {
         self.prelude.clear();
     }
 
-    /// Begins a transaction with the prelude and these statements.
     pub(crate) fn begin<'a>(&'a self, statements: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             self.is_in_transaction.store(true, Ordering::Relaxed);
@@ -215,12 +209,11 @@ impl Session {
         self.connection.abort();
     }
 
-    /// All rows of a query.
     pub(crate) async fn query(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<Vec<Row>, Failure> {
         self.query_typed(doing, sql, &with_types(values)).await
     }
 
-    /// All rows of a query. No call here leaves a named statement, which a pooler's server session would keep.
+    /// No call here leaves a named statement, which a pooler's server session would keep.
     pub(crate) fn query_typed<'a>(
         &'a self,
         doing: &'a str,
@@ -230,7 +223,6 @@ impl Session {
         Box::pin(async move { self.call(doing, self.client.query_typed(sql, values)).await })
     }
 
-    /// The same for a query that returns one row.
     pub(crate) async fn query_typed_one(
         &self,
         doing: &str,
@@ -241,12 +233,10 @@ impl Session {
         rows.pop().ok_or_else(|| Failure::permanent(doing, "the query returned no row"))
     }
 
-    /// The row of a query that has exactly one.
     pub(crate) async fn query_one(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<Row, Failure> {
         self.query_typed_one(doing, sql, &with_types(values)).await
     }
 
-    /// The row of a query that has at most one.
     pub(crate) async fn query_opt(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<Option<Row>, Failure> {
         Ok(self.query(doing, sql, values).await?.pop())
     }
@@ -269,7 +259,6 @@ impl Session {
         Box::pin(async move { self.call(doing, self.client.execute_typed(sql, &with_types(values))).await })
     }
 
-    /// Runs statements without parameters.
     pub(crate) fn run<'a>(&'a self, doing: &'a str, statements: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move { self.call(doing, self.client.batch_execute(statements)).await })
     }

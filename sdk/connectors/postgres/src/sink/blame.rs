@@ -14,12 +14,11 @@ const PLPGSQL_CLASS: &str = "P0";
 /// Turns the failure of a statement on this target into a fault.
 pub(super) type Classify = fn(Failure, &Target, &Settings) -> Fault;
 
-/// A failure to stage rows.
 #[derive(Debug)]
 pub(super) struct Fault {
     pub(super) error: SinkError,
-    /// The error may be the row's or the table's, as when a trigger raises it. It counts as the row's
-    /// only if these tables accept other rows of the same transaction.
+    /// The error may be the row's or the table's, as when a trigger raises it. It counts as the row's only if these
+    /// targets, given by index, accept other rows of the same transaction.
     pub(super) doubted_tables: Vec<usize>,
     /// The row of the COPY statement, from 0.
     pub(super) row: Option<usize>,
@@ -73,7 +72,6 @@ impl Fault {
         Self { row, doubted_tables: targets.iter().map(|target| target.index).collect(), ..Self::new(error) }
     }
 
-    /// [`of`](Self::of) as a [`Classify`].
     pub(super) fn of_target(failure: Failure, target: &Target, _: &Settings) -> Self {
         Self::of(failure, [target])
     }
@@ -160,7 +158,7 @@ fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
         SqlState::SYNTAX_ERROR | SqlState::PROGRAM_LIMIT_EXCEEDED | SqlState::STATEMENT_TOO_COMPLEX if is_in_value => {
             Some(ErrorScope::Record)
         }
-        // A failed cast does not name its column. A trial repeats it through COPY, which does.
+        // A failed cast does not name its column. A trial repeats the rows through COPY, which does.
         _ if is_keyed && error.where_().is_none() && (is_about_data || *code == SqlState::SYNTAX_ERROR) => {
             Some(ErrorScope::Record)
         }
@@ -179,7 +177,6 @@ fn is_about(error: &DbError, target: &Target) -> bool {
     !target.behaviour.has_triggers || target.behaviour.children.iter().any(is_sibling)
 }
 
-/// The chunk of a hypertable that the error names.
 fn chunk(error: &DbError) -> Option<&str> {
     error.table().filter(|table| hypertable::is_chunk(error.schema().unwrap_or_default(), table))
 }
@@ -224,7 +221,7 @@ pub(super) fn ends_the_transaction(fault: Fault) -> SinkError {
     match fault.error {
         // The database transaction is gone, so repeating this call alone cannot help.
         SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },
-        // No other row can clear the table now.
+        // No later row can show that a doubted table accepts rows, so the table is blamed.
         error if !fault.doubted_tables.is_empty() => error.with_scope(ErrorScope::Sink),
         error => error,
     }

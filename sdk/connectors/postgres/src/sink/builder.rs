@@ -18,7 +18,6 @@ use super::{
 };
 use crate::database::{Database, PostgresError, checked_name, require};
 
-/// The maximum size of the row buffer: 64 MiB.
 const MAX_BUFFER_BYTES: usize = 64 * 1024 * 1024;
 
 /// The maximum row size limit: 64 MiB.

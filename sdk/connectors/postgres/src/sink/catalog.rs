@@ -13,7 +13,7 @@ row_struct! {
         pub(super) family: Vec<Oid>,
         /// The tables at the other end of a foreign key, in either direction.
         pub(super) related: Vec<Oid>,
-        /// Their names, as errors report them.
+        /// The names of the `family`, as errors report them.
         pub(super) names: Vec<String>,
         /// The tables that its immediate foreign keys refer to.
         parents: Vec<Oid>,
@@ -26,7 +26,7 @@ row_struct! {
         pub(super) has_triggers: bool,
         /// It has a BEFORE row trigger other than `suppress_redundant_updates_trigger`.
         pub(super) may_skip: bool,
-        /// It has that trigger, so an update that changes nothing is not counted.
+        /// It has `suppress_redundant_updates_trigger`, so an update that changes nothing is not counted.
         pub(super) skips_redundant_updates: bool,
         /// Every `RAISE` in its triggers directly follows a condition on `NEW`.
         pub(super) raises_on_content: bool,

@@ -22,7 +22,7 @@ use crate::database::{TypedValues, value_at};
 /// The next prepare or commit flushes and replicates all earlier WAL, so a claim need not wait for that itself.
 const WITHOUT_FLUSH: &str = "set_config('synchronous_commit', 'off', true)";
 
-/// What precedes a transaction's id in the keys of its records.
+/// The prefixes of a transaction's id in its two keys: that of its commit, and that of its completed publication.
 const COMMIT: &str = "commit_";
 const DONE: &str = "done_";
 
@@ -35,7 +35,8 @@ pub(super) struct ClaimRows {
     client: ClientName,
     table: String,
     sink: String,
-    /// The oldest transaction in the last listing. While a snapshot is held, the keys before it are dead rows.
+    /// The oldest transaction in the last listing. The next listing starts there, because the deleted keys before it
+    /// remain as dead rows while any session holds a snapshot.
     oldest: Mutex<String>,
 }
 
@@ -79,7 +80,7 @@ impl ClaimStore for ClaimRows {
     async fn list(&self) -> Result<Vec<String>, SinkError> {
         let oldest = self.oldest().clone();
         let mut keys = self.list_from(&oldest).await?;
-        // A restored database has older records.
+        // No commit from there on: a restored database may have only older ones.
         if !oldest.is_empty() && !keys.iter().any(|key| key.starts_with(COMMIT)) {
             keys = self.list_from("").await?;
         }

@@ -113,7 +113,6 @@ impl Column {
     }
 }
 
-/// Joins SQL fragments with commas.
 pub(super) fn list(items: impl IntoIterator<Item = String>) -> String {
     items.into_iter().collect::<Vec<_>>().join(", ")
 }

@@ -84,7 +84,6 @@ pub(super) async fn is_prepared(connected: &Connected, settings: &Settings, txn:
     Ok(connected.session.query_opt("find the prepared transaction", query, &[&gid.as_str()]).await?.is_some())
 }
 
-/// Rolls back the transaction if it is prepared.
 pub(super) async fn abort(connected: &Connected, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
     if !is_prepared(connected, settings, txn).await? {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Publishes, removes or settles a transaction, whichever way it was written.
+//! Publishes or removes a staged transaction, and finds the outcome of a direct one.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -34,12 +34,12 @@ pub struct PostgresCommitter {
 struct State {
     /// The id of the connection that was used last.
     connection: u64,
+    /// The commits that a new connection must have too. If it lacks one, a failover has lost it.
     seen: SeenCommits,
     pruner: Pruner,
 }
 
-/// The connection, for one call. It closes unless it is released: after a failure, the server may still be working on
-/// it.
+/// The connection, for one call. It closes unless it is released, since after a failure the server may be busy on it.
 pub(super) struct Lease<'a> {
     state: MutexGuard<'a, State>,
     pool: &'a Pool,
@@ -102,7 +102,7 @@ impl PostgresCommitter {
 impl SinkCommitter for PostgresCommitter {
     type Handle = PostgresHandle;
 
-    /// [`Committed::Already`] only if the marker row was found.
+    /// [`Committed::Already`] only if the marker row was found, or if this process has itself decided the transaction.
     ///
     /// # Errors
     /// [`SinkError::Rejected`] if the rows violate a constraint of their table. [`SinkError::lost`] if they are neither
@@ -111,7 +111,8 @@ impl SinkCommitter for PostgresCommitter {
         let settings = &self.settings;
         self.check_name(txn, handle)?;
         if txn.record.is_some() {
-            // The next transaction checks this one.
+            // The job passes its commit record only after the writer's `decide` has succeeded in this process. That
+            // `COMMIT` has published the rows, and the next transaction checks its marker.
             return Ok(Committed::Already);
         }
         let mut lease = self.lease().await?;
@@ -125,6 +126,8 @@ impl SinkCommitter for PostgresCommitter {
             Method::Staged(Staging::Prepared) => commit::commit(&lease.connected, settings, txn).await?,
             Method::Staged(Staging::Ledger) => ledger::commit(lease.session(), settings, txn).await?,
         };
+        // A direct commit is new, although `confirm` returns `Already`. Any other `Already` is a replay. That may be
+        // old, so it must not count as the client's latest commit, which is what `published` adds to `found`.
         if committed == Committed::Now || handle.is_direct() {
             lease.seen().published(&txn.client, txn.txn_id);
             lease.state.pruner.committed(&lease.connected.session, settings, txn).await;
@@ -147,6 +150,7 @@ impl SinkCommitter for PostgresCommitter {
         }
         let lease = self.lease().await?;
         settings.step(PostgresStep::Abort);
+        // Without a handle the staging method is unknown, so both are tried.
         commit::abort(&lease.connected, settings, txn).await?;
         ledger::abort(lease.session(), settings, txn).await?;
         if markers::is_there(lease.session(), settings, txn).await? {
@@ -196,14 +200,18 @@ impl SinkCommitter for PostgresCommitter {
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&PostgresHandle>) -> Result<(), SinkError> {
         let settings = &self.settings;
         if handle.is_some_and(|handle| handle.sink != settings.sink.as_str()) {
+            // The program has changed to another sink since that commit, which the runtime allows. Markers are stored
+            // by sink name, so this sink has none for it, and that is no loss.
             return Ok(());
         }
         let mut lease = self.lease().await?;
         let marker = markers::verify(lease.session(), settings, txn).await?;
+        // The tables that had rows at that commit, and have since been dropped, renamed or hidden in the search path.
         let displaced = identity::displaced_since(&lease.connected, settings, txn).await?;
+        // `marker` is a newer transaction if this one's was pruned. A later connection must still have it.
         lease.seen().found(&txn.client, marker);
         lease.release();
-        // A job drops the handle when an operator accepts a loss.
+        // A job drops the handle to waive this check: an operator has accepted a loss, or the output has moved.
         if handle.is_some() { identity::check(displaced, settings, txn).await } else { Ok(()) }
     }
 
@@ -213,6 +221,7 @@ impl SinkCommitter for PostgresCommitter {
         let lease = self.lease().await?;
         self.settings.step(PostgresStep::Fence);
         Owners::of(lease.session(), &self.settings, client).fence(epoch).await?;
+        // A new owner may start on a restored dump. Its tables have new OIDs, which must be recorded to guard them.
         identity::renew(&lease.connected, &self.settings, client).await?;
         lease.release();
         Ok(())

@@ -24,7 +24,6 @@ use super::{
 };
 use crate::database::{Database, qualified};
 
-/// The default size of the row buffer: 256 KiB.
 const DEFAULT_BUFFER_BYTES: usize = 256 * 1024;
 /// The default row size limit: 4 MiB, which holds the longest default line of a file source after escaping.
 pub const DEFAULT_MAX_ROW_BYTES: usize = 4 * 1024 * 1024;
@@ -77,21 +76,20 @@ pub(super) trait MirrorHooks: Send + Sync {
 
 type Watch = Arc<dyn Fn(PostgresStep) + Send + Sync>;
 
-/// The settings that the writers and committers of one sink share.
 #[derive(Clone)]
 pub(super) struct Settings {
     pub(super) database: Database,
     pub(super) sink: SinkId,
     /// A direct writer keeps [`Staging::Prepared`], which also writes straight to the target tables.
     pub(super) staging: Staging,
-    /// Otherwise a job commits directly, and a staging writer takes what the server supports.
+    /// The program has called `staging`. If not, a job commits directly, and others stage as the server allows.
     pub(super) has_chosen_staging: bool,
     /// Set in the settings of a direct writer.
     pub(super) is_direct: bool,
     /// Empty for a mirror, whose records name their tables.
     pub(super) tables: Vec<Table>,
     pub(super) mirrored: Option<Arc<dyn MirrorHooks>>,
-    /// A recreated table stops the job. Users may remove dead letters in any way.
+    /// A recreated table stops the job. `false` for a sink of dead letters, which users may remove in any way.
     pub(super) guards_tables: bool,
     pub(super) schema: String,
     pub(super) buffer_bytes: usize,
@@ -114,7 +112,7 @@ pub(super) struct Settings {
     pub(super) trusts_column_types: bool,
     pub(super) coerces_values: bool,
     pub(super) unknown_fields: UnknownFields,
-    /// By table and column, a hash of the first row whose value was rejected.
+    /// By table and column, a hash of the first rejected row. For a `PgRecord`, that row casts no doubt on the column.
     pub(super) excused_rows: Arc<Mutex<BTreeMap<(String, String), u64>>>,
     /// Warns that the server cannot prepare transactions.
     pub(super) fallback_warning: Arc<Once>,

@@ -27,26 +27,22 @@ const STATE: &str = "(SELECT oid FROM pg_database WHERE datname = current_databa
      current_setting('transaction_timeout', true) IS NOT NULL";
 const SYSTEM: &str = "SELECT system_identifier FROM pg_control_system()";
 
-/// A session and the database it has reached.
 pub(super) struct Connected {
     pub(super) session: Session,
     /// Unique in this process.
     pub(super) id: u64,
-    /// The oid of the database.
     pub(super) database: Oid,
     /// The cluster's system identifier; zero if the role may not read it.
     pub(super) system: i64,
     /// When the server started, in microseconds since 1970.
     pub(super) started_us: i64,
     can_prepare: bool,
-    /// The part of the prelude that depends on the server.
+    /// The statements that begin each transaction, as far as they depend on the server.
     server_prelude: String,
-    /// Set by [`dedicate`](Self::dedicate).
     dedicated: OnceCell<()>,
 }
 
-/// Connects to a primary, wherever it stands among the URL's hosts, and checks that it supports the staging that the
-/// program has chosen.
+/// Connects to the primary among the URL's hosts, and checks that it supports the program's choice of staging.
 pub(super) fn connect<'a>(settings: &'a Settings, application: &'a str) -> BoxFuture<'a, Result<Connected, SinkError>> {
     Box::pin(async move {
         let mut connected =
@@ -120,7 +116,6 @@ impl Connected {
         Ok(self)
     }
 
-    /// Fails unless this connection can prepare transactions.
     pub(super) async fn require_prepared(&self, settings: &Settings) -> Result<(), SinkError> {
         if self.can_prepare {
             return self.dedicate(settings).await;

@@ -60,7 +60,7 @@ impl Line {
     /// Begins a database transaction, unless another owner has replaced this one. Sends its requests when it is first
     /// polled.
     pub(super) async fn begin(&self, settings: &Settings, txn: &TxnContext) -> Result<Method, SinkError> {
-        // The name must precede the check: a newer owner finds the session by it.
+        // The name must precede the check: a newer owner finds the session by it. 0 turns the idle timeout off.
         let begun = fence::begin_as_owner(self.session(), settings, txn, 0);
         let (begun, method) = join(begun, self.check_owner(settings, txn)).await;
         begun?;

@@ -36,8 +36,7 @@ pub(super) async fn has_row_security(session: &Session, settings: &Settings) -> 
 }
 
 /// Checks deferred constraints and adds the marker, so that only an outage can fail the commit. It can be repeated
-/// after more rows. `filled` is `None` if the record of those tables is current. Sends its requests when it is first
-/// polled.
+/// after more rows. `filled` is `None` if those tables are already recorded. Sends its requests when first polled.
 pub(super) async fn mark<E: From<Failure>>(
     connected: &Connected,
     settings: &Settings,

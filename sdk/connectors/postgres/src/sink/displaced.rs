@@ -1,5 +1,4 @@
-//! A target table that was dropped, renamed or hidden after it had received rows. [`identity`](super::identity) finds
-//! it.
+//! A target table that was dropped, renamed or hidden after it had received rows. `identity` finds such tables.
 
 use tokio_postgres::Row;
 

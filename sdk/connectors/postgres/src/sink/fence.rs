@@ -16,7 +16,6 @@ use super::{
 };
 use crate::database::{Failure, Session, TypedValues, literal, value_at};
 
-/// The interval between checks for whether a terminated session has gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Begins a transaction under the owner's name, by which a newer owner finds and ends it. The server ends it too, once
@@ -50,7 +49,6 @@ pub(super) async fn await_own(session: &Session, settings: &Settings, txn: &TxnC
     Owners::of(session, settings, &txn.client).await_older(Epoch::new(txn.epoch.as_u64().saturating_add(1))).await
 }
 
-/// The owners of one client.
 #[derive(Clone, Copy)]
 pub(super) struct Owners<'a> {
     session: &'a Session,
@@ -79,7 +77,7 @@ impl<'a> Owners<'a> {
     pub(super) async fn fence(self, epoch: Epoch) -> Result<(), SinkError> {
         let Self { session, settings, client } = self;
         self.check(epoch).await?;
-        // A frozen owner may hold the row.
+        // A frozen owner may hold the row's lock. A session that begins before the new epoch is stored is ended below.
         self.await_older(epoch).await?;
         let raise = format!(
             "INSERT INTO {} AS o (sink, client, epoch) VALUES ($1, $2, $3::text::numeric) ON CONFLICT (sink, client) \
@@ -96,7 +94,7 @@ impl<'a> Owners<'a> {
         self.await_older(epoch).await
     }
 
-    /// Drops the epoch of another coordinator, and ends that owner's sessions, which no later epoch may exceed.
+    /// Resets an epoch that another coordinator has issued. Later epochs may be lower, so all sessions are ended.
     pub(super) async fn forget(self) -> Result<(), SinkError> {
         let Self { session, settings, client } = self;
         self.await_older(Epoch::new(u64::MAX)).await?;
@@ -136,8 +134,7 @@ impl<'a> Owners<'a> {
         let prefix = session_prefix(&settings.sink, client);
         let query = "SELECT pid, application_name FROM pg_stat_activity \
              WHERE datname = current_database() AND starts_with(application_name, $1)";
-        // Terminate the process only if it still runs that session. CASE is needed because the planner may reorder
-        // conditions.
+        // The pid may have been reused, so the name is checked again. CASE keeps the planner from reordering that.
         let terminate = "SELECT CASE WHEN EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND application_name = \
             $2) THEN pg_terminate_backend($1) END";
         let mut older = 0;

@@ -14,9 +14,8 @@ const TABLE: &str = "SELECT relkind::text, row_security_active(c.oid), (SELECT s
     FROM pg_rewrite WHERE ev_class = c.oid AND ev_type = '3' AND ev_enabled <> 'D'), (SELECT \
     string_agg(p.oid::regclass::text, ', ') FROM pg_partition_tree(c.oid) t JOIN pg_class p ON p.oid = t.relid WHERE \
     p.relkind = 'f' OR p.relpersistence <> 'p') FROM pg_class c WHERE c.oid = to_regclass($1)";
-/// Describes each column. A BEFORE INSERT row trigger may fill any column, so it excuses a missing default. Of the
-/// privileges that a default needs, this query checks those on sequences. It uses CASE because the planner may reorder
-/// conditions.
+/// Describes each column. A BEFORE INSERT row trigger may fill any column, so it excuses a missing default. Only a
+/// default's privileges on sequences are checked here. CASE keeps the planner from reordering conditions.
 const COLUMNS: &str = "SELECT attname::text, attname = ANY($2), attgenerated <> '', has_column_privilege(attrelid, \
     attnum, 'INSERT'), (attnotnull OR typnotnull) AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL AND \
     NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = attrelid AND NOT tgisinternal AND tgtype & 7 = 7), (SELECT \
@@ -36,7 +35,6 @@ const FUNCTIONS: &str = "SELECT string_agg(DISTINCT p.oid::regprocedure::text, '
     indrelid = to_regclass($1)) OR d.classid = 'pg_constraint'::regclass AND d.objid IN ( SELECT oid FROM \
     pg_constraint WHERE conrelid = to_regclass($1) AND contype = 'c'))";
 
-/// Rejects a table that could never accept the rows in this staging mode.
 pub(super) async fn check(session: &Session, table: &Table, staging: Staging) -> Result<(), SinkError> {
     let name = table.quoted();
     let doing = format!("check table {name}");

@@ -1,5 +1,4 @@
-//! Notices that a table which has received rows was recreated, swapped for another by a rename, or hidden by another
-//! in the search path.
+//! Notices that a table with rows was displaced: recreated, swapped by a rename, or hidden in the search path.
 //!
 //! A transaction records the OIDs of those tables whenever they differ from the last record. A dump and restore changes
 //! the OIDs but keeps the rows, so a record counts only in the cluster, database and control table that it was written
@@ -141,7 +140,7 @@ impl IntactTables {
     }
 }
 
-/// An expression that changes when OIDs are assigned again.
+/// An expression that identifies the cluster, database and control table. It changes when a restore assigns new OIDs.
 fn origin(connected: &Connected, settings: &Settings) -> String {
     let Connected { system, database, .. } = connected;
     format!("'{system} {database} ' || {}::regclass::oid", literal(&settings.own("staged")))
@@ -184,7 +183,7 @@ pub(super) async fn displaced_since(
     or_empty(rows)?.iter().map(|row| Displaced::of(row).map_err(|error| Failure::new(doing, error))).collect()
 }
 
-/// Fails if the program still writes to one of these names.
+/// Fails if the program still writes to the name of a displaced table, whose successor lacks the earlier rows.
 pub(super) async fn check(
     mut displaced: Vec<Displaced>,
     settings: &Settings,

@@ -1,6 +1,5 @@
 //! Staging without prepared transactions. Rows wait in staging tables, and one database transaction moves them to their
-//! targets and writes the commit marker. A row of the control table `staged` (the note) lists a transaction's staged
-//! rows.
+//! targets and writes the commit marker. A row of the control table `staged`, the note, lists them.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -69,7 +68,6 @@ impl Part {
     }
 }
 
-/// Returns a new id for the staged rows of a transaction.
 pub(super) async fn draw_id(session: &Session, settings: &Settings) -> Result<i64, Failure> {
     session
         .query_value("allocate a staging id", "SELECT nextval($1::text::regclass)", &[&settings.own("staged_id")])
@@ -92,7 +90,6 @@ pub(super) async fn note_staged(
     Ok(())
 }
 
-/// Whether something is staged under this id.
 pub(super) async fn is_staged(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT 1 FROM {} WHERE sink = $1 AND client = $2 AND txn_id = $3", settings.own("staged"));
     let key: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid()];
@@ -136,7 +133,6 @@ fn lost(settings: &Settings, txn: &TxnContext) -> SinkError {
     ))
 }
 
-/// Removes the transaction's staged rows, if it has any.
 pub(super) async fn abort(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
     if !is_staged(session, settings, txn).await? {
         return Ok(());
@@ -151,7 +147,6 @@ pub(super) async fn abort(session: &Session, settings: &Settings, txn: &TxnConte
     Ok(session.end("commit", "COMMIT").await?)
 }
 
-/// The ids of this sink and client that are staged.
 pub(super) async fn list(session: &Session, settings: &Settings, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
     let query = format!("SELECT txn_id FROM {} WHERE sink = $1 AND client = $2", settings.own("staged"));
     let doing = "list staged transactions";
@@ -186,7 +181,6 @@ pub(super) async fn remove_rows(session: &Session, settings: &Settings, id: i64,
     session.execute("remove staged rows", &format!("DELETE {}", part.selection(settings)), &[&id]).await.map(drop)
 }
 
-/// Returns how many rows there were.
 async fn move_rows(session: &Session, settings: &Settings, id: i64, part: &Part) -> Result<i64, Failure> {
     let staged = part.selection(settings);
     let insert = part.insert("FROM moved");

@@ -1,4 +1,4 @@
-//! A writer's connections from one transaction to the next.
+//! A writer's connections (each a `Line`) from one transaction to the next.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -118,6 +118,7 @@ impl Lines {
         drop(watch);
         direct::decide(line.session(), &self.settings, txn).await?;
         self.settings.stall_extension_ms.store(0, Relaxed);
+        // With a commit record, the committer returns early and prunes nothing.
         if txn.record.is_some() {
             self.pruner.committed(line.session(), &self.settings, txn).await;
         }

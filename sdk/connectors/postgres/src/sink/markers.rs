@@ -20,7 +20,6 @@ use crate::database::{Failure, Session, Values, value_at};
 
 const FIND_COMMIT: &str = "find the last commit marker";
 
-/// The number of commits between two prunings of old markers.
 const PRUNE_EVERY: u32 = 256;
 
 /// The most markers that are removed at once, which bounds the time of a pruning.
@@ -29,13 +28,11 @@ const MAX_REMOVED: i64 = 10_000;
 /// The fewest markers kept of a client whose commits are concurrent: twice the half messages that can be in flight.
 const MIN_KEPT_CONCURRENT: u32 = 2000;
 
-/// Writes the marker of a transaction in the open database transaction.
 pub(super) async fn write(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
     insert(session, settings, txn, "").await.map(drop)
 }
 
-/// Like [`write`], but returns false if the marker exists. Waits for another database transaction that writes the same
-/// marker.
+/// Like [`write`], but returns false if the marker exists. Waits for another transaction that writes the same one.
 pub(super) async fn try_write(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     insert(session, settings, txn, " ON CONFLICT DO NOTHING").await
 }
@@ -92,7 +89,6 @@ pub(super) async fn verify_seen(session: &Session, settings: &Settings, txn: &Tx
     proof(session, settings, txn, &query).await.map(drop)
 }
 
-/// The row of a query for a marker, which must exist.
 async fn proof(session: &Session, settings: &Settings, txn: &TxnContext, query: &str) -> Result<Row, SinkError> {
     let key: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid()];
     or_empty(session.query_opt(FIND_COMMIT, query, key).await)?.ok_or_else(|| missing_commit(settings, txn))
@@ -139,7 +135,7 @@ pub(super) fn id_of(row: &Row, doing: &str, table: &str) -> Result<TxnId, SinkEr
 #[derive(Debug, Default)]
 pub(super) struct Pruner {
     commits: u32,
-    /// The newest marker that it has removed. While a snapshot is held, the markers before it are dead rows.
+    /// The newest marker that it has removed. The next pruning starts there, to skip dead rows that a snapshot retains.
     removed: Option<(ClientName, Uuid)>,
 }
 
@@ -171,7 +167,7 @@ async fn prune(session: &Session, settings: &Settings, txn: &TxnContext, after: 
     let table = settings.own("marker");
     let doing = "remove old markers";
     let sink = settings.sink.as_str();
-    // A week of prompt commits would leave millions of markers, and a job repeats only its last commit.
+    // With a commit record, a job commits often and repeats only its last commit. A week would be millions of rows.
     let default_age = if txn.record.is_some() { Duration::ZERO } else { DEFAULT_KEEP_MARKERS_FOR };
     let seconds = settings.keep_markers_for.unwrap_or(default_age).as_secs_f64();
     let needs_stamps = seconds > 0.0 || txn.commit_order == CommitOrder::Concurrent;

@@ -1,4 +1,14 @@
-//! The sink: see the [crate](crate).
+//! The sink. Its modules share these terms:
+//!
+//! * A *client* is one sequence of transactions, such as a job's. Its *owner* is the process with its highest epoch.
+//! * A *direct* transaction is an ordinary one, whose `COMMIT` is the job's decision. A *staged* one is first made
+//!   durable, as a prepared transaction or in staging tables (the *ledger*), and is published after the decision.
+//! * A *marker* is a row that commits with a transaction's rows, and so proves that commit.
+//! * A *note* is a small record in the control table `staged`. *Claims* are the notes that name a client's owner and
+//!   last commits. A direct transaction with a *commit record* (`txn.record`) checks and replaces them itself.
+//! * A *target* is a table with one way to write to it: a mode and a set of columns. It is *keyed* unless it appends.
+//! * A *trial* writes batches under savepoints, to find the rows that the server rejects.
+//! * A *mirror* is the sink that copies captured tables. It has no fixed list of tables.
 
 mod binary;
 mod blame;

@@ -20,13 +20,11 @@ pub(super) const IN_OWNERS_TRANSACTION: &str =
 const CLIENT_CHARS: usize = MAX_GID_BYTES - PREFIX.len() - MAX_SINK_NAME_CHARS - 10 - 36 - 3;
 const HASH_CHARS: usize = 32;
 
-/// The name that distinguishes one sink's transactions from another's in the same database: 1..=24 characters of `A-Z
-/// a-z 0-9 _ -`.
+/// Distinguishes one sink's transactions from another's in the same database: 1..=24 characters of `A-Z a-z 0-9 _ -`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SinkId(String);
 
 impl SinkId {
-    /// The default name.
     pub(super) fn main() -> Self {
         Self("main".to_owned())
     }

@@ -65,7 +65,6 @@ impl<T: Default> Runs<T> {
         Some(self.runs.get_mut(own)?.1.get_or_insert_default())
     }
 
-    /// Removes the runs, and returns each with its table.
     pub(super) fn take(&mut self) -> Vec<(usize, T)> {
         self.runs.drain(..).filter_map(|(table, rows)| Some((table, rows?))).collect()
     }

@@ -24,8 +24,8 @@ pub(super) async fn hold(
     record: &CommitRecord,
 ) -> Result<String, SinkError> {
     // Selects the record's keys, whether the previous commit has its marker, and the origin.
-    // The ranges skip the dead rows of earlier commits. Without the claim, the division aborts the transaction at the
-    // server. That releases the lock even if this process freezes, and stops the statements that are pipelined behind.
+    // The ranges skip the dead rows of earlier commits. If this process has lost its claim, the division aborts the
+    // transaction. That releases the lock even if the process freezes, and stops the statements pipelined after it.
     let keys = format!("FROM {} WHERE sink = $1 AND client", settings.own("staged"));
     let sql = format!(
         "SELECT ARRAY(SELECT $2 UNION ALL SELECT client {keys} BETWEEN $3 AND $4 \

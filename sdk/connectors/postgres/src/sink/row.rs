@@ -81,7 +81,6 @@ impl<'a> CopyRow<'a> {
         }
     }
 
-    /// Validates the finished row.
     pub(super) fn end(self, columns: usize) -> Result<(), RowError> {
         match self.error {
             Some(error) => Err(error),

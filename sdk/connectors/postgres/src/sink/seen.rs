@@ -25,6 +25,7 @@ impl SeenCommits {
         seen.greatest = seen.greatest.max(Some(txn_id));
     }
 
+    /// Notes a new commit.
     pub(super) fn published(&mut self, client: &ClientName, txn_id: TxnId) {
         self.found(client, txn_id);
         self.0.entry(client.clone()).and_modify(|seen| seen.latest = Some(txn_id));

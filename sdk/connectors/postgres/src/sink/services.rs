@@ -67,8 +67,7 @@ async fn system_id(settings: Arc<Settings>) -> Result<Option<String>, SinkError>
     Ok(Some(format!("PostgreSQL {system} {database} {started_us}")))
 }
 
-/// Whether any of the keyed tables has rows, or else any of the appended ones. If the role may not read a table, its
-/// size decides.
+/// Whether any keyed table has rows, or without `is_keyed` any other. The size of an unreadable table decides.
 pub(super) async fn has_rows(settings: Arc<Settings>, is_keyed: bool) -> Result<bool, SinkError> {
     const SIZE: &str = "SELECT has_table_privilege(t, 'SELECT') AND NOT row_security_active(t), pg_relation_size(t) > \
         0 OR EXISTS (SELECT FROM pg_partition_tree(t) WHERE pg_relation_size(relid) > 0) OR EXISTS (SELECT FROM \

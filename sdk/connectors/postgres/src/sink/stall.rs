@@ -4,10 +4,11 @@
 //! large state, or a `ratifyd` that keeps its store there. A pooler's `PAUSE` holds that connection until the
 //! transaction has ended, and so does `VACUUM FULL` of a control table. The server cannot see that deadlock.
 //!
-//! After a rollback, the job finds its commit aborted, and repeats it. In a pool of one connection, a commit that is
-//! only slow blocks the probe too. Such a commit stays busy after the probe has got through, and the timeout grows by
-//! that time until a commit succeeds. A commit that was blocked ends with the probe, so the next `PAUSE` takes hardly
-//! longer.
+//! After a rollback, the job finds its commit aborted, and repeats it.
+//!
+//! In a pool of one connection, a merely slow commit blocks the probe too, and would be rolled back forever. Its job
+//! keeps waiting after the probe has got through, so the timeout grows by that time until a commit succeeds. A job that
+//! was really blocked continues together with the probe, and adds hardly anything.
 
 use std::{
     future::pending,

@@ -110,7 +110,6 @@ impl Table {
         self.key.iter().filter_map(|key| self.columns.iter().position(|column| column == key)).collect()
     }
 
-    /// Validates the name and the key.
     pub(super) fn check(&self) -> Result<(), PostgresError> {
         checked_name("table", &self.name)?;
         if let Some(schema) = &self.schema {
@@ -150,17 +149,14 @@ impl Table {
         &self.columns
     }
 
-    /// Its name, quoted for a statement.
     pub(super) fn quoted(&self) -> String {
         qualified(self.schema.as_deref(), &self.name)
     }
 
-    /// Its name, as the program gave it.
     pub(super) fn unquoted(&self) -> String {
         self.schema.as_ref().map_or_else(|| self.name.clone(), |schema| format!("{schema}.{}", self.name))
     }
 
-    /// Its columns, quoted for a statement.
     pub(super) fn column_list(&self) -> String {
         let quoted: Vec<_> = self.columns.iter().map(|column| identifier(column)).collect();
         quoted.join(", ")

@@ -24,7 +24,7 @@ use crate::database::{Failure, Session};
 /// columns that records fill.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
-    /// Its place in the sink's list of tables.
+    /// Its index among the sink's targets.
     pub(super) index: usize,
     /// The table, quoted and with its schema.
     pub(super) table: String,
@@ -65,7 +65,6 @@ impl Target {
     }
 }
 
-/// All tables of a sink.
 #[derive(Debug, Clone)]
 pub(super) struct Targets {
     pub(super) tables: Vec<Target>,
@@ -133,7 +132,7 @@ impl Targets {
         self.tables.iter().filter_map(|target| target.keyed.as_ref()?.awaited.as_deref()).collect()
     }
 
-    /// Whether one of them exists by now.
+    /// Whether an `awaited` table exists by now, so that the planned statements would ignore another writer's deletes.
     pub(super) async fn misses_deletes(&self, session: &Session, settings: &Settings) -> Result<bool, Failure> {
         let awaited = self.awaited();
         Ok(!awaited.is_empty() && keyed::deleted::any_exists_at_commit(session, settings, &awaited).await?)

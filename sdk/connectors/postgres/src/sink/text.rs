@@ -1,7 +1,7 @@
 //! The text format of COPY, in which the sink holds all rows.
 
 pub(super) const NULL: &[u8] = b"\\N";
-/// A value that an update leaves as it is. Never sent to COPY.
+/// A captured value that an update has left as it is. Only a mirror's rows have it, and it is never sent to COPY.
 pub(super) const UNCHANGED: &[u8] = b"\\U";
 
 /// The rows, without their line ends.
@@ -10,12 +10,10 @@ pub(super) fn lines(rows: &[u8]) -> impl Iterator<Item = &[u8]> {
     memchr::memchr_iter(b'\n', rows).filter_map(move |end| rows.get(std::mem::replace(&mut start, end + 1)..end))
 }
 
-/// The values of a row without line end.
 pub(super) fn cells(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(|byte| *byte == b'\t')
 }
 
-/// A row of these values, without line end.
 pub(super) fn join<'a>(cells: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut line = Vec::new();
     for cell in cells {
@@ -57,7 +55,6 @@ pub(super) fn escape(text: &[u8], out: &mut Vec<u8>) -> Result<(), NulError> {
     Ok(())
 }
 
-/// Appends a `bytea` value.
 pub(super) fn hex(bytes: &[u8], out: &mut Vec<u8>) {
     let digit = |nibble: u8| if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 };
     out.extend_from_slice(b"\\\\x");

@@ -31,7 +31,7 @@ use super::{
 };
 use crate::database::Failure;
 
-/// `None` until the first rows, if the transaction has a commit record.
+/// `None` if the transaction has a commit record and no rows yet. Its `BEGIN` can then share their round trip.
 type Open = Option<Box<Transaction>>;
 
 /// Writes one transaction at a time, and reconnects between transactions. After a failure, or a
@@ -75,6 +75,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
             self.learn_job(txn).await.map_err(|error| self.lines.not_begun(txn, error))?;
         }
         self.settings.step(PostgresStep::Begin);
+        // The method is a placeholder until the database transaction begins.
         let mut handle = PostgresHandle::new(self.settings.sink.as_str(), Method::Direct { origin: String::new() });
         let mut open = None;
         if txn.record.is_none() {
@@ -218,7 +219,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
         if !settings.has_chosen_staging {
             match connected.require_prepared(&settings).await {
                 Err(SinkError::Rejected(cause)) if !settings.is_keyed() => {
-                    // Dead letters are few, so their speed does not matter.
+                    // Only a sink of dead letters guards no tables. Letters are few, so speed does not matter.
                     if settings.guards_tables {
                         settings.fallback_warning.call_once(|| {
                             tracing::warn!(cause = %escaped(&cause), "rows pass through staging tables, which is slow; \
@@ -327,7 +328,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
         Box::new(Transaction::new(line, txn, self.settings.clone(), self.targets.clone(), self.filled.clone()))
     }
 
-    /// Takes the state that was taken out of `current`, and begins the database transaction if that was deferred.
+    /// Returns the open database transaction, and first begins it if `begin` has deferred that.
     async fn started(
         &mut self,
         open: Open,
@@ -374,7 +375,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
         }
     }
 
-    /// Fails the transaction, whose rows lack these fields.
+    /// Fails the transaction, whose rows lack these fields, and adds their columns for the retry.
     async fn add_columns(&mut self, open: Box<Transaction>, fields: Vec<(usize, NewFields)>) -> Result<(), SinkError> {
         // Closing the connection releases the transaction's locks.
         drop(open);

@@ -5,7 +5,7 @@
 
 use crate::DriverError;
 
-/// The source of the first can be an unexpected end of file, which is no outage here.
+/// The source of a decoding error can be an unexpected end of file, which is no outage here.
 const WRONG_RESULTS: [&str; 4] = [
     "error occurred while decoding",
     "no rows returned by a query",

@@ -10,7 +10,7 @@ use crate::{DriverError, ServerError};
 /// tokio-postgres shows the kind of an error only in its text. These errors have no source.
 const OUTAGES: [&str; 2] = ["connection closed", "timeout waiting for server"];
 const OUTAGES_WITH_SOURCE: [&str; 2] = ["error communicating with the server", "error connecting to server"];
-/// The source of the first can be an unexpected end of file, which is no outage here.
+/// The source of a deserialization error can be an unexpected end of file, which is no outage here.
 const WRONG_RESULTS: [&str; 3] =
     ["error deserializing column", "invalid column `", "query returned an unexpected number"];
 

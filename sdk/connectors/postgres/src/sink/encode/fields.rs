@@ -30,7 +30,7 @@ pub(super) struct Fields {
     pub(super) may_vary: bool,
     /// The current key of a map.
     name: Vec<u8>,
-    /// That key is data, and not the name of a struct's field, which serde passes as a `str`.
+    /// The record is a map whose keys are data. The names of a struct's fields reach serde as `str`, and keys do not.
     is_untyped: bool,
     pub(super) unknown_fields: UnknownFields,
     /// Fields that are missing from the rows so far, which therefore must not be committed.

@@ -1,5 +1,4 @@
-//! Debezium sends a placeholder for a large value that an update has not changed. An upsert leaves such a column as it
-//! is.
+//! Debezium sends a placeholder for a large value that an update has not changed. An upsert keeps the stored value.
 
 use ratified_runtime::spi::document::{PLACEHOLDER, QUOTED_PLACEHOLDER};
 

@@ -1,4 +1,7 @@
 //! Serializes one value as the text that its column's type parses.
+//!
+//! The serializer writes scalars and arrays. It returns `Problem::Unexpected` for any other value, which `convert` then
+//! tries to write by way of its JSON.
 
 use std::{
     any::type_name,
@@ -37,7 +40,7 @@ pub(in crate::sink) enum Problem {
     /// The record's type does not match the table.
     #[error("{0}")]
     Mismatch(String),
-    /// Either of those, depending on whether the column accepts other records.
+    /// The record's fault if the column accepts other records, and otherwise a mismatch.
     #[error("{why}")]
     Doubtful { column: String, why: String },
     /// A value of the wrong kind. A field replaces this with one of the other variants.
@@ -81,7 +84,7 @@ pub(super) struct Cell<'a> {
     /// Set if the column is an array.
     delimiter: Option<u8>,
     is_element: bool,
-    /// The values that it would change are rejected.
+    /// How the column's type changes values, for example by rounding. A value that it would change is rejected.
     coercion: Coercion,
     /// `serde_json::Value::Null` is NULL in a JSON column, and not the document `null`.
     is_null_missing: bool,
@@ -130,7 +133,7 @@ impl<'a> Cell<'a> {
         }
     }
 
-    /// Writes the values that are converted as a whole.
+    /// Writes a value that the serializer has rejected as `found`, or fails with that error again.
     fn convert<T: Serialize + ?Sized>(&mut self, value: &T, found: &'static str) -> Result<(), Problem> {
         if let Some(number) = JsonNumber::of(value).filter(|_| !matches!(self.kind(), Kind::Json | Kind::Bytes)) {
             return number.serialize(self);
@@ -142,8 +145,9 @@ impl<'a> Cell<'a> {
         let is_string =
             is_type::<T, String>() || is_type::<T, str>() || is_type::<T, Cow<'_, str>>() || is_type::<T, SharedText>();
         match self.kind() {
+            // A string holds the document's text, so the quotes and escapes that `json_line` has added are removed.
             Kind::Json if is_string => self.text(parse::<String>(&json, found)?.as_bytes()),
-            // Other text in these is a JSON string.
+            // A `str` behind a pointer is treated the same if it holds JSON, and otherwise becomes a JSON string.
             Kind::Json if is_str_pointer::<T>() && parse(&json, found).is_ok_and(|text: String| holds_json(&text)) => {
                 self.text(parse::<String>(&json, found)?.as_bytes())
             }
@@ -206,7 +210,8 @@ impl<'a> Cell<'a> {
             return Err(Problem::Unexpected("a floating-point number"));
         }
         if matches!(self.coercion, Coercion::Float(_)) {
-            // Several times faster than `Display`. An exponent would rule out the binary format.
+            // `zmij` is several times faster than `Display`, but may print an exponent. `binary` sends such values as
+            // text, which is slower, so those are left to `Display`, which never prints one.
             let mut buffer = zmij::Buffer::new();
             let text = buffer.format(value);
             if !text.contains('e') {
@@ -223,7 +228,8 @@ impl<'a> Cell<'a> {
         if is_rounded_float(wide) {
             return Err(Problem::Invalid(format!("the float {value} has lost digits; use a decimal type or a string")));
         }
-        // Arithmetic leaves noise after 15 digits, as in 0.1 + 0.2.
+        // Arithmetic leaves noise after 15 digits, as in 0.1 + 0.2, so a value also fits if its first 15 do. That
+        // applies only below 1e9, where those digits include at least six decimal places.
         let text = str::from_utf8(self.out.get(start..).unwrap_or_default()).unwrap_or_default();
         self.check(text).or_else(|changed| {
             if wide.abs() < 1e9 { self.check(&format!("{wide:.14e}")).map_err(|_| changed) } else { Err(changed) }
@@ -344,6 +350,7 @@ impl<'a> Serializer for &'a mut Cell<'_> {
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Array<'a>, Problem> {
+        // Only an array column takes a list of elements. A JSON or `bytea` value is a whole, which `convert` writes.
         if self.delimiter.is_none() || matches!(self.kind(), Kind::Json | Kind::Bytes) {
             return Err(Problem::Unexpected("a sequence"));
         }

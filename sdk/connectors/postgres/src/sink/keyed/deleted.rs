@@ -101,8 +101,7 @@ async fn any_exists(session: &Session, settings: &Settings, names: &[&str]) -> R
 }
 
 impl<'a> Deleted<'a> {
-    /// Finds or creates the control table of `target`, and follows changes of its columns. A recreated target gets a
-    /// new one.
+    /// Finds or creates the control table of `target`, and follows its columns. A recreated target gets a new one.
     pub(super) async fn ensure(
         session: &Session,
         settings: &Settings,
@@ -122,7 +121,7 @@ impl<'a> Deleted<'a> {
         // Base types, since a domain may forbid the NULL version of a lock.
         let typed = list(columns.iter().map(|column| format!("{0}::{1} AS {0}", column.quoted(), column.base_type)));
         let has_deletes = settings.has_deletes || table.mode == Mode::Delete;
-        // An error would end the transaction in which a target is added.
+        // A writer without deletes can do without the table. An error would end the transaction that adds this target.
         let ignored = if has_deletes { "duplicate_table" } else { "duplicate_table OR insufficient_privilege" };
         let create = format!(
             "BEGIN IF to_regclass({0}) IS NULL THEN PERFORM pg_advisory_xact_lock({DDL_LOCK}); CREATE TABLE {name} AS \
@@ -192,8 +191,7 @@ impl<'a> Deleted<'a> {
         format!("SELECT FROM (SELECT {} FROM {rows}) u WHERE {} AND {is_deleted}", key_first(table), self.needs_locks)
     }
 
-    /// Whether a newer delete supersedes the row `u`, which has the key and then the version. `same_key` compares it
-    /// with `t`.
+    /// Whether a newer delete supersedes the row `u` of key and version. `same_key` compares that key with `t`.
     pub(super) fn supersedes(&self, same_key: &str) -> String {
         let Self { name, key, version, .. } = self;
         format!("EXISTS (SELECT FROM {name} t WHERE {same_key} AND t.{} > u.c{})", version.quoted(), key.len())

@@ -108,7 +108,6 @@ impl Lookup {
         Ok(Some(Self { target, candidates, role: value_at(&row, 4, DOING)?, has_rows: value_at(&row, 5, DOING)? }))
     }
 
-    /// The key and the version, in the table's order.
     pub(super) fn columns(&self) -> &[String] {
         &self.target.columns
     }

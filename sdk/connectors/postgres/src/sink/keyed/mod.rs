@@ -53,7 +53,7 @@ enum Batching {
     DistinctKeys {
         /// The key columns whose texts show that two keys differ.
         compared: Vec<usize>,
-        /// Validates the superseded rows, then writes each key's last row. Absent if anything depends on the others.
+        /// Validates the superseded rows, then writes each key's last row. Absent if superseded rows have effects.
         last_wins: Option<[String; 2]>,
     },
 }
@@ -62,7 +62,7 @@ enum Batching {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Keyed {
     statement: String,
-    /// The same for parameters in their columns' binary formats.
+    /// The same statement for parameters in their columns' binary formats.
     typed: Option<(String, Vec<Wire>)>,
     batching: Batching,
     pub(super) audit: Option<Audit>,

@@ -60,8 +60,7 @@ pub(super) struct Parts<'a> {
 }
 
 impl Parts<'_> {
-    /// Selects the rows of the batch by whether a stored row has their key and meets a further condition. `test` is
-    /// `EXISTS` or `NOT EXISTS`.
+    /// Selects the batch's rows by whether a stored row has their key and meets `and`. `test` is `[NOT] EXISTS`.
     pub(super) fn select(&self, test: &str, and: &str) -> String {
         let Self { table, name, rows, same_key, .. } = self;
         let key_first = key_first(table);

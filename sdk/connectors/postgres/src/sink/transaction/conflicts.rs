@@ -159,8 +159,7 @@ impl Transaction {
         }
     }
 
-    /// The target of these records and its unique index that was violated last, if the order of rows has no other
-    /// effect.
+    /// The records' target and its unique index that was violated last. `None` if the order of rows has other effects.
     fn violated_key<R: 'static>(&self, encoder: &mut Encoder<R>, records: &mut [R]) -> Option<(usize, String)> {
         if records.len() < MIN_BINARY_ROWS || self.stage_id.is_some() || matches!(self.sifting, Sifting::Off) {
             return None;

@@ -18,7 +18,6 @@ use crate::{
 /// Fewer rows are not worth a round trip for their types. Errors in text rows also quote the row.
 pub(super) const MIN_BINARY_ROWS: usize = 64;
 
-/// The COPY in progress.
 #[derive(Clone, Copy)]
 pub(super) struct Copying {
     table: usize,

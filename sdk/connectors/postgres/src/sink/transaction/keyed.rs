@@ -20,7 +20,6 @@ use crate::{
 const MIN_PIPELINED_BYTES: usize = 16 * 1024;
 
 impl Transaction {
-    /// Runs the statements for these rows of keyed targets.
     pub(super) async fn apply(&mut self, runs: Vec<(&Target, Bytes)>, classify: Classify) -> Result<(), Fault> {
         self.finish_applying().await?;
         let mut statements = Statements::default();

@@ -1,4 +1,7 @@
 //! An open database transaction: rows are buffered and sent by COPY or keyed statements, with no savepoint.
+//!
+//! After a rejection, the job writes the rows again in a *trial*, which has a savepoint for each batch. A `table` that
+//! is a number is the index of a *target*: a table with one mode and one set of columns.
 
 mod conflicts;
 mod copying;
@@ -40,7 +43,7 @@ use super::{
     targets::{Target, Targets},
 };
 
-/// Each update of a row passes all versions that the transaction has made of it, so their number must be limited.
+/// Each update of a row scans all versions that the transaction has made of it, so their number must be limited.
 const MAX_KEYED_STATEMENTS: usize = 4000;
 
 /// Rows in the text format of COPY.
@@ -74,7 +77,7 @@ pub(super) struct Transaction {
     trial: Option<Trial>,
     sifting: Sifting,
     pub(super) filled: FilledTables,
-    /// The marker of a direct commit follows the last row.
+    /// `write_small` has written the marker of a direct commit, and no row has followed. `pre_commit` then has no work.
     is_marked: bool,
 }
 
@@ -108,7 +111,6 @@ impl Transaction {
         }
     }
 
-    /// Begins the database transaction.
     pub(super) fn begin<'a>(&'a mut self, txn: &'a TxnContext) -> BoxFuture<'a, Result<Method, SinkError>> {
         Box::pin(async move {
             let Self { line, settings, targets, .. } = self;
@@ -151,7 +153,8 @@ impl Transaction {
                 }
             }
         }
-        // While a statement is in flight, a remainder joins the next one. Alone it would end before that is encoded.
+        // Keyed rows are sent at once. If a statement is in flight, they join the next one instead: a statement of
+        // their own would finish before the next is encoded, and leave the server idle.
         if self.settings.is_keyed() && self.sent.is_none() {
             self.flush().await?;
         }

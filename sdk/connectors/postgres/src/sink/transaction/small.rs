@@ -1,5 +1,4 @@
-//! A small checkpoint in one round trip: `BEGIN`, the check of the commit record, the rows and the marker are
-//! pipelined.
+//! A small checkpoint in one round trip: `BEGIN`, the commit record's check, the rows and the marker are pipelined.
 //!
 //! COPY waits for the server before it sends rows, so the rows are parameters here. Whatever is unusual, such as a
 //! rejected row or an altered table, rolls the attempt back. The ordinary path then repeats it, and reports any error.
@@ -125,8 +124,7 @@ impl Transaction {
             );
             let rows =
                 pipeline(statements.list.iter().map(|(sql, rows)| line.execute_unnamed(sql, rows)).collect::<Vec<_>>());
-            // The rows lock their tables, so the definitions that are read after them are those that they were written
-            // to.
+            // The rows lock their tables, so the definitions that are read after them are the ones that applied.
             let definitions = Fingerprint::read(line.session(), settings);
             let ((begun, announced, turn), responses, fingerprint, marked) =
                 join4(start, rows, definitions, self.mark(txn, checks_tables)).await;

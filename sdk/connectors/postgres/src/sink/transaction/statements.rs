@@ -80,7 +80,6 @@ impl<'a> Statements<'a> {
         self.targets.get(index).copied()
     }
 
-    /// Takes the row count of each statement.
     pub(super) fn report_dropped(&self, counts: &[u64], settings: &Settings) {
         for index in &self.dropped {
             if let Some((target, count)) = self.target(*index).zip(counts.get(*index)) {
@@ -89,7 +88,7 @@ impl<'a> Statements<'a> {
         }
     }
 
-    /// Takes the row count of each statement. Fails if a row or one of its values was not stored.
+    /// Fails if the row counts of the statements show that a row or one of its values was not stored.
     pub(super) fn check_counts(&self, counts: &[u64], settings: &Settings) -> Result<(), Fault> {
         let count = |index: usize| counts.get(index).copied().unwrap_or(0);
         let unmatched = self.unmatched.iter().find(|index| count(**index) > 0);

@@ -52,7 +52,7 @@ impl Suspects {
         let mut hasher = DefaultHasher::new();
         hasher.write(row);
         let mut excused = settings.excused_rows.lock().unwrap_or_else(PoisonError::into_inner);
-        // Programs that implement `PgRecord` rely on a lone bad row becoming a dead letter.
+        // For a `PgRecord`, the first rejected row of a column is excused: such programs expect it to be a dead letter.
         let is_excused =
             !settings.maps_by_name() && *excused.entry(key.clone()).or_insert(hasher.finish()) == hasher.finish();
         if !is_excused && !settings.trusts_column_types {

@@ -61,12 +61,12 @@ pub(super) struct Trial {
     accepted: Vec<Run>,
     /// The last batch, unless it is to be rolled back. That waits for the next statement, to save a round trip.
     last: Option<Vec<Run>>,
-    /// By table: see [`Fault::doubted_tables`].
+    /// By target, an error that counts as the record's only if that target accepts another row.
     doubts: BTreeMap<usize, SinkError>,
     suspects: Suspects,
-    /// The target, text and error of the last invalid row. A job confirms a rejection by trying that row alone.
+    /// The target, text and error of the last invalid row. A job then tries that row alone, which needs no request.
     invalid: Option<(usize, Vec<u8>, SinkError)>,
-    /// Decided by the first rows, because their target may not be known before.
+    /// Whether batches are only screened. The first rows decide, because their target may not be known before.
     is_screening: Option<bool>,
     /// The target and text of the rows that passed the screen before the last invalid one. A job tries them next.
     screened: Option<(usize, Bytes)>,
