@@ -1,4 +1,4 @@
-//! When a copy last made progress. Parking and handover depend on it.
+//! When this process last made progress. That ends a parking, and its absence offers the job to a standby.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},

@@ -23,7 +23,7 @@ pub(super) struct Mark {
     pub(super) description: String,
     /// A checkpoint may end here.
     pub(super) is_boundary: bool,
-    /// The same, except in a rehearsal that ignores the boundaries.
+    /// The source's own answer. `is_boundary` is always set in a rehearsal of `skip` that ignores the boundaries.
     pub(super) is_source_boundary: bool,
     /// The read that ended here found no records.
     pub(super) is_idle: bool,
@@ -62,12 +62,11 @@ pub(super) struct ReadInfo {
     pub(super) batches: Vec<usize>,
     pub(super) copies: Batch,
     pub(super) fingerprints: Fingerprints,
-    /// Stand in for the copies of a source that can neither repeat nor copy its records.
+    /// A dead letter for each record, prepared in case the source can neither repeat nor copy it.
     pub(super) letters: Vec<DeadLetter>,
     pub(super) runs: Vec<PartitionRun>,
     pub(super) end: Mark,
     /// The records have already been transformed and encoded.
     pub(super) is_encoded: bool,
-    /// The source is exhausted.
     pub(super) is_last: bool,
 }

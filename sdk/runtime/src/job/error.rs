@@ -125,17 +125,16 @@ impl JobError {
         }
     }
 
-    /// See [`SinkError::shared_transaction`](crate::SinkError::shared_transaction).
+    /// Whether the sink needs a transaction per input, because the records of one have affected each other.
     pub(super) fn is_shared_transaction(&self) -> bool {
         matches!(self, Self::Runtime(error) if error.is_marked::<crate::error::SharedTransaction>())
     }
 
-    /// See [`RuntimeError::blockage`].
+    /// The cause, if a write has failed temporarily and one of its records may be the reason.
     pub(super) fn blockage(&self) -> Option<&Cause> {
         if let Self::Runtime(error) = self { error.blockage() } else { None }
     }
 
-    /// The wait that a rate limit demands.
     pub(super) fn retry_after(&self) -> Option<Duration> {
         if let Self::Source(cause) | Self::Transform(cause) = self { cause.retry_after() } else { None }
     }

@@ -84,5 +84,3 @@ pub use crate::connector::{
     position::{decode_position, encode_position},
 };
 pub(crate) use crate::connector::{LagProbe, OwnFiles, position::PositionError};
-
-// The file sources have their public path here. The job itself does not use them.

@@ -104,7 +104,6 @@ impl JobReport<Position> {
     }
 }
 
-/// The counts of a checkpoint, or of many.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Totals {
     pub(super) records_in: u64,
@@ -212,7 +211,6 @@ impl Reporter {
         self.commit(Totals::default());
     }
 
-    /// Notes the start of an attempt.
     pub(super) fn opened(&mut self, client: &str, sink: &DynJobSink) {
         self.attempt_start = self.committed.records_in;
         if self.resumed.is_some() {
@@ -236,7 +234,6 @@ impl Reporter {
         self.resumed == Some((true, true)) && self.committed.records_in == 0
     }
 
-    /// Reports a temporary failure, after which the job reopens.
     pub(super) fn restarting(&mut self, client: &str, error: &JobError, delay: Duration) {
         let cause = match error {
             JobError::Runtime(RuntimeError::TxnAborted { txn_id, .. }) => format!("transaction {txn_id} timed out"),
@@ -265,7 +262,6 @@ impl Reporter {
         }
     }
 
-    /// Notes that everything read is committed, and the source is idle.
     pub(super) fn caught_up(&mut self) {
         if self.caught_up_at.replace(Instant::now()).is_none() && self.has_nothing_new() {
             self.found_nothing.notify_one();

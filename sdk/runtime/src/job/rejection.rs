@@ -25,7 +25,6 @@ pub struct Rejection {
 /// The inputs that an attempt has read before the one on which a step has failed.
 pub(super) struct FailedAfter(pub(super) u64);
 
-/// The input that an error is about.
 #[derive(Debug, Clone)]
 pub(crate) struct Blamed {
     pub(super) letter: DeadLetter,
@@ -36,7 +35,7 @@ pub(crate) struct Blamed {
     pub(super) is_letter_rejected: bool,
     /// The failure was that of an output of a stateful transform. The input must still reach the state.
     pub(super) is_output: bool,
-    /// The same, for an only output that the sink has consumed. `skip` then discards it before it is sent.
+    /// The failure was that of an only output, which the sink has consumed. `skip` discards it before it is sent.
     pub(super) is_consumed_output: bool,
 }
 

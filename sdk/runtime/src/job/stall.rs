@@ -24,7 +24,6 @@ impl SinkWork {
         self.since().get_or_insert_with(Instant::now);
     }
 
-    /// Returns when the work began.
     pub(super) fn end(&self) -> Option<Instant> {
         self.since().take()
     }

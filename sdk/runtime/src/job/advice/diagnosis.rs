@@ -66,8 +66,7 @@ pub(in crate::job) fn evident(error: &JobError) -> Facts {
     Facts { last_commit, ..Facts::default() }
 }
 
-/// A client's last commit in the destination. `has_records` is whether the destination has records of any of the job's
-/// clients.
+/// A client's last commit in the destination. `has_records`: the destination has records of any of the job's clients.
 pub(in crate::job) async fn published(
     inspector: &Inspector,
     client: &ClientName,

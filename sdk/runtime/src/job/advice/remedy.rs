@@ -90,7 +90,6 @@ const RELOAD: (&str, Remedy) = ("The source still has all input. If this job wro
 const RESTART: (&str, Remedy) = ("To load all input again", Remedy::Restart);
 const REFILL: (&str, Remedy) = ("If you emptied the destination to load the input again", Remedy::Restart);
 
-/// The caveat and the remedies of an [`Advice`].
 type Choice = (Option<String>, Vec<(&'static str, Remedy)>);
 
 pub(in crate::job) fn choose(stop: Stop, facts: &Facts) -> Advice {
@@ -119,7 +118,6 @@ fn renamed(facts: &Facts) -> Vec<(&'static str, Remedy)> {
     }
 }
 
-/// Why the source may not be able to repeat some input.
 fn doubt(replay: &Replay) -> Option<String> {
     match replay {
         Replay::Complete => None,
@@ -130,7 +128,7 @@ fn doubt(replay: &Replay) -> Option<String> {
 
 /// The destination was restored to an earlier commit.
 fn earlier_commit(facts: &Facts) -> Choice {
-    // Such a source cannot return to that commit, so only a reload of everything is exact.
+    // A source that cannot seek cannot return to that commit, so only a reload of everything is exact.
     if facts.needs_reset {
         return match facts.since_start {
             Replay::Complete => (None, vec![RELOAD, WITHOUT_OUTPUT]),

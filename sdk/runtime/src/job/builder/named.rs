@@ -43,7 +43,6 @@ use crate::{
     warnings::reported,
 };
 
-/// A [`JobSource`] without its types.
 pub(super) struct DynJobSource {
     source_type: SourceType,
     /// Runs the job, or its command.
@@ -122,13 +121,11 @@ impl DynJob {
         self
     }
 
-    /// `None` if the configuration is invalid.
     #[cfg(feature = "cli")]
     pub(super) fn name(&self) -> Option<ClientName> {
         self.configured.as_ref().ok().map(|(name, _)| name.clone())
     }
 
-    /// Fails if the configuration is invalid.
     pub(super) fn with_name(self) -> Result<(ClientName, Self), RunError> {
         let (name, sinks) = self.configured?;
         Ok((name.clone(), Self { configured: Ok((name, sinks)), ..self }))
@@ -162,7 +159,6 @@ impl DynJob {
         })
     }
 
-    /// Runs the job, or the command of `request` instead.
     async fn launch(self, request: Option<Arc<Request>>) -> Result<Summary, RunError> {
         let Self { source, steps, configured, previous_sink, mut settings, process } = self;
         let health = process.health.clone();

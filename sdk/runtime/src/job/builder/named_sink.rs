@@ -27,7 +27,6 @@ type Configured = Result<(ClientName, Arc<dyn DynSink>), Cause>;
 /// [`state_in_destination`](Self::state_in_destination), or a [`coordinator`](Self::coordinator).
 #[must_use = "a sink does nothing until it is opened"]
 pub struct NamedSink<S> {
-    /// The name and the sink, or the first configuration error.
     configured: Configured,
     process: Process,
     is_standby: bool,

@@ -321,7 +321,6 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     }
 }
 
-/// Applies `map` to values, and lets dead letters pass.
 #[allow(clippy::type_complexity, reason = "a closure type cannot have an alias")]
 fn each<V, I: IntoIterator, E: Into<BoxError>>(
     map: Arc<impl Fn(V) -> Result<I, E> + Send + Sync + 'static>,

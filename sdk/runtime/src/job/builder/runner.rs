@@ -231,11 +231,9 @@ impl<Src> Runner<Src> {
     }
 }
 
-/// A [`Runner`] without its source type.
 #[derive(Clone)]
 pub(super) struct DynRunner {
     splits: Arc<Splits>,
-    /// The command that replaces the run.
     request: Option<Arc<Request>>,
     destination: String,
     is_stateful: bool,

@@ -112,7 +112,7 @@ async fn check_takeover(
     }
 }
 
-/// Returns the position.
+/// Checks that this program can load the state and the position of the last commit. Returns the position.
 pub(in crate::job) async fn check_resume(
     job: &Definition,
     source: &mut dyn DynSource,

@@ -105,7 +105,7 @@ async fn elsewhere(job: &Definition, source: &mut dyn DynSource) -> Result<Optio
     let mut latest: Option<OtherName> = None;
     for client in names.into_iter().filter(|client| *client != job.name && !is_partition_of(&job.name, client)) {
         let found = match boxed(last_state(&inspector, &client)).await {
-            // An engine's client has no position.
+            // A client that is not a job has no position.
             Err(error) if !error.is_temporary() => continue,
             found => found?,
         };

@@ -1,5 +1,4 @@
-//! The checks of [`require_position`](crate::job::JobBuilder::require_position), and of its default. They write
-//! nothing.
+//! The checks of [`require_position`](crate::job::JobBuilder::require_position), and of its default.
 
 use std::time::Duration;
 
@@ -47,11 +46,11 @@ pub(in crate::job) async fn check_required_position(job: &Definition) -> Result<
         }
     }
     if !job.has_coordinator() {
-        // That error has the exact remedy.
+        // If another kind of sink has the position, its error has the exact remedy.
         let other = OtherSink::read(&job.sinks.capabilities().services, &job.name).await?;
         other.check(&job.name, found.item.map(|item| item.epoch))?;
     }
-    // So has that of a lost state directory, whose position is still in the destination.
+    // A lost state directory also has a better error, because the position is still in the destination.
     let problem = inspector.inspect(&job.name).await?.problem;
     Err(problem.unwrap_or_else(|| no_position(&job.name)))
 }

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// The input that only such commits have covered, and that is gone.
+/// Describes the input of the commits that a restore has undone, if the source no longer has it.
 pub(in crate::job) async fn gone_since_restore(
     job: &Definition,
     source: &mut dyn DynSource,
@@ -32,6 +32,7 @@ pub(in crate::job) async fn check_restore(
     source: &mut dyn DynSource,
     client: &ClientName,
 ) -> Result<(), JobError> {
+    // Only the witness, a note of the last commit outside the destination, can show a restore.
     if job.witness.get().is_none() {
         return Ok(());
     }

@@ -27,7 +27,6 @@ const HEALTHY: &str =
     "the job is running, and no input has stopped it. To search its next input anyway, `pause` it first";
 
 impl Operator {
-    /// Runs a command that changes the position or the output.
     pub(super) async fn change_with_consent(
         &mut self,
         command: &Command,

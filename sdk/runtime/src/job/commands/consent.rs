@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use ratified_protocol::ClientName;
 
-/// How a plan gets its confirmation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) enum Consent {
     /// The command asks and then applies its plan, because the question delays no copy.
@@ -18,8 +17,7 @@ pub(super) enum Consent {
     Given(Vec<Effect>),
 }
 
-/// The kind of a planned change. It omits what a working owner changes all the time, such as the number of skipped
-/// records.
+/// The kind of a planned change. It omits what a working owner keeps changing, such as the number of skipped records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Effect {
     Move(ClientName, MoveKind),

@@ -1,4 +1,12 @@
 //! The commands by which an operator inspects a job and resolves its stops.
+//!
+//! A command plans, shows a preview, and applies the plan once it is confirmed. It works on *parts*: a client for the
+//! job or for each partition, and one without a source that remembers the letters which `redrive` has delivered.
+//!
+//! `part.found` is the client's stored state. Its `problem` is a difference from the destination that would stop the
+//! job, and `pending` counts its unfinished commits. `has_other_store` means a restored or replaced coordinator. A
+//! *move* commits another position without output. Its *repair* makes `open` resolve the difference instead of failing.
+//! A *copy* is a process of the job, and the *owner* is the copy that runs it.
 
 #[cfg(feature = "cli")]
 pub(super) mod cli;

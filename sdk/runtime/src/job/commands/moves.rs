@@ -34,7 +34,6 @@ use crate::{
 pub(super) const IN_DOUBT: &str =
     "a dead letter that may have been redriven before is sent only with `redrive --again`";
 
-/// The change to one client.
 pub(super) struct Move {
     /// The new checkpoint; empty for the start.
     position: Vec<u8>,
@@ -84,7 +83,6 @@ struct Plan {
     is_shared_return: bool,
 }
 
-/// How much of a plan was applied.
 enum Applied {
     All,
     /// This client was to continue after a staged commit, none of which can be published.
@@ -139,7 +137,6 @@ impl Operator {
         Ok(())
     }
 
-    /// Plans the moves, and adds their effects to the preview.
     async fn plan_all(
         &mut self,
         inspector: &Inspector,
@@ -255,7 +252,7 @@ impl Operator {
         }
     }
 
-    /// Any commit after a restore confirms it.
+    /// Any commit after a restore accepts the input that is gone since, so the preview must name that input.
     async fn plan_after_restore(&mut self, part: &mut Part, planned: Option<Move>) -> Result<Option<Move>, JobError> {
         let Some(source) = part.source.as_deref_mut() else { return Ok(planned) };
         let Some(input) = gone_since_restore(&self.job, source, &part.found).await? else { return Ok(planned) };
@@ -374,6 +371,8 @@ impl Operator {
             None if is_stateful => {
                 effect += "; the transform's state starts empty";
                 let empty = self.load_state(part, None).await?;
+                // The sequence only names a stored snapshot. (0, 0) precedes every commit, so a later cleanup can
+                // remove it.
                 empty.save(step.states(), (0, 0)).await.map_err(JobError::State)?.encode()
             }
             kept => kept.unwrap_or_default(),

@@ -1,5 +1,4 @@
-//! The steps that all commands share: inspect the job, reject the command if the job is running, and open
-//! conditionally.
+//! The steps that all commands share: inspect the job, reject the command if the job runs, and open conditionally.
 
 use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
@@ -33,7 +32,6 @@ use crate::{
     },
 };
 
-/// A command and its result.
 pub(in crate::job) struct Request {
     pub(in crate::job) command: Command,
     pub(in crate::job) options: CommandOptions,
@@ -105,7 +103,6 @@ impl Part {
         self.decode(self.encoded())
     }
 
-    /// The source's position in a commit's checkpoint.
     pub(super) fn decode(&self, checkpoint: Option<&[u8]>) -> Result<Option<Position>, JobError> {
         Ok(Checkpoint::of_commit(checkpoint)?.map(|stored| (self.decode_position)(stored.position)).transpose()?)
     }
@@ -350,8 +347,7 @@ impl Operator {
         Err(self.advisor.examine(problem.into(), &part.client, source.map(|source| source as _)).await)
     }
 
-    /// Settles a direct commit that a crash left undecided, as the job's next start would. The preview needs its
-    /// outcome.
+    /// Settles a direct commit that a crash left undecided, as the next start would. The preview needs its outcome.
     async fn settle(&mut self, inspector: &Inspector, part: &mut Part) -> Result<(), JobError> {
         let Some(txn) = part.found.undecided else { return Ok(()) };
         if self.is_preview() {

@@ -11,7 +11,6 @@ use ratified_protocol::ClientName;
 /// The jobs of a process start at about the same time. If one starts later, the first has the command to itself.
 const START_WINDOW: Duration = Duration::from_millis(200);
 
-/// The jobs that have received a command.
 #[derive(Debug, Default)]
 pub(in crate::job) struct Recipients(Mutex<BTreeSet<ClientName>>);
 

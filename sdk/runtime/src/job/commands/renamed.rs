@@ -61,7 +61,8 @@ impl Operator {
         Ok(resolving(part, Some(planned), false))
     }
 
-    /// A large snapshot is stored under its client's name.
+    /// A large snapshot is stored under its client's name, so this copies it. The sequence (0, 0) precedes every
+    /// commit.
     async fn copy_state(&self, part: &mut Part, from: &str, stored: &[u8]) -> Result<Vec<u8>, JobError> {
         let mut step = self.job.transformation().step;
         if !step.properties.is_stateful || self.is_preview() {

@@ -1,7 +1,7 @@
 //! Commands beside the running copies of a job with a standby or parking.
 //!
 //! 1. The command starts a heartbeat, so that no copy takes the job.
-//! 2. It changes the nonce. The owner then commits what it has read, and removes its heartbeat.
+//! 2. It changes the nonce in the job's flags. The owner then commits what it has read, and removes its heartbeat.
 //! 3. It fences an owner that keeps running.
 //! 4. It inspects the job, and plans or applies its change.
 //! 5. It removes its heartbeat. If it is killed instead, the copies continue after their timeout.
@@ -27,7 +27,6 @@ use crate::{
 const RELEASE_POLL: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(15);
 
-/// What a command knows about the job's copies.
 pub(super) struct Copies {
     pub(super) replicas: Replicas,
     /// As they were before the command.
@@ -43,7 +42,6 @@ pub(super) struct Copies {
     pub(super) follows_command: bool,
 }
 
-/// How the owner has responded to a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Owner {
     Absent,
@@ -170,7 +168,6 @@ impl Operator {
         Ok(())
     }
 
-    /// Waits for the owner to release the job.
     pub(super) async fn wait_for_owner(&mut self) -> Result<Owner, RuntimeError> {
         let owner = self.watch_owner(Until::Released).await?;
         if let Some(copies) = &mut self.copies {
@@ -242,8 +239,7 @@ impl Operator {
         boxed(async move { Inspector::new(&job.sink_builder(None)).await?.glance(&job.name).await })
     }
 
-    /// Ends the parking after the input that caused it is passed. A quiet source may never let a copy prove its
-    /// progress.
+    /// Ends the parking once its input is passed. A quiet source may never let a copy prove its progress.
     pub(super) async fn resolve_stop(&self) {
         let Some(store) = self.copies.as_ref().map(|copies| copies.replicas.flags()) else { return };
         let resolve = async {

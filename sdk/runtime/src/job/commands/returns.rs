@@ -1,4 +1,5 @@
 //! Moves to the destination's last commit: `seek --to destination`, and `accept` for a job whose state is outdated.
+//! `published` gives that commit, `None` if there is none, or the reason why the destination's records cannot tell.
 
 use ratified_protocol::describe_position;
 
@@ -162,7 +163,6 @@ pub(super) fn is_partial(commit: &Published) -> bool {
     commit.is_visible && !commit.is_done
 }
 
-/// Lets a move continue after a partial commit.
 pub(super) fn accept_partial(planned: &mut Move) {
     planned.effect += ", without any of that commit's dead letters or other output that is lost";
     planned.repair.iter_mut().for_each(|repair| repair.accepts_loss = true);

@@ -27,7 +27,8 @@ use crate::{
 
 const SHOWN_BYTES: usize = 200;
 const SHOWN_OTHERS: usize = 20;
-/// Each rehearsal finds one more input: an earlier one, or another of the same source transaction.
+/// A rehearsal is a run that commits nothing. Each finds one more input: an earlier one, or one of the same
+/// transaction.
 const MAX_REHEARSALS: usize = 100;
 
 enum Skip {
@@ -50,7 +51,6 @@ pub(super) struct Rehearsed {
     found: Option<(Permissions, String)>,
 }
 
-/// The outcome of one run of the driver.
 struct Run {
     result: Result<(), JobError>,
     allowance: Arc<Allowance>,
@@ -101,8 +101,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Reuses the preview's result if the part has not moved since, because a rehearsal repeats the transform's side
-    /// effects.
+    /// Reuses the preview's result if the part has not moved, because a rehearsal repeats the transform's side effects.
     async fn plan_once(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Skip>, JobError> {
         let checkpoint = part.encoded().map(<[u8]>::to_vec);
         let is_current = |earlier: &Rehearsed| earlier.client == part.client && earlier.checkpoint == checkpoint;

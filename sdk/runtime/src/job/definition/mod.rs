@@ -37,7 +37,6 @@ pub(super) type DynSteps = Box<dyn Fn() -> DynStep + Send + Sync>;
 /// The functions that depend on the source's record and position types.
 #[derive(Clone, Copy)]
 pub(super) struct SourceType {
-    /// See `JobSource::dead_letter`.
     pub(super) dead_letter: fn(&dyn Any, String) -> DeadLetter,
     pub(super) decode_position: PositionDecoder,
     /// Converts a report for `Summary::last_attempt`.
@@ -55,7 +54,7 @@ pub(super) struct Definition {
     pub(super) options: JobSinkBuilder<()>,
     pub(super) state_dir: Option<PathBuf>,
     pub(super) durable_dirs: Vec<PathBuf>,
-    /// Set by a source that cannot notice missing input.
+    /// Notes commits outside the destination, to detect its restore. Set by a source that cannot notice missing input.
     pub(super) witness: OnceLock<Arc<Witness>>,
 }
 

@@ -46,7 +46,6 @@ pub(in crate::job) struct Attempt<'d> {
     pub(super) resumed_from: Option<Position>,
 }
 
-/// Whether the attempt reads on after a batch.
 enum Flow {
     Continue,
     End(Ended),
@@ -122,8 +121,9 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Records a blocked record for `status`. Any other error is returned unchanged.
+    /// Records for `status` that one input keeps the sink failing temporarily. Any other error is returned unchanged.
     async fn report_blockage(&mut self, mut error: JobError) -> JobError {
+        // Retries have not helped, and this attempt has committed no input.
         let is_stuck = self.rejects.locates_blockage && self.rejects.inputs.ordinal(0) == 0;
         // No search can name an input inside a transaction of the source, so the end of the batch stands for it.
         if let Some(cause) = error.blockage().filter(|cause| cause.position().is_none())
@@ -136,14 +136,13 @@ impl Attempt<'_> {
         error
     }
 
-    /// See [`super::outage`].
+    /// Only a source that cannot repeat its input has a `reopener`. Its attempt must survive an outage (`outage.rs`).
     async fn write_through_outages(&mut self) -> Result<Ended, JobError> {
         loop {
             match self.write_all().await {
                 Err(error) if self.checkpoints.reopener.is_some() && self.rejects.status().has_all_outputs => {
                     self.wait_out(error).await?;
                 }
-                // After an error, the supervisor starts again from the last commit.
                 result => return result,
             }
         }
@@ -165,6 +164,7 @@ impl Attempt<'_> {
 
     /// The main loop: write a batch, commit if that is due, fire the timers and acknowledge.
     async fn write_all(&mut self) -> Result<Ended, JobError> {
+        // The source has chosen its start, such as the end of a topic. A restart must not choose a later one.
         if self.plan.source.commits_start {
             self.commit(Totals::default(), self.rejects.status().recent, None).await?;
             self.rejects.restart(self.mark.position.clone(), 0).await?;
@@ -225,13 +225,12 @@ impl Attempt<'_> {
         Ok(has_batch)
     }
 
-    /// Writes the next batch.
     async fn receive(&mut self) -> Result<Flow, JobError> {
         // An outage has interrupted the last checkpoint, and the feed reports its end only once.
         if self.has_input_ended {
             return Ok(Flow::End(Ended::EndOfInput));
         }
-        // Further input is left to the job itself.
+        // `skip` has passed its input, and leaves the rest to the job's next run.
         if self.has_skip_finished() {
             return Ok(Flow::End(Ended::Stopped));
         }
@@ -296,7 +295,7 @@ impl Attempt<'_> {
     async fn acknowledge(&mut self) -> Result<(), JobError> {
         // The source may discard acknowledged input, so a commit that is only decided does not count.
         let Some((txn, position)) = self.checkpoints.take_visible() else { return Ok(()) };
-        // A file that only grows keeps all its input.
+        // A restore matters only if input can disappear (`witness.rs`). A file that only grows keeps all of it.
         let may_forget = self.mark.sample.as_ref().is_none_or(|sample| sample.has_earlier_files);
         if may_forget && let Some((witness, txn)) = self.witness.zip(txn) {
             witness.record(txn, &position).await;

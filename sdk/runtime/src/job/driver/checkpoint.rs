@@ -71,7 +71,7 @@ impl Attempt<'_> {
             return Ok(());
         }
         let timing = Timing { ended, is_idle: self.mark.is_idle, is_full: open.is_sink_full };
-        // A first load commits nothing until it accepts an input, so that a corrected file loads from its start.
+        // A job that has never accepted an input commits nothing yet, so that a corrected file loads from its start.
         let Some(recent) = self.rejects.check_budget(totals, timing)? else { return Ok(()) };
 
         // A search may commit in pieces, and saves the state for each.
@@ -94,7 +94,7 @@ impl Attempt<'_> {
         let writing = if sealed.rejects.is_rejecting() {
             let _paused = self.feed()?.pause().await;
             let has_committed = boxed(self.rejects.search(&mut self.checkpoints, &self.mark, totals, timing)).await?;
-            // The sink has rejected all of a first load, which waits as above.
+            // The sink has rejected every input of a job that has never accepted one, so it waits as above.
             if !has_committed {
                 return Ok(());
             }
@@ -115,7 +115,6 @@ impl Attempt<'_> {
         self.rejects.restart(self.mark.position.clone(), totals.records_in).await
     }
 
-    /// Commits what is staged, at the mark.
     pub(super) async fn commit(
         &mut self,
         totals: Totals,

@@ -42,12 +42,12 @@ pub(super) struct Checkpointer<'d> {
     /// The counts since the last commit.
     pub(super) open: Totals,
     committed: Totals,
-    /// A commit without an id is known to be visible.
+    /// The commits that the source has not been told of. One without an id is known to be visible.
     unacknowledged: VecDeque<(Option<TxnId>, Position)>,
     /// Set if the source cannot repeat its input.
     pub(super) reopener: Option<Reopener>,
     connection: Connection,
-    /// Set in a rehearsal, which aborts every checkpoint.
+    /// Set in a rehearsal, which aborts every checkpoint because a preview must change nothing.
     rehearsing: Option<&'d Allowance>,
     /// The state after the last aborted checkpoint.
     rehearsed_state: Option<Vec<u8>>,
@@ -60,7 +60,6 @@ impl Checkpoints for Checkpointer<'_> {
 
     async fn commit(&mut self, commit: Commit) -> Result<(), JobError> {
         let Commit { position, description, mut totals, recent, saved } = commit;
-        // A preview must change nothing.
         if let Some(allowance) = self.rehearsing {
             allowance.note_aborted_checkpoint();
             return self.abort_rehearsed(totals.records_in).await;
@@ -124,7 +123,6 @@ impl Checkpoints for Checkpointer<'_> {
             self.note_blockage(&error).await;
         }
         let Some(reopener) = self.reopener.as_mut().filter(|reopener| reopener.handles(&error)) else {
-            // The supervisor decides whether to start another attempt.
             return Err(error);
         };
         if std::mem::replace(&mut self.connection, Connection::Closed) != Connection::Reopened {
@@ -139,7 +137,6 @@ impl Checkpoints for Checkpointer<'_> {
     }
 
     async fn restore_state(&mut self) -> Result<(), JobError> {
-        // A transform without state may be busy with a later batch, so it is not locked.
         let Some(transformation) = &self.stateful else { return Ok(()) };
         let mut transformation = transformation.lock().await;
         let states = transformation.step.states();
@@ -275,7 +272,7 @@ impl<'d> Checkpointer<'d> {
         if self.connection == Connection::Closed {
             return error;
         }
-        // A successor's rows conflict with these, and its cleanup removes this job's snapshot.
+        // Another copy of the job can cause these errors: its rows conflict, and its cleanup removes this snapshot.
         let may_be_displaced =
             matches!(error, JobError::Rejected(_) | JobError::TooManyRejected { .. } | JobError::State(_));
         let displaced = if may_be_displaced { self.runtime.displacement().await } else { None };

@@ -30,18 +30,16 @@ pub(in crate::job) struct JobConfig {
     pub(in crate::job) is_prompt: bool,
     /// The time between commits that suits the dead-letter sink.
     pub(in crate::job) letter_interval: Duration,
-    /// Neither the sink nor the user chose a size. Checkpoints then start under twice the replay buffer, so that
-    /// rejections at most double the number of commits.
+    /// Neither the sink nor the user chose a size, so `policy/` derives one from the replay buffer.
     pub(in crate::job) sizes_checkpoints: bool,
     /// The program has set no size, so the job may choose one.
     pub(in crate::job) has_default_sizes: bool,
-    /// See [`CheckpointHint::write_time`].
+    /// The time that writing one checkpoint should take, from the sink's [`CheckpointHint`] like the next three.
     pub(in crate::job) sink_write_time: Option<Duration>,
-    /// See [`CheckpointHint::min_write_time`].
     pub(in crate::job) sink_min_write_time: Option<Duration>,
-    /// See [`CheckpointHint::batch_records`]. `None` if the program has set the size of batches.
+    /// `None` if the program has set the size of batches.
     pub(in crate::job) sink_batch_records: Option<usize>,
-    /// See [`CheckpointHint::is_per_input`].
+    /// Each input needs a transaction of its own.
     pub(in crate::job) is_per_input: bool,
     pub(in crate::job) batch_records: usize,
     /// Reads and transforms ahead of the sink, in batches of adaptive size.
@@ -59,7 +57,6 @@ pub(in crate::job) struct JobConfig {
 }
 
 impl JobConfig {
-    /// The defaults for a sink with this hint.
     pub(in crate::job) fn for_sink(hint: CheckpointHint) -> Self {
         Self {
             client: String::new(),

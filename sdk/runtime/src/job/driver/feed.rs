@@ -63,7 +63,6 @@ impl Producer for Transformer {
         if self.stop.is_stopped() && self.unstopped_at.elapsed() > DRAIN_TIME {
             return Ok(None);
         }
-        // The reader has seen the stop.
         let Some((mut read, records)) = self.reader.next().await? else { return Ok(None) };
         let _gate = self.gate.lock().await;
         let started = Instant::now();
@@ -135,7 +134,7 @@ impl Feed {
             prepares_letters: !inputs.can_repeat.after_restart()
                 && (traits.has_letter_sink || config.allowance.is_some()),
             inputs,
-            // Batches may hold other rows the second time.
+            // A source of multi-row records may group its rows differently the second time.
             history: (traits.step.may_hide_state() && !source.splits_records).then(|| plan.history.clone()),
             gate: gate.clone(),
             pace: pace.clone(),
@@ -161,7 +160,6 @@ impl Feed {
         }
     }
 
-    /// Whether a batch has been read and transformed ahead.
     pub(super) fn has_batch(&self) -> bool {
         self.transformer.has_item()
     }

@@ -22,7 +22,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Returns to the last commit, given the number of the next.
+    /// Returns to the last commit. `checkpoint` is the number of the next one.
     pub(super) fn resume(&mut self, checkpoint: u64) {
         // If its number is still free, the last commit has failed.
         if self.committing.is_some_and(|(number, _)| number == checkpoint) {

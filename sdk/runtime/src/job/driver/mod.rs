@@ -15,6 +15,10 @@
 //! An error ends the attempt and aborts the open transaction. After a temporary error of the source, the attempt first
 //! commits what it has read. The supervisor starts another attempt if the error is temporary. It reopens only while it
 //! still holds the client's epoch, so a fenced job never takes the client back.
+//!
+//! A *mark* is the position after a batch. It is a *boundary* unless it lies inside a transaction of the source. A
+//! *search* stages a checkpoint again without the inputs that the sink has rejected. `config.allowance` is set only
+//! while the command `skip` runs the driver. Its preview is a *rehearsal*, which aborts every checkpoint.
 
 mod attempt;
 mod blocks;

@@ -27,7 +27,6 @@ impl Reopener {
         Self { client, builder, policy, stop, restarts: 0 }
     }
 
-    /// Whether reopening the sink can resolve this error.
     pub(super) fn handles(&self, error: &JobError) -> bool {
         matches!(error, JobError::Runtime(_) | JobError::State(_)) && error.is_temporary() && !self.stop.is_stopped()
     }

@@ -50,7 +50,6 @@ pub(super) struct Reader {
     /// Whether the source may be read a second time.
     pub(super) takes_fingerprints: bool,
     pub(super) poll_interval: Option<Duration>,
-    /// Set if the sink has a block format.
     pub(super) blocks: Option<BlockReads>,
     has_ended: bool,
     /// Set while reads find nothing, or are rate limited.
@@ -220,7 +219,6 @@ impl Producer for Reader {
             None if self.has_ended || self.stop.is_stopped() => None,
             None => self.read_until_stopped().await?,
         };
-        // The job is stopping, or the end of the input was already returned.
         let Some((mut info, mut records)) = first else { return Ok(None) };
         let deadline = Instant::now() + COMBINE_TIME;
         while (1..self.pace.min_records()).contains(&info.count)

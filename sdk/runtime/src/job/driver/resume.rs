@@ -25,7 +25,6 @@ use crate::{
     },
 };
 
-/// What an attempt finds at the last commit.
 struct Start {
     resumed_from: Option<Position>,
     mark: Mark,
@@ -89,7 +88,7 @@ impl<'d> Attempt<'d> {
     pub(super) async fn resume(driver: &'d mut Driver, mut runtime: DynJobSink) -> Result<Self, JobError> {
         match Start::restore(driver, &mut runtime).await {
             Ok(start) => Ok(Self::new(driver, runtime, start)),
-            // The claim stays during an outage, so that a new copy runs its deploy checks.
+            // The claim in the destination marks the job as running. It stays, so a new copy runs its deploy checks.
             Err(error) if error.is_temporary() => Err(error),
             Err(error) => {
                 // The process may stay up, and its claim would then look like a running job.
@@ -166,6 +165,7 @@ async fn resume_source(
 ) -> Result<(), Cause> {
     source.restore_sample(runtime.notes().sample.as_ref());
     source.seek(from).await?;
+    // A half-written line is read again, so `redrive` must treat its dead letter as outdated.
     if source.line_sample().is_some_and(|sample| sample.repeats_letter) {
         runtime.replay_last_write();
     }
@@ -174,7 +174,6 @@ async fn resume_source(
     source.acknowledge(position).await
 }
 
-/// Restores the transform's state, and returns it with the timers that this attempt fires.
 async fn restore(
     client: &ClientName,
     config: &JobConfig,

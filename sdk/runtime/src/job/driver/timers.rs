@@ -11,8 +11,6 @@
 //! Each commit stores a clock before the state. It holds the time of the last call, and whether the final call was
 //! made. A timer is due once the wall clock passes the next multiple of its period after that time. A restart therefore
 //! fires a missed timer once. New input clears the mark of the final call.
-//!
-//! An idle job reads the wall clock at least once a second, because the clock may be set while it waits.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -33,13 +31,12 @@ use crate::{
     },
 };
 
-/// The wall clock may be set while the job waits.
+/// An idle job reads the wall clock this often, because the clock may be set while it waits.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 /// After the wall clock was set back by more than this, timers do not wait for it to catch up.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 impl Attempt<'_> {
-    /// The time until the next timer is due.
     fn until_tick(&self) -> Option<Duration> {
         // `check_job` fires timers only at the end of the input.
         if !self.plan.config.has_periodic_ticks {

@@ -52,6 +52,7 @@ pub(in crate::job) struct Witness {
 
 #[derive(Default)]
 struct Seen {
+    /// A random id in the job's commits. It separates jobs of one name that share the input but not the destination.
     deployment: u32,
     reached: Option<Reached>,
 }
@@ -73,7 +74,6 @@ impl Witness {
         format!("{}.restored", self.prefix)
     }
 
-    /// Gives the deployment an id if it has none.
     pub(in crate::job) fn identify(&self, notes: &mut Notes) {
         self.seen().deployment = *notes.deployment.get_or_insert_with(|| Uuid::new_v4().as_fields().0);
     }

@@ -107,7 +107,6 @@ impl Attempt<'_> {
         if config.reads_ahead { config.write_records() } else { self.checkpoints.sink().batch_records() }
     }
 
-    /// Sends the full batches among the unsent records.
     async fn send_chunks(&mut self) -> Result<(), JobError> {
         let size = self.chunk_records();
         let mut chunks = self.unsent.take_chunks(size).into_iter();
@@ -124,7 +123,6 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Sends the last outputs of the checkpoint.
     pub(super) async fn send_rest(&mut self) -> Result<(), JobError> {
         if self.unsent.len() > self.chunk_records() {
             self.send_chunks().await?;

@@ -14,8 +14,7 @@ use crate::job::{
     rejection::{Blamed, TIMER},
 };
 
-/// How long a source must be idle to count as caught up: without lag, with an unknown or small lag, and with a large
-/// one.
+/// How long a source must be idle to count as caught up: without lag, with an unknown or small one, with a large one.
 const IDLE_TIMES: [Duration; 3] = [Duration::from_millis(100), Duration::from_secs(3), Duration::from_secs(10)];
 const LARGE_LAG_BYTES: u64 = 1 << 20;
 /// A job stops within one checkpoint of its last commit, which may have been several times as large as a first one.
@@ -37,7 +36,7 @@ pub(in crate::job) struct Permissions {
     pub(in crate::job) failures_from: Option<u64>,
     /// A temporary error counts as such a failure.
     pub(in crate::job) passes_temporary: bool,
-    /// So does a rejected output of a timer, which no rehearsal could look for.
+    /// A rejected output of a timer counts as such a failure too. No rehearsal could look for it.
     pub(in crate::job) passes_timers: bool,
     /// The first run of checkpoints that exceed the dead-letter budget is committed.
     pub(in crate::job) exceeds_budget: bool,
@@ -86,6 +85,7 @@ struct Progress {
 #[derive(Debug)]
 struct Passed {
     letters: Vec<DeadLetter>,
+    /// It is one of `Permissions::inputs`, or a timer's call. Otherwise it has failed after `failures_from`.
     is_listed: bool,
     /// The letters are those of its rejected outputs.
     is_by_output: bool,
@@ -181,7 +181,7 @@ impl Allowance {
         self.progress().passed.entry(ordinal).or_insert(Passed::outputs(ordinal == TIMER)).letters.push(letter);
     }
 
-    /// For a call that is made again.
+    /// Drops the letters of a step's or timer's call that is made again.
     pub(super) fn forget_outputs(&self, ordinal: u64) {
         if let Some(passed) = self.progress().passed.get_mut(&ordinal).filter(|passed| passed.is_by_output) {
             passed.letters.clear();

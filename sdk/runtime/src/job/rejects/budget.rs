@@ -44,15 +44,15 @@ impl Default for DeadLetterBudget {
     }
 }
 
-/// The inputs of a checkpoint.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Tally {
     pub(super) inputs: u64,
     pub(super) rejected: u64,
     pub(super) rejected_by_sink: u64,
-    /// The sink has blamed a record for at least one of those.
+    /// The sink has blamed a record for at least one of its rejections.
     pub(super) is_explained: bool,
     pub(super) has_accepted_output: bool,
+    /// The rejections are confined to one partition of a consumer group.
     pub(super) is_burst: bool,
 }
 

@@ -84,7 +84,6 @@ impl ReplayBuffer {
         mem::take(&mut self.outputs).into_groups()
     }
 
-    /// Starts the next checkpoint.
     pub(super) fn clear(&mut self) {
         self.retired = mem::take(&mut self.outputs).into_batches().into();
         self.inputs = 0;

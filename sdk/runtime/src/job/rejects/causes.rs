@@ -40,7 +40,6 @@ impl Causes {
     }
 }
 
-/// Warns about committed dead letters at a limited rate.
 #[derive(Debug, Default)]
 pub(super) struct DeadLetterLog {
     total: u64,

@@ -78,6 +78,7 @@ impl Rejects {
             let rejected = rejected.into_iter().map(|input| (*input as u64, by_sink.contains_key(input)));
             verdict = budget.find_earlier_stop(recent, tally, rejected).unwrap_or(verdict);
         }
+        // Once `skip` knows what to pass, the budget does not stop it. The verdict only shows when its run can end.
         if let Some(allowance) = self.config.allowance.as_ref().filter(|allowance| !allowance.permissions.is_empty()) {
             let is_exceeded = matches!(verdict, Verdict::Stop { .. });
             if allowance.permissions.exceeds_budget

@@ -31,10 +31,8 @@ const REREAD_PAUSE: Duration = Duration::from_millis(10);
 /// Records, and the position after the last of them if the source can report it.
 type Fetched = (Batch, Option<Position>);
 
-/// Creates the dead letter of a record, with a reason.
 pub(in crate::job) type LetterOf = fn(&dyn Any, String) -> DeadLetter;
 
-/// The inputs of one batch.
 #[derive(Clone)]
 struct Span {
     inputs: Range<usize>,
@@ -95,7 +93,6 @@ impl Inputs {
         }
     }
 
-    /// An empty set of inputs with the same start.
     pub(in crate::job) fn fork(&self) -> Self {
         Self {
             base: self.base,
@@ -103,7 +100,6 @@ impl Inputs {
         }
     }
 
-    /// An input's number since the start of the attempt.
     pub(in crate::job) fn ordinal(&self, input: usize) -> u64 {
         self.base + input as u64
     }
@@ -113,7 +109,6 @@ impl Inputs {
         self.letters.get(input).cloned().unwrap_or_else(|| (self.letter_of)(record, String::new()))
     }
 
-    /// Prepares the dead letters of a batch that cannot be read again.
     pub(in crate::job) fn prepare_letters(&self, read: &mut ReadInfo, records: &Batch) {
         let letter = |(index, record)| {
             (self.letter_of)(record, String::new()).or_position(&within_batch(index, read.count, &read.end.description))
@@ -149,7 +144,7 @@ impl Inputs {
         self.has_rewound
     }
 
-    /// Returns what [`push`](Self::push) has taken.
+    /// Returns the copies and the letters that [`push`](Self::push) has taken.
     pub(in crate::job) fn give_back(&mut self, read: &mut ReadInfo) {
         read.copies = self.copies.take().unwrap_or_default();
         read.letters = std::mem::take(&mut self.letters);
@@ -163,7 +158,6 @@ impl Inputs {
         self.copied_bytes
     }
 
-    /// Registers the next batch, and takes its copies.
     pub(in crate::job) fn push(&mut self, read: &mut ReadInfo, keeps_copies: bool) {
         let first = self.count();
         let inputs = first..first + read.count;
@@ -229,7 +223,7 @@ impl Inputs {
         Some(records).filter(|records| !records.is_empty()).zip(position).ok_or_else(differs)
     }
 
-    /// A rejected input, and its rejection with the position filled in. The batch is empty if its letter was prepared.
+    /// The rejection of an input, with its position and its dead letter.
     pub(super) async fn rejection(&mut self, input: usize, error: RuntimeError) -> Result<Rejection, Cause> {
         let (record, position) = match self.letters.get(input) {
             Some(letter) => (Batch::default(), letter.position.clone()),

@@ -1,4 +1,4 @@
-//! Operations on a batch of [`Item`]s, for code that does not know the type of their values.
+//! Operations on a batch of [`Item`]s, each a value or its dead letter, for code that does not know the value's type.
 
 use std::any::Any;
 
@@ -16,13 +16,10 @@ pub(in crate::job) type FindLetters = fn(&Batch) -> Vec<(usize, &DeadLetter)>;
 #[derive(Clone, Copy)]
 pub(in crate::job) struct ItemType {
     pub(in crate::job) find_letters: FindLetters,
-    /// Creates a batch of one item.
     pub(in crate::job) from_letter: fn(DeadLetter) -> Batch,
     pub(super) letter_at: fn(&mut Batch, usize) -> Option<&mut DeadLetter>,
     pub(super) view: fn(&dyn Any) -> Result<&dyn Any, &DeadLetter>,
-    /// Moves all items into the parts.
     pub(super) split: fn(&mut Batch, &mut Parts),
-    /// Reverses `split`.
     pub(super) join: fn(&mut Parts, &mut Batch),
 }
 
@@ -106,7 +103,6 @@ pub(in crate::job) struct RejectedInput<'a> {
     pub(super) letter: Option<&'a DeadLetter>,
 }
 
-/// The rejected inputs of a batch, in order.
 pub(in crate::job) fn rejected_inputs(emitted: &EmittedBatch, find_letters: FindLetters) -> Vec<RejectedInput<'_>> {
     let mut letters = find_letters(&emitted.records).into_iter().peekable();
     let mut rejected = Vec::new();

@@ -1,5 +1,4 @@
-//! Names the kind of a record's error for the log. The error's own text may quote the record, and a log cannot be
-//! erased.
+//! Names the kind of a record's error for the log. The error's text may quote the record, and a log cannot be erased.
 
 /// Phrases of parsers and databases. The log only ever gets the words of this list.
 const KINDS: [&str; 22] = [

@@ -1,7 +1,13 @@
 //! Everything that happens to rejected inputs: the replay buffer, the search, the budget and the dead-letter sink.
 //!
-//! An unreadable input, or one that a step rejects, is replaced before it reaches the sink. A rejection by the sink
-//! ends the transaction. The rest of the checkpoint is then only collected, and a [`Search`] stages it again.
+//! An unreadable input, or one that a step rejects, is *diverted*: a dead letter replaces it before it reaches the
+//! sink. A rejection by the sink ends the transaction. The rest of the checkpoint is then only collected, and a
+//! [`Search`] stages it again.
+//!
+//! Inputs are numbered from 0 in each checkpoint. An *ordinal* counts from the start of the attempt instead. An error's
+//! `staging_scope` says what a permanent failure of a write blames, and is `None` for any other error. A *blockage* is
+//! a temporary failure that one record may cause. An *allowance* exists only under the command `skip`, and lists the
+//! inputs to pass. A *first load* is a job that has never accepted an input.
 
 mod allowance;
 mod budget;
@@ -68,7 +74,6 @@ pub(super) use self::{
 
 /// What a search needs of the driver.
 pub(super) trait Checkpoints: Send {
-    /// Stages and discards.
     fn sink(&mut self) -> &mut DynJobSink;
 
     /// Commits what is staged. The transform's state must be that at the commit's position.
@@ -126,12 +131,11 @@ pub(super) struct Rejects {
     /// The position of the newest dead letter, for the budget's error.
     last_rejected: String,
     recent: RecentRejections,
-    /// Set until the job accepts an input: the size of the checkpoint from which a search is worth repeating.
+    /// Set in a first load: the size of the checkpoint from which a search is worth repeating.
     first_load: Option<u64>,
     log: DeadLetterLog,
     has_replayed: bool,
-    /// A plain retry has not helped, so a search names the input of a
-    /// [blocked record](crate::SinkError::blocked_record).
+    /// A plain retry has not helped, so a search names the input of a blockage.
     pub(super) locates_blockage: bool,
 }
 
@@ -396,7 +400,6 @@ impl Rejects {
         self.log.committed(&self.config, count, &letter.position, &causes);
     }
 
-    /// Records the commit of a checkpoint that the sink accepted whole.
     pub(super) fn committed_clean(&mut self, totals: Totals, recent: RecentRejections) {
         if !self.is_batched() {
             let is_repeatable = self.traits.step.is_repeatable;

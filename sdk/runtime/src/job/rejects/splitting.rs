@@ -27,7 +27,6 @@ impl Splitting {
         matches!(self, Self::Batches { .. })
     }
 
-    /// The state after a rejection among this many rows.
     pub(super) const fn rejected(self, rows: u64) -> Self {
         match self {
             // A batch cannot be cut by a checkpoint, so a smaller limit may have had no effect.

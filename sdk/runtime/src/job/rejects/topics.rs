@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use super::DeadLetterBudget;
 use crate::connector::PartitionRun;
 
-/// The inputs of one topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Counts {
     inputs: u64,
     /// By partition.
     rejected: BTreeMap<u32, u64>,
+    /// Other copies of the job may read its other partitions, as in a consumer group.
     is_shared: bool,
 }
 
@@ -42,7 +42,6 @@ impl Counts {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Topics(BTreeMap<Arc<str>, Counts>);
 
-/// What the topics of a checkpoint mean for the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Finding {
     Nothing,

@@ -22,7 +22,6 @@ use crate::{
     redact::{MAX_STORED_BYTES, redacted},
 };
 
-/// Maps a batch of one rejected input to the outputs that replace it.
 pub(in crate::job) struct Transformation {
     pub(in crate::job) step: DynStep,
     /// `Some` if the job has a dead-letter sink.
@@ -220,7 +219,7 @@ impl Transformation {
         Ok(EmittedBatch { failures: rejected, ..emitted })
     }
 
-    /// Handles a step's rejection in a job without a handler. It stops the job, unless `skip` drops that output.
+    /// Handles a step's rejection without a dead-letter sink. It stops the job, unless `skip` drops that output.
     async fn drop_output(&mut self, inputs: &mut Inputs, input: usize, cause: Cause) -> Result<(), JobError> {
         let error = self.failed(inputs, input, cause).await;
         let JobError::Transform(cause) = &error else { return Err(error) };

@@ -103,7 +103,6 @@ impl Control {
         self.update(|view| view.own = own);
     }
 
-    /// The flags as they were last read or changed.
     pub(super) fn flags(&self) -> Flags {
         self.update(|view| view.flags.clone())
     }
@@ -113,7 +112,7 @@ impl Control {
         self.update(|view| view.has_read_flags && view.own == JobState::Active)
     }
 
-    /// A view without readings. It connects once.
+    /// Access to the stored heartbeats and flags, none of them read yet. `None` if the job stores none.
     pub(super) async fn replicas(&self) -> Result<Option<Replicas>, RuntimeError> {
         let connect = || async {
             let replicas = self.job.replicas().await?;
@@ -183,7 +182,6 @@ impl Control {
         })
     }
 
-    /// Keeps the view current while the job runs or waits.
     pub(super) async fn watch(&self) -> Infallible {
         if !self.job.settings.can_wait() {
             return std::future::pending().await;

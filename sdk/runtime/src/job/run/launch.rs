@@ -103,13 +103,14 @@ impl Process {
         Ok(summary)
     }
 
-    /// Chooses the authority, and starts the embedded coordinator if that is needed. Returns the options of the sink.
+    /// Chooses what decides commits: a coordinator, which this starts if it is embedded, or the destination itself.
     pub(in crate::job) async fn start(
         &mut self,
     ) -> Result<(JobSinkBuilder<()>, Option<EmbeddedCoordinator>), RunError> {
         let is_local = self.state_dir.as_deref().map_or(Ok(()), check_local);
         is_local.map_err(|error| RunError::setup(format!("cannot use the state directory: {error}")))?;
         if self.is_in_destination && self.coordinator.is_none() {
+            // Such a job uses its state directory only to take over the state of an earlier embedded coordinator.
             self.state_dir.take_if(|dir| !dir.join("coordinator").exists());
         }
         let (api, embedded) = match self.coordinator.take() {

@@ -5,6 +5,10 @@
 //! 3. `supervisor.rs` starts another attempt of the driver after each temporary failure.
 //! 4. `parking.rs` waits after a permanent one. `control.rs` tracks whether the job is parked or paused.
 //! 5. `outcome.rs` has the summary or the error that `main` prints.
+//!
+//! A *copy* is one process of the job. It has a *turn* while it is the one that runs the job, and then holds a *claim*,
+//! a record in the destination. A *parked* copy stays up after a permanent error. The stored *flags* are the pause, the
+//! last *stop* (the error that ended a turn) and a nonce that each command changes. A *split* is one partition.
 
 mod control;
 mod directory_lock;

@@ -149,7 +149,6 @@ impl RunError {
         self.parts.as_ref().map_or_else(|| self.message.clone(), |parts| parts.on_one_line(self.job.as_ref()))
     }
 
-    /// The cause without its remedies.
     pub(super) fn summary(&self) -> &str {
         self.parts.as_ref().map_or(&self.message, |parts| &parts.cause)
     }

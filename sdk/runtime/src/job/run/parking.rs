@@ -65,8 +65,7 @@ impl Splits {
             if self.job.settings.can_wait() && self.control.sync().await.is_ok_and(|flags| flags.paused().is_some()) {
                 break;
             }
-            // The copy is not ready, because its name or its database may be wrong while the job works under the right
-            // ones.
+            // The copy is not ready: its name or database may be wrong while the job works under the right ones.
             self.wait_parked(error.into()).await?;
             if self.stop.is_stopped() {
                 // The caller handles the stop request.
@@ -117,6 +116,7 @@ impl Splits {
     pub(in crate::job) async fn park(&self, error: JobError) -> Result<(), JobError> {
         // Any other error of a new copy may be in its own configuration, and must halt its rollout.
         let is_source_down = matches!(error, JobError::Source(_)) && error.is_temporary();
+        // Another copy, which had been ready, is parked too.
         let is_shared = self.control.flags().unresolved().is_some_and(|stop| {
             stop.has_parked && stop.was_ready && stop.error.owner != self.job.options.settings.owner.as_str()
         });
@@ -165,7 +165,7 @@ impl Splits {
 
     /// Handles the error with which the source's `run` has ended. No retry can follow it.
     pub(super) async fn end_with(&self, error: RunError) -> Result<(), RunError> {
-        // Neither is a failure of the job itself.
+        // Losing the job to another process, or a requested stop, is no failure of the job itself.
         let is_contended = matches!(error.job_error(), Some(JobError::Runtime(RuntimeError::Contended { .. })));
         if error.is_fenced() || is_contended || self.stop.is_stopped() {
             return Err(error);

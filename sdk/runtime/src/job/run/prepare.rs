@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// A partition is assigned by its source, which checks for itself.
+/// `earlier` is set if the state must first move here from an earlier coordinator or sink (`switch.rs`). A partition
+/// skips the takeover and name checks. Its source assigns it, and checks for itself.
 pub(super) async fn prepare(
     job: &Definition,
     source: &mut dyn DynSource,

@@ -9,7 +9,6 @@ use std::{
 use crate::job::Progress;
 
 const PERIOD: Duration = Duration::from_millis(200);
-/// Erases the terminal's line.
 const ERASE: &str = "\r\x1b[K";
 
 /// The sum of a job's splits. It erases itself when it is dropped.

@@ -22,7 +22,6 @@ impl Readiness {
         self.0.store(true, Relaxed);
     }
 
-    /// Clears the flag when the returned value is dropped.
     pub(in crate::job) fn clear_on_drop(&self) -> impl Sized + use<> {
         ClearOnDrop(self.0.clone())
     }

@@ -80,8 +80,7 @@ impl Splits {
                 biased;
                 checked = boxed(self.start()) => checked?,
                 () = self.stop.stopped() => {
-                    // The source has not said whether it is bounded, and a script must not take this for a finished
-                    // load.
+                    // The source may be bounded, and a script must not take this for a finished load.
                     self.update(|summary| summary.has_unread_input = true);
                     return Ok(());
                 }
@@ -198,7 +197,6 @@ impl Splits {
         self.advisor.examine(error, &client, (client == self.job.name).then_some(&mut **source as _)).await
     }
 
-    /// Notes the restore that this error of a running job shows, if any.
     pub(super) async fn note_restore(&self, error: &JobError) {
         let is_restore = loss_of(error) == Some(Loss::DestinationBehind);
         if let Some(witness) = self.job.witness.get().filter(|_| is_restore) {

@@ -31,7 +31,6 @@ use crate::{
     redact::escaped,
 };
 
-/// Takes turns at the job until it ends.
 pub(super) async fn take_turns(
     splits: &Splits,
     supervisor: &mut Supervisor,
@@ -183,6 +182,7 @@ impl Standby<'_> {
             }
             Action::StoreStop(cause) => boxed(self.store_stop(cause)).await,
             Action::Sleep => {
+                // The jitter adds up to half, so the pause never exceeds the poll period.
                 sleep(jittered(splits.job.settings.standby_timing.poll() * 2 / 3)).await;
                 Observation::Woke
             }
@@ -216,7 +216,6 @@ impl Standby<'_> {
         Ok(Observation::Started { last_commit })
     }
 
-    /// Summarizes the last reading.
     async fn peers(&mut self, scan: Scan) -> Result<Observation, JobError> {
         let Some(replicas) = &self.replicas else {
             return Ok(Observation::Peers(Peers { is_free: true, ..Peers::default() }));

@@ -62,7 +62,6 @@ impl Supervisor {
         Self { driver, policy, is_continuing, ownership, has_opened, readiness, start_check, permit: None }
     }
 
-    /// The committed counts of all attempts.
     pub(super) fn totals(&self) -> Totals {
         self.driver.reporter.committed
     }
@@ -158,8 +157,7 @@ impl Supervisor {
         }
     }
 
-    /// Follows [`SinkError::shared_transaction`](crate::SinkError::shared_transaction). Returns whether the job can try
-    /// again.
+    /// Switches to a transaction per input if the sink asks for that. Returns whether the job can try again.
     async fn separate_inputs(&mut self, error: &JobError) -> bool {
         if !error.is_shared_transaction() || self.driver.config.is_per_input {
             return false;
@@ -194,7 +192,6 @@ impl Supervisor {
         Ok(attempt)
     }
 
-    /// The error that ends the job.
     async fn final_error(&mut self, error: JobError) -> JobError {
         // A successor can cause other errors, for example by deleting state. As fencing, they keep a process manager
         // from restarting this process.

@@ -23,7 +23,7 @@ pub(in crate::job) async fn postpone_switch(job: &mut Definition) -> Result<(), 
     Ok(())
 }
 
-/// `earlier` is the result of [`DynSinkBuilder::before_switch`] for `builder`.
+/// `earlier` opens the client where its state is, and `builder` where that state goes.
 pub(in crate::job) async fn switch(
     job: &Definition,
     client: &ClientName,

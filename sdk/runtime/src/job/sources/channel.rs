@@ -16,7 +16,6 @@ use crate::{
     error::Cause,
 };
 
-/// How long a read waits for a record.
 const READ_WAIT: Duration = Duration::from_millis(20);
 
 /// Creates a channel that feeds a job from the same process. It buffers up to `capacity` records (at least 1).
@@ -105,7 +104,6 @@ impl Receipt {
 
 type Sent<P, R> = (P, R, Option<oneshot::Sender<Delivery>>);
 
-/// A record with a receipt, until it is durable.
 struct Tracked<P> {
     position: P,
     delivery: Delivery,
@@ -188,7 +186,7 @@ pub struct ChannelSource<R, P> {
     position: Option<P>,
     /// The records read since the last `seek`.
     read: u64,
-    /// By their index among those.
+    /// The records with a receipt, by their index since the last `seek`.
     tracked: BTreeMap<u64, Tracked<P>>,
     copy: Option<fn(&R) -> R>,
     /// Copies of the records that were read and are not durable.

@@ -29,7 +29,6 @@ use crate::{
 const MAX_INLINE_BYTES: usize = 16 << 10;
 /// States whose limits add up to this never need a store. The rest is for their headers.
 pub(in crate::job) const MAX_INLINE_LIMIT: usize = 16_000;
-/// A larger snapshot is not kept in memory. A job that returns to its commit reads it from the store.
 const MAX_KEPT_BYTES: usize = 4 << 20;
 /// The superseded snapshots that a job keeps: as many as fit in `SPARE_BYTES`, within this range.
 const SPARES: RangeInclusive<u64> = 2..=32;
@@ -78,7 +77,7 @@ struct Tracked {
 
 pub(in crate::job) struct CommittedState {
     client_name: String,
-    /// That name as it starts the name of a snapshot.
+    /// The prefix of the client's snapshots in the store.
     client: String,
     store: Option<Arc<dyn StateStore>>,
     /// `None` before the job's first commit.
@@ -149,7 +148,6 @@ impl CommittedState {
         })
     }
 
-    /// Returns the states to the last commit.
     pub(in crate::job) async fn restore(&mut self, states: Vec<&mut dyn Checkpointed>) -> Result<(), Cause> {
         let Some(last) = &mut self.last else {
             states.into_iter().for_each(|state| state.reset());

@@ -78,7 +78,6 @@ pub(in crate::job) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8
         .into())
 }
 
-/// Whether two snapshots hold equal states.
 pub(in crate::job) fn is_same(first: &[u8], second: &[u8]) -> bool {
     let contents = |snapshot: &[u8]| {
         let mut rest = without_header(snapshot).ok()?;
@@ -117,7 +116,6 @@ impl Clock {
         [&[CLOCK, u8::from(self.has_ended)][..], &millis.to_le_bytes()].concat()
     }
 
-    /// Splits a commit's state into its clock and the rest.
     pub(super) fn split(stored: &[u8]) -> Result<(Option<Self>, &[u8]), &'static str> {
         let Some(mut rest) = stored.strip_prefix(&[CLOCK]) else { return Ok((None, stored)) };
         let has_ended = take(&mut rest)? != [0];

@@ -34,7 +34,6 @@ impl<O: Send + 'static> Emitted<O> {
         EmittedBatch { records: Batch::new(self.records), counts: self.counts, failures: self.failures }
     }
 
-    /// See [`EmittedBatch::replace`].
     pub(super) fn replace(self, inputs: &[usize], new: Self) -> Self {
         let EmittedBatch { records, counts, failures } = self.erase().replace(inputs, new.erase());
         Self { records: records.into_vec(), counts, failures }
@@ -50,13 +49,11 @@ pub(in crate::job) struct EmittedBatch {
 }
 
 impl EmittedBatch {
-    /// Appends the outputs of the next input.
     pub(in crate::job) fn push(&mut self, outputs: Batch) {
         self.counts.push(outputs.len(), 1);
         self.records.append(outputs);
     }
 
-    /// Appends the results of the next inputs.
     pub(in crate::job) fn append(&mut self, later: Self) {
         let first = self.counts.inputs();
         self.records.append(later.records);

@@ -64,7 +64,6 @@ trait Apply<I, O>: Send {
     }
 }
 
-/// The properties that determine how the driver schedules a step.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Properties {
     /// A second run from the same checkpointed state has the same result and no side effects.
@@ -115,8 +114,7 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         Self { inner: Box::new(Each { transform, is_retried: false }), properties }
     }
 
-    /// Runs up to `limit` calls at once (at least 1), and emits their outputs in input order. A call that fails
-    /// [temporarily](Cause::temporary) is retried. Calls for uncommitted inputs are repeated after a restart.
+    /// Runs up to `limit` calls at once, and emits their outputs in input order. Temporary failures are retried.
     pub(super) fn concurrent<F, Fut, Outputs>(limit: usize, call: F) -> Self
     where
         F: Fn(I) -> Fut + Send + 'static,
@@ -128,11 +126,7 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         Self { inner: Box::new(Retried::new(Concurrent { limit, call })), properties }
     }
 
-    /// Calls `transform` with a state that commits atomically with the output and the source position. The state starts
-    /// as `St::default()`.
-    ///
-    /// The result must depend only on the state and the input: the job may restore the state and repeat calls. An input
-    /// changes the state even if it is then rejected.
+    /// Calls `transform` with a state that commits with the output. `Pipeline::stateful` has the rules.
     pub(super) fn stateful<St, F>(state: State<St>, transform: F) -> Self
     where
         St: Serialize + DeserializeOwned + Default + Send + 'static,
@@ -155,7 +149,6 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         }
     }
 
-    /// Passes this step's outputs to `next`.
     pub(super) fn then<P: Send + 'static>(self, next: Step<O, P>) -> Step<I, P> {
         let first = self.properties;
         let second = next.properties;
@@ -193,13 +186,11 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         Self { inner: Box::new(Borrowing { map, backoff: Default::default() }), properties }
     }
 
-    /// Declares that the step has no side effects, and the same result each time.
     pub(super) fn repeatable(mut self) -> Self {
         self.properties.is_repeatable = true;
         self
     }
 
-    /// Declares that the step returns no errors.
     pub(super) fn infallible(mut self) -> Self {
         self.properties.is_fallible = false;
         self
@@ -209,7 +200,6 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         self.inner.apply(inputs, source).await
     }
 
-    /// The states of the chain, in order.
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         self.inner.states()
     }

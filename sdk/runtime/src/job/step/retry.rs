@@ -30,7 +30,6 @@ pub(super) trait Refetch<I>: Send {
     async fn fetch(&mut self, wanted: Vec<usize>) -> Result<Refetched<I>, Cause>;
 }
 
-/// For inputs that cannot be obtained again.
 pub(in crate::job) struct NoRefetch;
 
 #[async_trait]

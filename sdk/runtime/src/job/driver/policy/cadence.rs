@@ -1,7 +1,7 @@
 //! The times at which a checkpoint is due, and at which its records go to a sink that holds a transaction.
 //!
-//! * When the source has caught up, a job with a prompt sink and no configured interval commits 100 ms after the
-//!   previous commit ended. Any other job waits for the interval.
+//! * A *prompt* job has a sink that prefers frequent commits, and no configured interval. When its source has caught
+//!   up, it commits 100 ms after the previous commit ended. Any other job waits for the interval.
 //! * Under a backlog, the job commits by size or at the interval. A backlog means full reads, a reported lag, or more
 //!   than about 5 MiB a second.
 //! * If commits are slow, the job works twice as long as a commit takes, up to 10 s. This applies between prompt
@@ -14,7 +14,6 @@
 //!   every batch that has been read by then.
 //! * If dead letters go to files, checkpoints with letters follow that sink's interval after a burst of 30. This limits
 //!   the number of files.
-//! * While the source is idle, the job pauses between reads for a tenth of the idle time, up to 50 ms.
 //!
 //! A job waits for input with an open transaction only inside a source transaction, or at the end of a backlog. After
 //! 200 ms of such waits in all, it commits, and collects whole checkpoints until the source keeps up again. If the
@@ -27,13 +26,11 @@ use tokio::time::Instant;
 
 use crate::job::driver::config::JobConfig;
 
-/// The least time between prompt commits.
 const PROMPT_GAP: Duration = Duration::from_millis(100);
 /// A job works this many times as long as a commit takes before it commits again, up to `MAX_COST_GAP`.
 const COST_FACTOR: u32 = 2;
 const MAX_COST_GAP: Duration = Duration::from_secs(10);
-/// The bytes of state that a job writes per second, as long as that delays its output by no more than
-/// `SMALL_STATE_GAP`.
+/// The bytes of state that a job writes per second, while that delays its output by at most `SMALL_STATE_GAP`.
 const SMALL_STATE_RATE: f64 = (64 << 10) as f64;
 const SMALL_STATE_GAP: Duration = Duration::from_millis(1500);
 /// The same for larger states.
@@ -68,7 +65,6 @@ pub(in crate::job::driver) struct Arrival {
     pub(in crate::job::driver) has_more: bool,
 }
 
-/// The checkpoint that is being collected.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Open {
     /// `false` without inputs, and while a rejection needs more of them to be understood.
@@ -130,7 +126,6 @@ impl Cadence {
         }
     }
 
-    /// Applies the sink's limit for the interval.
     pub(super) fn at_most(mut self, max_interval: Option<Duration>) -> Self {
         self.interval = self.interval.min(max_interval.unwrap_or(Duration::MAX));
         self
@@ -223,7 +218,6 @@ impl Cadence {
         self.restart(now);
     }
 
-    /// Notes the bytes of state that the last commit wrote.
     pub(super) fn wrote_state(&mut self, bytes: u64) {
         let at_rate = |rate: f64| Duration::from_secs_f64(bytes as f64 / rate);
         if let Some(gap) = &mut self.state_gap {

@@ -36,7 +36,6 @@ const LARGE_STATE_BYTES: u64 = 1 << 20;
 /// A checkpoint of this many inputs is large enough to evaluate a rejection.
 const EVIDENCE_INPUTS: u64 = 100;
 
-/// Why a checkpoint is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Due {
     SinkFull,
@@ -55,7 +54,6 @@ pub(super) enum Due {
     Timer,
 }
 
-/// The checkpoint that is being collected.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct OpenCheckpoint {
     pub(super) totals: Totals,
@@ -70,7 +68,6 @@ pub(super) struct OpenCheckpoint {
     pub(super) is_timer_due: bool,
 }
 
-/// What a checkpoint has cost.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Cost {
     pub(super) total: Duration,
@@ -107,7 +104,6 @@ impl<'c> CheckpointPolicy<'c> {
         self.max_inputs = 1;
     }
 
-    /// The first reason for which the checkpoint is due now.
     pub(super) fn due(&self, now: Instant, open: &OpenCheckpoint) -> Option<Due> {
         // The estimate stands in for a sink that reports no bytes.
         let bytes = if open.staged_bytes > 0 { open.staged_bytes } else { open.rejects.output_bytes };
@@ -139,7 +135,7 @@ impl<'c> CheckpointPolicy<'c> {
         let grows = sizes_checkpoints && retention == Retention::Rewind && clean_checkpoints >= GROWTH;
         let scale = if grows { GROWTH } else { 1 };
         let has_enough_rows = open.totals.rows_in / u64::from(scale) >= checkpoint_records;
-        // Below twice the buffer, rejections at most double the number of commits.
+        // True from 5/3 of the buffer. Below twice the buffer, rejections at most double the number of commits.
         let is_near_twice_the_buffer = replay_bytes / scale as usize / 5 * 3 > replay_buffer_bytes;
         // After a rejection another search is likely, and needs memory for its queues and dead letters.
         let crowds_search = matches!(retention, Retention::KeepFor(_)) && replay_bytes > replay_buffer_bytes / 4 * 3;
@@ -171,7 +167,8 @@ impl<'c> CheckpointPolicy<'c> {
         })
     }
 
-    /// A prompt checkpoint may be too small to tell a bad record from a broken sink. It then lasts its full interval.
+    /// A checkpoint that ends when the source is idle may be too small to tell a bad record from a broken sink. It then
+    /// lasts its full interval.
     fn awaits_evidence(&self, now: Instant, open: &OpenCheckpoint) -> bool {
         self.config.is_prompt
             && open.rejects.rejection.is_some_and(|rejection| rejection.is_in_doubt)

@@ -20,7 +20,7 @@ const BLOCKED_FOR: Duration = Duration::from_secs(2);
 const BLOCKED_RETRY: Duration = Duration::from_millis(400);
 
 impl<C: Checkpoints> Search<'_, C> {
-    /// Ends the piece before a rejected input that has no handler. Under `skip`, the piece may end with it instead.
+    /// Without a dead-letter sink, ends the piece before a rejected input. Under `skip`, it may end after that input.
     pub(super) async fn stop_at(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
         let rejection = self.rejection(input, error).await?;
         let replacement = self.rejects.transformation.lock().await.pass_rejected(&rejection);
@@ -38,7 +38,7 @@ impl<C: Checkpoints> Search<'_, C> {
         Ok(())
     }
 
-    /// Deals with a checkpoint that must not or cannot be staged again as it is.
+    /// Blames an input at once if the error is fatal, or if `skip` has a single input whose output is gone for good.
     pub(super) async fn blame_without_retry(&mut self) -> Result<(), JobError> {
         let error = self.last_error.clone();
         let is_only_suspect =

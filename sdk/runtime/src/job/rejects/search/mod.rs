@@ -1,18 +1,16 @@
 //! Commits a checkpoint in which the sink rejects something.
 //!
-//! A pass stages a range of inputs in a new transaction, and replaces the inputs that the sink can reject without
-//! losing the transaction. For the built-in sinks one pass is usually enough. An error that does end the transaction is
-//! located here, by passes over shorter ranges that are then aborted. Each of those stages all uncommitted inputs
-//! before it, so the search commits them when that becomes costly. Its work is therefore proportional to the input.
+//! A *pass* stages a range of inputs in a new transaction. It replaces the inputs that the sink *declines*, which means
+//! rejects without losing the transaction. One pass suffices if the sink implements `try_write` or `check_record`. An
+//! error that does end the transaction is located by bisection, with *probes*: passes over shorter ranges that are then
+//! aborted. Each probe stages all uncommitted inputs before it. When that becomes costly, the search commits those as a
+//! *piece* of the checkpoint, so its work stays proportional to the input.
 //!
-//! Those passes omit the inputs that the sink has already declined, because each rejection costs several calls. The
-//! pass that is committed sends them again.
+//! Probes omit the inputs that the sink has already declined, because each rejection costs several calls. The pass that
+//! is committed sends them again.
 //!
 //! Either way, an input is rejected only if all inputs before it were staged and it then failed. Indexes from the sink
 //! only choose what to try next.
-//!
-//! One pass suffices if the sink implements `try_write` or `check_record`. Otherwise the search bisects, and commits
-//! the inputs that are known to pass once they were sent eight times on average.
 //!
 //! The outputs of a stateful transform are rejected one by one instead; see `outputs.rs`.
 
@@ -57,11 +55,10 @@ const MAX_INCONCLUSIVE: u32 = 3;
 const UNEXPLAINED_PER_BUDGET_CHECK: usize = 100;
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
-/// Why a pass ended early.
 enum Interrupt {
     /// The sink gave up the transaction.
     Failed(Failure),
-    /// This input is rejected, and the job has no handler.
+    /// This input is rejected, and the job has no dead-letter sink.
     Unhandled(usize, RuntimeError),
     Fatal(JobError),
 }
@@ -91,7 +88,7 @@ struct Piece {
     /// The inputs that the last successful probe has rejected. Later probes omit those before `passing`.
     declined: BTreeMap<usize, RuntimeError>,
     /// Whether passes stage the dead letters of `bisected`. They do not until the search is over, because a sink that
-    /// consumes its records would need the handler to run again for every probe.
+    /// consumes its records would need new letters for every probe.
     is_final: bool,
     inconclusive: u32,
     /// The inputs sent since the piece first failed.
@@ -137,7 +134,7 @@ pub(super) struct Search<'a, C> {
     open: Totals,
     /// The transform's outputs, by input.
     groups: Vec<Group>,
-    /// The handler's outputs, by input.
+    /// The dead letters of rejected inputs, by input.
     letters: BTreeMap<usize, Group>,
     /// The records of `groups`, followed by those of `letters`.
     slots: Slots,
@@ -155,11 +152,11 @@ pub(super) struct Search<'a, C> {
     recent: RecentRejections,
     /// How many inputs after the passing ones to try next, after a bisection. `None` tries all.
     window: Option<usize>,
-    /// Set if the only input stands for this call of the timers.
+    /// Set if the search is for a call of the timers, which counts as the only input.
     firing: Option<Firing>,
     /// A pass ends with this many outputs of this input.
     partial: Option<(usize, usize)>,
-    /// Shows the sink's records.
+    /// Gives the content of an output for its dead letter.
     services: Services,
     last_error: RuntimeError,
     reported_at: Instant,
@@ -317,7 +314,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         };
         let may_pass_later = match error.staging_scope() {
             Some(ErrorScope::Capacity) => true,
-            // The handler may repair the record that this one refers to.
+            // The replacement of an earlier input is not staged yet, so this one is tried again after that commits.
             Some(ErrorScope::Reference) => !self.piece.is_final && self.piece.bisected.range(..input).next().is_some(),
             // An input that passes alone has only overfilled the transaction, or conflicts and will fail again.
             Some(ErrorScope::Unknown) if input > start => self.passes_alone(input).await?,
@@ -474,7 +471,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         self.rejects.diverted.1.clone().with(self.rejected.values().chain(of_outputs))
     }
 
-    /// The share covers the checkpoint so far, since its pieces are arbitrary. The sink is evaluated by this piece.
+    /// The counts for the budget. The share covers all pieces so far, but the sink is evaluated by this piece alone.
     fn tally(&self, end: usize) -> Tally {
         let errors = || self.rejected.values().chain(self.rejected_outputs(end).flat_map(|(_, errors)| errors));
         let without_output = self.rejected_outputs(end).filter(|(input, _)| self.has_only_letters(**input));

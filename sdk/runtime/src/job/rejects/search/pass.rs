@@ -125,19 +125,18 @@ impl<C: Checkpoints> Search<'_, C> {
         Ok(postponed)
     }
 
-    /// Shortens the piece if the sink's verdict may be due to an old snapshot, so that this input begins the next
-    /// transaction.
+    /// Ends the piece before this input if the sink may have rejected it because of the transaction's old snapshot.
     async fn check_freshness(&mut self, input: usize, error: &RuntimeError) -> Result<(), Interrupt> {
         if !error.is_marked::<MayBeStale>() || self.piece.stop.is_some() || !self.can_shorten() {
             return Ok(());
         }
         let Some((end, _)) = self.find_cut(input).await? else { return Ok(()) };
+        // A capacity error makes `narrow` shorten the piece to `suspect`.
         let error = WriterCall::Write.error(SinkError::capacity("a rejected input needs a new snapshot"));
         Err(Interrupt::Failed(Failure { error, end: self.reached, suspect: Some(end) }))
     }
 
-    /// Rejections slow a checkpoint that was sized without them. It is then shortened once, so that it releases its
-    /// locks.
+    /// Rejections slow a checkpoint that was sized without them. It is then shortened once, to release its locks.
     fn check_duration(&self, began: Instant, next: usize) -> Result<(), Interrupt> {
         let is_overdue = self.rejects.config.write_time.is_some_and(|time| began.elapsed() > time * OVERDUE_FACTOR);
         if !is_overdue || self.piece.sent.is_some() || self.piece.stop.is_some() || !self.can_shorten() {

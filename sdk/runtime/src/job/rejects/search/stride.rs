@@ -14,7 +14,6 @@ impl Stride {
         Self { limit: usize::MAX, suspects: 0, gap: 0 }
     }
 
-    /// At least 1.
     pub(super) fn limit(&self) -> usize {
         self.limit.max(1)
     }

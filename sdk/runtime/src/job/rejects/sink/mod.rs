@@ -73,12 +73,10 @@ impl JobSinks {
         self.letters.is_some()
     }
 
-    /// Where the dead letters go.
     pub(in crate::job) fn letter_destination(&self) -> Option<String> {
         self.letters.as_ref().map(|letters| letters.capabilities().described().join(", "))
     }
 
-    /// The checkpoint limits that suit the dead-letter sink.
     pub(in crate::job) fn letter_hint(&self) -> Option<CheckpointHint> {
         self.letters.as_ref().map(|letters| letters.capabilities().checkpoint_hint)
     }

@@ -88,8 +88,8 @@ pub(super) struct Writer {
     job: Option<ClientName>,
     items: ItemType,
     batch: Parts,
-    /// Beside a direct commit, letters wait here for `pre_commit`. Their sink may have to wait for a connection to the
-    /// same database, and only a flushed transaction gives way to that.
+    /// In a direct commit, which the output's own transaction decides, letters wait here for `pre_commit`. Their sink
+    /// may have to wait for a connection to the same database, and only a flushed transaction gives way to that.
     held: Option<Held>,
     has_letters: bool,
     is_output_flushed: bool,

@@ -11,8 +11,7 @@ use crate::{
     job::{JobError, JobReport},
 };
 
-/// The copy's next action. Each names its observation, but any can also end in `Failed`, or in `Finished` at a stop
-/// request.
+/// Each action names its observation. Any can also end in `Failed`, or in `Finished` at a stop request.
 pub(in crate::job) enum Action {
     /// Gives `Holder`.
     ReadHolder,
@@ -43,7 +42,6 @@ pub(in crate::job) enum Action {
     Sleep,
     /// Gives `Woke` after this time.
     Wait(Duration),
-    /// Ends the run.
     Return(Result<Option<JobReport<Position>>, JobError>),
 }
 

@@ -31,7 +31,6 @@ use crate::{
     job::{JobError, JobState},
 };
 
-/// The settings that the lifecycle depends on.
 #[derive(Debug, Clone)]
 pub(super) struct Rules {
     /// This process, as claims and heartbeats name it.
@@ -116,7 +115,6 @@ impl State {
     }
 }
 
-/// What the copy has learned at its start.
 #[derive(Debug, Default)]
 struct Start {
     /// Set once the start checks have passed, with the job's last commit at that time.
@@ -272,6 +270,7 @@ impl Lifecycle {
     }
 
     fn last_commit_read(&self, state: &State, txn: Option<TxnId>, is_reset: bool, flags: &Flags) -> Transition {
+        // A `reset` since this copy's start: taking over would load all input again, which needs `resume`.
         if is_reset && self.start.last_commit != Some(txn) && !flags.was_resumed_after(txn) {
             return (State::Waiting(Obstacle::Reset), Step::with(Notice::Reset, Action::Sleep));
         }

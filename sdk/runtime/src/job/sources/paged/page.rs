@@ -111,7 +111,6 @@ pub(super) enum Repeats {
     AreNew,
 }
 
-/// What reading a page leads to.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Outcome<C> {
     pub(super) end: PagedPosition<C>,
@@ -123,7 +122,6 @@ pub(super) struct Outcome<C> {
 }
 
 impl<C: Serialize> PagedPosition<C> {
-    /// Names the page that is fetched from here.
     pub(super) fn page(&self) -> PageName {
         self.cursor.as_ref().map_or(PageName::First, |cursor| PageName::At(json(cursor).into()))
     }

@@ -52,7 +52,6 @@ impl<R, P> Parts<R, P> {
         self.within.as_ref()
     }
 
-    /// The next record of a page that is partly read.
     pub(super) fn next(&mut self, identify: Identify<'_, R>) -> Option<PagedRecord<R>> {
         let record = self.unread.pop_front()?;
         if self.unread.is_empty() {

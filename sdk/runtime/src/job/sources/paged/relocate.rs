@@ -1,4 +1,4 @@
-//! Moves a paged source for the commands `seek` and `accept`.
+//! Moves a paged source for the commands `seek`, `accept` (`PastLoss`) and `skip` (`PastFailure`).
 
 use super::{
     Cursor, Page, PagedPosition, PagedSource, Record,

@@ -10,8 +10,8 @@ const MAX_SAMPLES: usize = 200;
 
 /// Hashes of ids. The one that a page has listed most recently is last.
 ///
-/// Those before the last [`MAX_IDS`] are samples of forgotten ids: the newest that each page has displaced. Samples are
-/// at most a page apart, so an equally large page that goes back among the forgotten records lists one.
+/// Those before the last [`MAX_IDS`] are samples of forgotten ids: the newest that each page has pushed out. Samples
+/// are at most a page apart, so an equally large page that goes back among the forgotten records lists one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Seen(Vec<u64>);

@@ -1,4 +1,13 @@
 //! Turns the pages of a stream into batches that end at a cursor. No I/O.
+//!
+//! `batch.end` is the position that the job commits after the batch. Every error here stops the job. If the error is
+//! marked `after_commit`, the job first commits the batch so far. Otherwise the caller discards the batch. Two flags of
+//! `batch.end` are set just before an error, so that this last commit stores them:
+//!
+//! * `is_shared`: a page at or before the cursor is unread. `StreamSource::read` fails at such a position, also after a
+//!   restart, until the operator runs `accept` or `seek`.
+//! * `has_other_records`: the feed has repeated the last page with other records. This blocks no read. It tells
+//!   `accept` (`relocate.rs`) to clear the digest, so that the next connection drops that page.
 
 use std::{fmt, mem, slice, sync::Arc};
 
@@ -31,11 +40,10 @@ pub(super) const NEEDS_CURSOR: &str = "a job can commit only at a cursor, so pas
 
 pub(super) type Batch<R, C> = Fetched<R, StreamPosition<C>>;
 
-/// What follows a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
     Continue,
-    /// See [`Admission::Reconnect`].
+    /// The feed has not repeated the records that `order.rs` expected, so the caller must connect again.
     Reconnect,
     /// It was the last page of a finite stream.
     End,
@@ -45,14 +53,14 @@ pub(super) struct Assembler<R, C> {
     pub(super) max_bytes: usize,
     pub(super) is_required: Box<dyn Fn(&R) -> bool + Send + Sync>,
     pub(super) is_finite: bool,
-    /// Set if cursors only grow.
+    /// Set if cursors only grow. Pages may then share a cursor, and `batch.end.group` counts the records read at it.
     pub(super) order: Option<Order<C>>,
     /// The records of this connection that wait for a cursor.
     pending: Vec<R>,
     pending_bytes: usize,
     /// This connection has completed no page yet.
     is_first: bool,
-    /// Where the last page starts in the open batch.
+    /// The index in the open batch at which its last page starts. `None` if no page was appended since `finish`.
     last_page: Option<usize>,
 }
 
@@ -72,6 +80,7 @@ impl<R, C> Assembler<R, C> {
 }
 
 impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
+    /// Whether any records are pending. Once a page has brought its cursor, this means that the page is not empty.
     pub(super) const fn needs_cursor(&self) -> bool {
         !self.pending.is_empty()
     }
@@ -100,7 +109,7 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
         self.pending_bytes = 0;
     }
 
-    /// After an error, the batch is valid only if that error commits first.
+    /// Adds a page to the batch, or holds its records if it has no cursor.
     pub(super) fn add(&mut self, page: Page<R, C>, batch: &mut Batch<R, C>) -> Result<Flow, Cause> {
         let has_records = !page.records.is_empty();
         if has_records {
@@ -111,6 +120,7 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
             let why = format!("the page after {} has a cursor of {} bytes", batch.end, text.len());
             return Err(Cause::new(format!("{why}; shorten it to {MAX_CURSOR_BYTES} bytes as JSON")).after_commit());
         }
+        // An empty string counts as no cursor, as `Page::new` documents.
         let flow = match page.next.filter(|_| text != "\"\"") {
             Some(cursor) => self.complete(cursor, text, has_records, batch)?,
             None => Flow::Continue,
@@ -141,7 +151,7 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
     /// Gives the pending records their cursor, which `text` has as JSON.
     fn complete(&mut self, cursor: C, text: String, has_records: bool, batch: &mut Batch<R, C>) -> Result<Flow, Cause> {
         if self.order.as_ref().is_some_and(|order| order.direction(&cursor, &batch.end).is_lt()) {
-            // A replay is checked against the position's digests.
+            // The feed may be repeating pages of this batch. `admit` checks them against the digests, so update those.
             self.finish(batch);
         }
         let Some(order) = &mut self.order else {
@@ -199,7 +209,7 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
         }
     }
 
-    /// Ends a batch.
+    /// Stores the digests of the last page in `batch.end`. This is deferred, so that the other pages need no hashing.
     pub(super) fn finish(&mut self, batch: &mut Batch<R, C>) {
         let Some(page) = self.last_page.take().and_then(|start| batch.records.get(start..)) else { return };
         batch.end.digest = Some(page_digest(page.iter().map(PagedRecord::value)));
@@ -208,10 +218,11 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
         }
     }
 
-    /// Handles a page with an unchanged cursor in a stream without a declared order.
+    /// Handles an unchanged cursor without a declared order. `has_records` refers to the page with the cursor alone.
     fn repeat_cursor(&mut self, has_records: bool, at: &mut StreamPosition<C>) -> Result<(), Cause> {
         let is_last_page = || match at.digest {
             Some(digest) => has_digest(&[ends(self.pending.iter())], &Value::clone, digest),
+            // `start_at`, `seek` and `accept` leave no digest. They start after the cursor, so its page is not wanted.
             None => has_records,
         };
         if self.is_first && self.needs_cursor() && is_last_page() {
@@ -232,15 +243,16 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
             // A heartbeat.
             Ok(())
         } else if self.last_page.is_some() {
-            // Discarding this batch keeps the job before both pages.
+            // The first page with this cursor is in the open batch. Discarding that keeps the job before both pages.
             Err(Cause::new(format!("two pages have {at}; {UNIQUE_CURSORS}")))
         } else {
+            // The first page has already gone to the job, so only the flag keeps a restart from skipping this one.
             at.is_shared = true;
             Err(self.shared_cursor(at))
         }
     }
 
-    /// The stop at a position that has unread records at or before its cursor.
+    /// The error for a position with `is_shared`. A group without an order is from a run that called `increasing`.
     pub(super) fn shared_cursor(&self, at: &StreamPosition<C>) -> Cause {
         unread_page(match self.order {
             Some(_) => format!("a page at or before {at} is not committed; {CHECK_ORDER}"),

@@ -46,7 +46,7 @@ pub(super) struct Connection<R, C> {
     heard_at: Instant,
     /// The connections since the last progress.
     attempts: u32,
-    /// How many of the last ones have failed.
+    /// How many connections in a row have failed.
     failures: u32,
     /// The present connection has sent a page.
     has_page: bool,
@@ -114,7 +114,7 @@ impl<R, C> Connection<R, C> {
         }
     }
 
-    /// Whether the absence of pages means that the feed has none.
+    /// Whether the absence of pages means that the feed has none. That includes a feed that keeps ending normally.
     pub(super) fn is_working(&self) -> bool {
         match self.state {
             State::Open { since, .. } => self.failures < OUTAGE_FAILURES || since.elapsed() >= STABLE,

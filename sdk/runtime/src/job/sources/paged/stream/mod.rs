@@ -1,4 +1,5 @@
-//! A live feed as the source of a job.
+//! A live feed as the source of a job. Pages pass from `connection.rs` through `assembler.rs` into `kept`, from which
+//! the job reads. A *digest* is a hash that the position stores to recognize records that the feed sends again.
 
 mod assembler;
 mod connection;
@@ -115,7 +116,7 @@ pub struct StreamSource<R, C = String> {
     parts: Parts<R, StreamPosition<C>>,
     /// After the last page that the stream has sent. It is ahead of `position` while a restarted job reads kept pages.
     received: StreamPosition<C>,
-    /// Follows the kept pages.
+    /// Returned once the job has read the kept pages.
     error: Option<Cause>,
     /// The last page of a finite stream follows the kept pages.
     has_ended: bool,
@@ -249,7 +250,7 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
 
 #[allow(private_bounds, reason = "the traits only abbreviate bounds, and these methods are private")]
 impl<R: Record, C: Cursor> StreamSource<R, C> {
-    /// Waits briefly for a page, and keeps all that are ready. Returns whether the feed has no more.
+    /// Waits briefly for a page, and keeps all that are ready. Returns whether the job has caught up with the feed.
     async fn receive(&mut self, max_records: usize) -> bool {
         let started = Instant::now();
         // `increasing` has an exact rule for repeated pages.
@@ -262,6 +263,7 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         self.waited = if batch.has_more && ending.is_none() { Duration::ZERO } else { self.waited + waited };
         let has_moved = batch.end != batch.start;
         let is_drained = !batch.has_more || (!has_moved && ending.is_some());
+        // An error without `after_commit` discards the batch, because the job must stay before it.
         if has_moved && self.error.as_ref().is_none_or(Cause::commits_first) {
             self.connection.note_progress();
             self.received = batch.end.clone();
@@ -378,7 +380,7 @@ where
             if let Some(order) = &mut self.assembler.order {
                 order.ignore_previous(false);
             }
-            // The feed may send other records now. With this, the job reuses nothing from its first read of them.
+            // The feed may send other records this time. `commits_start` makes the job forget its first read of them.
             self.commits_start |= self.bytes_read > 0 && position.is_some();
         }
         Ok(())
@@ -389,6 +391,7 @@ where
         if let Some(record) = self.parts.next(&to_value) {
             return Ok(Read::Records(vec![record]));
         }
+        // Reading on would skip a page at or before this cursor. Only `accept` and `seek` clear the flag.
         if self.position.is_shared {
             return Err(self.error.take().unwrap_or_else(|| self.assembler.shared_cursor(&self.position)));
         }

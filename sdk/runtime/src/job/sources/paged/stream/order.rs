@@ -3,7 +3,7 @@
 //! A connection can end between two events that share a cursor, and a feed that resumes after that cursor would omit
 //! the second. Therefore:
 //!
-//! 1. The position has the previous cursor, and counts the records after it.
+//! 1. The position's `group` has the previous cursor, and counts the records after it.
 //! 2. Each connection starts at that previous cursor.
 //! 3. Pages up to the previous cursor are dropped, and then as many records as the position has counted.
 //! 4. The digest of the last counted record shows whether the feed has divided, lost or reordered those records.
@@ -24,14 +24,13 @@ const REMEMBERED_CURSORS: usize = 1 << 16;
 
 pub(super) type Compare<C> = Box<dyn Fn(&C, &C) -> Ordering + Send + Sync>;
 
-/// What to do with a page.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Admission {
     /// All its records were read before.
     Drop,
     /// It has the position's cursor. Its records are new, except for the first `skipped`.
     Extend { skipped: usize },
-    /// The same for a later cursor.
+    /// It has a later cursor. Its records are new, except for the first `skipped`.
     Advance { skipped: usize },
     /// The feed has not repeated the counted records. The next connection has a lower count, or starts at the
     /// position's cursor.
@@ -49,7 +48,7 @@ struct Replay {
     earlier: usize,
     /// The records at the position's cursor.
     own: usize,
-    /// The value of `own` after the last counted record.
+    /// The value of `own` at the record that has the digest `Group::last`, if that has come.
     last_found: Option<usize>,
 }
 

@@ -60,6 +60,7 @@ impl<R, C: Cursor> StreamSource<R, C> {
     }
 }
 
+/// The move of `accept`: clears the flag or the digest at which the job has stopped.
 fn past_stop<C: Clone>(from: &StreamPosition<C>) -> Move<C> {
     let mut to = from.clone();
     if from.is_shared {
