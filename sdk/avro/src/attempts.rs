@@ -1,7 +1,8 @@
 //! Finds the reading of a datum that its Rust type needs.
 //!
-//! serde hides the field types of flattened structs and of tagged or untagged enums. They show only in what the type
-//! accepts, and in the errors that an untagged enum or a flattened `Option` discards.
+//! serde *hides* the field types of flattened structs and of tagged or untagged enums. They show only in what the type
+//! accepts, and in the errors that an untagged enum or a flattened `Option` discards. So the datum is read again with
+//! other `Fallbacks`, which pass such a field in another `Form`, such as Debezium's `Json` as text or as a document.
 
 use ratified_runtime::spi::document::WOULD_LOSE_QUOTES;
 use serde::de::DeserializeOwned;
@@ -62,6 +63,7 @@ pub fn read_datum_with<T: DeserializeOwned>(
     Ok((reading.value, reading.visited))
 }
 
+/// Whether an untagged enum may have skipped a variant, after a type error, only because of the form of a field.
 fn may_fit_earlier_variant<T>(reading: &Reading<T>) -> bool {
     reading.found.has_other_form && reading.errors.of_types > 0
 }
@@ -69,6 +71,7 @@ fn may_fit_earlier_variant<T>(reading: &Reading<T>) -> bool {
 #[cold]
 fn search<T>(plain: Result<Reading<T>, Problem>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
     let none = Fallbacks::default();
+    // The three bits of `choice` select the fallbacks, so `0..8` tries every combination.
     let retry = |choice: u8| {
         let texts = if choice & 2 == 0 { 0 } else { Documents::MAX };
         let fallbacks = Fallbacks { default_symbols: choice & 1 != 0, texts, stored_values: choice & 4 != 0, ..none };

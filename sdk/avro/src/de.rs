@@ -172,7 +172,7 @@ impl<'a, 'de> Datum<'a, 'de> {
     fn hidden_form(&mut self, text: &str) -> Form {
         let all = self.schema.nodes.iter().filter(|node| matches!(node, Node::String(Text::Json)));
         let field: Documents = 1 << all.take_while(|node| !std::ptr::eq(*node, self.node)).take(127).count();
-        // Defaults have the reader's schema, whose fields count from the other end.
+        // A default is read with the reader's schema, which has no `reader`. Reversed bits keep its fields distinct.
         let field = if self.schema.reader.is_some() { field } else { field.reverse_bits() };
         let form = self.input.fallbacks.form(field);
         self.input.found.has_other_form = true;
@@ -304,7 +304,7 @@ impl Wanted {
                 let mut names = [&field.name].into_iter().chain(&field.aliases).map(String::as_str);
                 names.find(|name| wanted.contains(name)).or((*source == Source::Datum).then_some(&field.name))
             }
-            // A struct with flattened fields may still have it.
+            // A struct with flattened fields may still want it. `__Visitor` is the name of a derived visitor.
             (Self::Unknown(visitor), source)
                 if *source == Source::Removed || (field.is_transient && *source != Source::Datum) =>
             {
@@ -315,7 +315,6 @@ impl Wanted {
     }
 }
 
-/// The remaining fields of a record.
 struct Fields<'a, 'de> {
     datum: Datum<'a, 'de>,
     fields: &'de [Field],
@@ -366,7 +365,6 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
     }
 }
 
-/// The remaining items of an array or map.
 struct Items<'a, 'de> {
     datum: Datum<'a, 'de>,
     item: usize,

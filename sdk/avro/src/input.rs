@@ -144,6 +144,7 @@ impl<'de> Input<'de> {
     /// The number of items in the next block of an array or map; 0 at its end.
     pub(super) fn block(&mut self) -> Result<u64, Problem> {
         let count = self.long()?;
+        // A negative count is followed by the block's size in bytes, which is not needed.
         if count < 0 {
             self.long()?;
         }

@@ -1,9 +1,8 @@
 //! Avro's binary encoding for serde types, as Ratified's Kafka and Pulsar connectors use it.
 //!
 //! A writer's schema is [resolved](Schema::resolved) against a reader's, and fields are then matched with the Rust type
-//! by name. Each error says whether it concerns one record or all records of the schema.
-//!
-//! The rules of `docs/reference/values.md` also apply.
+//! by name. Each error says whether it concerns one record or all records of the schema. The rules of
+//! `docs/reference/values.md` also apply.
 //!
 //! # Why not `apache-avro`
 //!
@@ -17,11 +16,9 @@
 //!
 //! # The reader schema
 //!
-//! A source resolves each message's schema against the topic's reader schema, as the Avro specification defines it:
-//!
-//! - A renamed field is found by its alias.
-//! - A missing field gets its default.
-//! - An unknown enum symbol becomes the enum's default.
+//! A source resolves each message's schema against the topic's reader schema, as the Avro specification defines it. A
+//! renamed field is found by its alias, a missing field gets its default, and an unknown symbol becomes the enum's
+//! default.
 //!
 //! A time that is read as an integer is converted to the reader's unit, so an `i64` never mixes milliseconds and
 //! microseconds. A plain `long` has no unit, and is taken to have the reader's.

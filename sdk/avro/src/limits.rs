@@ -4,7 +4,7 @@ use ratified_protocol::{Escaped, shortened};
 
 use super::Problem;
 
-/// A table with 1,600 columns has about 20,000. Each can take 600 bytes while it is parsed.
+/// The schema of a table with 1,600 columns has about 20,000 JSON values. Each can take 600 bytes while it is parsed.
 const MAX_SCHEMA_VALUES: usize = 200_000;
 /// Each type has its own copy of its namespace.
 pub(super) const MAX_NAME_BYTES: usize = 1000;
@@ -38,7 +38,6 @@ impl Budget {
     }
 }
 
-/// Whether a [`Budget`] has run out.
 pub(super) fn is_too_large(problem: &Problem) -> bool {
     matches!(problem, Problem::Invalid(why) if why.ends_with(TOO_LARGE))
 }

@@ -195,7 +195,8 @@ impl Schema {
         matches!(self.nodes.get(self.root), Some(Node::Bytes(None, _)))
     }
 
-    /// A node that is used twice may meet two Rust types, and each symbol of an enum may be unknown.
+    /// Computes `deciding`. It fails for a node that is used twice, which may meet two Rust types. It also fails for an
+    /// enum, since the Rust type may lack any one symbol.
     fn with_deciding(&self, set: NodeSet, index: usize) -> Option<NodeSet> {
         let set = bit(index).filter(|bit| set & bit == 0)? | set;
         match self.nodes.get(index)? {
@@ -214,7 +215,6 @@ impl Schema {
         }
     }
 
-    /// Whether one of these nodes is Debezium's `Json`.
     pub(super) fn has_document(&self, nodes: &[usize]) -> bool {
         nodes.iter().any(|index| matches!(self.nodes.get(*index), Some(Node::String(Text::Json))))
     }

@@ -126,7 +126,7 @@ impl Writer<'_> {
     }
 }
 
-/// Each item is written as a block of its own, because their number is not known in advance.
+/// Each item is a block of count 1, because their number is not known in advance. A count of 0 ends the blocks.
 impl<'de> Visitor<'de> for Writer<'_> {
     type Value = ();
 

@@ -63,8 +63,7 @@ pub trait BatchFormat: Send + Sync + 'static {
     fn memory_bytes(&self, batch: &Self::Batch) -> usize;
 }
 
-/// Converts the first of a block's `rows` that are valid: to one batch, or to one batch each.
-/// Also returns how many rows that is.
+/// Converts a block's `rows` up to the first invalid one, to one batch or to one each. Also returns their number.
 pub(super) fn convert_block<F: BatchFormat>(
     format: &F,
     block: &Block<'_>,

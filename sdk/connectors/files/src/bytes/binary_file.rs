@@ -64,7 +64,6 @@ impl BinaryFile {
         self.offset(self.rows())
     }
 
-    /// See [`RowLayout::first_row`].
     pub(crate) fn first_row(&self) -> Option<Vec<u32>> {
         if self.rows() == 0 { None } else { (self.layout.first_row)(&self.file) }
     }
@@ -101,7 +100,7 @@ impl BinaryFile {
         if let Some(checksum) = self.content_checksum {
             return Ok(checksum);
         }
-        // The decoder's handle shares its offset with the open one.
+        // The file is opened again, because the decoder's clone of `self.file` shares its read offset.
         let file = File::open(&self.path)?;
         let mut prefix = Prefix::default();
         for_each_chunk(file, |chunk| {

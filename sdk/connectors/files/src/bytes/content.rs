@@ -37,7 +37,6 @@ impl Content {
         Ok(Self::Decoded(Box::new(DecodedFile::open(path, codec, tail)?)))
     }
 
-    /// Whether the text is the elements of a JSON array.
     pub(crate) fn is_array(&self) -> bool {
         matches!(self, Self::Decoded(file) if file.is_array)
     }
@@ -85,7 +84,6 @@ impl Content {
         }
     }
 
-    /// Passes a range of the text to `visit` in chunks.
     pub(crate) fn scan(&mut self, range: Range<u64>, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
         if let Self::Plain(file) = self {
             return file.scan(range, visit);

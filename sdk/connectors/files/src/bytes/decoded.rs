@@ -185,7 +185,6 @@ impl DecodedFile {
         Ok(true)
     }
 
-    /// Adds the rest of a decoder's output to `text`.
     fn measure(&self, decoder: impl Read, text: &mut Prefix) -> io::Result<()> {
         let add = |chunk: &[u8]| {
             text.extend(chunk);

@@ -23,7 +23,7 @@ pub(crate) enum Arrays {
     /// It depends on the record type, whose code runs only once a file has turned out to be an array.
     ByType {
         fit: fn() -> Fit,
-        /// Also if the type could hold the whole array, as it did up to release 0.4.0.
+        /// Splits even if the type could hold the whole array. Releases up to 0.4.0 read that as one record.
         is_preferred: bool,
     },
 }
@@ -49,7 +49,7 @@ impl Arrays {
         Self::ByType { fit: Fit::of::<T>, is_preferred: true }
     }
 
-    /// For a job or a file that may have lines which are arrays.
+    /// Splits only if the record type cannot hold an array. For input that may have lines which are arrays.
     pub(crate) fn if_certain(self) -> Self {
         match self {
             Self::ByType { fit, .. } => Self::ByType { fit, is_preferred: false },

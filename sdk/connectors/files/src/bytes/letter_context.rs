@@ -43,6 +43,7 @@ pub(crate) enum StoredHeader {
 
 impl CsvHeader {
     pub(crate) fn stored(&self) -> StoredHeader {
+        // In JSON, each name also takes two quotes and a comma.
         if self.columns.iter().map(|name| name.len() + 3).sum::<usize>() <= MAX_HEADER_BYTES {
             return StoredHeader::Whole(self.clone());
         }

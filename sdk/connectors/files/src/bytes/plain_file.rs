@@ -23,7 +23,6 @@ pub(crate) const PAUSE_FACTOR: u32 = 20;
 /// Two writes this close together may get the same timestamp.
 const CLOCK_TICK: Duration = Duration::from_millis(20);
 
-/// Passes everything that `reader` returns to `visit`, in chunks.
 pub(super) fn for_each_chunk(reader: impl Read, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(CHUNK_BYTES, reader);
     while let chunk @ [_, ..] = reader.fill_buf()? {
@@ -125,7 +124,7 @@ pub(crate) struct WatchedFile {
     seen: Prefix,
     /// The quick check rereads only the bytes after this prefix.
     quick_check_from: Prefix,
-    /// Takes its place once [`TAIL_BYTES`] follow this prefix.
+    /// Becomes `quick_check_from` once [`TAIL_BYTES`] follow this prefix.
     next_quick_check_from: Prefix,
     needs_full_check: bool,
     next_full_check: Instant,
@@ -183,7 +182,6 @@ impl WatchedFile {
         Ok(read)
     }
 
-    /// Passes a range of the file to `visit` in chunks.
     pub(crate) fn scan(&self, range: Range<u64>, visit: impl FnMut(&[u8])) -> io::Result<()> {
         (&self.file).seek(SeekFrom::Start(range.start))?;
         for_each_chunk((&self.file).take(range.end - range.start), visit)

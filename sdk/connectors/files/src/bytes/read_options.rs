@@ -1,4 +1,4 @@
-//! How a file is decoded, and whether it is a log.
+//! The options with which a file is read.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub(crate) struct Tail {
     pub(crate) require_line_end: bool,
     /// How long the file must be unchanged before a last line without a line end is a record.
     pub(crate) settle: Duration,
-    /// The file is opened again if it has grown, so an incomplete line is not an error.
+    /// Set by a directory source, which opens a file again if it has grown. An incomplete line is then not an error.
     pub(crate) is_revisited: bool,
     pub(crate) encoding: Option<TextEncoding>,
     pub(crate) arrays: Arrays,

@@ -25,7 +25,6 @@ const FORMATS: [(&[u8], &str, &str); 11] = [
 /// The number of characters that are examined to detect UTF-16 without a byte order mark.
 const UTF16_CHARS: usize = 8;
 
-/// Rejects a file whose first bytes show that it is not UTF-8 text.
 pub(crate) fn check(path: &Path, start: &[u8]) -> Result<(), FileSourceError> {
     match detect(start) {
         Some((found, advice)) => Err(FileSourceError::NotText { path: path.to_owned(), found, advice }),

@@ -190,7 +190,6 @@ fn resembles(column: &str, field: &str) -> bool {
     }
 }
 
-/// Quotes the start of a text, with invisible characters escaped.
 pub(super) fn quote(text: &str) -> String {
     let start = beginning(text, MAX_QUOTED_BYTES);
     format!("{start:?}{}", if start.len() < text.len() { "..." } else { "" })

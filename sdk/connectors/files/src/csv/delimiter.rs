@@ -24,9 +24,8 @@ pub(super) struct Reading<'a> {
     titles: &'a [Candidate],
     /// The header, if the file has one, and the rows below.
     table: &'a [Candidate],
-    /// The number of columns.
     pub(super) width: usize,
-    /// The job has read records with these columns.
+    /// The job has already read records with these columns, so this reading wins over a better one.
     pub(super) is_known: bool,
 }
 

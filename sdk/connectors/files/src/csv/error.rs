@@ -30,7 +30,6 @@ pub(crate) enum RowError {
 }
 
 impl RowError {
-    /// Attaches the column and its text to a bad value.
     #[cold]
     pub(super) fn at(self, column: Option<&Column>, value: &str) -> Self {
         let (Self::Value(why) | Self::UnknownVariant(why), Some(column)) = (&self, column) else { return self };

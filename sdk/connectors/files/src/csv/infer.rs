@@ -37,7 +37,6 @@ impl Candidate {
         self.filled() == 0 || self.end.lines + 1 < next.line
     }
 
-    /// The number of cells that are not blank.
     pub(super) fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
     }
@@ -97,7 +96,6 @@ pub(super) fn line_below_title(rows: &[Candidate]) -> Option<u64> {
     table.first().filter(|_| !titles.is_empty() && wide >= 2 && 2 * wide >= rows.len()).map(|row| row.line)
 }
 
-/// The most common number of fields.
 pub(super) fn usual_width(rows: &[Candidate]) -> usize {
     let count = |width: &usize| rows.iter().filter(|row| row.cells.len() == *width).count();
     rows.iter().rev().map(|row| row.cells.len()).max_by_key(count).unwrap_or(0)

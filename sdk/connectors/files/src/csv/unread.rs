@@ -3,8 +3,8 @@
 //! serde does not list the fields of such a type, and drops a column that none of them reads. An optional field whose
 //! column is spelt differently would then be `None` in every row.
 //!
-//! A type reads a column if it rejects the row once that cell is spoiled. The check never changes a row's value, and
-//! runs once for each [pattern](CheckedRows::pattern) of row.
+//! A type reads a column if it rejects the row once that cell is *spoiled*, which replaces it with invalid UTF-8. The
+//! check never changes a row's value, and runs once for each [pattern](CheckedRows::pattern) of row.
 
 use std::{
     borrow::Cow,

@@ -64,7 +64,7 @@ impl<T: Send + 'static> Files<T> {
         self.objects.as_ref().map_or(&self.selection.root, |objects| &objects.root).join(name)
     }
 
-    /// Lists the selected files and those that were read. With `is_wide`, also their neighbours.
+    /// Lists the selected files and those that were read. `is_wide` adds the other files, where a rotated one may be.
     pub(super) fn diff(&self, finished: &Finished, is_wide: bool) -> Result<Diff> {
         if let Some(objects) = &self.objects {
             return Ok(objects.diff(finished)?.0);
@@ -111,7 +111,6 @@ impl<T: Send + 'static> Files<T> {
         names.iter().filter_map(|name| finished.get(name).filter(|_| !self.path(name).exists())).collect()
     }
 
-    /// `None` if there is no such file.
     pub(super) fn stat(&self, name: &str) -> Result<Option<Found>> {
         if let Some(objects) = &self.objects {
             return objects.listed(name);
@@ -126,6 +125,7 @@ impl<T: Send + 'static> Files<T> {
         }
     }
 
+    /// A fresh file is opened with `follow`, so that a last line without a line end is left for a later visit.
     pub(crate) fn input(&self, name: &str, is_fresh: bool) -> Result<Input> {
         // A job that is given one binary file must not end as if it had loaded it.
         let is_due = || self.settings.tail.rows.is_some() && !self.settings.tail.follow && self.settings.path.is_file();
@@ -135,7 +135,7 @@ impl<T: Send + 'static> Files<T> {
             Some(objects) => objects.input(name, tail)?,
             None => Input::open(&self.path(name), tail)?,
         };
-        // Compression marks the end of the data.
+        // A complete archive has a known end, so its last line needs no line end even if the file is fresh.
         input.tail.follow &= !input.is_compressed() || input.is_truncated();
         Ok(input)
     }
@@ -202,7 +202,6 @@ impl<T: Send + 'static> Files<T> {
         self.input(&file.name, file.is_fresh).and_then(|mut input| input.skip_all()).ok()
     }
 
-    /// The checksum of a file's first record.
     pub(super) fn first_line(&self, file: &Found) -> Option<u32> {
         self.open(&file.name, file.is_fresh).ok()?.input().first_line()
     }
@@ -220,7 +219,7 @@ impl<T: Send + 'static> Files<T> {
         let is_harmless = starts_as_read || self.settings.own.is_sink_idempotent();
         let would_repeat = !is_harmless
             && match self.has_records_of(file, first, old) {
-                // The visit reports a bad file.
+                // The error is reported when the file is visited.
                 Err(error) if error.is_moved() || error.is_of_one_file() => false,
                 found => found?,
             };

@@ -1,7 +1,5 @@
-//! A file as a listing shows it, and the hashes by which a later listing recognizes it.
-//!
-//! A *stamp* is a hash of a file's metadata, and a file is visited when its stamp differs from the stored one. The
-//! upper half of a stamp is the file's *identity*, which survives a rename. The lower half changes with every write.
+//! A file as a listing shows it, and its stamp. The lower half of a stamp changes with every write. Storing another
+//! value there than the file's own forces a visit, as `removed` and `incomplete` do.
 
 use std::{
     fs::Metadata,
@@ -33,7 +31,6 @@ pub(super) struct Found {
     /// Other files are read only if they are rotated parts of selected ones.
     pub(super) is_selected: bool,
     pub(super) relative: Relative,
-    /// Set for an object in a bucket.
     pub(super) etag: Option<Arc<str>>,
 }
 
@@ -100,7 +97,7 @@ impl Found {
     }
 }
 
-/// A short hash that is never 0, which stands for unknown.
+/// A short hash. It is never 0, because a stored 0 means unknown.
 pub(super) fn tag(bytes: impl AsRef<[u8]>) -> u32 {
     (hash(bytes) as u32).max(1)
 }
@@ -131,7 +128,7 @@ pub(super) fn over_limit(stamp: u64, limit: usize) -> u64 {
     stamp ^ u64::from(tag((limit as u64).to_le_bytes()))
 }
 
-/// The stamp of a file that needs another visit once an encoding is declared.
+/// The stamp of a file that needs another visit once an encoding is declared. No real JSON limit is 0.
 pub(super) fn lacks_encoding(stamp: u64) -> u64 {
     over_limit(stamp, 0)
 }

@@ -31,16 +31,16 @@ use crate::{FileSourceError, records::thread::FileThread};
 
 /// Keeps a position below 12 KiB.
 const PAGE_FILES: usize = 96;
-/// The largest page has about 700 kB.
+/// The sizes, in entries, to which pages are merged. The largest page has about 700 kB.
 const MERGED_FILES: [usize; 2] = [8 * PAGE_FILES, MAX_PAGE_FILES];
 const MAX_PAGE_FILES: usize = 64 * PAGE_FILES;
 
 #[derive(Debug)]
 pub(crate) struct Index {
     dir: PathBuf,
-    /// If set, the directory is only read, for the pages of runs before the job's state moved.
+    /// The job's state store. If set, it takes the new pages, and `dir` is only read, for those of earlier runs.
     stored: Option<Arc<StoredPages>>,
-    /// Its pages are copied to the directory when they are read.
+    /// The state store of earlier runs, for a job that has left it. Its pages are copied to `dir` when they are read.
     earlier: Option<Arc<StoredPages>>,
 }
 
@@ -100,7 +100,7 @@ impl Index {
         })
     }
 
-    /// Writes a full page, together with the smaller pages before it once they fill a larger one. Returns the new head.
+    /// Writes a full page, merged with earlier small pages once they fill a larger one. Returns the next, empty page.
     fn flush(&self, full: &Page) -> Result<Page> {
         let mut files = Vec::from(full.files.clone());
         let mut previous = full.previous;
@@ -197,7 +197,7 @@ impl Settings {
         match (&self.pages, &self.earlier_pages) {
             (Some(pages), _) => pages.fetch(newest).await,
             (None, Some(earlier)) if !self.has_index(position).await => {
-                // The missing page is the more useful error.
+                // A permanent error is dropped, because `Index::load` then names the missing page and the remedy.
                 earlier.fetch(newest).await.or_else(|error| if error.is_temporary() { Err(error) } else { Ok(()) })
             }
             _ => Ok(()),

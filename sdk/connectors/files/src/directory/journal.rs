@@ -16,7 +16,6 @@ pub(super) struct Visit {
     /// The end of the records returned so far.
     pub(super) reached: FilePosition,
     pub(super) stamp: u64,
-    /// Set for an object in a bucket.
     pub(super) etag: Option<Arc<str>>,
     /// The size on disk.
     pub(super) size: u64,
@@ -29,7 +28,6 @@ pub(super) struct Visit {
 }
 
 impl Visit {
-    /// A visit that has not read anything yet.
     pub(super) fn new(file: &Found, start: Current) -> Self {
         Self {
             stamp: file.stamp,
@@ -64,7 +62,7 @@ pub(super) enum Step {
 #[derive(Debug)]
 pub(super) struct Journal {
     steps: VecDeque<Step>,
-    /// The number of the first step.
+    /// The number of the first step. Steps are numbered as `DirectoryPosition::visits` counts them.
     first: u64,
 }
 

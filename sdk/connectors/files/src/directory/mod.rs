@@ -2,7 +2,9 @@
 //!
 //! The reader lists the files, compares the listing with the finished ones, and *visits* each file that is new or has
 //! changed: it reads the unread part. Each visit leaves an *entry*, which records how far the file was read. Entries
-//! are part of the job's position, so they commit together with the output.
+//! are part of the job's position, so they commit together with the output. A change shows in a file's *stamp*, a hash
+//! of its metadata. The stamp's upper half is the file's *identity*, which survives a rename. A *fresh* file may still
+//! be written, and any other has *settled*. A *generation* is a file that a log was rotated to.
 
 // A file imports only from its own row and those below, and never in a cycle.
 //

@@ -182,7 +182,7 @@ impl<T: Send + 'static> Files<T> {
         if visit.reached.offset > current.at.offset && file.stamp != visit.stamp && !self.holds(file, &visit.reached)? {
             return Ok(None);
         }
-        // After a restart, the visit does not know the file's state yet.
+        // A visit that was restored from a position has size 0 until its file is found here.
         let is_first = visit.size == 0;
         let opened = self.open(&file.name, if is_first { file.is_fresh } else { visit.is_fresh });
         let mut decoder = match opened.and_then(|mut decoder| decoder.resume(&current.at).map(|()| decoder)) {
@@ -199,7 +199,7 @@ impl<T: Send + 'static> Files<T> {
             visit.etag = file.etag.clone();
         }
         if file.name != current.name {
-            // The next listing then passes the position on to the new name.
+            // This stamp matches no file, so the next listing passes the position on to the new name.
             visit.stamp = removed(current.identity.unwrap_or(0));
         } else if is_first {
             visit.stamp = file.stamp;

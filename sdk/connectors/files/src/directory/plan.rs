@@ -31,14 +31,15 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct Plan {
-    /// They take effect together, before any visit.
+    /// Entries for files that have moved or are gone. They take effect together, before any visit.
     pub(super) entries: Vec<Entry>,
-    /// The first file last.
+    /// The files to visit, in reverse order, so that `pop` returns the next.
     pub(super) queue: Vec<Found>,
     /// The errors that some of those visits raise.
     pub(super) visit_errors: HashMap<String, FileSourceError>,
     /// The files whose last record, or all of whose content, is left for later.
     pub(super) waiting: Vec<String>,
+    /// Some file waits to settle. Without `follow`, the reader then keeps listing if `settle_time` is set.
     pub(super) is_settling: bool,
     /// Files moved during the listing, so another must follow at once.
     pub(super) is_stale: bool,
@@ -61,7 +62,7 @@ impl Plan {
 /// What one listing passes on to the next.
 #[derive(Default)]
 pub(super) struct Planner {
-    /// The names whose content did not start as it was read.
+    /// The names whose content did not start as it was read. The reader adds those that a visit finds changed.
     pub(super) overwritten: BTreeSet<String>,
     /// The stamps of files that only repeat another.
     copies: HashMap<String, u64>,
@@ -317,7 +318,6 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
         self.successors.push(file.entry(end, first));
     }
 
-    /// Whether a file is a successor or is held back.
     fn is_explained(&self, file: &Found) -> bool {
         self.arrivals.taken.contains(&*file.name) || self.held.contains(&*file.name)
     }

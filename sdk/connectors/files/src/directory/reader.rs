@@ -53,7 +53,7 @@ pub(crate) struct DirectoryReader<T> {
     pub(super) plan: Plan,
     next_listing: Instant,
     pub(super) decoder: Option<Decoder<T>>,
-    /// A batch of the current file has failed, so its records before the error are read one by one.
+    /// A read of the current file has failed. It is repeated record by record, so that only the rest is set aside.
     is_stepping: bool,
     total_bytes: u64,
     queued_bytes: u64,
@@ -66,6 +66,7 @@ pub(crate) struct DirectoryReader<T> {
 impl<T: Send + 'static> DirectoryReader<T> {
     pub(crate) fn open(mut settings: Settings, format: Format<T>, mut position: DirectoryPosition) -> Result<Self> {
         let is_first = position == DirectoryPosition::default();
+        // A job that has begun to read a JSON array as one record must continue so. Only a new job splits by default.
         position.splits_arrays |= is_first && matches!(settings.tail.arrays, Arrays::ByType { .. });
         if !position.splits_arrays {
             settings.tail.arrays = settings.tail.arrays.if_certain();
@@ -281,7 +282,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
 
     fn read_file(&mut self, current: &mut Current, max: usize) -> Result<Vec<FileRecord<T>>> {
         let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };
-        // A restart after the last record leaves any changes to the next listing.
+        // Size 0 marks a visit restored from a position. If it is at its end, the next listing handles any change.
         let is_complete = visit.size == 0 && current.at.offset >= current.length;
         if visit.reached == current.at && (is_complete || visit.outcome.is_some() || visit.failure.is_some()) {
             return Ok(Vec::new());
@@ -327,7 +328,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
         Ok(())
     }
 
-    /// Returns the dead letter of a file that was set aside.
+    /// Ends the visit and stores its entry. Returns a dead letter if the unreadable rest of the file was set aside.
     fn finish(&mut self, current: Current) -> Result<Vec<FileRecord<T>>> {
         let is_whole = self.decoder.take().is_none_or(|mut decoder| decoder.input().is_exhausted());
         let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };

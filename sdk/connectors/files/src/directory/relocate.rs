@@ -160,6 +160,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
     fn pass_objects(&mut self, is_passed: impl Fn(u64) -> bool) -> Result<Counts> {
         let current = self.position.current.take();
         if let Some(Current { name, at, traits, .. }) = &current {
+            // Stamp 0 matches no object, so the loop below finds this one changed.
             self.pass(Entry { name: hash(name), stamp: 0, end: *at, traits: *traits, state: State::Read })?;
         }
         let mut counts = Counts { passed: 0, left: 0 };
@@ -187,7 +188,6 @@ impl<T: Send + 'static> DirectoryReader<T> {
         Ok(())
     }
 
-    /// Whether the rest of the current file is gone.
     fn has_lost_current(&mut self) -> bool {
         let current = self.position.current.clone();
         current.is_some_and(|current| matches!(self.advance(current, 1), Err(FileSourceError::Removed { .. })))

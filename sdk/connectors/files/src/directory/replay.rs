@@ -34,7 +34,7 @@ pub(crate) fn can_replay<T: Send + 'static>(
             present.insert(entry.end);
         }
     }
-    // A renamed file has a second entry with the same end.
+    // Files are compared by their ends, because a renamed file has an entry under each name, with the same end.
     let gone: HashMap<_, _> =
         read.iter().filter(|entry| !present.contains(&entry.end)).map(|one| (one.end, one)).collect();
     let times = gone.values().map(|entry| WallTime::from_unix_millis(entry.traits.modified / 1_000_000));
@@ -53,7 +53,6 @@ pub(crate) fn can_replay<T: Send + 'static>(
     Ok(if has_one_version { Replay::Complete } else { Replay::Unknown })
 }
 
-/// The finished files and the current one.
 fn entries(index: &Index, position: &DirectoryPosition) -> Result<HashMap<u128, Entry>> {
     let mut entries = index.load(&position.finished)?;
     if let Some(current) = &position.current {

@@ -40,6 +40,7 @@ pub enum OnRewrite {
 pub(super) struct Content {
     pub(super) starts_as_read: bool,
     pub(super) length: u64,
+    /// A hash of the first record, or 0 if there is none yet.
     pub(super) first: u32,
     /// It has records that were read, and the sink would duplicate them.
     pub(super) would_repeat: bool,

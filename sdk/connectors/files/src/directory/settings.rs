@@ -65,7 +65,7 @@ impl Settings {
             || (self.tail.encoding.is_none() && known.stamp == lacks_encoding(stamp))
     }
 
-    /// The stamp of a file that is set aside after so many lines.
+    /// The stamp of a file that is set aside after `lines`. If an option can fix the error, changing it causes a visit.
     pub(crate) fn stamp_after(&self, error: &FileSourceError, stamp: u64, lines: u64) -> u64 {
         // `ReadAgain` would repeat the records before the error.
         let may_resume = lines == 0 || self.on_rewrite != OnRewrite::ReadAgain;
@@ -90,7 +90,6 @@ impl Settings {
 /// An upload may stall for this long in the middle of a line.
 const SETTLE_TIME: Duration = Duration::from_secs(60);
 
-/// See [`DirectorySource::filter`](crate::DirectorySource::filter).
 #[derive(Clone)]
 pub(crate) struct Filter(pub(crate) Arc<dyn Fn(&str) -> bool + Send + Sync>);
 

@@ -34,7 +34,7 @@ pub(super) struct Arrivals<'a, T> {
     /// The checksums of the first records of compressed files, as far as they were needed.
     first_lines: HashMap<&'a str, Option<u32>>,
     lookup: Lookup<'a>,
-    /// The names of those that are successors already.
+    /// The names of the arrivals that are successors already.
     pub(super) taken: HashSet<&'a str>,
 }
 
@@ -160,7 +160,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         let earliest = if end.offset > 0 { traits.modified.saturating_add(1) } else { traits.modified };
         let mut unseen = Vec::new();
         let is_log = old.holder.is_some_and(|log| self.files.settings.tail.is_log(log.name.as_ref()));
-        // The successor proves that names as loosely related as its own are generations of this log.
+        // The successor proves that names as loose as its own are generations. A greater `Kinship` is looser.
         let proven = successor.map(|file| file.kinship(name)).filter(|kinship| is_log || *kinship < Kinship::Unrelated);
         let candidates =
             if proven == Some(Kinship::Unrelated) { Some(&self.all) } else { self.lookup.by_origin.get(&name) };
@@ -193,7 +193,6 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         Ok(unseen)
     }
 
-    /// Whether older generations of this name have arrived.
     pub(super) fn has_generations(&self, old: &Entry) -> bool {
         self.lookup.by_origin.get(&old.name).into_iter().flatten().any(|file| file.kinship(old.name) == Kinship::Named)
     }

@@ -18,7 +18,7 @@ struct Member {
 }
 
 impl JsonColumns {
-    /// Each value is a string or null, or else a number or a boolean if its field rejects strings.
+    /// A value is added as a string or null. If its field rejects strings, it is added as a number or a boolean.
     pub(crate) fn new(columns: &[AddedColumn], rejects_string: impl Fn(&str) -> bool) -> Self {
         let member = |column: &AddedColumn| {
             let bare = column.value.as_deref().and_then(bare).filter(|_| rejects_string(&column.name));
@@ -31,7 +31,7 @@ impl JsonColumns {
         Self(columns.iter().map(member).collect())
     }
 
-    /// A struct reports the wrong type of a field before it misses the others.
+    /// Tests each field of `T` with a string. That works since serde reports a wrong type before any missing field.
     pub(crate) fn for_type<T: DeserializeOwned>(columns: &[AddedColumn]) -> Self {
         Self::new(columns, |name| {
             let probe = from_json::<T>(&serde_json::json!({name: "1"}).to_string());

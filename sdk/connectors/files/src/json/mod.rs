@@ -31,19 +31,19 @@ const MAX_REASON_BYTES: usize = 1000;
 /// record, and counts as one line.
 ///
 /// # Broken values
-/// A bad line of JSON Lines is an unreadable record, and costs no other. Invalid JSON that shares or spans lines
+/// A bad line of JSON Lines is an unreadable record, and affects no other line. Invalid JSON that shares or spans lines
 /// [stops the job](super::FileSourceError::BrokenJson), because its end is unknown:
 ///
 /// * It *shares a line* if it follows an object on its line, or if that line contains `}{"`.
-/// * It *spans lines* if its first line leaves a bracket open and the next line continues it. Such a line is indented
-///   further, starts with a quote, `,`, `]` or `}`, is a number, a boolean or null, or is a whole value and a comma. If
-///   the first line ends with `[`, `,` or `:`, further lines that start with `{` are passed over, up to 1,000 lines in
-///   all.
+/// * It *spans lines* if its first line leaves a bracket open, and the next line cannot be a new record. That is a line
+///   which is indented further, starts with a quote, `,`, `]` or `}`, is a number, a boolean or null, or is a whole
+///   value and a comma. After a first line that ends with `[`, `,` or `:`, a line that starts with `{` may be either a
+///   nested object or a record. The test then moves on to the following line, for up to 1,000 lines.
+///
+/// Correct the object, and restart. For a single file, the `skip` command instead makes one dead letter of all text up
+/// to the next line that starts with a `{` that is not nested. That includes any later objects on the same line.
 ///
 /// In a growing file, a complete record after a truncated line is read at once, without waiting for a later `]`.
-///
-/// Correct the object, and restart. For a single file, `skip` makes one dead letter of all text up to the next line
-/// that starts with a `{` that is not nested. That includes any later objects on the same line.
 ///
 /// # Limits
 /// Values may be nested 127 levels deep. A line above [`max_line_bytes`](Self::max_line_bytes) is an unreadable record.
@@ -52,19 +52,14 @@ const MAX_REASON_BYTES: usize = 1000;
 ///
 /// # Arrays
 /// If a file is one JSON array of objects, its elements are the records, and each counts as a line. The array is
-/// checked to its end before its first record, in constant memory. It may be replaced by a longer one with the same
-/// start.
+/// checked to its end before its first record, in constant memory. An unmatched quote or bracket then stops the job, as
+/// does a comment or other text before an indented array. A longer array with the same start may replace the file.
 ///
-/// An array with an unmatched quote or bracket stops the job.
+/// An array among other records is one record, even if it spans lines. So is any array in these cases:
 ///
-/// A file is read as lines instead in these cases:
-///
-/// * Its first line is a whole array, and more lines follow.
+/// * The file's first line is a whole array, and more lines follow.
 /// * `T` is a sequence, such as a `Vec` or a tuple.
 /// * `T` takes any JSON, as `serde_json::Value` does, and the source is one file with `follow` or `require_line_end`.
-///
-/// In those cases, and among other records, an array is one value, even if it spans lines. Otherwise a file with a
-/// comment or other text before its indented array is rejected before its first record.
 #[derive(Debug)]
 pub struct JsonLinesSource<T> {
     pub(crate) lines: LineSource,
@@ -131,7 +126,8 @@ impl<T> JsonLinesSource<T> {
 /// The reason for the line's dead letter.
 pub fn parse_json_line<T: DeserializeOwned>(line: &str) -> Result<T, String> {
     from_json(line).map_err(|error| {
-        // Tracking the path is slow, so it is done only for a line that has failed.
+        // Tracking the path of the bad field is slow, so only a line that has failed is parsed again for it. `exact` is
+        // the deserializer behind `from_json`. Unlike serde_json, it also fails on a number that would be rounded.
         let plain = || serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(line)).err();
         let exact = || serde_path_to_error::deserialize::<_, T>(Json::new(line, &LongNumbers::default())).err();
         let tracked = if error.is_data() { plain().or_else(exact) } else { None };
@@ -140,6 +136,7 @@ pub fn parse_json_line<T: DeserializeOwned>(line: &str) -> Result<T, String> {
             Some(_) => error.to_string(),
             None => format!("invalid JSON: {error}"),
         };
+        // The parser saw only this line, so its "line 1" would contradict the line number in the dead letter.
         beginning(&reason, MAX_REASON_BYTES).replace(" at line 1 column ", " at column ")
     })
 }

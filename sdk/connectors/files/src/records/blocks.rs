@@ -1,4 +1,5 @@
-//! Converts runs of ordinary lines in parallel, and consumes them in order.
+//! Converts blocks of *ordinary* lines in parallel, and consumes them in order. An ordinary line is one whole, valid
+//! record. Any other is *declined*, and left to the format's *general path*, which reads one record at a time.
 //!
 //! A block may start inside a quoted field. The line that opens that field is then not ordinary, so the block before it
 //! ends early and all later blocks are discarded.
@@ -28,7 +29,7 @@ use crate::{
 pub(crate) const BLOCK_BYTES: usize = 256 * 1024;
 /// Less is not worth waking another thread.
 const MIN_PARALLEL_BYTES: usize = 32 * 1024;
-/// A read of fewer rows takes only what is buffered.
+/// A read of fewer rows does not prefetch, and takes only what is buffered.
 const MIN_PREFETCHED_ROWS: usize = 1024;
 
 /// Consecutive lines that are not empty and are valid UTF-8.
@@ -125,7 +126,7 @@ impl<'a> Block<'a> {
     }
 }
 
-/// Limits the work that is discarded in a file with many lines that are not ordinary.
+/// The state between reads. `max_lines` limits the work that is discarded in a file with many declined lines.
 #[derive(Debug)]
 pub(crate) struct Blocks {
     max_lines: usize,
@@ -142,7 +143,6 @@ impl Default for Blocks {
 }
 
 impl Blocks {
-    /// Limits the next read.
     pub(crate) fn limit_lines(&mut self, max: usize) {
         self.max_lines = self.max_lines.min(max);
     }

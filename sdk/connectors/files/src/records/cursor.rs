@@ -21,7 +21,7 @@ use crate::{
 pub(crate) struct Cursor<R> {
     pub(crate) path: PathBuf,
     pub(crate) tail: Tail,
-    /// After the last record. Blank lines that follow it may still be removed.
+    /// The end of the last record. It excludes later blank lines, so that removing them is no change to the file.
     pub(crate) position: FilePosition,
     /// The length of the text at the last read.
     length: u64,
@@ -63,7 +63,6 @@ impl<R: Reader> Cursor<R> {
         self.reader = None;
     }
 
-    /// See [`Input::text_length`].
     pub(crate) fn text_length(&mut self) -> u64 {
         self.reader.as_mut().map_or(0, |reader| reader.input().text_length(&self.position))
     }
@@ -104,7 +103,7 @@ impl<R: Reader> Cursor<R> {
         Ok(())
     }
 
-    /// Whether a seek to this position has gone back to the start of its last line.
+    /// Whether the reader is before `at`. `Decode::resume` goes back to a half-written line that was completed later.
     pub(crate) fn is_before(&mut self, at: &FilePosition) -> bool {
         self.reader.as_mut().is_some_and(|reader| reader.input().position().offset < at.offset)
     }
@@ -146,7 +145,7 @@ impl<R: Reader> Cursor<R> {
     }
 }
 
-/// Names the line of broken JSON, so that `skip` can pass it.
+/// Attaches the line of broken JSON to the error, so that the `skip` command can make it a dead letter.
 fn allow_skip(error: Cause) -> Cause {
     let Some(FileSourceError::BrokenJson { path, line, .. }) = error.as_error().downcast_ref() else { return error };
     let letter = DeadLetter::new(describe(path, *line), "", "it is broken JSON").with_line(*line);

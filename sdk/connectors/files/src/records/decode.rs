@@ -44,7 +44,7 @@ impl<T: Send + 'static> Demand<'_, T> {
                 decoder.decode(Self { records, ..self }, out)
             })?,
         };
-        // A job that is past a malformed header has committed it, and continues.
+        // A header that needs a declared encoding stops the job, unless the job has already committed rows below it.
         if let Some(header) = decoder.input().malformed_header.filter(|header| start.offset <= header.end) {
             return Err(FileSourceError::Encoding { path: decoder.input().path().to_owned(), line: header.line });
         }
@@ -110,7 +110,7 @@ pub(crate) trait Decode<T>: Reader {
     }
 }
 
-/// The first records of a file that has just been opened, if it holds this position and they precede it.
+/// The first records before `end`, from a decoder that has just been opened. Fails unless the file matches `end`.
 pub(crate) fn first_records<T: Send + 'static>(
     mut decoder: Decoder<T>,
     end: &FilePosition,
@@ -126,14 +126,15 @@ pub(crate) fn first_records<T: Send + 'static>(
     Ok(records)
 }
 
-/// A preview fails only for a column that the record type requires. The job meets any other error by itself, if it
-/// lasts.
+/// A preview checks the record type before a job starts, so it fails only for a column that the type requires. The
+/// job's own read reports any other error.
 pub(crate) fn unless_unfit<R>(preview: Result<Vec<R>, FileSourceError>) -> Result<Vec<R>, FileSourceError> {
     preview.or_else(|error| if matches!(error, FileSourceError::Column { .. }) { Err(error) } else { Ok(Vec::new()) })
 }
 
 pub(crate) type Decoder<T> = Box<dyn Decode<T>>;
 
+/// Creates the decoder for a file that has just been opened.
 pub(crate) type Format<T> = Arc<dyn Fn(Input) -> Result<Decoder<T>, FileSourceError> + Send + Sync>;
 
 impl<T: 'static> Reader for Decoder<T> {

@@ -1,4 +1,5 @@
-//! Reads a dead letter's content as a record of the file that it came from.
+//! Reads a dead letter's content as a record of the file that it came from. CSV needs the header of that time. If the
+//! letter does not store it, the file's present header is used, provided that a `Proof` shows it to be the same.
 
 use std::{
     io::{self, Write as _},
@@ -38,9 +39,9 @@ pub(crate) struct LetterFile {
 
 /// Shows that the file's present header is the one that the letter's record had.
 pub(crate) enum Proof {
-    /// Knows all headers that were read under this name.
+    /// For one file: the stored sample knows whether the job has ever read another header under this name.
     Sample(LineSample),
-    /// This line still holds the record.
+    /// For a directory: this line of the file must still hold the record.
     Line(u64),
 }
 

@@ -1,4 +1,5 @@
-//! From text to records: what the decoders of all formats share.
+//! From text to records: what the decoders of all formats share. An *unreadable* record has a reason instead of a
+//! value, and becomes a dead letter (*letter*). A *batch* is a record that holds many rows.
 
 pub(crate) mod blocks;
 pub(crate) mod cursor;

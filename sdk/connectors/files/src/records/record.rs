@@ -33,9 +33,9 @@ struct Shared {
     content: Arc<[u8]>,
     /// Set for a batch, which has an origin of its own.
     size: Option<RecordSize>,
-    /// Set for lines that have been encoded. Their record has no value, and never leaves the source.
+    /// Set for lines that are already in the sink's format. Their record has no value, and `into_read` unwraps it.
     encoded: Option<EncodedBlock>,
-    /// Set for an unreadable record. See [`Input::needs_encoding`].
+    /// Set for an unreadable record that is not UTF-8, if the source declares no encoding. It stops the job.
     needs_encoding: bool,
 }
 
@@ -94,7 +94,6 @@ impl<T> FileRecord<T> {
         }
     }
 
-    /// Rejects a malformed record of a source that declares no encoding.
     pub(crate) fn check_encoding(&self) -> Result<(), FileSourceError> {
         if self.value.is_err() && self.origin.0.needs_encoding {
             return Err(FileSourceError::Encoding { path: self.path().to_owned(), line: self.line });
@@ -172,7 +171,6 @@ pub(crate) fn describe(path: &Path, line: u64) -> String {
     format!("{} line {line}", path.display())
 }
 
-/// The record methods of a `JobSource` whose source yields [`FileRecord`]s.
 macro_rules! file_record_methods {
     () => {
         #[inline]

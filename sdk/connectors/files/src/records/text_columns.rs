@@ -1,4 +1,5 @@
-//! The columns in which a dynamic CSV row must keep a number's spelling, such as the version `1.10`.
+//! The columns in which a CSV row of no fixed type, such as a `serde_json::Value`, must keep a number's spelling, as in
+//! the version `1.10`. The program declares them, or else they are the sink's text columns.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,11 +17,11 @@ pub(crate) enum Spelling {
     Undecided,
 }
 
-/// A source and its readers share this.
+/// Clones share `names`, so the CSV readers see the columns that their source resolves.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TextColumns {
     names: Arc<OnceLock<(Vec<String>, Spelling)>>,
-    /// Set for a row type that may need the sink's columns.
+    /// The access to the job's sink. `None` unless the row type is a map or a `Value`, since no other asks the sink.
     job: Option<OwnFiles>,
 }
 
@@ -29,11 +30,12 @@ impl TextColumns {
         Self { names: Arc::new((names, Spelling::Kept).into()), job: None }
     }
 
-    /// For the source of a dynamic row type.
+    /// Returns a clone that will ask the sink. Its `job` is a placeholder until `join`.
     pub(crate) fn for_any_sink(&self) -> Self {
         Self { names: self.names.clone(), job: Some(OwnFiles::default()) }
     }
 
+    /// Replaces the placeholder. The job passes `OwnFiles` to `SourceHooks::exclude` before any other call.
     pub(crate) fn join(&mut self, job: &OwnFiles) {
         if let Some(own) = &mut self.job {
             own.clone_from(job);
@@ -48,6 +50,7 @@ impl TextColumns {
         Ok(())
     }
 
+    /// The rule for one CSV column. `is_column` returns whether a text column's name means that column.
     pub(crate) fn spelling(&self, is_column: impl Fn(&str) -> bool) -> Spelling {
         let found = self.names.get().filter(|(names, _)| names.iter().any(|name| is_column(name)));
         found.map_or(Spelling::Irrelevant, |(_, spelling)| *spelling)

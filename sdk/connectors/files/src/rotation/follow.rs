@@ -36,7 +36,7 @@ const ROTATION_WAIT: Duration = Duration::from_secs(5);
 /// Of the files with unrelated names, only the newest are searched for a position.
 const MAX_UNRELATED: usize = 32;
 
-/// How far the first file was read before it was rotated. The start of a file does not identify it.
+/// How far the first file was read before its rotation. Offset 0 fits any file, so a rewind finds it by this.
 pub(crate) type FirstFile = Arc<Mutex<Option<FilePosition>>>;
 
 pub(crate) struct Log<T> {
@@ -55,7 +55,7 @@ pub(crate) struct LogReader<T> {
     first_line: Option<u32>,
     /// This rotated file was read to its end, so it may be removed.
     is_exhausted: bool,
-    /// That of a rotated file. It decides which other files count as generations.
+    /// How well a rotated file's name matches the log's. A later generation must match at least as well.
     kinship: Kinship,
     /// The generation before this one, and its length when it was left.
     previous: Option<(fs::File, u64)>,

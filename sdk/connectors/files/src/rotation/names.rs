@@ -32,7 +32,7 @@ pub(crate) fn origins(name: &str) -> impl Iterator<Item = &str> {
     uncompressed(name).into_iter().chain(logs(name))
 }
 
-/// How well a file's name or place shows that it is a generation of a log.
+/// How well a file's name or place shows that it is a generation of a log. The best comes first, for comparisons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kinship {
     /// The name suffices.
@@ -40,7 +40,7 @@ pub(crate) enum Kinship {
     /// It counts if it has lines that were read from the log, or is named like a file that has. `app-2.log` may as well
     /// be the log of another process.
     Likely,
-    /// The same, but only for a file that is known to be a log.
+    /// Like `Likely`, but considered only if the input is known to be a log.
     Unrelated,
 }
 

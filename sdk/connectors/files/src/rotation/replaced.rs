@@ -1,4 +1,5 @@
-//! Samples the lines that are read, and compares a file that replaces theirs with them.
+//! Samples the lines that a job reads. If another file replaces that one, the sample shows whether it has new records
+//! or repeats old ones. A sample with `is_unread` is of a new file, of which nothing is committed yet.
 
 use std::path::Path;
 
@@ -127,7 +128,7 @@ pub(crate) fn compare(
     Ok(Comparison { replacement, lines, end: Some(lines), is_earlier: true })
 }
 
-/// `found` has each sampled line's number in the old file and in the new one.
+/// `found` has each sampled line's number in the old file and in the new one. `had_more`: the old one had unread lines.
 fn classify(found: &[(u64, Option<u64>)], last_line: u64, lines_read: u64, had_more: bool) -> Comparison {
     // Deliveries may share a fixed first line and a fixed last one.
     let is_frame = |index: usize, old: u64, new: u64| {

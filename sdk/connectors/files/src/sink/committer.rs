@@ -1,10 +1,7 @@
 //! Commits or aborts a transaction of the file sink. Any process may do either, repeatedly or concurrently.
 //!
-//! The handle lists the transaction's files (*parts*) with their lengths and checksums. A commit has three steps:
-//!
-//! 1. Verify that each file is intact, in the staging directory or already in the output directory.
-//! 2. Rename the staged files into the output directory.
-//! 3. Sync the output directories, and then the staging directory.
+//! The handle lists the transaction's files (*parts*) with their lengths and checksums. A commit verifies each one,
+//! staged or already published. It then renames the staged ones into the output directory, and syncs the directories.
 
 use std::{
     collections::BTreeSet,
@@ -230,7 +227,6 @@ impl Commit {
     }
 }
 
-/// Removes a transaction's staged files durably.
 fn abort(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<(), SinkError> {
     disk.check_usable()?;
     let dir = disk.staging_dir(client);
@@ -248,7 +244,6 @@ fn abort(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<(), SinkErro
     sync_if_exists(disk, &dir)
 }
 
-/// Removes the directory in which a transaction stages its partitions, if there is one.
 fn remove_staged_partitions(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<(), SinkError> {
     let dir = disk.staging_dir(client).join(txn_dir(client, txn_id));
     match fs::remove_dir_all(&dir) {

@@ -1,6 +1,4 @@
 //! The file sink's builder, its settings and their limits.
-//!
-//! A *target* is one named output of the sink. Its name is the start of the names of its files.
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
@@ -37,11 +35,8 @@ type PartitionBy<R> = Arc<dyn Fn(&R) -> Partition + Send + Sync>;
 type SizeOf<R> = Option<fn(&R) -> RecordSize>;
 type Encode<R> = Arc<dyn Fn(&R, &mut Vec<u8>) -> Result<(), Cause> + Send + Sync>;
 
-/// How the target of a record is chosen.
 pub(super) enum Route<R> {
-    /// Every record goes to this target.
     One(TargetName),
-    /// This function returns each record's target.
     ByRecord(Arc<dyn Fn(&R) -> TargetName + Send + Sync>),
 }
 
@@ -67,7 +62,6 @@ impl<R> Settings<R> {
         Some(content)
     }
 
-    /// Returns the record's partition, which is empty for a sink without partitions.
     pub(super) fn partition_of(&self, record: &R) -> Partition {
         self.partition.as_ref().map(|partition| partition(record)).unwrap_or_default()
     }
@@ -266,7 +260,6 @@ impl<R: Send + 'static> IntoSink for FileSinkBuilder<R> {
     }
 }
 
-/// Returns `value` if it is between 1 and `max`. `key` names the setting in the error.
 fn check_range(key: &'static str, value: usize, max: usize) -> Result<usize, FileSinkError> {
     if (1..=max).contains(&value) { Ok(value) } else { Err(FileSinkError::OutOfBounds { key, max }) }
 }

@@ -1,7 +1,5 @@
-//! The file sink's directories: their layout, and how they are created, listed and synced. Every call here blocks.
-//!
-//! Published files are in the root. Each client (a writing job or worker) stages its files in `.staged/<client>/`. A
-//! *part* is one output file, and `names.rs` defines its name.
+//! The file sink's directories, and the files (*parts*) in them. Each *client*, which is a writing job or worker, has a
+//! staging directory of its own. Every call here blocks.
 
 use std::{
     collections::BTreeSet,
@@ -23,7 +21,6 @@ use super::{
 };
 
 const STAGING_DIR: &str = ".staged";
-/// The name of the empty file with which `probe_rename` tests a rename.
 const PROBE_FILE: &str = ".probe";
 
 /// A disk operation that is about to happen; see `FileSinkBuilder::on_step`.
@@ -87,7 +84,6 @@ impl Disk {
         self.root.join(STAGING_DIR).join(client.as_str())
     }
 
-    /// Calls the fault injection hook, if there is one, before the operation `step`.
     pub(super) fn before_step(&self, step: FileStep<'_>) -> io::Result<()> {
         self.step_hook.as_ref().map_or(Ok(()), |hook| hook(&step))
     }
@@ -97,7 +93,6 @@ impl Disk {
         author::sync_dir(path)
     }
 
-    /// Fails if a directory sync of an earlier commit or abort has failed.
     pub(super) fn check_usable(&self) -> Result<(), SinkError> {
         self.failed_sync.check()
     }
@@ -155,7 +150,6 @@ impl Disk {
         Ok(parts)
     }
 
-    /// Lists the client's transactions that have a staging directory for partitions.
     pub(super) fn partitioned_txn_ids(&self, client: &ClientName) -> Result<Vec<TxnId>, FileError> {
         let dir = self.staging_dir(client);
         let mut ids = Vec::new();

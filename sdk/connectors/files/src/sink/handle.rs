@@ -10,7 +10,7 @@ use super::names::PartName;
 
 /// The limit on files that a handle lists. More would not fit the payload, and are stored as a [`Summary`].
 const MAX_LISTED_PARTS: usize = 128;
-/// The limit on the total length of the listed names. It applies to version 3, whose partition paths can be long.
+/// The limit on the total length of the listed names in version 3. Names without partitions always fit the payload.
 const MAX_LISTED_BYTES: usize = 8 * 1024;
 
 /// The files of one transaction, with their lengths and checksums. Filled by `pre_commit`.
@@ -28,10 +28,12 @@ pub struct FileHandle {
 impl FileHandle {
     /// Creates the handle for a transaction's synced files, which must be sorted by name.
     pub(super) fn of(parts: Vec<Part>) -> Self {
+        // Version 2 has no partitions, and no files that were rolled at `file_bytes`. Those have a `number` above 0.
         let fits_version_2 = parts.iter().all(|part| part.file.partition.is_empty() && part.file.number == 0);
         let version = VersionUpTo::clamped(if fits_version_2 { 2 } else { 3 });
         let name_bytes = || parts.iter().map(|part| part.file.to_string().len()).sum::<usize>();
         match parts.len() {
+            // Without files the version does not matter. The default is 1, which every release reads.
             0 => Self::default(),
             1..=MAX_LISTED_PARTS if fits_version_2 || name_bytes() <= MAX_LISTED_BYTES => {
                 Self { version, parts, summary: None }
@@ -60,9 +62,7 @@ impl FileHandle {
 /// against this summary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Summary {
-    /// The number of files.
     pub(super) files: usize,
-    /// Their total size.
     bytes: u64,
     /// A checksum over the name, length and checksum of every file.
     crc32: u32,

@@ -1,7 +1,5 @@
-//! Formats and parses the names of the file sink's files, and defines the sink's configuration errors.
-//!
-//! A *part* is one output file. Its name has the target (the named output), the slot (the index of the worker) and the
-//! transaction, so that recovery can find a transaction's files by listing a directory.
+//! The names of the file sink's files (*parts*), and its configuration errors. A name includes the transaction id, so
+//! that recovery can find a transaction's files by listing a directory.
 
 use std::fmt;
 
@@ -50,7 +48,6 @@ pub enum FileSinkError {
 pub(super) struct PartName {
     pub(super) slot: Slot,
     pub(super) txn_id: TxnId,
-    /// The CRC-32 of the client's name.
     client: u32,
     pub(super) target: TargetName,
     extension: Extension,
@@ -65,7 +62,6 @@ pub(super) fn txn_dir(client: &ClientName, txn_id: TxnId) -> String {
     format!("{txn_id}-{:08x}", client_checksum(client))
 }
 
-/// Returns the transaction id in `name`, if that is the [`txn_dir`] of one of the client's transactions.
 pub(super) fn parse_txn_dir(client: &ClientName, name: &str) -> Option<TxnId> {
     name.get(..TXN_ID_CHARS)?.parse().ok().filter(|txn_id| txn_dir(client, *txn_id) == name)
 }
@@ -102,7 +98,6 @@ impl PartName {
         format!("{dir}_{stem}_{extension}.staged")
     }
 
-    /// Returns the file name without its directory and extension.
     fn stem(&self) -> String {
         let Self { slot, txn_id, client, target, number, .. } = self;
         // The first file has no number. `_` sorts after the dot of its extension, so the later files follow it.

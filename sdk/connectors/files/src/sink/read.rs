@@ -1,6 +1,4 @@
 //! Lists and reads the file sink's committed output, for tests, examples and small jobs.
-//!
-//! A *target* is one named output of the sink, and a *slot* is the index of the worker that wrote a file.
 
 use std::{
     fs, io,

@@ -27,7 +27,6 @@ const MAX_OPEN_FILES: usize = 32;
 /// The number of unsynced bytes in a file at which a background sync starts.
 const BACKGROUND_SYNC_BYTES: u64 = 16 * 1024 * 1024;
 
-/// The staged files of a transaction.
 #[derive(Default)]
 pub(super) struct StagedFiles {
     /// The client's staging directory.
@@ -109,7 +108,6 @@ impl StagedFiles {
 }
 
 impl StagedFile {
-    /// Returns the open file, or reopens it if it is not kept open.
     fn open(&self) -> io::Result<Arc<File>> {
         match &self.file {
             Some(file) => Ok(file.clone()),
@@ -141,7 +139,6 @@ impl StagedFile {
         thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread that synced it panicked")))
     }
 
-    /// Makes the whole file durable.
     fn sync(&mut self) -> io::Result<()> {
         self.join_background_sync()?;
         self.open()?.sync_all()?;

@@ -18,7 +18,6 @@ const MAX_CACHED_FILES: usize = 1024;
 /// The coarsest clock resolution that is expected of a file system. Two changes within one tick get the same `ctime`.
 const MAX_CLOCK_TICK: Duration = Duration::from_millis(20);
 
-/// The metadata that changes when a file is written to or replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Fingerprint {
     device: u64,
@@ -45,7 +44,6 @@ impl SyncedFiles {
         }
     }
 
-    /// Returns whether `part` is cached with the same length and checksum, and the file at `path` has its fingerprint.
     pub(super) fn is_unchanged(&self, part: &Part, path: &Path) -> bool {
         let expected = match self.lock().get(&part.file) {
             Some((cached, fingerprint)) if cached == part => *fingerprint,
@@ -54,7 +52,6 @@ impl SyncedFiles {
         fs::symlink_metadata(path).is_ok_and(|metadata| Fingerprint::of(&metadata) == Some(expected))
     }
 
-    /// Removes the entry of a file that is committed or aborted.
     pub(super) fn remove(&self, file: &PartName) {
         self.lock().remove(file);
     }

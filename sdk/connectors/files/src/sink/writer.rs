@@ -1,8 +1,5 @@
-//! The file sink's writer: encodes records, and stages them in hidden files until the transaction commits.
-//!
-//! Each record goes to the buffer of one file, chosen by its target (named output) and partition. When the buffers are
-//! full, a blocking task writes them (`staged.rs`) while the next records are buffered. `pre_commit` writes the rest,
-//! syncs the files, and lists them in the handle, from which `committer.rs` publishes them.
+//! The file sink's writer. Each record is encoded into the buffer of one file, chosen by its target and partition. When
+//! the buffers are full, a blocking task writes them to the staged files while the next records are buffered.
 
 use std::{fmt, mem, sync::Arc};
 
@@ -33,28 +30,23 @@ pub struct FileWriter<R> {
     staged_bytes: u64,
 }
 
-/// An open transaction: its buffers, and the staged files that they are written to.
 struct Staging {
     txn: TxnContext,
     buffers: FileBuffers,
-    /// The total length of the buffers.
     buffered_bytes: usize,
     /// The largest buffer of the last write, empty. It is reused, because a fresh allocation costs more than copying
     /// the records into it.
     spare_buffer: Vec<u8>,
     /// An empty placeholder while `write_task` owns the files.
     files: StagedFiles,
-    /// The write in progress. It runs in the background, so that the next records can be buffered meanwhile.
     write_task: Option<JoinHandle<Result<Written, FileError>>>,
 }
 
-/// The values that a finished write task returns to `Staging`.
 struct Written {
     files: StagedFiles,
     spare_buffer: Vec<u8>,
 }
 
-/// The buffer of one file of the transaction.
 struct FileBuffer {
     name: PartName,
     buffer: Vec<u8>,
@@ -65,13 +57,11 @@ struct FileBuffer {
 }
 
 impl FileBuffer {
-    /// Returns the file's target and partition.
     fn key(&self) -> (&TargetName, &str) {
         (&self.name.target, &self.name.partition)
     }
 }
 
-/// The buffers of a transaction's files.
 #[derive(Default)]
 struct FileBuffers {
     /// Sorted by target, partition and file number.
@@ -196,7 +186,6 @@ impl<R: Send + 'static> FileWriter<R> {
         Self { settings, disk, dirs_ready_for: None, current: Current::default(), staged_bytes: 0 }
     }
 
-    /// Buffers the records, and flushes whenever the buffers are full.
     async fn stage(&mut self, mut staging: Box<Staging>, records: &mut [R]) -> Result<Box<Staging>, SinkError> {
         for (index, record) in records.iter_mut().enumerate() {
             let added = staging.push(&self.settings, record).map_err(|error| error.at_record(index))?;
@@ -254,7 +243,6 @@ impl Staging {
         if creates_files { self.wait_for_write().await } else { Ok(()) }
     }
 
-    /// Waits for the write in progress, if there is one, and takes the files back from it.
     async fn wait_for_write(&mut self) -> Result<(), SinkError> {
         if let Some(task) = self.write_task.take() {
             let result = task.await.map_err(SinkError::indeterminate)?;
@@ -265,7 +253,6 @@ impl Staging {
         Ok(())
     }
 
-    /// Takes the buffer of every file that has new records.
     fn take_buffers(&mut self) -> Vec<(PartName, Vec<u8>)> {
         self.buffered_bytes = 0;
         let mut taken = Vec::new();

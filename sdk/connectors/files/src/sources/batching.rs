@@ -1,7 +1,7 @@
 //! Whether a source's records hold many rows.
 
 pub(crate) struct Batching<T> {
-    /// `Some` for a source of batches.
+    /// `Some` for a source of batches. It is `T::clone`, stored here because other sources need no `T: Clone`.
     pub(super) clone: Option<fn(&T) -> T>,
     /// The job has asked for one row per record, to find a rejected one.
     pub(super) is_split: bool,
@@ -27,7 +27,7 @@ macro_rules! batching_methods {
             self.batching.is_split = is_split;
         }
 
-        /// A second read may end its batches at other rows.
+        /// The job must keep copies instead of seeking back, because a second read may end its batches at other rows.
         fn copy_record(&self, record: &FileRecord<T>) -> Option<FileRecord<T>> {
             self.batching.clone.filter(|_| !self.batching.is_split).map(|clone| record.copy(clone))
         }

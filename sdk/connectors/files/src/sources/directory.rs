@@ -53,9 +53,7 @@ use crate::{
 
 /// Reads every file of a directory tree or glob once, including files that arrive late and lines that are appended.
 ///
-/// Each listing is read in the order of names. Files may be renamed, rotated, compressed in place and, once finished,
-/// removed. Hidden names, markers such as `_SUCCESS`, temporary names such as `*.tmp` and the job's own files are
-/// ignored.
+/// Each listing is read in name order. Files may be renamed, rotated, compressed in place and, once finished, removed.
 ///
 /// ```
 /// # use ratified::job::{DirectorySource, JsonLinesSource};
@@ -326,7 +324,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     async fn check_position(&mut self, position: Option<&DirectoryPosition>) -> Result<(), Cause> {
         let sought = self.seek(position).await;
-        // A reader repeats its own visits, and the running copy makes others.
+        // A kept reader would repeat its own file order after the next seek. The job's running copy may commit another.
         self.reader = None;
         sought
     }

@@ -84,7 +84,7 @@ pub struct FileSource<T> {
     pub(crate) format: Format<T>,
     pub(crate) batching: Batching<T>,
     pub(crate) survey: PendingSurvey,
-    /// As the format has set it. One growing file may turn out to have more lines than its first.
+    /// The format's own rule, for a `DirectorySource`. `cursor` has a stricter one if more lines may follow an array.
     pub(crate) arrays: Arrays,
     pub(crate) text_columns: TextColumns,
     first_file: FirstFile,
@@ -109,7 +109,6 @@ impl<T: 'static> FileSource<T> {
         }
     }
 
-    /// Declares that the format returns batches.
     pub(crate) fn of_batches(self) -> Self
     where
         T: Clone,
@@ -212,7 +211,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
         let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
         let at = to.unwrap_or_default();
         self.survey.is_first = to.is_none();
-        // After `seek --to next`, the position is at the start, so only the sample shows another replacement.
+        // `seek --to next` leaves the position at 0, which fits any file. Only the sample shows a second replacement.
         if self.sample.is_unread && to.is_some() {
             let file = self.view();
             if FileThread::default().run(move || file.replaced_unread(&at)).await?.is_some() {

@@ -27,7 +27,7 @@ pub(crate) struct FileView<T> {
     pub(crate) path: PathBuf,
     pub(crate) tail: Tail,
     pub(crate) format: Format<T>,
-    /// That of the committed position, and after a move that of the new one.
+    /// Sampled lines of the file that was read, which show whether a replacement repeats it. A move updates them.
     pub(crate) sample: LineSample,
 }
 
@@ -74,7 +74,8 @@ impl<T: Send + 'static> FileView<T> {
         moved
     }
 
-    /// Moves to the start of the file that has replaced the one at `at`, unless that would lose records.
+    /// Moves to the start of the file that has replaced the one at `at`. Fails if that would lose records: the old file
+    /// was not read to its end (`Premature`), or the new one has only its start (`Shortened`).
     fn next_file(&mut self, at: &FilePosition) -> Moved {
         let Some(Comparison { replacement, .. }) = self.replaced(at).map_err(FileSourceError::into_cause)? else {
             return Ok(None);

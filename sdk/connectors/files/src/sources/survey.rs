@@ -101,7 +101,8 @@ fn scan_file<T: Send + 'static>(
     let mut decoder = log.open(Some(at))?;
     let mut bytes = 0;
     loop {
-        // One step at a time, so that an error does not discard the records before it.
+        // One decoder call at a time, so that an error does not discard the records before it. The record limit is
+        // arbitrary: a call reads only a few blocks anyway.
         let demand = Demand { records: usize::from(u16::MAX), is_batched: true, format: None };
         let (records, end) = fill(&mut decoder, at, 1, |decoder, _, out| decoder.decode(demand, out))?;
         bytes += end.offset.saturating_sub(at.offset);
@@ -112,7 +113,6 @@ fn scan_file<T: Send + 'static>(
     }
 }
 
-/// The survey of a source, if it has one.
 #[derive(Default)]
 pub(crate) struct PendingSurvey {
     scan: Option<Arc<dyn Scan>>,
@@ -146,7 +146,7 @@ impl<T> FileSource<T> {
     }
 }
 
-/// Reads all input after a position without waiting for more, and passes bad files. Blocks.
+/// Reads all input after a position without following it. Bad files are set aside, since the job reports them. Blocks.
 fn scan_directory<T: Send + 'static>(
     mut settings: Settings,
     format: Format<T>,
@@ -164,9 +164,11 @@ fn scan_directory<T: Send + 'static>(
                     return Ok(());
                 }
             }
+            // The reader has used up its time for one call, or waits for a file to be completely written.
             Read::Idle => std::thread::sleep(Duration::from_millis(50)),
             Read::End => return Ok(()),
         }
+        // The reader keeps its steps for a rewind until they are acknowledged. A survey never rewinds.
         reader.acknowledge(reader.position.visits);
     }
 }

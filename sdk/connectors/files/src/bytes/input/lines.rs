@@ -14,7 +14,6 @@ use crate::{
     position::FilePosition,
 };
 
-/// A consumed line.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     /// The line, or its start.
@@ -86,7 +85,7 @@ impl Input {
         if self.taken.length == 0 {
             let known_length = self.length();
             while self.ahead().len() < CHUNK_BYTES && self.more()? {}
-            // The file was still empty when it was opened.
+            // The file was still empty when it was opened, so it must be tested again for a JSON array.
             if self.tail.arrays.may_split() && known_length < 2 && self.length() >= 2 {
                 *self = self.reopen(self.tail)?;
                 return self.peek();
@@ -133,7 +132,7 @@ impl Input {
         match has_grown.map_err(failed(&self.facts.path))? {
             true if !self.tail.is_revisited => Err(FileSourceError::StillWritten { path: self.path().to_owned() }),
             true => Ok(false),
-            // A directory has checked that when it listed the file.
+            // A directory source (`is_revisited`) has already checked for a writer, when it listed the file.
             false if self.tail.is_revisited || self.download.is_some() => Ok(true),
             false => Ok(!fs::metadata(self.path()).is_ok_and(|file| has_writer(&file))),
         }

@@ -88,7 +88,7 @@ pub(crate) struct Input {
     ends: LineEnds,
     /// The length of the byte order mark, if there is one.
     text_start: u64,
-    /// The ends of records that were taken before their line end was complete.
+    /// The ends of records that were taken before their line end was complete. A replay must end them there too.
     early_ends: EarlyOffsets,
     /// The starts of JSON lines that were taken as truncated before the next lines had arrived.
     pub(crate) early_bad_lines: EarlyOffsets,
@@ -108,7 +108,6 @@ impl Input {
         Self::open_from(path, None, tail)
     }
 
-    /// Opens the same content again, at its start.
     pub(crate) fn reopen(&self, tail: Tail) -> Result<Self, FileSourceError> {
         Self::open_from(self.path(), self.download.clone(), tail)
     }
@@ -212,7 +211,6 @@ impl Input {
         self.tail.encoding.is_none() && (error.error_len().is_some() || !may_be_cut)
     }
 
-    /// Consumes the rest of the file, and returns its end.
     pub(crate) fn skip_all(&mut self) -> Result<FilePosition, FileSourceError> {
         self.take_until(u64::MAX)?;
         Ok(self.position())
@@ -267,7 +265,6 @@ impl Input {
         FilePosition { offset: self.taken.length, lines, crc32: self.taken.crc32 }
     }
 
-    /// Corrects the line count of the position.
     pub(crate) fn set_lines(&mut self, lines: u64) {
         self.ends.count = lines.saturating_sub(u64::from(self.is_inside_line()));
     }

@@ -9,7 +9,6 @@ use super::text::{Incomplete, Line, Text};
 /// Bounds the work for each truncated line.
 const MAX_EXAMINED_LINES: usize = 1000;
 
-/// What a text starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Frame {
     /// An ordinary line, which may be invalid.

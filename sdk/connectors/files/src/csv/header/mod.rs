@@ -1,4 +1,5 @@
-//! Finds the header and the delimiter among the first rows of a file.
+//! Finds the header and the delimiter among the first rows of a file. *Titles* are the rows above the header. The
+//! *expected* names are the row type's fields and `require_columns`.
 
 mod sample;
 mod search;
@@ -33,7 +34,7 @@ pub(super) struct Header {
     pub(super) row_type: RowType,
     /// The values of the last columns, which come from the path.
     pub(super) added: Vec<String>,
-    /// The limit of one read.
+    /// The most rows that one read may return.
     pub(super) max_rows: usize,
     /// Set up for the rows below.
     pub(super) records: Records,

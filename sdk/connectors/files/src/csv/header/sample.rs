@@ -31,7 +31,6 @@ impl Sample {
         self.rows.last().filter(|_| self.is_match)
     }
 
-    /// The first row, if it is well formed.
     pub(super) fn first(&self) -> Option<&Candidate> {
         self.rows.first().filter(|_| self.error.is_none())
     }

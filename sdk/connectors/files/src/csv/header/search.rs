@@ -165,7 +165,6 @@ impl Search<'_> {
         })
     }
 
-    /// Whether the job has read records of this file with these columns.
     fn is_known(&self, columns: &[String], delimiter: u8) -> bool {
         self.input.tail.known_columns == Some(columns_checksum(columns, delimiter))
     }

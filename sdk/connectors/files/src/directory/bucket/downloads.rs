@@ -7,7 +7,7 @@ use ratified_runtime::Cause;
 use super::{Bucket, client::Request};
 use crate::{bytes::scratch::Scratch, directory::found::Found};
 
-/// Each takes a connection and a file descriptor.
+/// The limit on downloads ahead of the reader. Each takes a connection and a file descriptor.
 const MAX_AHEAD: usize = 32;
 /// The temporary directory holds this much besides the present object.
 const MAX_AHEAD_BYTES: u64 = 64 << 20;
@@ -98,7 +98,7 @@ impl Downloads {
             let Some(mut object) = bucket.download(&own_name, own_etag.as_deref(), &file.file).await? else {
                 return Ok(None);
             };
-            // Readers check a file again if it was written just now.
+            // An old modification time keeps the reader from verifying the file again, as it does after a recent write.
             file.file.set_modified(SystemTime::UNIX_EPOCH).map_err(unwritable)?;
             object.etag = own_etag.or(object.etag);
             Ok(Some(Download { found: Found::of_object(own_name, &object), file: Arc::new(file) }))

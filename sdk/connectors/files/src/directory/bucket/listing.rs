@@ -70,7 +70,8 @@ async fn list(
         if !key.strip_prefix(&prefix).is_some_and(|name| selection.selects(&plain_name(name), false)) {
             continue;
         }
-        // An object that cannot be requested stays listed, so that the reader reports it as a bad file.
+        // An object that cannot be requested stays listed, so that the reader reports it as a bad file. Its size is 1,
+        // because `visit` ignores empty objects.
         let found = bucket.find(&key).await?;
         if !visit(found.unwrap_or(BucketObject { key, size: 1, modified: SystemTime::UNIX_EPOCH, etag: None })) {
             break;
