@@ -100,7 +100,6 @@ pub use ratified_pulsar as pulsar;
 pub use ratified_runtime::{
     BoxError, Cause, Client, EngineSink, JobSink, RuntimeError, author, half, install_tls_provider, value,
 };
-/// What our own connectors and tests need besides the public API. Nothing there is promised.
 /// **Feature `topic`.**
 #[cfg(feature = "topic")]
 #[doc(inline)]

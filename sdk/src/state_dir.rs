@@ -90,8 +90,8 @@ async fn lock(dir: &Path) -> Result<File, BoxError> {
             Err(TryLockError::WouldBlock) => {}
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
-        // This lock asks a command that waits at its prompt to give the directory up. It fails while that command tests
-        // it.
+        // A command that waits at its prompt watches for a shared lock on `url`, and then gives up the directory.
+        // Taking that lock fails while the command tests it, so each attempt tries again.
         if let Ok(url) = &url {
             let _ = url.try_lock_shared();
         }
@@ -114,6 +114,7 @@ fn write_credentials(token: &Path, table: &Path) -> Result<(), BoxError> {
         fs::remove_file(old)?;
     }
     let entry = issue_token(&"job".parse()?, token)?;
+    // The issued entry has its own `write` line, which `PERMISSIONS` replaces.
     let identity: String = entry.split_inclusive('\n').filter(|line| !line.starts_with("write")).collect();
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(table)?;
     Ok(write!(file, "{identity}{PERMISSIONS}")?)

@@ -43,7 +43,6 @@ impl RetryDelays {
         delays.nth(retries.min(64) as usize).unwrap_or(self.longest)
     }
 
-    /// Returns the endless sequence of delays, without jitter.
     fn start(self) -> ExponentialBackoff {
         ExponentialBackoffBuilder::new()
             .with_initial_interval(self.first)
@@ -69,12 +68,10 @@ pub(crate) fn jittered(delay: Duration) -> Duration {
 pub(crate) enum RetryLimit {
     /// Never. This is for calls that carry out a decision, such as a commit.
     Unlimited,
-    /// At this instant.
     Until(Instant),
 }
 
 impl RetryLimit {
-    /// Returns the limit that ends first.
     pub(crate) fn earliest(self, other: Self) -> Self {
         match (self, other) {
             (Self::Unlimited, limit) | (limit, Self::Unlimited) => limit,
@@ -92,7 +89,6 @@ impl RetryLimit {
     }
 }
 
-/// The result of one attempt in [`retry_until_done`].
 pub(crate) enum AttemptResult<T, E> {
     /// The attempt has succeeded, or has failed with an error that must not be retried.
     Done(Result<T, E>),
@@ -104,7 +100,6 @@ pub(crate) enum AttemptResult<T, E> {
     },
 }
 
-/// Why a retry loop has ended without success.
 pub(crate) enum RetryError<E> {
     /// An attempt has failed with an error that must not be retried.
     Failed(E),
@@ -140,7 +135,6 @@ where
     }
 }
 
-/// The backoff state of one call.
 pub(crate) struct Retrier {
     call: &'static str,
     delays: RetryDelays,

@@ -1,4 +1,5 @@
-//! For sinks that write to a disk.
+//! File system helpers for sinks that write to a disk, and the classification of their errors as retryable or
+//! permanent.
 
 use std::{
     ffi::OsStr,

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use ratified_protocol::{IdError, TxnId};
 use uuid::{Builder, Uuid};
 
-/// The bits of a UUIDv7 that are free, in order: 48 of time, 12, and 62.
+/// A UUIDv7 without its version and variant: 48 bits of time, 12 middle bits and 62 low bits, in that order.
 const FREE_BITS: u32 = 122;
 const LOW_BITS: u32 = 62;
 const LOW_MASK: u128 = (1 << LOW_BITS) - 1;
@@ -44,6 +44,7 @@ impl IdSource {
 /// which a simulation could not reproduce. The caller's floor keeps the ids increasing.
 fn fresh() -> Uuid {
     let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
+    // Bytes 6 and 8 are skipped, because they hold the version and variant of a UUIDv4.
     let [a, b, c, d, e, f, _, g, _, h, i, j, ..] = Uuid::new_v4().into_bytes();
     let millis = u64::try_from(millis).unwrap_or(u64::MAX);
     Builder::from_unix_timestamp_millis(millis, &[a, b, c, d, e, f, g, h, i, j]).into_uuid()
@@ -54,6 +55,7 @@ pub(crate) fn random_u32() -> u32 {
     Uuid::new_v4().as_fields().0
 }
 
+/// Adds `step + 1` to the free bits of `floor`, read as one number, and restores the version and variant bits.
 fn stepped(floor: TxnId, step: u32) -> Result<TxnId, IdError> {
     let number = u128::from_be_bytes(*floor.as_bytes());
     let free = (number >> 80) << (12 + LOW_BITS) | ((number >> 64) & MIDDLE_MASK) << LOW_BITS | (number & LOW_MASK);

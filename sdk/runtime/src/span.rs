@@ -11,7 +11,7 @@ pub(crate) struct Stderr;
 
 /// Runs `work` in a job's span, whose parent is the span of the first poll.
 pub(crate) async fn in_job_span<F: Future>(name: ClientName, work: F) -> F::Output {
-    // At a lower level, a filter that shows only warnings would drop the name.
+    // The span has the level ERROR, because a filter that shows only warnings would otherwise drop the job's name.
     let span = if Dispatch::default().is::<Stderr>() {
         // A parent would be released through the thread's subscriber, which is another one once the job has ended.
         tracing::error_span!(target: JOB_TARGET, parent: None, NAME, %name)

@@ -81,12 +81,10 @@ impl StoreIdentity {
         self.to_known_store(*key, load)
     }
 
-    /// Returns every load whose nonce is known.
     pub(crate) fn known_loads(&self) -> impl Iterator<Item = KnownStore> + '_ {
         self.loads.iter().filter_map(|(key, load)| self.to_known_store(*key, load))
     }
 
-    /// Converts one load to the value of a `Ratified-Known` header. Returns `None` if its nonce is not known.
     fn to_known_store(&self, key: PartitionKey, load: &Load) -> Option<KnownStore> {
         let store = match key {
             None => StoreId::new(self.cluster_id, load.loads),

@@ -26,6 +26,9 @@
 //! [`Report::assert`]. The storage must stay healthy: any unexpected sink error fails the check. Only concurrent
 //! commits and the recovery from an interruption may return [`SinkError::Retry`](crate::SinkError).
 
+// Each check runs in a `Scene`: a fresh destination, with assertions (`scene.rs`). Cancellations and kills run a
+// *trial*, the calls up to the one that is interrupted (`trial.rs`), and then recover (`recovery.rs`). A client's
+// *owner* is the process with its newest epoch.
 mod abort;
 mod cancel;
 mod claims;

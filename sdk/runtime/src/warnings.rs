@@ -42,7 +42,7 @@ fn is_printed(metadata: &Metadata<'_>) -> bool {
     match *metadata.level() {
         _ if metadata.is_span() => target == JOB_TARGET,
         Level::WARN => target.starts_with("ratified"),
-        // A job that parks does not return its error. All other errors are returned to the caller.
+        // A job that parks (stays alive after a permanent error) does not return that error. All others are returned.
         Level::ERROR => target.starts_with(JOB_TARGET),
         _ => false,
     }

@@ -21,7 +21,7 @@ use super::{
 };
 
 const VARIABLE: &str = "RATIFIED_SCHEDULE";
-/// The time grows with the square of this.
+/// The test's duration grows with the square of the number of requests.
 const MAX_REQUESTS: usize = 100;
 const MAX_RESTARTS: usize = 3;
 const YEAR: Duration = Duration::from_secs(365 * 86_400);

@@ -136,6 +136,7 @@ async fn await_expiry(url: &str) -> Result<(), ApiError> {
             let last = client.last_committed.map(|last| last.txn_id);
             loop {
                 let kept = api.preserver(&client.client_name).await?.outcomes;
+                // The coordinator keeps unfinished transactions, which have no end time, and each client's last commit.
                 if kept.iter().all(|outcome| outcome.end_time.is_none() || Some(outcome.txn_id) == last) {
                     break;
                 }

@@ -43,6 +43,7 @@ impl Network {
                     self.deliver_delayed().await;
                     let _ = reply.send(response);
                 }
+                // Dropping `reply` closes the connection. An outage differs only in the caller's retry delays.
                 Some(Fault::Loss(When::Before) | Fault::Outage(When::Before)) => {}
                 Some(Fault::Loss(When::After) | Fault::Outage(When::After)) => self.deliver(request).await,
                 Some(Fault::Late) => self.delayed = Some(request),

@@ -38,7 +38,7 @@ pub(super) enum Action {
 struct Rule {
     filter: RequestFilter,
     action: Action,
-    /// `None` until the network is healed.
+    /// How often the rule fires. `None` means until the network is healed.
     times: Option<usize>,
     fired: usize,
     is_active: bool,

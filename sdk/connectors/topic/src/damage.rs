@@ -7,7 +7,6 @@ pub(crate) fn damage_error(damaged: Damaged) -> SinkError {
     if damaged.is_rollback() { SinkError::lost(damaged) } else { SinkError::rejected(damaged) }
 }
 
-/// Decodes the frame that was read at this position.
 pub(crate) fn decode_frame(bytes: &[u8], at: Position) -> Result<Frame, SinkError> {
     Frame::decode(bytes).map_err(|damaged| damage_error(damaged.at(at)))
 }

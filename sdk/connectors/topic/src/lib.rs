@@ -52,15 +52,6 @@
 // 3. End. After the coordinator's decision, any process appends a commit or abort marker (`sink/committer.rs`).
 // 4. Read. `TopicReader` delivers the messages of committed transactions (`committed_reader/`).
 // 5. Trim. `Topic::trim` removes the frames that no ongoing transaction or named consumer needs (`trim.rs`).
-//
-// The files, from the callers down:
-//
-//   sink/                   A topic as a two-phase sink
-//   committed_reader/       A topic as a job's source
-//   trim.rs                 Trimming, and the consumers' progress that limits it
-//   transaction_buffer.rs   One task for each lane that this process writes
-//   log/                    The `Log` trait and the two logs: `local/` and `nats/`
-//   nats.rs                 The public path of the NATS log
 
 mod committed_reader;
 mod damage;

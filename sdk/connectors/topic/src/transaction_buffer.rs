@@ -1,10 +1,8 @@
 //! Runs the tasks that append to a topic's log.
 //!
-//! The log consists of *frames* (atomic batches), and the frames of one client or consumer form its *lane*. For each
-//! lane that this process writes, a [`Buffer`] packs requests such as writes and commits into frames. Other processes
-//! may append to the same lane, so the buffer also reads the lane's frames, to keep its state current.
-//!
-//! The buffer does no I/O. One task owns it, and repeats these steps:
+//! Each lane that this process writes has a [`Buffer`], which packs requests such as writes and commits into frames.
+//! Other processes may append to the same lane, so the buffer also reads it. The buffer does no I/O. One task owns it,
+//! and repeats these steps:
 //!
 //! 1. Pass the requests that have arrived through a [`BufferHandle`] to the buffer.
 //! 2. Execute the buffer's next command on the log: fetch the lane's last frame, read frames, or append a frame.
@@ -42,7 +40,6 @@ const BACKOFF: RetryDelays = RetryDelays { first: Duration::from_millis(5), long
 
 type Responder = oneshot::Sender<Result<LaneResponse, SinkError>>;
 
-/// A request on its way from a handle to the task.
 struct Submission {
     request: LaneRequest,
     responder: Responder,
@@ -66,7 +63,6 @@ pub(super) struct PendingResponse {
 }
 
 impl BufferHandle {
-    /// Starts the lane's task on the current Tokio runtime.
     pub(super) fn spawn(log: Arc<dyn Log>, lane: LaneName) -> Self {
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let last_error = LastError::default();
@@ -179,7 +175,6 @@ impl BufferTask {
             if matches!(command, None | Some(Command::Append { .. })) {
                 stall = None;
             }
-            // The buffer is idle, so wait for a request.
             let Some(command) = command else {
                 match submissions.recv().await {
                     Some(submission) => self.enqueue(submission),
@@ -269,7 +264,6 @@ impl BufferTask {
                     self.record_error(&error);
                     Ok(LogResponse::Unknown)
                 }
-                // `Rejected` is a permanent failure.
                 Err(AppendError::Failed(error @ SinkError::Rejected(_))) => Err(error),
                 Err(AppendError::Failed(error)) => {
                     self.record_error(&error);
@@ -281,14 +275,12 @@ impl BufferTask {
         match result {
             Err(error @ SinkError::Retry { .. }) => {
                 self.record_error(&error);
-                // `Unread` reports a read that failed temporarily.
                 Ok(LogResponse::Unread)
             }
             result => result,
         }
     }
 
-    /// Reads the bounds of the log, and then the lane's last frame.
     async fn read_lane_head(&self) -> Result<LogResponse, SinkError> {
         let bounds = self.log.bounds().await?;
         let last = self.log.last(&self.lane).await?;

@@ -82,7 +82,6 @@ impl Topic {
     }
 
     async fn try_trim(&self, keep_from: Option<Position>) -> Result<Position, SinkError> {
-        // First append any progress that was stored elsewhere while the log was full.
         self.log().flush_progress().await?;
         let bounds = self.log().bounds().await?;
         let lanes = self.log().lanes().await?;
@@ -104,7 +103,6 @@ impl Topic {
                         }
                     }
                 }
-                // Step 2. `trim.read` takes the frames as input.
                 TrimStep::Read(from) => {
                     let frames = self.log().read(from, None, READ_BYTES, READ_WAIT).await?;
                     if frames.is_empty() {
@@ -112,7 +110,6 @@ impl Topic {
                     }
                     trim.read(&frames).map_err(damage_error)?;
                 }
-                // Step 3.
                 TrimStep::Done(below) => {
                     self.log().trim(below).await?;
                     return Ok(below);

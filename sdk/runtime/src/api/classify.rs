@@ -37,7 +37,6 @@ impl<T> AttemptOutcome<T> {
         )
     }
 
-    /// Returns the reason to log when the request is retried after this outcome.
     pub(super) fn cause(&self) -> Cause {
         match self {
             Self::NoValidResponse { cause, .. } | Self::Throttled { cause, .. } => cause.clone(),
@@ -128,7 +127,6 @@ pub(super) fn classify_without_store_header<T>(
     }
 }
 
-/// Returns the outcome for a response that cannot be trusted, so that the request is retried.
 pub(super) fn invalid_response<T>(response: &RawResponse, reason: &str) -> AttemptOutcome<T> {
     let cause = Cause::new(format!("invalid response with status {}: {reason}", response.status));
     AttemptOutcome::NoValidResponse { retry_after: response.retry_after, cause }

@@ -1,9 +1,8 @@
 //! Chooses the order in which a request tries the coordinator's URLs, which are called *endpoints*.
 //!
-//! Most requests concern one client: a named writer, like Kafka's `transactional.id`. In a cluster, each client belongs
-//! to a partition, and one node owns each partition. The SDK does not compute the partition, but learns it from the
-//! first response. Any node forwards a request to the owner, and reports the owner's URL in the `Ratified-Owner`
-//! header. A request therefore tries:
+//! In a cluster, each client belongs to a partition, and one node owns each partition. The SDK learns the partition
+//! from the first response. Any node forwards a request to the owner, and reports the owner's URL in the
+//! `Ratified-Owner` header. A request therefore tries:
 //!
 //! 1. the owner of its client's partition, if an earlier response has identified it;
 //! 2. the configured URLs, starting after the one that failed last;
@@ -57,7 +56,6 @@ impl Endpoint {
         self.base.origin().ascii_serialization()
     }
 
-    /// Returns the full URL of a request to this endpoint.
     pub(super) fn url(&self, path: &str, query: &[(&'static str, String)]) -> reqwest::Url {
         let mut url = append_path(&self.base, path);
         if !query.is_empty() {
@@ -90,6 +88,7 @@ impl Endpoint {
             return probe.has_responded;
         }
         let request = reqwest::Request::new(Method::GET, self.url("/healthz", &[]));
+        // With the tenth above, this gives the failover time that `ApiOptions::request_timeout` documents.
         let has_responded =
             timeout(request_timeout / 5, transport.execute(request)).await.is_ok_and(|sent| sent.is_ok());
         *last_probe = Some(HealthProbe { finished_at: Instant::now(), has_responded });
@@ -116,13 +115,11 @@ pub(super) enum BatchScope {
     Clones,
 }
 
-/// The settings that all endpoints of one `CoordinatorApi` share.
 pub(super) struct ConnectionSettings {
     pub(super) transport: Arc<dyn HttpTransport>,
     pub(super) batch_scope: BatchScope,
     /// Only calls with equal TLS settings may be batched together.
     pub(super) tls: Tls,
-    /// Whether requests carry a bearer token.
     pub(super) has_credential: bool,
 }
 
@@ -174,11 +171,9 @@ struct AvoidPeriod {
 pub(super) struct Candidates {
     /// The partition of the request's client, if an earlier response has revealed it.
     pub(super) partition: Option<u16>,
-    /// In the order in which they are tried.
     pub(super) endpoints: Vec<Arc<Endpoint>>,
 }
 
-/// How an attempt at an endpoint failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EndpointFailure {
     /// The connection failed, the request timed out, or the server is not a coordinator. The endpoint is then avoided.
@@ -189,9 +184,6 @@ pub(super) enum EndpointFailure {
 
 impl Endpoints {
     /// Parses a comma-separated list of URLs, and ignores duplicates.
-    ///
-    /// # Errors
-    /// [`ApiError::Setup`] if a URL is invalid.
     pub(super) fn parse(urls: &str, settings: ConnectionSettings) -> Result<Self, ApiError> {
         let mut configured: Vec<Arc<Endpoint>> = Vec::new();
         for url in urls.split(',').map(str::trim) {
@@ -210,7 +202,6 @@ impl Endpoints {
         Self { settings, configured: Vec::new(), routing: Mutex::default() }
     }
 
-    /// Returns the endpoints to try for a request of `client`: its partition's owner, and then the configured ones.
     pub(super) fn candidates(&self, client: Option<&ClientName>) -> Candidates {
         let routing = self.lock();
         let partition = client.and_then(|client| routing.partitions.get(client).copied());
@@ -295,7 +286,6 @@ impl Endpoints {
             let index = self.configured.iter().position(|other| other.base == endpoint.base).unwrap_or_default();
             routing.first_index = (index + 1) % self.configured.len().max(1);
         }
-        // Forget it as an owner: of all its partitions if it is unreachable, and otherwise only of this one.
         let is_unreachable = failure == EndpointFailure::Unreachable;
         routing.owners.retain(|owned_partition, owner| {
             let has_failed = owner.base == endpoint.base && (is_unreachable || partition == Some(*owned_partition));
@@ -310,12 +300,10 @@ impl Endpoints {
         &*self.settings.transport
     }
 
-    /// Returns the configured URLs.
     pub(super) fn base_urls(&self) -> Vec<&reqwest::Url> {
         self.configured.iter().map(|endpoint| &endpoint.base).collect()
     }
 
-    /// Returns the configured URLs as text.
     pub(super) fn urls(&self) -> Vec<&str> {
         self.configured.iter().map(|endpoint| endpoint.base.as_str()).collect()
     }

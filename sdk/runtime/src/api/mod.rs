@@ -204,7 +204,6 @@ impl CoordinatorApi {
         })
     }
 
-    /// Returns the calling task's trace context, for the `traceparent` header.
     fn current_trace(&self) -> Option<TraceParent> {
         self.options.tracer.as_ref().and_then(Tracer::current)
     }
@@ -262,7 +261,6 @@ impl CoordinatorApi {
         self.retry_limit.earliest(deadline.map_or(RetryLimit::Unlimited, RetryLimit::Until))
     }
 
-    /// Overrides [`ApiOptions::call_deadline`]. `None` keeps the current value.
     pub(crate) fn with_call_deadline(mut self, deadline: Option<Duration>) -> Self {
         if let Some(deadline) = deadline {
             self.options.call_deadline = deadline;

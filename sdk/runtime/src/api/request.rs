@@ -32,8 +32,7 @@ pub(super) struct Request<'a, T> {
     pub(super) call: &'static str,
     pub(super) method: Method,
     pub(super) path: RequestPath<'a>,
-    /// The client (a named writer) that the request is about. In a cluster, the request goes to the node that owns this
-    /// client's partition. `None` sends it to the configured URLs.
+    /// In a cluster, the request goes to the node that owns this client's partition. `None` uses the configured URLs.
     pub(super) client: Option<&'a ClientName>,
     pub(super) query: Vec<(&'static str, String)>,
     pub(super) body: Option<Vec<u8>>,
@@ -56,7 +55,6 @@ pub(super) struct Request<'a, T> {
 
 /// A decoded response with its type erased, so that the retry loop is compiled once for all calls.
 pub(super) type AnyResponse = Box<dyn Any + Send>;
-/// Decodes the body of a 2xx response to the type that the call expects.
 pub(super) type DecodeResponse = fn(&mut Body) -> Result<AnyResponse, Cause>;
 
 impl CoordinatorApi {
@@ -108,7 +106,6 @@ pub(super) fn encode_body<T: Serialize>(body: &T) -> Result<Vec<u8>, ApiError> {
     serde_json::to_vec(body).map_err(|e| ApiError::Setup(Cause::new(e)))
 }
 
-/// Appends `name=value` to the query, if there is a value.
 pub(super) fn push_query_param<T: ToString>(
     query: &mut Vec<(&'static str, String)>,
     name: &'static str,

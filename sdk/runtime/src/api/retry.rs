@@ -1,12 +1,8 @@
-//! The retry loop for all requests to the coordinator, including commits. It retries a request until the coordinator
-//! responds or the request's deadline passes. Callers such as `client/final_response.rs` interpret the result.
-//!
-//! A retry is safe because every request is idempotent: the coordinator returns the existing outcome of a decided
-//! transaction. The loop has three levels:
+//! The retry loop for all requests to the coordinator. A retry is safe because every request is idempotent: the
+//! coordinator returns the existing outcome of a decided transaction. The loop has three levels:
 //!
 //! 1. `send_with_retries` runs rounds of attempts, and backs off between them.
-//! 2. `try_each_endpoint` is one round. It tries the coordinator's URLs in turn, without a delay. In a cluster, each
-//!    client name belongs to a *partition*, and the node that is known to own that partition is tried first.
+//! 2. `try_each_endpoint` is one round. It tries the coordinator's URLs in turn, without a delay.
 //! 3. `attempt` sends the request to one URL and classifies the response.
 //!
 //! `attempt` also checks that the coordinator's database, the *store*, has not been replaced or rolled back. The
@@ -40,9 +36,7 @@ use crate::{
 };
 
 impl CoordinatorApi {
-    /// Sends `request`, and retries it until it has a final result or reaches its retry limit.
-    ///
-    /// This function only erases the response type, so that the retry loop is not compiled again for each `T`.
+    /// Only erases the response type, so that the retry loop is not compiled again for each `T`.
     pub(super) async fn send<T>(&self, request: Request<'_, T>) -> Result<T, ApiError>
     where
         T: DeserializeOwned + Send + 'static,
@@ -112,6 +106,7 @@ impl CoordinatorApi {
                     if !request.must_complete && !is_token_rotating {
                         return Err(error);
                     }
+                    // Only a commit, abort or acknowledgement (`must_complete`) or a rotating token gets here.
                     // A missing permission is retried up to the retry limit, because a decision must still be carried
                     // out once an operator has granted it. Other rejections are retried only for the call deadline.
                     let lacks_permission = matches!(error.code(), Some(Code::Unauthenticated | Code::Forbidden));
@@ -127,8 +122,8 @@ impl CoordinatorApi {
         }
     }
 
-    /// Tries the URLs in turn, without a delay, and returns the first outcome that is not a failure of the URL itself.
-    /// If all of them fail, returns one of the failures.
+    /// Returns the first outcome that is not a failure of the URL itself. If all URLs fail, returns one of the
+    /// failures.
     async fn try_each_endpoint(
         &self,
         request: &Request<'_, AnyResponse>,
@@ -165,7 +160,6 @@ impl CoordinatorApi {
         error.code() == Some(Code::Unauthenticated) && authorization.has_changed_from(sent_token)
     }
 
-    /// Makes one attempt at `endpoint`, and updates the routing state and the store tracker with its result.
     async fn attempt(
         &self,
         request: &Request<'_, AnyResponse>,
@@ -174,7 +168,6 @@ impl CoordinatorApi {
         candidates: &Candidates,
     ) -> AttemptOutcome<AnyResponse> {
         let partition = candidates.partition;
-        // Take a snapshot of what is known about the store, to compare the response with.
         let expectation = match self.store_tracker.expectation_for(partition) {
             Ok(expectation) => expectation,
             Err(store_changed) => return AttemptOutcome::Final(Err(store_changed)),
@@ -197,7 +190,7 @@ impl CoordinatorApi {
             }
         };
 
-        // Classify the response. If the fault may lie with this URL, later requests try another one first.
+        // If the fault may lie with this URL, later requests try another one first.
         let outcome = classify_response(request, decode, &mut response);
         if outcome.is_endpoint_failure() {
             let is_other_server = matches!(outcome, AttemptOutcome::RejectedBeforeProcessing(_));

@@ -174,15 +174,12 @@ fn is_restore_source(store: &StoreIdentity, observed: &StoreIdentity, accepted_f
 }
 
 impl StoreTracker {
-    /// Returns the store with the newest known load of each partition.
     pub(crate) fn known(&self) -> Option<StoreIdentity> {
         self.lock().known.as_deref().cloned()
     }
 
-    /// Takes the snapshot for a request that is about to be sent. `partition` is `None` if it is not known.
-    ///
-    /// # Errors
-    /// [`ApiError::StoreChanged`] after any mismatch, because no response of such a store can be trusted.
+    /// Takes the snapshot for a request that is about to be sent. `partition` is `None` if it is not known. Fails after
+    /// any mismatch, because no response of such a store can be trusted.
     pub(crate) fn expectation_for(&self, partition: PartitionKey) -> Result<StoreExpectation, ApiError> {
         let mut state = self.lock();
         if let Some(mismatch) = &state.mismatch {
@@ -193,9 +190,7 @@ impl StoreTracker {
         Ok(StoreExpectation { known: state.known.clone(), header })
     }
 
-    /// Validates and records the store that has responded to a request.
-    ///
-    /// `accepted_from` lists the stores that `observed` was restored from, with an operator's acceptance.
+    /// Validates and records the store that has responded. `accepted_from` lists the sources of its accepted restores.
     pub(crate) fn observe(
         &self,
         expectation: &StoreExpectation,
@@ -223,14 +218,12 @@ impl StoreTracker {
     /// retries with the header.
     pub(crate) fn may_be_from_fenced_owner(&self, expectation: &StoreExpectation, observed: &StoreIdentity) -> bool {
         let Some(known) = &expectation.known else { return false };
-        // The request had no header, the store is the same, its load is outdated, and a retry would have a header.
         expectation.header.is_none()
             && known.cluster_id() == observed.cluster_id()
             && known.is_invalid_successor(observed)
             && known.known_store_for(observed.single_partition()).is_some()
     }
 
-    /// Records a `STORE_CHANGED` response, and returns the error for the caller.
     pub(crate) fn record_store_changed(&self, expectation: &StoreExpectation, observed: &StoreIdentity) -> ApiError {
         let known = match &expectation.header {
             Some(header) => StoreIdentity::from(header.load.clone()),

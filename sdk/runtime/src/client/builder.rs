@@ -1,12 +1,5 @@
-//! Configures and opens a [`Client`]: a named writer, like Kafka's `transactional.id`. Each process that opens the name
-//! is a *copy* of that client, and only one copy is active. `open` takes these steps:
-//!
-//! 1. It validates the options, and locks the *pending file*: the local record of the client's unfinished transaction
-//!    ids and its last commit.
-//! 2. It takes a new epoch at the coordinator, which fences all other copies. A *standby* first waits until the active
-//!    copy has stopped.
-//! 3. It compares the file with the coordinator, whose database (the *store*) may have lost commits (`loss_check.rs`).
-//! 4. It starts the background tasks.
+//! Configures and opens a [`Client`]. After taking its epoch, `open` compares the pending file with the coordinator,
+//! whose database (the *store*) may have lost commits (`loss_check.rs`).
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 

@@ -1,9 +1,4 @@
-//! The errors of a [`Client`](super::Client), a named writer that runs transactions. Each process that opens the name
-//! is a *copy* of the client.
-//!
-//! A program begins a transaction, and *stages* its work: it writes the work without making it visible. After the
-//! decision, it publishes or discards that work, and calls `finish`. Until then, the transaction's id is *pending*, and
-//! is kept in a file in the local *pending directory*.
+//! The errors of a [`Client`](super::Client). A transaction's id is *pending* from `begin` until `finish`.
 
 use std::{fmt, path::PathBuf};
 
@@ -16,9 +11,7 @@ use crate::{
     pending::{MAX_PENDING_ENTRIES, PendingError},
 };
 
-/// How many pending ids a message lists.
 const MAX_LISTED_IDS: usize = 10;
-/// How much of a payload a message quotes.
 const MAX_PAYLOAD_CHARS: usize = 200;
 
 /// Why a call of a [`Client`](super::Client) failed. The transaction stays pending, and

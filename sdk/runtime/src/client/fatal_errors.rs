@@ -1,15 +1,11 @@
-//! Recognizes the two errors that concern a whole [`Client`](super::Client), and not just one transaction:
-//!
-//! * It is fenced: another process has opened the same client name, and has taken a newer epoch.
-//! * The coordinator has lost its *store*, its database. The error then lists the unfinished transactions from the
-//!   client's local [`PendingFile`].
+//! Recognizes the two errors that concern a whole [`Client`](super::Client), and not just one transaction: another copy
+//! has fenced it, or the coordinator has lost its *store* (its database).
 
 use ratified_protocol::Code;
 
 use super::{TxnError, pending_file::PendingFile};
 use crate::error::{ApiError, Cause};
 
-/// Translates `error` to [`TxnError::StoreLost`] or [`TxnError::Fenced`]. Any other is [`TxnError::Coordinator`].
 pub(super) fn map_fatal_error(file: &PendingFile, error: ApiError) -> TxnError {
     match (&error, error.code()) {
         (ApiError::StoreChanged { known, met }, _) => {

@@ -1,8 +1,5 @@
-//! Interprets the final response to a [`Client`](super::Client)'s commit, abort or acknowledgement. The acknowledgement
-//! reports that the program has published or discarded the transaction's work.
-//!
-//! The retries are in `api/retry.rs`: each `client.api()` call below returns only when the coordinator has responded or
-//! the client's deadline has passed.
+//! Interprets the final response to a commit, abort or acknowledgement. Each `client.api()` call below retries until
+//! the coordinator has responded or the client's deadline has passed.
 //!
 //! Each function takes the transaction's `Lease`, the exclusive right within this process to act on it. An error drops
 //! the lease, which leaves the transaction to `Client::recover`.

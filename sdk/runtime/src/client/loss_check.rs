@@ -91,7 +91,6 @@ const fn has_confirmed_restore(opened: &OpenResponse) -> bool {
     !opened.accepted_from.is_empty()
 }
 
-/// Returns the error for a coordinator that has lost commits, of which `newest` is the newest.
 fn lost_commit_error(file: &PendingFile, newest: TxnId, opened: &OpenResponse) -> TxnError {
     if !has_confirmed_restore(opened) {
         // The store was rolled back without `ratifyd restore`, for example to a snapshot of its disk.

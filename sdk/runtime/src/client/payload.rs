@@ -11,17 +11,15 @@ use crate::{connector::author::json_line, error::Cause, value::from_own_json as 
 pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, TxnError> {
     let mut line = Vec::new();
     json_line(value, &mut line).map_err(TxnError::Payload)?;
-    // Remove the trailing newline.
+    // `json_line` ends with a newline.
     line.pop();
     Ok(line)
 }
 
-/// Decodes the JSON that [`encode`] has written.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TxnError> {
     parse_json(bytes).map_err(|error| TxnError::Payload(Cause::new(error)))
 }
 
-/// Wraps `bytes` as a payload. Fails if they exceed [`MAX_PAYLOAD_BYTES`].
 pub(super) fn payload_within_limit(bytes: Vec<u8>) -> Result<Payload, TxnError> {
     if bytes.len() > MAX_PAYLOAD_BYTES {
         return Err(TxnError::PayloadTooLarge { bytes: bytes.len() });

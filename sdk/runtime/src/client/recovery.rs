@@ -1,5 +1,4 @@
 //! Finds the state of each transaction that the program has dropped, or that an earlier process has left unfinished.
-//! Their ids come from the coordinator and from the *pending file*, the client's local record of unfinished ids.
 //!
 //! `resolve` handles one transaction, while it holds its `Lease`, the exclusive right within this process to act on it:
 //!
@@ -24,7 +23,6 @@ use super::{
     shared::{Lease, Shared},
 };
 
-/// Implements [`Client::recover`].
 pub(super) async fn recover(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> {
     match resolve_all(client).await {
         Err(fenced @ TxnError::Fenced { .. }) => {
@@ -78,7 +76,6 @@ async fn find_aborted(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> 
     Ok(aborted)
 }
 
-/// Implements [`Client::discardable`].
 pub(super) async fn discardable(client: &Client, staged: Vec<TxnId>) -> Result<Vec<TxnId>, TxnError> {
     let mut aborted = Vec::new();
     let mut expired = Vec::new();
@@ -136,6 +133,7 @@ pub(super) async fn resolve(mut lease: Lease) -> Result<Option<Recovered>, TxnEr
     let recovered = match known_state(&txn)? {
         TxnState::Open => Recovered::Aborted(abort(lease).await?),
         TxnState::Prepared => Recovered::Prepared(PreparedTxn::new(lease, txn.payload)),
+        // `Committing` and `Aborting` are decided, and await this client's acknowledgement.
         TxnState::Committing => Recovered::Committed(CommittedTxn::new(lease, txn.payload).await),
         TxnState::Aborting | TxnState::Aborted => Recovered::Aborted(AbortedTxn::new(lease, Some(&txn))),
         // The commit has been acknowledged, so its work is already published.
@@ -147,7 +145,6 @@ pub(super) async fn resolve(mut lease: Lease) -> Result<Option<Recovered>, TxnEr
     Ok(Some(recovered))
 }
 
-/// Implements [`Client::forget`]: drops the id, but only if its outcome is lost.
 pub(super) async fn forget_if_lost(lease: Lease) -> Result<(), TxnError> {
     match look_up(&lease).await {
         Err(TxnError::OutcomeLost { .. }) => {}
@@ -163,7 +160,6 @@ pub(super) async fn forget_if_lost(lease: Lease) -> Result<(), TxnError> {
     }
 }
 
-/// Removes the id from the pending file, without a request to the coordinator.
 async fn remove(lease: Lease) -> Result<(), TxnError> {
     lease.client.pending_file.remove_id(lease.id).await?;
     lease.mark_finished();

@@ -1,9 +1,8 @@
-//! Releases a client (a named writer), so that a standby process can take over without waiting for its timeout.
+//! Releases a client, so that a standby can take over without waiting for its timeout.
 //!
-//! The coordinator has no call for this. The process instead opens the client once more, which advances its epoch and
-//! so fences the process's own requests. In that request it writes a marker to the `owner` field, which normally holds
-//! a host and process id. There is one marker for each `ReleaseReason`. A standby polls `owner`, and treats any marker
-//! as a sign that the client is free.
+//! The coordinator has no call for this. The process instead opens the client once more, which fences its own requests,
+//! and writes a marker to the `owner` field, which normally holds a host and process id. A standby polls `owner`, and
+//! treats any marker as a sign that the client is free.
 
 use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenRequest, TxnId};
 use uuid::Uuid;
@@ -13,7 +12,6 @@ use crate::{api::CoordinatorApi, error::ApiError};
 const CLOSED_MARKER: &str = "(closed)";
 const COMMITS_LOST_PREFIX: &str = "(stopped) lost commit ";
 
-/// Why a client has no owner.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ReleaseReason {
     /// The program has called `Client::close`.
@@ -24,7 +22,6 @@ pub(super) enum ReleaseReason {
 }
 
 impl ReleaseReason {
-    /// Parses the `owner` field. Returns `None` if it is not a release marker.
     pub(super) fn from_owner(owner: Option<&str>) -> Option<Self> {
         match owner? {
             CLOSED_MARKER => Some(Self::Closed),

@@ -3,8 +3,7 @@
 //! Each unfinished transaction is either held through one [`Lease`], or is in the `dropped` map. Dropping a lease moves
 //! its transaction to the map, and recovery takes it out again. So two tasks never act on the same transaction.
 //!
-//! *Dropped* thus means that no task holds the transaction, not that it was aborted. The `PendingFile` is the
-//! local record of the unfinished ids and the last commit, from which a later process recovers.
+//! *Dropped* thus means that no task holds the transaction, not that it was aborted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +26,6 @@ pub(super) struct Shared {
     pub(super) name: ClientName,
     /// The epoch that `open` has granted. The coordinator rejects it once another process opens the client.
     pub(super) epoch: Epoch,
-    /// The timeout of each new transaction.
     pub(super) timeout: TimeoutMs,
     pub(super) pending_file: PendingFile,
     api: CoordinatorApi,
@@ -110,7 +108,6 @@ impl Shared {
         Lease { client: self.clone(), id, in_doubt_commit, is_finished: false }
     }
 
-    /// Generates an id, and returns its lease.
     pub(super) fn lease_new(self: &Arc<Self>) -> Result<Lease, TxnError> {
         Ok(self.lease_of(self.new_id()?, None))
     }
@@ -125,7 +122,6 @@ impl Shared {
         Ok(self.lease_of(id, in_doubt_commit))
     }
 
-    /// Takes the leases of all dropped transactions, oldest first.
     pub(super) fn lease_all_dropped(self: &Arc<Self>) -> Vec<Lease> {
         let dropped = std::mem::take(&mut self.state().dropped);
         dropped.into_iter().map(|(id, in_doubt_commit)| self.lease_of(id, in_doubt_commit)).collect()
@@ -159,7 +155,6 @@ impl Shared {
         }
     }
 
-    /// Fails once any call has been fenced.
     pub(super) fn check_not_fenced(&self) -> Result<(), TxnError> {
         match self.fenced.get() {
             Some(error) => Err(error.clone()),

@@ -48,7 +48,8 @@ impl<'a> Candidate<'a> {
         Self { api, name, timing, has_polled: false, last_logged: None }
     }
 
-    /// Waits until the client is free, and returns its epoch. An unknown client has epoch 0.
+    /// Waits until the client is free, and returns its epoch. An unknown client has epoch 0, so an `open` that is
+    /// conditional on it fails if another copy has created the client first.
     pub(super) async fn wait_until_free(&mut self, pending_file: &PendingFile) -> Result<Epoch, TxnError> {
         let mut signs = Signs::new(self.timing.timeout);
         loop {
@@ -75,11 +76,13 @@ impl<'a> Candidate<'a> {
                     self.log(format!("this copy waits as a standby for {}", Escaped(owner)));
                 }
                 Err(ApiError::Unavailable { .. }) if self.has_polled => {
+                    // The active copy may be cut off too, so the standby timeout starts again.
                     signs.read_failed();
                     self.log("this standby cannot reach the coordinator; retrying".to_owned());
                 }
                 Err(error) => return Err(map_fatal_error(pending_file, error)),
             }
+            // Jitter multiplies by up to 1.5, so two thirds keeps the delay within the poll interval.
             sleep(jittered(self.timing.poll() * 2 / 3)).await;
         }
     }
@@ -154,6 +157,7 @@ pub(super) async fn send_heartbeats(client: Weak<Shared>, api: CoordinatorApi, t
                     );
                 }
                 has_failed = true;
+                // Leave the previous heartbeat open, since no new one is known to have replaced it.
                 continue;
             }
             // The program's next call reports the fencing or the lost store.

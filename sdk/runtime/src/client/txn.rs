@@ -1,12 +1,6 @@
 //! The transactions of a [`Client`](super::Client), with one type for each state. Each step consumes one and returns
-//! the next:
-//!
-//! 1. With an [`OpenTxn`], the program *stages* its work: it writes the work durably but invisibly.
-//! 2. It commits or aborts, optionally by way of a [`PreparedTxn`]. A commit or prepare carries a *payload*: the
-//!    program's own data, which the coordinator stores with the transaction and returns during recovery.
-//! 3. With a [`CommittedTxn`], it *publishes* the work: it makes it visible. With an [`AbortedTxn`], it discards it.
-//! 4. `finish` removes the id from the local *pending file* of unfinished transactions, and acknowledges the outcome to
-//!    the coordinator.
+//! the next. A commit or prepare carries a *payload*: the program's own data, which the coordinator stores with the
+//! transaction and returns during recovery.
 //!
 //! Each value holds a `Lease`, the exclusive right to act on its transaction. If the value is dropped before `finish`,
 //! `Client::recover` returns the transaction again.
@@ -126,7 +120,6 @@ impl OpenTxn {
         Ok(Self { _keep_alive: KeepAliveGuard::new(client, lease.id), lease })
     }
 
-    /// Cleans up after the begin request has failed with `error`, and returns the error for the program.
     async fn clean_up_failed_begin(lease: Lease, error: ApiError) -> TxnError {
         // On disk: always remove the id. The program never got it, and so has staged no work under it. If we kept an id
         // that the coordinator has never seen, a much later lookup could report it as expired. If the transaction did

@@ -1,12 +1,5 @@
-//! Configures and opens one process of a service that sends half messages. Each such process is an *instance* with its
-//! own name, and together they form a *group*.
-//!
-//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
-//! that commits. If its sender does not report the outcome, the coordinator sends a *check* to any instance of the
-//! group, whose callback looks the outcome up (`check_back.rs`).
-//!
-//! `open` fences the previous process with the same instance name, resumes that process's messages, and starts the
-//! background tasks.
+//! Configures and opens an instance. `open` fences the previous process with the same instance name, resumes that
+//! process's messages, and starts the background tasks.
 
 use std::{
     future::Future,
@@ -177,7 +170,6 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     /// # Errors
     /// See [`HalfError`]. Opening again is always safe.
     pub async fn open(self) -> Result<HalfMessages<S>, HalfError> {
-        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         crate::warnings::reported(self.open_instance()).await
     }
 
@@ -194,8 +186,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         // At the coordinator, the instance is a *client* (like a Kafka `transactional.id`) named `<group>~<instance>`.
         let client = format!("{group}~{instance}").parse().map_err(|why| HalfError::Name { group, instance, why })?;
 
-        // A `CoordinatorApi` remembers the identity of the coordinator's database, to detect a replaced one. Give this
-        // instance its own copy of that memory, so that other code which shares the API cannot change it.
+        // The API remembers the identity of the coordinator's database. Other users of it must not change that.
         let coordinator = self.coordinator.with_own_store_tracker();
         // Opening the client raises its epoch, and the coordinator then rejects (fences) the previous process. The
         // incarnation is a random id by which the coordinator recognises a retry of this request.
@@ -230,8 +221,6 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         // The previous process's decisions are queued first, so that they are published before any new message.
         let unfinished = instance.sort_by_decision_order(opened.unfinished).await?;
         let report = instance.resume_unfinished(unfinished, self.check_callback.as_ref());
-        // Start the background tasks. They fetch decisions that were made elsewhere, apply decisions to the sink, take
-        // over from stalled instances, and respond to checks.
         let mut tasks = vec![
             OwnedTask::spawn(instance.clone().poll_decisions()),
             OwnedTask::spawn(instance.clone().run_apply_queue()),

@@ -1,14 +1,7 @@
-//! Check-back: the coordinator requests the outcome of a half message whose sender has not reported it.
+//! Check-back: the coordinator requests the outcome of a message whose sender has not reported it.
 //!
-//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
-//! that commits. If the sender dies in between, any *instance* (process) of the sending service can look the outcome
-//! up:
-//!
-//! 1. The application gives an instance a *check callback*. That instance then long-polls the coordinator for *checks*:
-//!    requests for the outcome of a message of its *group*, which is the whole service.
-//! 2. For each check, it runs the callback, which looks up the local transaction in the database.
-//! 3. It reports the result, a `Verdict`. Commit or abort decides the message, and after "unknown" the coordinator
-//!    checks again.
+//! An instance with a check callback long-polls for the group's checks, runs the callback for each, and reports the
+//! `Verdict`. Commit or abort decides the message, and after "unknown" the coordinator checks again.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -96,7 +89,6 @@ impl<S: TwoPhaseSink> Instance<S> {
         let Err(error) = self.coordinator.check(&id.client, id.txn_id, &request).await else { return };
         // If the coordinator has the opposite outcome, the database and the sink disagree, and an operator must fix it.
         match super::error::to_half_error(id, error) {
-            // `metrics::contradicted` counts these disagreements.
             HalfError::Discarded { end_reason, .. } if local_outcome == Verdict::Commit => {
                 metrics::contradicted();
                 let end_reason = end_reason.map(|reason| reason.to_string());

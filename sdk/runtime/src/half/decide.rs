@@ -1,10 +1,5 @@
-//! A prepared half message, `Half`, and the two calls with which its sender decides it: `commit` and `rollback`.
-//!
-//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
-//! that commits. Both calls record the decision at the coordinator. They then queue it in the sending process (the
-//! `instance`), for the task that applies it to the sink (`apply/`).
-//!
-//! If the sender calls neither, the coordinator requests the outcome from the service with a *check* (`check_back.rs`).
+//! A prepared message, `Half`, and the two calls with which its sender decides it. Both record the decision at the
+//! coordinator, and then queue it for the task that applies it to the sink (`apply/`).
 
 use std::{fmt, sync::Arc};
 
@@ -50,13 +45,11 @@ impl<S: TwoPhaseSink> Half<S> {
     /// # Errors
     /// [`HalfError::Discarded`] if the message was already discarded. Send it again or compensate.
     pub async fn commit(&self) -> Result<(), HalfError> {
-        // `observer.pass` marks a step at which a crash test can kill the process.
         self.instance.observer.pass(Point::LocallyCommitted);
         let HalfId { client, txn_id } = &self.id;
         // Note the current end of the queue. The commits that are already in it must be published before this one. Any
         // that are queued later overlap with this call, so they have no order (`apply/queue.rs`).
         let called_at = self.instance.apply_queue.borrow().end();
-        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         let response =
             reported(self.instance.coordinator.commit(client, *txn_id, &CommitRequest::default(), None)).await;
         response.map_err(|error| to_half_error(&self.id, error))?;

@@ -1,8 +1,4 @@
 //! The errors of sending, deciding and looking up a half message, and their mapping from the coordinator's error codes.
-//!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
-//! *instance* is one process of the sending service, and the *group* is all of its instances. The sink's *handle*
-//! identifies the staged records.
 
 use std::fmt;
 
@@ -87,12 +83,10 @@ pub enum HalfError {
     },
 }
 
-/// Formats the reason in parentheses for an error message, or returns an empty string without one.
 fn reason_suffix(reason: Option<&MaybeKnown<EndReason>>) -> impl fmt::Display {
     reason.map_or_else(String::new, |reason| format!(" ({reason})"))
 }
 
-/// Converts the error of a coordinator request about the message `id`.
 pub(super) fn to_half_error(id: &HalfId, error: ApiError) -> HalfError {
     let ApiError::Rejected(problem) = error else { return error.into() };
     match problem.code.known() {

@@ -1,7 +1,4 @@
 //! The id of a half message: the sender's client name and the id of the message's transaction.
-//!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
-//! *instance* is one process of the sending service, and the *group* is all of its instances.
 
 use std::{fmt, str::FromStr};
 

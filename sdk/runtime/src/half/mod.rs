@@ -69,8 +69,8 @@
 // 4. Apply. The sender commits or aborts the staged records in the sink, and acknowledges the decision (`apply/`).
 // 5. Take over. If the sender makes no progress, another instance applies its decisions (`apply/takeover.rs`).
 //
-// `builder.rs` opens an instance and starts its background tasks. `recovery.rs` resumes the messages of its previous
-// process. Checks and takeovers each run in a pool of `worker_pool.rs`.
+// `builder.rs` opens an *instance* (one process of the service), and `recovery.rs` resumes the messages of its previous
+// process. `reported(..)` only makes sure that warnings are printed even if the program has set up no logging.
 
 mod apply;
 pub(crate) mod builder;
@@ -164,7 +164,7 @@ struct Instance<S: TwoPhaseSink> {
     takeover_pool: WorkerPool<ClientName>,
     /// Runs one task for each message that is being checked.
     check_pool: WorkerPool<HalfId>,
-    /// The hook for crash tests.
+    /// `observer.pass` marks a step at which a crash test can kill the process.
     observer: Observer,
     /// The error that stopped this instance, or `None` while it runs.
     failure: watch::Sender<Option<HalfError>>,
@@ -231,7 +231,6 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Returns the error that stopped this instance, if there is one.
     fn ensure_running(&self) -> Result<(), HalfError> {
         self.failure.borrow().clone().map_or(Ok(()), Err)
     }

@@ -1,12 +1,7 @@
 //! Sends a half message: begins its transaction, stages its records in the sink, and prepares it at the coordinator.
 //!
-//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
-//! that commits. The sender may die in between, so the prepare request lets any *instance* (process) of the sending
-//! service finish the message:
-//!
-//! * It stores the sink's *handle*, which identifies the staged records and is needed to apply the decision.
-//! * It schedules the *check-back*: if the sender does not decide the message, the coordinator requests the outcome
-//!   from the service (`check_back.rs`).
+//! The sender may die before it decides, so the prepare request lets any instance finish the message: it stores the
+//! sink's handle, and schedules the check-back.
 
 use std::{sync::PoisonError, time::Duration};
 
@@ -45,7 +40,6 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
         // for that abort, which needs no payload.
         let abort_on_drop =
             AbortOnDrop(Some(Half { instance: instance.clone(), id: id.clone(), payload: Payload::default() }));
-        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         reported(instance.begin(&id, labels)).await?;
         let payload = reported(instance.stage(&id, records)).await?;
         reported(instance.prepare(&id, &payload)).await?;
@@ -71,7 +65,6 @@ impl<S: TwoPhaseSink> Instance<S> {
         };
         let response = self.coordinator.begin(&id.client, id.txn_id, &request).await;
         response.map_err(|error| self.handle_request_error(id, error))?;
-        // `observer.pass` marks a step at which a crash test can kill the process.
         self.observer.pass(Point::Begun);
         Ok(())
     }
@@ -83,15 +76,13 @@ impl<S: TwoPhaseSink> Instance<S> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let handle = self.writers.stage(&self.sink, &txn, records, retry_delays, deadline).await?;
         self.observer.pass(Point::PreCommitted);
-        // The payload is an `Envelope`, the format that the SDK's streaming jobs use. It has a worker's index (`Slot`),
-        // a handle and a source position. A half message needs only the handle, so the index is 0 and the position is
-        // `None`.
+        // An `Envelope`, the payload of streaming jobs, has a worker's index (`Slot`), a handle and a source position.
+        // A half message needs only the handle.
         let payload =
             encode_handle(&handle).and_then(|handle| Envelope::new(Slot::new(0), Some(handle), None).to_payload());
         payload.map_err(|error| HalfError::Handle { why: error.to_string() })
     }
 
-    /// Prepares the transaction at the coordinator, which stores the payload and schedules the check-back.
     async fn prepare(&self, id: &HalfId, payload: &Payload) -> Result<(), HalfError> {
         let mut check_back = CheckBack::new(self.group.clone());
         check_back.after_ms = self.settings.first_check_delay;

@@ -1,11 +1,6 @@
 //! Resumes the half messages that a process left unfinished, when its successor opens under the same name.
 //!
-//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
-//! that commits. Each message is one transaction at the coordinator, which returns the unfinished ones on opening.
-//!
-//! - A message that is already decided is queued, to be committed or aborted in the sink.
-//! - An undecided message gets a *check*: the application's callback looks up the outcome of the local transaction. The
-//!   coordinator would request that check after a delay, but recovery runs it at once.
+//! A decided message is queued for the sink. An undecided one is checked at once, without the coordinator's delay.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,7 +19,6 @@ impl<S: TwoPhaseSink> Instance<S> {
         if unfinished.len() > 1 {
             let page = self.coordinator.decisions(&self.group, None, None).await?;
             let own_decisions = page.decisions.iter().filter(|decision| decision.client_name == self.client);
-            // A transaction's rank is its place in the list of decisions. One that is not listed sorts last.
             let ranks: BTreeMap<_, _> =
                 own_decisions.enumerate().map(|(rank, decision)| (decision.txn_id, rank)).collect();
             unfinished.sort_by_key(|txn| (ranks.get(&txn.txn_id).copied().unwrap_or(usize::MAX), txn.txn_id));
@@ -32,7 +26,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         Ok(unfinished)
     }
 
-    /// Queues the decided messages, starts a check for each prepared (staged but undecided) one, and counts both kinds.
+    /// Queues the decided messages, starts a check for each prepared one, and counts both kinds.
     pub(super) fn resume_unfinished(
         self: &Arc<Self>,
         unfinished: Vec<Txn>,
@@ -57,7 +51,6 @@ impl<S: TwoPhaseSink> Instance<S> {
     }
 }
 
-/// Builds the check that the coordinator would send next for this transaction.
 fn next_check(txn: Txn) -> Check {
     // A check carries its attempt number. The transaction is still undecided, so every earlier result was "unknown",
     // and the count of those results gives the number of earlier attempts.

@@ -1,10 +1,5 @@
-//! A pool of background tasks with at most one task per key and a limit on concurrency.
-//!
-//! A service that sends half messages (messages that are published only if a local database transaction commits) has
-//! two such pools. The limit protects the database and the sink that their tasks call.
-//!
-//! * One task per undecided message looks up in the database whether the message's local transaction committed.
-//! * One task per stalled process of the service applies that process's decided messages to the sink.
+//! A pool of background tasks, with at most one task per key. Checks are keyed by message, and takeovers by the stalled
+//! instance. The limit on concurrency protects the database and the sink that the tasks call.
 
 use std::{
     collections::BTreeSet,
@@ -28,18 +23,15 @@ pub(super) struct WorkerPool<K> {
     shared: Arc<Shared<K>>,
 }
 
-/// The state that the pool shares with its tasks.
 struct Shared<K> {
     /// The keys of the tasks that are running or waiting for a permit.
     active_keys: Mutex<BTreeSet<K>>,
     /// The size of `active_keys`, for `until_idle`.
     active_count: watch::Sender<usize>,
-    /// Limits the number of running tasks.
     permits: Semaphore,
 }
 
 impl<K> Shared<K> {
-    /// Runs `update` on the active keys, publishes their new count, and returns the result of `update`.
     fn update_keys<T>(&self, update: impl FnOnce(&mut BTreeSet<K>) -> T) -> T {
         let mut keys = lock(&self.active_keys);
         let result = update(&mut keys);
@@ -61,7 +53,6 @@ impl<K: Ord> Drop for KeyGuard<K> {
     }
 }
 
-/// The result of trying to add a key to the active ones.
 enum Admission {
     Added,
     AlreadyActive,
@@ -105,7 +96,6 @@ impl<K: Ord + Clone + Send + Sync + 'static> WorkerPool<K> {
             Admission::PoolFull => return false,
         }
         let guard = KeyGuard { shared: self.shared.clone(), key: key.clone() };
-        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         let work = reported(work);
         // The task captures all of `guard`, because it implements `Drop`, and so frees the key when it ends.
         tasks.spawn(async move {
@@ -117,7 +107,6 @@ impl<K: Ord + Clone + Send + Sync + 'static> WorkerPool<K> {
         true
     }
 
-    /// Waits until no task is running or waiting to run.
     pub(super) async fn until_idle(&self) {
         // The wait cannot fail, because `self` keeps the channel open.
         let _ = self.shared.active_count.subscribe().wait_for(|count| *count == 0).await;

@@ -1,7 +1,4 @@
 //! A pool of sink writers. A writer stages one transaction at a time, so each `send` of a half message borrows one.
-//!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. The
-//! sink's *handle* identifies the staged records, and is needed to commit them.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -15,7 +12,6 @@ use crate::{
     error::{Certainty, SinkError},
 };
 
-/// Creates writers on demand and reuses them.
 pub(super) struct WriterPool<S: TwoPhaseSink> {
     idle: Mutex<Vec<S::Writer>>,
     /// Limits the number of writers in use.
@@ -54,11 +50,9 @@ impl<S: TwoPhaseSink> WriterPool<S> {
                 Err(error) => return Err(record_send_error("sink.begin", error)),
             }
         };
-        // If `begin` needed retries, log that the sink works again.
         retrier.log_recovery();
         let record_count = records.len() as u64;
         let bytes_before = writer.hooks().staged_bytes();
-        // Write the records, and make them durable with `pre_commit`.
         writer.write(txn, &mut handle, records).await.map_err(|error| record_send_error("sink.write", error))?;
         writer.pre_commit(txn, &mut handle).await.map_err(|error| record_send_error("sink.pre_commit", error))?;
         metrics::written(record_count, writer.hooks().staged_bytes().saturating_sub(bytes_before));
@@ -66,7 +60,6 @@ impl<S: TwoPhaseSink> WriterPool<S> {
         Ok(handle)
     }
 
-    /// Takes an idle writer or creates one, and begins the transaction in it.
     async fn begin(&self, sink: &S, txn: &TxnContext) -> Result<(S::Writer, S::Handle), SinkError> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let mut writer = match idle {
@@ -78,7 +71,6 @@ impl<S: TwoPhaseSink> WriterPool<S> {
     }
 }
 
-/// Counts a failed send in the metrics, and wraps the error of the sink method `call`.
 fn record_send_error(call: &'static str, error: SinkError) -> HalfError {
     metrics::send_error();
     HalfError::Sink { call, error }

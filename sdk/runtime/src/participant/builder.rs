@@ -1,12 +1,5 @@
-//! Configures and opens a participant: a sink that takes part in transactions that other clients, their *owners*, begin
-//! and decide.
-//!
-//! The participant's part of one transaction is a *branch*. Before the owner commits, the participant *flushes* the
-//! branch: it makes the staged records durable, and saves the sink's *handle*, which identifies them. The handle goes
-//! to the *pending store*, the participant's local record of its unfinished transactions.
-//!
-//! `open` recovers the transactions in the pending store (`reconcile.rs`), and then starts the task that polls the
-//! coordinator for decisions (`apply/poll.rs`).
+//! Configures and opens a participant. `open` recovers the transactions in the pending store (`reconcile.rs`), and then
+//! starts the task that polls the coordinator for decisions (`apply/poll.rs`).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -125,7 +118,6 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     /// # Errors
     /// See [`ParticipantError`]. It is always safe to open again.
     pub async fn open(self) -> Result<Participant<S>, ParticipantError> {
-        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         crate::warnings::reported(self.open_participant()).await
     }
 
@@ -135,7 +127,6 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
         let undecodable = |error: ratified_protocol::IdError| ParticipantError::Undecodable { why: error.to_string() };
         let log_name = self.name.as_str().parse().map_err(undecodable)?;
         let pending_log = self.pending.open(&log_name).await?;
-        // This clone keeps its own record of which coordinator database it has seen.
         let coordinator = self.coordinator.with_own_store_tracker();
         // `store` identifies the coordinator's database as the previous process last saw it. `expect_store` makes
         // requests fail if that database was replaced or rolled back since.

@@ -1,10 +1,4 @@
 //! The errors of a participant, and their mapping from the coordinator's error codes.
-//!
-//! A participant is a sink that takes part in a transaction of another client, the transaction's owner.
-//!
-//! The participant *joins* the transaction, stages records in its part of it (a *branch*), and *flushes* them to make
-//! them durable. The *pending store* is the participant's local record of its unfinished transactions, kept for crash
-//! recovery. An *epoch* numbers the owner's successive processes, so that an older one can be rejected (fenced).
 
 use ratified_protocol::{ClientName, Code, Escaped, MaybeKnown, Outcome, ParticipantName, Problem, TxnId};
 use thiserror::Error;
@@ -126,7 +120,6 @@ pub enum ParticipantError {
     Panicked,
 }
 
-/// Converts the error of a coordinator request about `txn`.
 pub(super) fn to_participant_error(
     participant: &ParticipantName,
     txn: &TxnContext,

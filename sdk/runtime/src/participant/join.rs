@@ -1,5 +1,4 @@
-//! Lets a sink join, as a *participant*, a transaction that another client (its *owner*) has begun. The result is a
-//! `Branch`, the participant's part of the transaction. Joining has three steps:
+//! Joins a transaction that its owner has begun, in three steps:
 //!
 //! 1. Record the transaction in the participant's local *pending store*, so that recovery finds it after a crash.
 //! 2. Register at the coordinator, which from then on waits for this participant's acknowledgement.
@@ -17,7 +16,6 @@ use crate::{
     warnings::reported,
 };
 
-/// The limit on clients whose fenced epoch is cached.
 const MAX_FENCED_EPOCHS: usize = 10_000;
 
 impl<S: TwoPhaseSink> Participant<S> {
@@ -35,7 +33,6 @@ impl<S: TwoPhaseSink> Participant<S> {
         let joined = Arc::new(JoinedTxn::joining(txn));
         shared.insert_joined(&joined)?;
         let mut abandon_on_drop = AbandonOnDrop(Some(joined.clone()));
-        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         match reported(shared.join(&joined)).await {
             Ok(()) => abandon_on_drop.disarm(),
             Err(JoinFailure::NotRegistered(error)) => {
@@ -47,7 +44,6 @@ impl<S: TwoPhaseSink> Participant<S> {
             // be waiting for this participant, so the background task must still acknowledge the outcome.
             Err(JoinFailure::MaybeRegistered(error)) => return Err(error),
         }
-        // A call of `observer` marks a step at which a crash test can kill the process.
         (shared.observer)(ParticipantPoint::Joined);
         Ok(Branch::new(joined, shared.clone()))
     }
@@ -79,10 +75,8 @@ enum JoinFailure {
 }
 
 impl<S: TwoPhaseSink> Shared<S> {
-    /// Runs the three steps at the top of this file.
     async fn join(&self, joined: &JoinedTxn<S>) -> Result<(), JoinFailure> {
         self.record_pending(joined).await.map_err(JoinFailure::NotRegistered)?;
-        // `Noted` is the crash-test point between steps 1 and 2.
         (self.observer)(ParticipantPoint::Noted);
         let txn = &joined.txn;
         if let Err(error) = self.coordinator.register(&txn.client, txn.txn_id, &self.name, txn.epoch).await {
@@ -104,10 +98,8 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     /// Records the transaction in the pending store, before the coordinator or the sink learns of this participant.
     async fn record_pending(&self, joined: &JoinedTxn<S>) -> Result<(), ParticipantError> {
-        // Save the identity of the coordinator's database, so that a restart notices if it was replaced or rolled back.
         self.record_store_identity().await?;
-        // `begin` stores the id. `attach` adds the client and the epoch, with `None` because the sink has no handle
-        // (its description of the staged records) yet.
+        // `begin` stores the id. `attach` adds the client and the epoch, but no handle yet.
         self.pending_log.begin(joined.txn.txn_id).await?;
         Ok(self.pending_log.attach(joined.txn.txn_id, joined.encode_entry(None)?).await?)
     }

@@ -1,11 +1,5 @@
-//! The in-memory state of a transaction, from the participant's join until it acknowledges the decision.
-//!
-//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. The
-//! application stages records through a `Branch`, the participant's part of that transaction, and then *flushes* it to
-//! make them durable. A background task applies the decision.
-//!
-//! The part of the state that survives a crash (`pending_entry.rs`) is kept in the *pending store*, the participant's
-//! local record of its unfinished transactions.
+//! The in-memory state of a transaction, from the participant's join until it acknowledges the decision. The
+//! application stages records through a `Branch`, while a background task may apply the decision.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -41,7 +35,6 @@ pub(super) enum Phase {
     Open,
     /// The staged records and their handle are durable.
     Flushed,
-    /// The outcome is known.
     Decided,
     /// Staging failed or was cancelled, so the transaction can only be aborted.
     Failed(ParticipantError),
@@ -76,7 +69,6 @@ impl<S: TwoPhaseSink> JoinedTxn<S> {
         PendingEntry { client: self.txn.client.clone(), epoch: self.txn.epoch, handle }.encode()
     }
 
-    /// Creates a writer for this transaction, begins the transaction in it, and moves to [`Phase::Open`].
     pub(super) async fn begin_in_sink(&self, sink: &S) -> Result<(), ParticipantError> {
         let sink_error = |error| ParticipantError::Sink { call: "sink.begin", error };
         let mut state = self.state.lock().await;

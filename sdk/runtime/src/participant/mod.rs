@@ -55,7 +55,8 @@
 //    a crash before the registration. At open, and when a poll returns no decision, the participant therefore looks up
 //    each joined transaction at the coordinator (`reconcile.rs`).
 //
-// `joined_txn.rs` has a transaction's state in memory, and `pending_entry.rs` its entry on disk.
+// `joined_txn.rs` has a transaction's state in memory, and `pending_entry.rs` its entry on disk. `reported(..)` only
+// makes sure that warnings are printed even if the program has set up no logging.
 
 mod apply;
 pub(crate) mod builder;
@@ -99,7 +100,7 @@ impl<S: TwoPhaseSink> fmt::Debug for Participant<S> {
     }
 }
 
-/// The hook for crash tests.
+/// A call of this marks a step at which a crash test can kill the process.
 type Observer = Arc<dyn Fn(ParticipantPoint) + Send + Sync>;
 
 /// The state that a `Participant`, its branches and its background task share.
@@ -120,7 +121,6 @@ struct Shared<S: TwoPhaseSink> {
     progress: watch::Sender<Progress>,
 }
 
-/// The state that `until_idle` and `failed` wait on.
 #[derive(Debug, Clone, Default)]
 struct Progress {
     /// The error that stopped the participant, or `None` while it runs.
@@ -166,7 +166,6 @@ impl<S: TwoPhaseSink> Participant<S> {
 }
 
 impl<S: TwoPhaseSink> Shared<S> {
-    /// Returns the error that stopped the participant, if there is one.
     fn ensure_running(&self) -> Result<(), ParticipantError> {
         self.progress.borrow().error.clone().map_or(Ok(()), Err)
     }
@@ -193,7 +192,6 @@ impl<S: TwoPhaseSink> Shared<S> {
         self.lock_joined().values().cloned().collect()
     }
 
-    /// Groups the joined transactions by the client that owns them, oldest first.
     fn joined_by_client(&self) -> BTreeMap<ClientName, Vec<Arc<JoinedTxn<S>>>> {
         let mut by_client = BTreeMap::<_, Vec<_>>::new();
         for joined in self.all_joined() {
@@ -202,7 +200,6 @@ impl<S: TwoPhaseSink> Shared<S> {
         by_client
     }
 
-    /// Starts tracking a transaction. Fails if it is already joined.
     fn insert_joined(&self, joined: &Arc<JoinedTxn<S>>) -> Result<(), ParticipantError> {
         let txn_id = joined.txn.txn_id;
         let mut by_id = self.lock_joined();

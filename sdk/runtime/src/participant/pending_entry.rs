@@ -1,9 +1,5 @@
 //! The entry that a participant keeps for each joined transaction in its local pending store, and its JSON format.
-//!
 //! After a crash, the next process recovers the transaction from this entry.
-//!
-//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. The
-//! owner's *epoch* numbers its successive processes. To *flush* is to make the staged records durable.
 
 use std::borrow::Cow;
 
@@ -14,7 +10,6 @@ use serde_json::value::RawValue;
 use super::error::ParticipantError;
 use crate::connector::{erased::AnyHandle, handle};
 
-/// The format version. Entries with any other version are rejected.
 const VERSION: u8 = 1;
 
 /// A joined transaction. Its id is the entry's key in the pending store.

@@ -1,12 +1,6 @@
-//! Stages a participant's records for one transaction, and makes them durable before the transaction commits.
-//!
-//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. Its
-//! share of the transaction is a *branch*, as in XA. `write` stages records, and `flush` is the prepare step of the
-//! two-phase commit.
-//!
-//! To commit the records, the sink needs its *handle*, which identifies them. `flush` saves the handle in
-//! `pending_log`, the participant's durable list of unfinished transactions, so that a new process can commit them
-//! after a crash.
+//! `Branch`, a participant's share of one transaction, as in XA. `write` stages records, and `flush` is the prepare
+//! step of the two-phase commit. It saves the sink's handle, so that a new process can commit the records after a
+//! crash.
 
 use std::{fmt, sync::Arc};
 
@@ -65,7 +59,6 @@ impl<S: TwoPhaseSink> Branch<S> {
         let StagingState { writer: Some(writer), handle: Some(handle), .. } = &mut *state else {
             return Err(self.aborted_error());
         };
-        // First make the records durable in the sink, and then save the handle that refers to them.
         let flushed = writer.pre_commit(&self.joined.txn, handle).await;
         let flushed = flushed.map_err(|error| ParticipantError::Sink { call: "sink.pre_commit", error });
         let saved = match flushed {
@@ -74,15 +67,11 @@ impl<S: TwoPhaseSink> Branch<S> {
         };
         state.finish_call(saved, Phase::Flushed)?;
         drop(state);
-        // A call of `observer` marks a step at which a crash test can kill the process.
         (self.shared.observer)(ParticipantPoint::Flushed);
         Ok(())
     }
 
-    /// Stores the handle durably in the transaction's entry of `pending_log`.
-    ///
-    /// `attach` adds the handle to the entry, but does not sync it to disk. `begin` records a transaction id and then
-    /// syncs everything, so it is called a second time for this id, only for that sync.
+    /// `attach` does not sync to disk. `begin` does, so it is called a second time for this id, only for that sync.
     async fn save_handle(&self, handle: S::Handle) -> Result<(), ParticipantError> {
         let txn_id = self.joined.txn.txn_id;
         self.shared.pending_log.attach(txn_id, self.joined.encode_entry(Some(handle))?).await?;
@@ -105,7 +94,6 @@ impl<S: TwoPhaseSink> Branch<S> {
         Ok(state)
     }
 
-    /// Returns the error for a call that the branch's phase does not allow.
     fn misuse_error(&self, why: &str) -> ParticipantError {
         let error = crate::error::SinkError::rejected(format!("{}: {why}", self.joined.txn.txn_id));
         ParticipantError::Sink { call: "branch", error }
@@ -118,7 +106,6 @@ impl<S: TwoPhaseSink> Branch<S> {
 }
 
 impl<S: TwoPhaseSink> StagingState<S> {
-    /// Moves to the phase `next` if the call succeeded, and to `Failed` otherwise. Returns `result`.
     fn finish_call(&mut self, result: Result<(), ParticipantError>, next: Phase) -> Result<(), ParticipantError> {
         self.phase = match &result {
             Ok(()) => next,

@@ -1,14 +1,10 @@
 //! Finishes a participant's transactions by looking each one up at the coordinator.
 //!
-//! A *participant* is a sink that takes part in a transaction that another client begins and decides. It *joins* by
-//! recording the transaction in its local pending store (`pending_log`), and then registering at the coordinator. It
-//! stages records, makes them durable with `flush`, and polls the coordinator for the decision.
-//!
 //! A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. Polling alone
 //! would therefore leave a transaction in the pending store forever in these cases:
 //!
 //! * The process crashed, or the join failed, before the participant had registered.
-//! * An operator has *retired* the participant, that is, told the coordinator to stop waiting for it.
+//! * An operator has *retired* the participant, so that the coordinator no longer waits for it.
 //! * The coordinator no longer knows the transaction.
 //!
 //! The lookup covers these. It runs at `open`, and whenever a poll returns no decision.
@@ -96,7 +92,6 @@ impl<S: TwoPhaseSink> Shared<S> {
         first_error.map_or(Ok(report), Err)
     }
 
-    /// Looks up one transaction at the coordinator, and finishes it if possible.
     async fn reconcile(
         &self,
         joined: &JoinedTxn<S>,
@@ -127,7 +122,6 @@ impl<S: TwoPhaseSink> Shared<S> {
         }
     }
 
-    /// Handles a transaction that the coordinator knows. `txn` is the coordinator's record of it.
     async fn reconcile_known(
         &self,
         joined: &JoinedTxn<S>,
@@ -174,10 +168,8 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     /// Handles a transaction that the coordinator does not know, or whose outcome it has deleted.
     ///
-    /// If the sink holds no flushed records of it, the outcome was applied earlier or there is nothing to commit, so
-    /// the transaction is dropped. If it does hold some, nobody knows whether to publish them. The setting
-    /// `on_forgotten` then chooses between failing, and dropping the transaction while its records stay staged in the
-    /// sink.
+    /// If the sink holds no flushed records of it, the outcome was applied earlier or there is nothing to commit. If it
+    /// does hold some, `on_forgotten` chooses between failing and leaving them staged.
     async fn reconcile_forgotten(
         &self,
         joined: &JoinedTxn<S>,
@@ -199,7 +191,6 @@ impl<S: TwoPhaseSink> Shared<S> {
         self.forget_finished(txn_id).await
     }
 
-    /// Removes a finished transaction from the pending store and from memory.
     pub(super) async fn forget_finished(&self, txn_id: TxnId) -> Result<(), ParticipantError> {
         self.pending_log.remove(txn_id).await?;
         self.remove_joined(txn_id);

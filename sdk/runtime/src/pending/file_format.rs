@@ -42,7 +42,6 @@ const KIND_REMOVE: u8 = 4;
 const KIND_STORE: u8 = 5;
 const KIND_BEGIN_AT_LEAST_ONCE: u8 = 6;
 
-/// Why a pending file cannot be used.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DecodeError {
     /// The file is corrupt: the byte offset, and a description.
@@ -178,7 +177,6 @@ fn decode_header(bytes: &[u8], client: &ClientName) -> Result<Header, DecodeErro
     }
 }
 
-/// Reads a client name that is preceded by its length.
 fn client_name_at(bytes: &[u8], offset: usize) -> Option<ClientName> {
     let length = usize::from(*bytes.get(offset)?);
     let name = bytes.get(offset + 1..offset + 1 + length)?;

@@ -1,12 +1,5 @@
-//! [`FileStore`] opens and locks one pending file for each client (a named writer, like Kafka's `transactional.id`).
-//!
-//! The file, `<client>.pending`, is a log that `synced_file.rs` writes. It records:
-//!
-//! * the client's unfinished transaction ids;
-//! * optionally a *handle* for each id: the bytes with which a sink finds that transaction's staged data;
-//! * the identity of the coordinator's database (`StoreIdentity`), so that a later run notices a rollback.
-//!
-//! The lock is on a separate file, `<client>.lock`, because compaction replaces the log.
+//! [`FileStore`] opens and locks one log for each client, `<client>.pending`, which `synced_file.rs` writes. The lock
+//! is on a separate file, `<client>.lock`, because compaction replaces the log.
 
 use std::{
     collections::BTreeMap,
@@ -98,7 +91,6 @@ impl Drop for FileLog {
 }
 
 impl FileLog {
-    /// Returns the client's log if this process has it open, and otherwise locks and loads it.
     fn open_shared(dir: &Path, client: &ClientName) -> Result<Arc<Self>, PendingError> {
         crate::disk::check_local(dir).map_err(io_error_at(dir))?;
         crate::disk::create_private_dir(dir).map_err(io_error_at(dir))?;
@@ -168,7 +160,6 @@ impl PendingLog for FileLog {
     }
 }
 
-/// Takes an exclusive lock on the file at `path`, and fails at once if another process holds it.
 fn acquire_file_lock(path: &Path) -> Result<File, PendingError> {
     let options = OpenOptions::new().create(true).truncate(false).read(true).write(true).to_owned();
     let mut file = options.open(path).map_err(io_error_at(path))?;

@@ -1,5 +1,4 @@
-//! Gives fuzzers access to the encoding of the pending file, a client's append-only log of its unfinished transaction
-//! ids (`file_format.rs`). This is not part of the documented API.
+//! Gives fuzzers access to the encoding of the pending file (`file_format.rs`). This is not part of the documented API.
 
 use ratified_protocol::ClientName;
 

@@ -1,9 +1,5 @@
 //! [`MemoryStore`] keeps a client's unfinished transaction ids only until the process exits. It is meant for tests, and
 //! for jobs whose disk does not survive a restart.
-//!
-//! It keeps one log for each client (a named writer). With an id, a log can keep a *handle*: the bytes with which a
-//! sink finds that transaction's staged data. `note_store` refers to another store: the coordinator's database, whose
-//! identity the log remembers in order to detect a rollback.
 
 use std::{
     collections::BTreeMap,

@@ -184,7 +184,6 @@ pub enum PendingError {
 }
 
 impl PendingContents {
-    /// Rejects a change that would exceed [`MAX_PENDING_ENTRIES`] or [`MAX_HANDLE_BYTES`].
     fn check_limits(&self, change: &Change) -> Result<(), PendingError> {
         match change {
             Change::Begin(_) | Change::BeginAtLeastOnce(_)

@@ -1,9 +1,5 @@
-//! Appends to a client's pending file, the log of its unfinished transaction ids, and syncs each new id to disk.
-//!
-//! Each record is a `Change`: it begins an id, attaches data to one, removes one, or stores the identity of the
-//! coordinator's database. Only a begin is synced. That sync also makes all earlier changes durable, so a transaction
-//! costs one `fdatasync`. When the file has doubled in size, it is compacted: a new file with the current contents
-//! replaces it atomically.
+//! Appends to a client's pending file. Only a begin is synced, which also makes all earlier changes durable, so a
+//! transaction costs one `fdatasync`. When the file has doubled in size, a compacted one replaces it atomically.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -87,7 +83,6 @@ impl SyncedFile {
         })
     }
 
-    /// Appends one change. If it is a begin, it is on disk when this returns.
     pub(super) fn append(&mut self, change: Change) -> Result<(), PendingError> {
         if let Some(error) = &self.failure {
             return Err(error.clone());
@@ -177,7 +172,6 @@ impl Replacement {
         Ok(Self { file: File::create(&temporary_path)?, temporary_path, dir })
     }
 
-    /// Writes and syncs the temporary file, renames it to `path`, and returns it.
     fn install(mut self, path: &Path, bytes: &[u8]) -> io::Result<File> {
         self.file.write_all(bytes)?;
         self.file.sync_all()?;

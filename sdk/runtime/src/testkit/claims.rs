@@ -1,4 +1,4 @@
-//! The records by which a job notices a second copy of itself.
+//! Checks a sink's claims: the records by which a job notices a second copy of itself.
 
 use super::{
     Failure, SinkHarness, Verdict,
@@ -7,6 +7,7 @@ use super::{
 use crate::connector::{ClaimStore, SinkCommitter};
 
 pub(super) const CHECK: &str = "claims_are_shared_and_apart_from_the_output";
+/// It begins with `CLIENT`, to catch a store that selects a client's keys by prefix.
 const OTHER_CLIENT: &str = "testkit.sink.01";
 const LARGEST_VALUE: usize = 100 << 10;
 

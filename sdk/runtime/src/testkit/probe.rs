@@ -33,7 +33,7 @@ impl<R> Probe<R> {
         Self { calls: Arc::default(), record: PhantomData }
     }
 
-    /// Whether this method was called since the last such question.
+    /// Returns whether `method` was called, and clears that record.
     pub(super) fn received(&self, method: &str) -> bool {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).remove(method)
     }

@@ -56,7 +56,7 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         result.map_err(|error| self.failure(format!("{call}: {error}")))
     }
 
-    /// Longer than the retries, whose last error is the better message.
+    /// The limit for a whole recovery. It exceeds that of the retries, whose last error is the better message.
     pub(super) fn hang_timeout(&self) -> Duration {
         self.harness.retry_timeout().saturating_add(Duration::from_secs(60))
     }
@@ -71,7 +71,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         Ok(Process { writer: self.ok("writer", sink.writer().await)?, committer })
     }
 
-    /// Parses a client name.
     pub(super) fn client(&self, name: &str) -> Result<ClientName, Failure> {
         self.ok("client name", name.parse())
     }
@@ -82,7 +81,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         Ok(TxnContext::new(self.client(client)?, self.ok("generate an id", id)?, Epoch::FIRST))
     }
 
-    /// The records with these numbers.
     pub(super) fn records(&self, numbers: impl IntoIterator<Item = u64>) -> Vec<<Sink<H> as TwoPhaseSink>::Record> {
         numbers.into_iter().map(|number| self.harness.record(number)).collect()
     }
@@ -122,7 +120,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         }
     }
 
-    /// Repeats a commit.
     pub(super) async fn commit_again(&self, process: &Process<H>, staged: &Staged<Handle<H>>) -> Result<(), Failure> {
         match self.ok("repeated commit", process.committer.commit(&staged.txn, &staged.handle).await)? {
             Committed::Already => Ok(()),

@@ -91,7 +91,6 @@ impl Trial {
         self.call == Call::Decide
     }
 
-    /// The context of a prepared transaction.
     pub(super) fn context(&self, planned: &Planned) -> TxnContext {
         let order = if self.is_direct() { CommitOrder::Sequential } else { CommitOrder::Unspecified };
         let txn = TxnContext::new(self.client.clone(), planned.id, self.epoch).with_commit_order(order);

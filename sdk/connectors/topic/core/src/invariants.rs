@@ -1,13 +1,9 @@
 //! Checks that a whole log is well-formed, for tests and for diagnosing a damaged log.
 //!
-//! A log is a sequence of *frames* (batches of items). The frames of one writer form its *lane*, in which a *snapshot*
-//! (`Item::Snapshot`) occasionally stores the lane's state for recovery.
-//!
 //! 1. Positions ascend. Each frame points to its lane's previous frame and to its lane's newest snapshot.
 //! 2. A snapshot is the first item of its frame, and equals the state that results from the lane's earlier frames.
 //!
-//! A transaction is written as chunks of messages (`Item::Data`), a prepare record (`Item::Prepared`), and a commit or
-//! abort marker (`Item::End`). It is *ongoing* from its first chunk until its marker.
+//! A transaction is *ongoing* from its first chunk until its marker.
 //!
 //! 3. A transaction's chunks are numbered consecutively, and precede its prepare record and its marker.
 //! 4. A transaction has at most one prepare record, which lists exactly the frames with its chunks.
@@ -32,7 +28,6 @@ pub struct Invariants {
     lanes: BTreeMap<LaneName, LaneChecker>,
 }
 
-/// The history of one lane, against which its next frame is checked.
 #[derive(Debug, Default)]
 struct LaneChecker {
     state: LaneState,
@@ -97,7 +92,6 @@ impl LaneChecker {
         }
     }
 
-    /// Checks that a snapshot is the first item of its frame, and equals the lane's state before that frame.
     fn check_snapshot(&mut self, at: Position, index: u32, state: &LaneState) -> Result<(), String> {
         self.last_snapshot = Some(at);
         if index != 0 {
@@ -112,14 +106,12 @@ impl LaneChecker {
         Ok(())
     }
 
-    /// Checks that a chunk has the next index, and follows neither its transaction's prepare record nor its marker.
     fn check_chunk(&mut self, at: Position, data: &Data) -> Result<(), String> {
         let txn_id = data.txn_id;
         if self.outcomes.contains_key(&txn_id) {
             return Err(format!("{txn_id} has messages behind its outcome"));
         }
         let txn = self.ongoing.entry(txn_id).or_default();
-        // `txn.chunks` counts the chunks so far, which is also the index that this one must have.
         if txn.is_prepared || data.index != txn.chunks {
             return Err(format!("{txn_id} has part {} where {} is due", data.index, txn.chunks));
         }
@@ -131,7 +123,6 @@ impl LaneChecker {
         Ok(())
     }
 
-    /// Checks that a prepare record is its transaction's first, and covers exactly the chunks in the lane.
     fn check_prepare_record(&mut self, at: Position, prepared: &Prepared) -> Result<(), String> {
         let txn_id = prepared.txn_id;
         if self.outcomes.contains_key(&txn_id) {
@@ -152,8 +143,6 @@ impl LaneChecker {
         if matches_lane { Ok(()) } else { Err(format!("the list of {txn_id} is not what stands in the lane")) }
     }
 
-    /// Checks that a commit marker ends an ongoing transaction and points to its prepare record. An abort marker is
-    /// always valid.
     fn check_marker(&mut self, marker: &TxnMarker) -> Result<(), String> {
         let txn_id = marker.txn_id;
         let matches_ongoing_txn = self.state.ongoing().get(&txn_id).is_some_and(|txn| txn.prepared == marker.prepared);

@@ -1,9 +1,4 @@
 //! The name of a lane, and its stored text form: `l.<client>` or `c.<consumer>`.
-//!
-//! A topic's log interleaves the frames (atomically appended batches) of many writers. A lane is the subsequence that
-//! belongs to one client or one named consumer.
-//!
-//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka.
 
 use std::{fmt, str::FromStr};
 

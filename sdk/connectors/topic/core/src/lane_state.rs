@@ -1,10 +1,5 @@
-//! The durable state of one writer in a topic's log. A writer is either a *client*, which writes transactions like a
-//! Kafka `transactional.id`, or a named consumer, which records how far it has read.
-//!
-//! A writer appends *frames* (atomic batches of items), which form its *lane*. Applying the lane's items in order gives
-//! this state. A *snapshot* item stores the state, so that recovery need not replay the whole lane.
-//!
-//! The tracking of ongoing transactions follows Pulsar's transaction buffer (Pulsar PR 8719).
+//! The durable state of a lane, which results from applying its items in order, and which a snapshot stores. The
+//! tracking of ongoing transactions follows Pulsar's transaction buffer (Pulsar PR 8719).
 
 use std::collections::BTreeMap;
 
@@ -63,7 +58,6 @@ pub struct LaneState {
 pub(crate) enum StateChange {
     /// A chunk of a transaction's messages, with the plain epoch of its writer.
     Data(TxnId, Epoch),
-    /// A transaction's prepare record.
     Prepared(TxnId),
     /// A transaction's commit or abort marker.
     Marker(TxnId, Outcome),
@@ -71,7 +65,6 @@ pub(crate) enum StateChange {
     Fence(Epoch),
     /// A snapshot, with its trim point.
     Snapshot(Position),
-    /// A consumer's new progress.
     Consumed(Consumed),
     /// Messages without a transaction, which change nothing.
     Plain,
@@ -153,7 +146,6 @@ impl LaneState {
         self.ongoing.values().map(|txn| txn.first).chain(consumed).min()
     }
 
-    /// Returns a copy whose trim point is at least `below`.
     pub(crate) fn with_trimmed_below(&self, below: Position) -> Self {
         Self { trimmed_below: self.trimmed_below.max(below), ..self.clone() }
     }
@@ -172,7 +164,6 @@ impl LaneState {
     pub(crate) fn apply_change(&mut self, place: Place, change: StateChange) -> Option<(TxnId, Outcome)> {
         match change {
             StateChange::Data(txn_id, epoch) => {
-                // Only the first chunk adds the transaction. Later chunks change nothing.
                 self.ongoing.entry(txn_id).or_insert(Ongoing { epoch, first: place.at, prepared: None });
             }
             StateChange::Prepared(txn_id) => {

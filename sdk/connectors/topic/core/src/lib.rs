@@ -27,15 +27,7 @@
 //! A commit is idempotent without a time limit. The buffer recognises a repeated commit by the transaction's marker or,
 //! if a trim has removed the marker, by the snapshot that recorded the trim.
 
-// The files, from the callers down:
-//
-//   trim.rs               How much of the log can be removed
-//   committed_reader/     From frames to committed messages, in commit order or log order
-//   transaction_buffer/   From a lane's requests to appends, and the lane's recovery
-//   invariants.rs         Validates a whole log, for tests and diagnosis
-//   lane_state.rs         A lane's ongoing transactions, fence and consumer progress: the content of a snapshot
-//   lane_name.rs          The name of a lane
-//   frame/                The stored format
+// Only `invariants.rs` is outside these steps: it validates a whole log, for tests and diagnosis.
 
 mod committed_reader;
 mod frame;

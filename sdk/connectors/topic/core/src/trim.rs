@@ -1,7 +1,4 @@
-//! Finds the *trim point*: the position before which a log's frames (atomic batches of items) can be removed.
-//!
-//! The frames of one writer form its *lane*. A client's lane holds its transactions, and a named consumer's lane
-//! records how far it has read.
+//! Finds the *trim point*: the position before which a log's frames can be removed.
 //!
 //! 1. Start with the position from which the caller wants to keep messages.
 //! 2. Propose the trim point to each lane. A lane that still needs earlier frames rejects it, and the trim proposes a
@@ -82,7 +79,6 @@ impl Trim {
                     self.scan_from = self.scan_from.min(*needed);
                 }
             }
-            // The lane has accepted the trim point, and recorded it in the snapshot at `snapshot_at`.
             LaneResponse::Trimmable(snapshot_at) => {
                 self.scan_through = self.scan_through.max(*snapshot_at);
                 self.pending_lanes.pop_front();

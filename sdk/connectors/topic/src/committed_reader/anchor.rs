@@ -1,9 +1,8 @@
 //! Lets a topic reader detect that its log was restored from a backup, or recreated under the same id.
 //!
-//! The log is a sequence of frames (atomically appended batches). Suppose that a reader has read frames 1 to 10, the
-//! log is restored to frame 7, and writers then append 8 to 12. The log looks merely longer, and the reader would miss
-//! the new frames 8 to 10. To prevent that, it remembers the position and checksum of frame 10, called an *anchor*, and
-//! checks that the log still has that frame before it trusts later ones.
+//! Suppose that a reader has read frames 1 to 10, the log is restored to frame 7, and writers then append 8 to 12. The
+//! log looks merely longer, and the reader would miss the new frames 8 to 10. So it remembers the position and checksum
+//! of frame 10, an *anchor*, and checks that the log still has that frame before it trusts later ones.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::log::{Bounds, Log, ReadFrame};
 
-/// Bounds the memory of `Anchors`.
 const MAX_ANCHORS: usize = 100_000;
 /// The delay before the log's bounds are fetched again. A replica can serve a frame just before its leader includes it
 /// in the bounds. The log then briefly seems to end before a frame that was read, as if it had been restored.
@@ -51,8 +49,7 @@ impl Anchor {
         match log.get(self.at).await? {
             Some(frame) if checksum(&frame) == self.checksum => Ok(()),
             Some(_) => Err(SinkError::lost(rollback_message(self.at))),
-            // The position is within the bounds, so the replica that responded may lag. `determinate` creates a
-            // temporary error, and the caller retries.
+            // The position is within the bounds, so the replica that responded may lag. The caller retries.
             None => Err(SinkError::determinate(format!("the frame at {} is not readable yet", self.at))),
         }
     }

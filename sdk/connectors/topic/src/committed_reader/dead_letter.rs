@@ -15,7 +15,6 @@ use serde_json::json;
 
 /// The separator and the start of the JSON. It cannot occur inside that JSON, because strings escape their quotes.
 const ENVELOPE_START: &str = "; message {\"client\"";
-/// Separates the reason from the JSON.
 const SEPARATOR: &str = "; message ";
 
 /// Everything of a message but its payload. The key and the header values are encoded like a letter's content: as text,

@@ -29,8 +29,6 @@ impl TopicLag {
     async fn count(&self, committed: Option<&TopicPosition>) -> Result<u64, SinkError> {
         let log = self.topic.log().as_ref();
         let bounds = log.bounds().await?;
-        // Start at the job's position, or at the oldest frame. `gaps` are ranges of lost frames that the reader skips,
-        // so the count skips them too.
         let gaps = committed.map(|position| position.gaps.clone()).unwrap_or_default();
         let cursor = committed.map(TopicPosition::cursor).unwrap_or(Cursor::before(bounds.first));
         let mut backlog = Backlog::new(self.order, cursor);
@@ -42,10 +40,8 @@ impl TopicLag {
             }
             for (at, _, bytes) in frames {
                 sampled_bytes += bytes.len();
-                // A reader in commit order delivers a whole transaction when it reaches the commit marker. If the
-                // marker is in this frame, the transaction's messages are unread, even if they lie before the job's
-                // position, where this scan does not see them. `count_frame` returns each such transaction with the
-                // location of its *prepare record*, which stores its number of messages.
+                // In commit order, a transaction whose marker is in this frame is unread, even if its messages lie
+                // before the scan's start. `count_frame` then returns its prepare record, which has their number.
                 for (txn_id, prepare_record) in backlog.count_frame(at, &decode_frame(&bytes, at)?) {
                     // If that record is in a gap, the reader will skip the transaction, so it does not count.
                     if gaps.end_of(prepare_record.at).is_none()

@@ -7,11 +7,8 @@
 //! A *trim* deletes the oldest frames. A reader with a consumer name records its progress in the log, like a Kafka
 //! consumer's committed offset, so that trims keep its unread messages.
 //!
-//! - `position.rs`: the position that a job stores with each commit.
-//! - `anchor.rs`: detects a log that was restored or recreated.
-//! - `relocate.rs`: the positions for the operator commands `seek` and `accept` (continue after data loss).
-//! - `lag.rs`: counts the unread messages.
-//! - `dead_letter.rs`: converts a message to a dead letter and back.
+//! `anchor.rs` detects a log that was restored or recreated. A *gap* is a range of lost frames that the reader may
+//! skip.
 
 mod anchor;
 mod dead_letter;
@@ -226,7 +223,6 @@ impl TopicReader {
         // takes precedence over that of the read.
         let bounds = log.bounds().await?;
         let frames = frames?;
-        // Check that the log still has the newest frame that was read earlier (the anchor).
         if let Some(anchor) = self.anchors.newest() {
             anchor.check_within_bounds(log, bounds).await?;
             // The checksum costs a fetch, so it is checked only if there are new frames, and not during a run of large
@@ -238,16 +234,13 @@ impl TopicReader {
         }
         let bytes: usize = frames.iter().map(|(_, _, frame)| frame.len()).sum();
         self.last_large_read = (bytes >= READ_BYTES / 2).then(Instant::now);
-        // A *gap* is a range of lost frames that the reader may skip. There, `read_past_gaps` has returned a made-up
-        // frame, which is not in the log and so cannot be an anchor.
+        // In a gap, `read_past_gaps` returns a placeholder, which is not in the log and so cannot be an anchor.
         if self.reader.gaps().end_of(from).is_none() {
             self.anchors.add(self.reader.cursor().at, &frames);
         }
-        // The state machine's `read` takes the frames as input.
         self.reader.read(bounds.first, frames).map_err(from_reader_error)
     }
 
-    /// Logs a warning at each [`BLOCKED_WARNING_INTERVAL`] for which the same transaction has blocked the reader.
     fn warn_if_blocked(&mut self) {
         let Some((client, txn_id)) = self.reader.waits_for() else {
             self.blocked_by = None;
@@ -280,8 +273,7 @@ impl TopicReader {
     async fn try_fetch(&mut self, next: &Next) -> Result<Resume, SinkError> {
         let log = self.topic.log().clone();
         match next {
-            // `Deliver` carries messages, and needs no I/O. `Read` requests the consecutive frames from a
-            // position. `Get` requests single frames, such as the earlier frames of a transaction that has committed.
+            // `Get` requests single frames, such as the earlier frames of a transaction that has committed.
             Next::Deliver(_) => Ok(Resume::Now),
             Next::Read(from) => self.read_frames(*from).await,
             Next::Get(positions) => {
@@ -341,7 +333,6 @@ impl Source for TopicReader {
     async fn seek(&mut self, position: Option<&TopicPosition>) -> Result<(), Cause> {
         let bounds = self.topic.log().bounds().await.map_err(into_source_cause)?;
         let id = self.topic.log().id();
-        // Reject a stored position that is from another log, is for the other order, or lies beyond the log's end.
         let cursor = match position {
             None => Cursor::before(bounds.first),
             Some(position) if position.log_id != id => {
@@ -381,8 +372,8 @@ impl Source for TopicReader {
         let gaps = position.map_or_else(|| Gaps::below(bounds.first), |position| position.gaps.clone());
         self.reader = Reader::new(self.order, cursor).skipping(gaps);
         self.chose_start = position.is_none();
-        // The state machine's `read` takes the log's start and new frames as input. Passing it no frames only checks
-        // that the cursor is not before that start, so that the seek itself fails if the position was trimmed.
+        // Passing no frames only checks that the cursor is not before the log's start, so a trimmed position fails
+        // here.
         self.reader.read(bounds.first, Vec::new()).map_err(from_reader_error).map_err(into_source_cause)?;
         self.end = self.is_bounded.then_some(bounds.next);
         if is_first_or_earlier || stays_caught_up {
@@ -400,7 +391,6 @@ impl Source for TopicReader {
                 return Ok(Read::End);
             }
             match self.reader.next(max_records.max(1)).map_err(Cause::new)? {
-                // The state machine delivers messages.
                 Next::Deliver(messages) => {
                     let Cursor { at, item, skip } = self.reader.cursor();
                     let is_between_frames = (item, skip) == (0, 0);
@@ -410,8 +400,7 @@ impl Source for TopicReader {
                     return Ok(Read::Records(messages));
                 }
                 next => {
-                    // The state machine needs frames. If none is available, or they yield no messages for too long,
-                    // return to the job.
+                    // If no frame is available, or the frames yield no messages for too long, return to the job.
                     let resume = self.fetch(&next).await?;
                     if resume == Resume::Later || started.elapsed() >= MAX_SCAN_TIME {
                         self.warn_if_blocked();

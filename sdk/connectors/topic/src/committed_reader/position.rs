@@ -1,7 +1,4 @@
-//! The position that a topic reader stores with each commit.
-//!
-//! The log is a sequence of frames (atomic batches), a frame has items, and an item delivers messages. A position
-//! therefore has three numbers: `at`, `item` and `skip`. Together they are called the *cursor*.
+//! The position that a topic reader stores with each commit: its cursor, and the facts that validate it.
 
 use ratified_runtime::author::Version;
 use ratified_topic_core::{Cursor, Gaps, Order, Position};

@@ -1,8 +1,5 @@
 //! Computes a topic reader's new position for two operator commands of a job.
 //!
-//! The topic's log is a sequence of frames (atomic batches), from `bounds.first` to just before `bounds.next`. A
-//! position's *cursor* says which frame, and which message in it, the reader delivers next.
-//!
 //! - `seek` moves the cursor to the start, the end or a given frame.
 //! - `accept` continues after data loss. It stores the ranges of missing frames in the position as *gaps*, which the
 //!   reader then skips without an error.
@@ -68,8 +65,8 @@ pub(super) async fn relocate(
     if committed == Some(&position) {
         return Ok(None);
     }
-    // Report whether messages will repeat. A reader delivers either in commit order or in log order. A position in one
-    // order does not determine what was delivered in the other, so after a change any message may repeat.
+    // A position in one order does not determine what the other has delivered, so after a change any message may
+    // repeat.
     let changes_order = committed.is_some_and(|committed| committed.order != order);
     let relocation = if position.cursor() < old_cursor || changes_order {
         Relocation::back(position, format!("repeats the messages from frame {at} to frame {}", old_cursor.at))
@@ -114,7 +111,6 @@ fn parse_position(text: &str, Bounds { first, next }: Bounds) -> Result<Position
 /// 3. Unread frames were removed from the log's start (*trimmed*), or from its middle (*purged*).
 async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> RelocateResult {
     let start = TopicPosition::at_log_start(log.id(), committed.order, bounds.first);
-    // A recreated log has a new id. Read it from its start.
     if committed.log_id != log.id() {
         let old_id = &committed.log_id;
         let new_id = log.id();
@@ -150,7 +146,6 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
         );
         return Ok(Some(Relocation::forward(start.moved_to(at), effect)));
     }
-    // If unread frames were trimmed, continue at the oldest remaining one. Everything before it becomes a gap.
     if position.at() < bounds.first {
         position = position.moved_to(bounds.first);
         position.gaps.add(Position::new(1), bounds.first);
@@ -204,8 +199,6 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
             let frame = decode_frame(bytes, *at)?;
             let delivered_items = if *at == cursor.at { cursor.item as usize } else { 0 };
             for item in frame.items.iter().skip(delivered_items) {
-                // `Item::End` is a commit or abort marker, and `first` is the position of its transaction's first
-                // frame.
                 let Item::End(marker) = item else { continue };
                 let Some(first_frame) = marker.first else { continue };
                 let needs_earlier_frames = marker.outcome == Outcome::Committed && first_frame < cursor.at;

@@ -21,13 +21,11 @@ use ratified_topic_core::{LaneName, LaneRequest};
 
 use crate::Topic;
 
-/// Wraps the log's claim store, so that it can also reset the client's fence.
 pub(super) fn with_fence(records: Claims, topic: &Topic, client: &ClientName) -> Claims {
     records.map_store(|records| TopicClaims { records, topic: topic.clone(), lane: LaneName::Client(client.clone()) })
 }
 
 struct TopicClaims {
-    /// The log's own claim store.
     records: Arc<dyn ClaimStore>,
     topic: Topic,
     /// The client's own sequence of appends in the log, which stores its fence.
@@ -52,7 +50,6 @@ impl ClaimStore for TopicClaims {
         self.records.delete(key).await
     }
 
-    /// Sends the reset to the background task (`buffer`) that appends to the client's lane, and waits for the result.
     async fn forget_epoch(&self) -> Result<(), SinkError> {
         self.topic.buffer(self.lane.clone()).request(LaneRequest::ResetFence).await.map(drop)
     }

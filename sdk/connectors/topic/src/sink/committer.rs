@@ -1,12 +1,5 @@
 //! Appends commit and abort markers to a topic, fences a client's older epochs, and verifies that an earlier commit is
 //! still in the log.
-//!
-//! The topic's log consists of *frames* (atomic batches), and one client's frames form its *lane*. The writer has
-//! appended a transaction's messages to that lane, followed by a *prepare record* that shows that they are complete. It
-//! has stored the log's id and that record's position in a `TopicHandle`.
-//!
-//! After the coordinator has decided, the runtime passes the handle to the committer. The committer sends each request
-//! to the lane's *transaction buffer*: the task that appends to the lane.
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
@@ -51,8 +44,6 @@ impl SinkCommitter for TopicCommitter {
         }
         // A transaction without messages has written nothing, and needs no marker.
         let Some(Staged { first, prepared, item }) = handle.staged else { return Ok(Committed::Now) };
-        // `first` is the transaction's first frame. Its prepare record is item number `item` of the frame at
-        // `prepared`.
         let staged = StagedAt { first, prepared: Place { at: prepared, item } };
         match self.send(&txn.client, LaneRequest::Commit(txn.txn_id, staged)).await? {
             LaneResponse::CommittedNow => Ok(Committed::Now),
@@ -118,7 +109,6 @@ impl SinkCommitter for TopicCommitter {
         self.send(client, LaneRequest::CheckFence(epoch)).await.map(drop)
     }
 
-    /// Claims are small records by which a job detects a second copy of itself, or lost commits.
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
         match self.topic.log().claims(client) {
             Some(records) => vec![with_fence(records, &self.topic, client)],

@@ -1,4 +1,5 @@
-//! A topic as a two-phase sink. The topic's log consists of *frames*: batches of items that are appended atomically.
+//! A topic as a two-phase sink. The log consists of *frames* (atomic batches), and one client's frames form its *lane*.
+//! All requests go to the lane's *transaction buffer*, the task that packs them into frames and appends those.
 //!
 //! 1. `writer.rs` appends a transaction's messages, and then a *prepare record*, which shows that they are complete. It
 //!    stores their positions in a `TopicHandle`.
@@ -78,7 +79,6 @@ impl TwoPhaseSink for TopicSink {
         let capabilities = Capabilities::default().place(Place::named(name)).destination(destination);
         // If the sink rejects a message, this lets the job store its payload as a dead letter.
         let capabilities = capabilities.record_content(|message: &Message| Some(message.payload.to_vec()));
-        // For a log on the local disk, also report its directory.
         match log.local_directory() {
             Some(dir) => capabilities.local_dir(dir),
             None => capabilities,

@@ -1,8 +1,5 @@
 //! Stages and prepares a transaction in a topic.
 //!
-//! The topic's log consists of *frames* (atomic batches), and one client's frames form its *lane*. The writer does not
-//! append by itself. It sends requests to the lane's *transaction buffer*, a task that packs them into frames.
-//!
 //! 1. `begin` registers the transaction with the transaction buffer.
 //! 2. `write` collects messages into chunks, and submits each full chunk. Several chunks are in flight at once.
 //! 3. `pre_commit` submits the last chunk and the prepare record, which lists the frames that hold the chunks. It waits
@@ -144,7 +141,6 @@ impl TopicWriter {
         Self { topic, current: Current::default(), staged_bytes: 0 }
     }
 
-    /// Adds the messages to the transaction's current chunk, and submits each chunk that becomes full.
     async fn stage(&mut self, txn: &TxnContext, open_txn: &mut OpenTxn, records: &[Message]) -> Result<(), SinkError> {
         for (index, message) in records.iter().enumerate() {
             let pushed = open_txn.chunks.push(message.clone());

@@ -32,7 +32,6 @@ pub(in crate::api) struct Operation<'a> {
     pub(in crate::api) participant: Option<&'a ParticipantName>,
 }
 
-/// A call that is encoded as one item of a batch.
 pub(in crate::api) struct EncodedOperation {
     json: String,
     /// When the caller stops waiting for the response.
@@ -153,12 +152,10 @@ impl Batch {
         body.into_bytes()
     }
 
-    /// Makes each caller send its call as a request of its own.
     pub(super) fn send_individually(self) {
         self.notify_all(|| CallResult::SendAlone(None));
     }
 
-    /// Passes each call its part of the batch's response.
     pub(super) fn distribute_response(self, response: Result<RawResponse, Cause>) -> BatchStatus {
         let response = match response {
             Ok(response) => response,

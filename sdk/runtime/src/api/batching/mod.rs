@@ -47,7 +47,6 @@ struct QueuedCall {
     result_sender: oneshot::Sender<CallResult>,
 }
 
-/// The message that ends a queued call's wait.
 enum CallResult {
     /// The call's part of the batch response, in the form of a response to a single request.
     Response(Result<RawResponse, Cause>),
@@ -78,7 +77,6 @@ struct CallQueues {
     is_batching_unsupported: AtomicBool,
 }
 
-/// How [`Batcher::admit`] has handled a new call.
 enum Admission {
     /// There is no request to wait for, so the call is sent alone in this slot.
     SendNow(SlotGuard),
@@ -140,7 +138,6 @@ impl Batcher {
         }
     }
 
-    /// Gives a new call a slot if it has no request to wait for, and queues it otherwise.
     fn admit(
         &self,
         client: &ClientName,
@@ -248,7 +245,6 @@ impl SlotGuard {
         self
     }
 
-    /// Sends a batch, passes each call its result, and releases the slot.
     async fn send(self, batch: Batch) {
         let request = send::build_post(self.target.url.clone(), &self.headers, batch.body());
         metrics::counter!("ratified_sdk_gathered_calls_total").increment(batch.call_count());

@@ -1,8 +1,7 @@
 //! Decides when the calls that wait for one coordinator are sent, and how many go into a batch.
 //!
-//! A *call* is one operation, such as a commit, for one client name. A *request* is one HTTP exchange, which carries a
-//! single call or a batch of them. Each request in flight occupies one of four slots. It is *active* until it exceeds
-//! [`STALL_TIMEOUT`], and *stalled* after that. The rules are:
+//! Each request in flight occupies one of four slots. It is *active* until it exceeds [`STALL_TIMEOUT`], and *stalled*
+//! after that. The rules are:
 //!
 //! * If no request is active, a new one may start in a free slot.
 //! * If one request is active, a second one may start once 16 calls are waiting.
@@ -61,7 +60,6 @@ impl Slot {
         matches!(self, Self::Free)
     }
 
-    /// Returns the client of each call that awaits its response in an active request.
     fn active_clients(&self) -> &[ClientHash] {
         match self {
             Self::Active { clients, .. } => clients,
@@ -121,7 +119,6 @@ impl CallQueue {
         }
     }
 
-    /// Marks every request that has exceeded [`STALL_TIMEOUT`] as stalled.
     pub(super) fn mark_stalled(&mut self) {
         for slot in &mut self.slots {
             if matches!(slot, Slot::Active { sent_at, .. } if sent_at.elapsed() >= STALL_TIMEOUT) {
@@ -130,7 +127,6 @@ impl CallQueue {
         }
     }
 
-    /// Returns whether no request is in flight and no call is waiting.
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.slots.iter().all(Slot::is_free)
     }

@@ -1,6 +1,4 @@
 //! Downloads a backup of the coordinator's store (its durable state), and verifies it while it streams.
-//!
-//! `backup_to` writes to a temporary file, which replaces the destination only once the whole backup is verified.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -30,7 +28,6 @@ use crate::{
 const CALL: &str = "backup";
 /// How long to wait for the next chunk. The coordinator reads its whole log before it sends the first record.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
-/// How many bytes are buffered before they are written to the file.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
 /// A backup failed. The coordinator's store is unaffected, so it is safe to try again.
@@ -144,7 +141,6 @@ impl TemporaryFile {
         Ok(Self { destination: destination.to_owned(), path, file: Some(file) })
     }
 
-    /// Writes the whole backup, verifies it, and renames the file to the destination.
     async fn download(mut self, mut backup: Backup) -> Result<BackupSummary, BackupError> {
         let mut buffer = BytesMut::new();
         while let Some(bytes) = backup.next().await? {

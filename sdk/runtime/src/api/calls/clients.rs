@@ -1,5 +1,4 @@
-//! Calls that open or create a client: the stable name under which a program runs its transactions, like Kafka's
-//! `transactional.id`. Each `open` grants a new epoch, which fences the process that had the previous one.
+//! Calls that open or create a client.
 
 use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenRequest, OpenResponse};
 

@@ -1,10 +1,5 @@
-//! Read-only calls that list clients and transactions. A *client* is a named writer, like Kafka's `transactional.id`.
-//!
-//! The last two calls read the *preserver*, the table in which the coordinator retains the outcomes of finished
-//! transactions.
-//!
-//! Each call passes a closure, `is_matching`, which checks that the response is about the requested client or
-//! transaction. If it is not, `send` discards the response and retries the request.
+//! Read-only calls that list clients and transactions. The last two read the *preserver*, the table in which the
+//! coordinator retains the outcomes of finished transactions.
 
 use std::time::Duration;
 

@@ -1,8 +1,4 @@
-//! Read-only calls for operators: stuck transactions, participants (the parties that must acknowledge outcomes),
-//! events, the audit log and the coordinator's status.
-//!
-//! Each request has a predicate that checks whether a response belongs to it. If the predicate fails, the request is
-//! retried. The calls here pass `&|_| true`, which accepts any response that decodes.
+//! Read-only calls for operators: stuck transactions, participants, events, the audit log and the coordinator's status.
 
 use std::time::Duration;
 
@@ -70,7 +66,6 @@ pub enum AuditStart {
     After(String),
 }
 
-/// Read-only operator queries.
 impl CoordinatorApi {
     /// Lists one page of unfinished transactions, longest in their state first, with each one's owner, blocker and
     /// resolution options.

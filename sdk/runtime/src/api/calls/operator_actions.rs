@@ -1,10 +1,5 @@
-//! The calls by which an operator changes the coordinator's state, and their dry runs.
-//!
-//! An action applies to a transaction, a client (a named writer, like Kafka's `transactional.id`), or a participant (a
-//! party, such as a sink, that must apply a transaction's outcome and acknowledge it).
-//!
-//! Each call has a closure, `is_matching`, which checks that the response shows the action's effect, or that it is
-//! marked as a dry run. The retry loop (`../retry.rs`) discards any other response, and sends the request again.
+//! The calls by which an operator changes the coordinator's state, and their dry runs. A matching response shows the
+//! action's effect, or is marked as a dry run.
 
 use std::time::Duration;
 
@@ -23,7 +18,6 @@ use crate::{
     error::ApiError,
 };
 
-/// Whether an action takes effect, or is only previewed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Apply,
@@ -97,7 +91,6 @@ impl CoordinatorApi {
         DryRun(self)
     }
 
-    /// Posts an action to `{resource_path}/{call}`.
     async fn send_action<T: DeserializeOwned + Send + 'static>(
         &self,
         call: &'static str,

@@ -1,12 +1,9 @@
 //! The two long polls through which the coordinator hands out work.
 //!
-//! * `decisions` is for a *participant*: a party, such as a sink, that has joined another client's transactions and
-//!   must apply their outcomes.
+//! * `decisions` is for a participant.
 //! * `checks` is for a service that sends *half messages*. As in RocketMQ, such a message stays invisible until its
 //!   sender's local database transaction has committed. If the sender dies before it reports that, the coordinator
 //!   issues a *check*: a request to the service's processes (the *group*) to look up the outcome.
-//!
-//! Both pass `&|_| true` as the predicate that validates the response, and so accept any response that decodes.
 
 use std::time::Duration;
 

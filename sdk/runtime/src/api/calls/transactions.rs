@@ -1,11 +1,6 @@
 //! The calls in the life of a transaction, such as begin, prepare, commit, abort and ack.
 //!
-//! A transaction belongs to a *client*: a named writer, like Kafka's `transactional.id`, whose *epoch* fences earlier
-//! processes. After a commit or abort, it stays COMMITTING or ABORTING until each *participant*, such as a sink, has
-//! applied the outcome and acknowledged it.
-//!
-//! Each call lists the states that a valid response can have. The retry loop (`../retry.rs`) discards a response with
-//! another state, or for another transaction, and sends the request again.
+//! After a commit or abort, a transaction stays COMMITTING or ABORTING until each participant has acknowledged it.
 //!
 //! A call that passes `self.call_limit()` is retried until the call deadline. One that passes `self.retry_limit`
 //! (commit, abort and ack) is retried indefinitely, unless the caller has set a limit.
@@ -28,7 +23,6 @@ use crate::{
     error::ApiError,
 };
 
-/// The parts of a [`Request`] that differ between the calls on one transaction.
 struct TxnCall<'a> {
     /// The call's name, which also determines its path and its `op` in a batch.
     name: &'static str,
@@ -43,7 +37,6 @@ struct TxnCall<'a> {
 }
 
 impl<'a> TxnCall<'a> {
-    /// Describes a POST without a long poll or a participant.
     fn post(
         name: &'static str,
         body: Vec<u8>,

@@ -28,7 +28,6 @@ pub struct Credential(Source);
 
 #[derive(Clone, PartialEq, Eq)]
 enum Source {
-    /// The token itself.
     Given(String),
     File(PathBuf),
     /// The name of an environment variable.
@@ -79,10 +78,7 @@ struct TokenState {
 }
 
 impl Authorization {
-    /// Loads the token for requests to `urls`.
-    ///
-    /// # Errors
-    /// [`ApiError::Setup`] if the token is missing or invalid, or if a URL would expose it to the network unencrypted.
+    /// Loads the token. Fails if it is missing or invalid, or if one of `urls` would expose it unencrypted.
     pub(crate) fn new(credential: &Credential, urls: &[&reqwest::Url]) -> Result<Self, ApiError> {
         let setup_error = |problem: String| ApiError::Setup(Cause::new(problem));
         if let Some(url) = urls.iter().find(|url| !is_https_or_loopback(url)) {
@@ -110,7 +106,6 @@ impl Authorization {
         Ok(Self { file, state: Arc::new(Mutex::new(state)) })
     }
 
-    /// Records that a request has passed authentication.
     pub(crate) fn record_success(&self) {
         self.lock().has_been_accepted = true;
     }

@@ -12,7 +12,6 @@ use crate::{error::Cause, store_identity::StoreIdentity};
 
 /// The size limit of a response body. The largest legitimate one is the list of a client's retained outcomes.
 pub(in crate::api) const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
-/// How many bytes of an unexpected body an error message quotes.
 const EXCERPT_BYTES: usize = 100;
 
 /// A response that has not been validated. A header that is missing or malformed is `None`.
@@ -31,7 +30,6 @@ pub(in crate::api) struct RawResponse {
 /// A response body. The result of a batched call is already decoded, because the batch was parsed as a whole.
 #[derive(Clone)]
 pub(in crate::api) enum Body {
-    /// The bytes as they were received.
     Bytes(Vec<u8>),
     /// The result of a batched call that succeeded.
     Txn(Box<Txn>),
@@ -43,15 +41,13 @@ impl Body {
     /// Decodes the body of a 2xx response. Raw bytes stay available afterwards. An already decoded value is moved out,
     /// which leaves an empty body.
     pub(in crate::api) fn decode<T: DeserializeOwned + 'static>(&mut self) -> Result<T, Cause> {
-        // The body is taken out so that a decoded value can be moved. Raw bytes are put in again below.
         match std::mem::replace(self, Self::Bytes(Vec::new())) {
             Self::Bytes(bytes) => {
                 let decoded = serde_json::from_slice(&bytes).map_err(Cause::new);
                 *self = Self::Bytes(bytes);
                 decoded
             }
-            // Every call that can be batched expects a `Txn`, so `T` is `Txn` here. The downcast proves that to the
-            // compiler.
+            // Every call that can be batched expects a `Txn`, so `T` is `Txn` here.
             Self::Txn(txn) => (txn as Box<dyn Any>)
                 .downcast()
                 .map(|txn| *txn)
@@ -69,7 +65,6 @@ impl Body {
         }
     }
 
-    /// Returns the bytes as they were received. The result of a batched call has none.
     pub(in crate::api) fn bytes(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) => bytes,
@@ -77,7 +72,6 @@ impl Body {
         }
     }
 
-    /// Returns the start of the body as printable text, for an error message.
     pub(in crate::api) fn excerpt(&self) -> String {
         match self {
             Self::Bytes(bytes) => bytes.get(..EXCERPT_BYTES).unwrap_or(bytes).escape_ascii().to_string(),

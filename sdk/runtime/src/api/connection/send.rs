@@ -20,7 +20,6 @@ pub(in crate::api) struct CallerHeaders {
     pub(in crate::api) known_store: Option<Arc<str>>,
     /// `Authorization`: the bearer token.
     pub(in crate::api) authorization: Option<HeaderValue>,
-    /// `traceparent`: the caller's trace context.
     pub(in crate::api) trace: Option<TraceParent>,
 }
 
@@ -65,7 +64,6 @@ pub(in crate::api) async fn fetch(
     tokio::time::timeout_at(deadline, fetched).await.unwrap_or_else(|_| Err(timeout_error()))
 }
 
-/// Returns the error for a response that has not arrived in time.
 pub(in crate::api) fn timeout_error() -> Cause {
     Cause::new("the request timed out").attach(TimedOut)
 }

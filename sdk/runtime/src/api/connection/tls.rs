@@ -75,10 +75,6 @@ impl Tls {
         self
     }
 
-    /// Reads the current contents of the configured files.
-    ///
-    /// # Errors
-    /// A file cannot be read. The error contains its path.
     pub(crate) fn read_files(&self) -> io::Result<PemFiles> {
         let read =
             |file: &PathBuf| fs::read(file).map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", file.display())));
@@ -102,10 +98,6 @@ pub(crate) struct PemFiles {
 }
 
 impl PemFiles {
-    /// Builds the rustls configuration.
-    ///
-    /// # Errors
-    /// A certificate or the key is invalid.
     pub(crate) fn client_config(&self) -> Result<ClientConfig, Cause> {
         let provider = Arc::new(crypto_provider());
         let builder = ClientConfig::builder_with_provider(provider.clone());
@@ -118,7 +110,6 @@ impl PemFiles {
             .map_err(|e| Cause::new(format!("invalid client certificate or key: {e}")))
     }
 
-    /// Configures which certificate authorities are trusted.
     fn with_trusted_roots(
         &self,
         builder: ConfigBuilder<ClientConfig, WantsVerifier>,

@@ -14,7 +14,6 @@ impl Tracer {
         Self(Arc::new(current))
     }
 
-    /// Returns the calling task's trace context, or `None` outside a trace.
     pub(crate) fn current(&self) -> Option<TraceParent> {
         (self.0)()
     }

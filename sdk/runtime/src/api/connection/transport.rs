@@ -72,7 +72,6 @@ struct ReloadingTransport {
     current: Mutex<LoadedClient>,
 }
 
-/// An HTTP client, and the file contents that it was built from.
 struct LoadedClient {
     client: reqwest::Client,
     files: PemFiles,

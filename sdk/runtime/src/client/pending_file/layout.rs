@@ -22,12 +22,10 @@ pub(super) const LAST_COMMIT_KEY: &str = "00000000-0000-7000-8000-000000000000";
 const RESTORED_MARKER: &[u8] = b"restored";
 
 impl PendingFile {
-    /// Returns the ids of the unfinished transactions: every key except the fake one.
     pub(in crate::client) fn pending_ids(&self) -> Vec<TxnId> {
         self.file.contents().entries.into_keys().filter(|id| *id != self.last_commit_key).collect()
     }
 
-    /// Attaches the [`RESTORED_MARKER`] to every pending id.
     pub(in crate::client) async fn mark_pending_ids_as_restored(&self) -> Result<(), TxnError> {
         for id in self.pending_ids() {
             self.file.attach(id, RESTORED_MARKER.to_vec()).await?;
@@ -42,7 +40,6 @@ impl PendingFile {
         self.ids_before_restore = marked.map(|(id, _)| *id).collect();
     }
 
-    /// Returns the id of the last commit that the file records.
     pub(in crate::client) fn recorded_commit(&self) -> Option<TxnId> {
         let entries = self.file.contents().entries;
         let id_bytes = entries.get(&self.last_commit_key)?.as_deref()?;
@@ -57,7 +54,6 @@ impl PendingFile {
         Ok(())
     }
 
-    /// Replaces the last commit with `id`.
     pub(super) async fn overwrite_last_commit(&self, id: TxnId) -> Result<(), TxnError> {
         Ok(self.file.attach(self.last_commit_key, id.as_bytes().to_vec()).await?)
     }

@@ -26,7 +26,6 @@ use crate::{
 
 pub(super) struct PendingFile {
     pub(super) client: ClientName,
-    /// For error messages.
     pub(super) path: PathBuf,
     file: Arc<dyn PendingLog>,
     /// The key under which the file keeps the last commit.
@@ -60,7 +59,6 @@ impl PendingFile {
         Ok(self.file.begin(id).await?)
     }
 
-    /// Removes the id of a finished transaction.
     pub(super) async fn remove_id(&self, id: TxnId) -> Result<(), TxnError> {
         Ok(self.file.remove(id).await?)
     }

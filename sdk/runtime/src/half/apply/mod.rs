@@ -33,7 +33,6 @@ use crate::{
 /// How long the coordinator may hold a request for new decisions.
 const POLL_WAIT: Duration = Duration::from_secs(5);
 
-/// A message whose outcome is known and must be applied to the sink.
 pub(super) struct DecidedMessage {
     pub(super) id: HalfId,
     pub(super) outcome: Outcome,
@@ -59,9 +58,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         let mut queue_changes = self.apply_queue.subscribe();
         let mut running = JoinSet::new();
         let error = loop {
-            // Start every decision that may run now, and then wait for the queue to change or a task to end. The queue
-            // is in a `watch` channel, and `send_if_modified` gives mutable access to it. `reported` only makes sure
-            // that warnings are printed, even if the program has set up no logging.
+            // `send_if_modified` gives mutable access to the queue in the `watch` channel.
             self.apply_queue.send_if_modified(|queue| {
                 while running.len() < MAX_CONCURRENT_TASKS
                     && let Some(message) = queue.start_next()
@@ -86,11 +83,9 @@ impl<S: TwoPhaseSink> Instance<S> {
         self.apply_queue.send_modify(ApplyQueue::halt);
     }
 
-    /// Applies and acknowledges one queued decision, and records each step in the queue.
     async fn apply_and_acknowledge(self: Arc<Self>, message: DecidedMessage) -> Result<(), HalfError> {
         let txn_id = message.id.txn_id;
-        // If a commit lacks its handle, fetch the transaction from the coordinator. The response may show that nothing
-        // is left to apply, and the decision is then only removed from the queue.
+        // The fetch may show that nothing is left to apply. The decision is then only removed from the queue.
         let lacks_handle = message.outcome == Outcome::Committed && message.payload.is_none();
         let unapplied = if lacks_handle { self.fetch_unapplied_decision(&message.id).await? } else { Some(message) };
         if let Some(message) = unapplied {
@@ -123,16 +118,13 @@ impl<S: TwoPhaseSink> Instance<S> {
         Ok(txn.state.outcome().map(|outcome| DecidedMessage { id: id.clone(), outcome, epoch, payload: txn.payload }))
     }
 
-    /// Applies a decision, as `apply_to_sink` does. If that fails for a decision that another instance has already
-    /// acknowledged, it returns `Committed::Already` instead of the error.
     async fn apply(&self, message: &DecidedMessage) -> Result<Option<Committed>, HalfError> {
         let committed = match self.apply_to_sink(message).await {
             Ok(committed) => committed,
             Err(error) => match self.fetch_unapplied_decision(&message.id).await? {
                 Some(_) => return Err(error),
-                // The decision is no longer waiting, so another instance has applied and acknowledged it, and this
-                // attempt was a repetition. A sink may forget a commit once it is acknowledged, and then fail a
-                // repetition of it. The error is therefore harmless.
+                // Another instance has applied and acknowledged the decision, so this attempt was a repetition. A sink
+                // may forget an acknowledged commit and then fail its repetition, so the error is harmless.
                 None => Some(Committed::Already),
             },
         };
@@ -152,7 +144,6 @@ impl<S: TwoPhaseSink> Instance<S> {
         let committer = &self.committer;
         match (outcome, &handle) {
             (Outcome::Committed, Some(handle)) => {
-                // `until_sink_settles` retries temporary errors. `call` names the sink method in logs and errors.
                 let call = "sink.commit";
                 let applied =
                     until_sink_settles(call, delays, RetryLimit::Unlimited, || committer.commit(&txn, handle)).await;
@@ -175,7 +166,6 @@ impl<S: TwoPhaseSink> Instance<S> {
         }
     }
 
-    /// Reports to the coordinator that the group has applied the decision.
     async fn acknowledge(&self, message: &DecidedMessage) -> Result<(), HalfError> {
         let DecidedMessage { id, outcome, .. } = message;
         match self.retry_until_response(|| self.coordinator.ack(&id.client, id.txn_id, &self.group, *outcome)).await {
@@ -196,7 +186,6 @@ impl<S: TwoPhaseSink> Instance<S> {
         loop {
             let poll = || self.coordinator.decisions(&self.group, Some(POLL_WAIT), cursor.as_deref());
             let page = match self.retry_until_response(poll).await {
-                // The instance has failed in the meantime, so stop polling.
                 Ok(_) if self.ensure_running().is_err() => return,
                 Ok(page) => page,
                 Err(error) => return self.fail(error.into()),

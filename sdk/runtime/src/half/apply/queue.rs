@@ -1,8 +1,6 @@
-//! The order in which a process applies the decisions (commit or abort) of its own half messages to the sink. No I/O.
+//! The order in which an instance applies the decisions of its own messages to the sink. No I/O.
 //!
-//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
-//! that commits. Its decision passes four stages here: queued, started, published (applied to the sink), and
-//! acknowledged to the coordinator, which removes it from the queue.
+//! A decision is queued, started, published (applied to the sink) and acknowledged, which removes it from the queue.
 //!
 //! If the application's `commit` of message A returns before its `commit` of message B is called, B waits until A is
 //! published. If the two calls overlap, the messages have no order, so they are applied concurrently and the sink can
@@ -77,8 +75,7 @@ impl<T> ApplyQueue<T> {
     pub(super) fn start_next(&mut self) -> Option<T> {
         let (oldest, _) = self.entries.first_key_value()?;
         let window = ..QueuePosition(oldest.0 + WINDOW);
-        // Every commit before `published_until` is published. An entry may start if its `wait_until` is not beyond
-        // that, and it has not started yet.
+        // Every commit before `published_until` is published.
         let first_unpublished = self.entries.range(window).find(|(_, entry)| entry.is_unpublished_commit);
         let published_until = first_unpublished.map_or(self.end, |(position, _)| *position);
         for (_, entry) in self.entries.range_mut(window) {
@@ -103,12 +100,10 @@ impl<T> ApplyQueue<T> {
         }
     }
 
-    /// Records that nothing more will be applied.
     pub(super) fn halt(&mut self) {
         self.is_halted = true;
     }
 
-    /// Returns whether all decisions are acknowledged, or the queue is halted.
     pub(crate) fn is_idle(&self) -> bool {
         self.is_halted || self.entries.is_empty()
     }

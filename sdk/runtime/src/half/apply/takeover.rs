@@ -1,9 +1,4 @@
-//! Applies the decided half messages of other instances (processes) of the service, if they have stopped making
-//! progress.
-//!
-//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
-//! that commits. Normally the instance that sent it applies the decision (commit or abort) to the sink, and then
-//! acknowledges it to the coordinator. If that sender stalls, another instance takes over:
+//! Applies the decided messages of other instances that have stopped making progress:
 //!
 //! 1. Every instance periodically lists the unacknowledged decisions of the whole service, and groups them by sender.
 //!    Each sender has its own client name at the coordinator.
@@ -49,7 +44,6 @@ impl StallDetector {
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Starts a takeover for each stalled instance. Runs until this instance fails.
     pub(in crate::half) async fn watch_for_stalled_instances(self: Arc<Self>) {
         let mut detector = StallDetector::default();
         let timeout = self.settings.takeover_timeout;
@@ -58,8 +52,7 @@ impl<S: TwoPhaseSink> Instance<S> {
                 Ok(backlogs) => {
                     for (client, ids) in detector.stalled(backlogs, Instant::now(), timeout) {
                         let instance = self.clone();
-                        // The pool runs at most one takeover per sender, so this does nothing while an earlier one
-                        // runs.
+                        // This does nothing while an earlier takeover of the same sender runs.
                         self.takeover_pool.try_spawn(&client.clone(), async move {
                             if let Err(error) = instance.take_over(&client, ids).await {
                                 instance.fail(error);

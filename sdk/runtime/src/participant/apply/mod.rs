@@ -5,8 +5,7 @@
 //! *handle*, which identifies them. The handle goes to the *pending store*, the participant's local record of its
 //! unfinished transactions.
 //!
-//! `poll.rs` fetches the decisions, and the methods here apply them to the participant's state, `Shared`. The decisions
-//! of one client are applied in order, and clients do not wait for each other.
+//! `poll.rs` fetches the decisions. Those of one client are applied in order, and clients do not wait for each other.
 
 mod poll;
 
@@ -83,7 +82,6 @@ impl<S: TwoPhaseSink> Shared<S> {
         Ok(Some(joined.txn.clone()))
     }
 
-    /// Calls the sink's `commit` or `abort`, and retries temporary errors until `limit`.
     async fn apply_to_sink(
         &self,
         txn: &TxnContext,
@@ -95,7 +93,6 @@ impl<S: TwoPhaseSink> Shared<S> {
         let committer = &self.committer;
         match (outcome, &handle) {
             (Outcome::Committed, Some(handle)) => {
-                // `until_sink_settles` retries temporary errors. `call` names the sink method in logs and errors.
                 let call = "sink.commit";
                 let applied = until_sink_settles(call, delays, limit, || committer.commit(txn, handle)).await;
                 let committed = applied.map_err(|error| ParticipantError::Sink { call, error })?;

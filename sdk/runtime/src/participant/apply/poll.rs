@@ -1,11 +1,8 @@
-//! A participant's background task: long-polls the coordinator for decisions, and applies them to the sink.
+//! The background task: long-polls the coordinator for decisions, and applies them to the sink.
 //!
-//! A *participant* is a sink that takes part in a transaction that another client begins and decides. `Shared` is the
-//! participant's state.
-//!
-//! The task groups the decisions by that client, and applies each group in a future called a *batch*. It drives the
-//! batches while it waits for the next response. Each client has at most one batch in progress, so its decisions are
-//! applied in order, and a client whose commit is slow delays no other.
+//! It groups the decisions by the client that owns the transaction, and applies each group in a future called a
+//! *batch*. It drives the batches while it waits for the next response. Each client has at most one batch in progress,
+//! so its decisions are applied in order, and a client whose commit is slow delays no other.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,9 +31,8 @@ struct Batches<'a> {
     running: FuturesUnordered<Batch<'a>>,
     /// The clients that have a batch in `running`.
     busy: BTreeSet<ClientName>,
-    /// The clients for which a poll returned decisions while they were busy. Those decisions were dropped, and the
-    /// poll's cursor has moved past them. They are fetched again, by a poll from the start, when the client's batch
-    /// ends.
+    /// The clients whose decisions a poll returned while they were busy. The cursor has moved past those decisions, so
+    /// a poll from the start fetches them again when the client's batch ends.
     skipped: BTreeSet<ClientName>,
 }
 
@@ -121,7 +117,6 @@ impl<S: TwoPhaseSink> Shared<S> {
         Ok(())
     }
 
-    /// Starts a batch for each client that has decisions, and skips the decisions of busy clients.
     fn start_applying<'a>(&'a self, decisions: Vec<Decision>, batches: &mut Batches<'a>) {
         let mut by_client = BTreeMap::<ClientName, Vec<Decision>>::new();
         for decision in decisions {
@@ -136,12 +131,8 @@ impl<S: TwoPhaseSink> Shared<S> {
         }
     }
 
-    /// Starts a batch for each client that is not busy, which looks up its unfinished transactions at the coordinator.
-    ///
-    /// A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. It is not
-    /// waiting if the participant crashed before it registered in the transaction, if an operator has removed the
-    /// participant, or if the transaction is no longer stored. Without the lookup (`reconcile.rs`), the participant
-    /// would wait for such a transaction forever.
+    /// For each idle client, starts a batch that looks up its joined transactions. A poll reports a decision only if
+    /// the coordinator awaits this participant's acknowledgement, and `reconcile.rs` finishes all other transactions.
     fn start_reconciling<'a>(&'a self, batches: &mut Batches<'a>) {
         for (client, txns) in self.joined_by_client() {
             if !batches.busy.contains(&client) {

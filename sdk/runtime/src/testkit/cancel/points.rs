@@ -60,6 +60,7 @@ pub(super) async fn cancel_at<F: Future>(point: AwaitPoint, future: F) -> Result
             return Poll::Pending;
         }
         // With no budget, the first poll stops at the first operation.
+        // Later polls get one unit. If it is still there after the poll, the future has waited without an operation.
         spend_budget(cx, position.is_some());
         if let Poll::Ready(output) = future.as_mut().poll(cx) {
             return Poll::Ready(Ok(output));

@@ -18,7 +18,6 @@ pub(super) const ASSIGNMENT: &str = "RATIFIED_TESTKIT_CHILD";
 /// Separates messages from the other output of the test.
 const MESSAGE_PREFIX: &str = "ratified-testkit: ";
 
-/// The work of one child.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Assignment {
     /// The number of kill checks that the test starts before the one that launched this child.
@@ -30,7 +29,6 @@ pub(super) struct Assignment {
     pub(super) is_traced: bool,
 }
 
-/// A report to the parent.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Message {
     /// The last call is next.
@@ -41,7 +39,6 @@ pub(super) enum Message {
 }
 
 impl Message {
-    /// The last message in a child's output.
     pub(super) fn last_in(output: &str) -> Option<Self> {
         output.lines().rev().find_map(|line| serde_json::from_str(line.strip_prefix(MESSAGE_PREFIX)?).ok())
     }

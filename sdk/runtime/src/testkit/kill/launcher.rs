@@ -25,7 +25,6 @@ use crate::testkit::{
 };
 
 const CAN_TRACE: bool = cfg!(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")));
-/// The lines of a child's output that a failure quotes.
 const QUOTED_LINES: usize = 20;
 
 thread_local! {
@@ -111,7 +110,6 @@ fn tail(output: &str) -> String {
     lines.rchunks(QUOTED_LINES).next().unwrap_or_default().join("\n")
 }
 
-/// Runs a child to its death, and returns its output.
 fn supervise(mut command: Command, point: Option<usize>, limit: Duration) -> io::Result<(Death, String)> {
     let mut log = tempfile::tempfile()?;
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?).process_group(0);

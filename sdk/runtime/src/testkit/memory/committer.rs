@@ -82,6 +82,7 @@ fn settle<R>(
     txn: &TxnContext,
     handle: &MemoryHandle,
 ) -> Result<Option<Outcome>, SinkError> {
+    // Only a direct writer's handle has a decider. `None` leaves the outcome to the coordinator.
     let Some(decider) = handle.decider else { return Ok(None) };
     if decider != contents.id {
         return Err(SinkError::unusable("another MemorySink decides this transaction; pass a clone of that sink"));

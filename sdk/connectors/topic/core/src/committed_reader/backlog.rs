@@ -1,11 +1,5 @@
-//! Counts the committed messages that a reader has not delivered yet, without delivering them. This count is the
-//! consumer's lag.
-//!
-//! The log consists of *frames*, each a batch of items. A transaction's items are chunks of messages (`Item::Data`),
-//! then a *prepare record* with its total message count, then a commit or abort *marker* (`Item::End`).
-//!
-//! The caller supplies the frames from the reader's position, its *cursor*, on. It may stop early if the backlog is
-//! long, and the rest is then extrapolated.
+//! Counts the committed messages that a reader has not delivered yet, which is the consumer's lag. The caller supplies
+//! the frames from the reader's cursor on. It may stop early if the backlog is long, and the rest is then extrapolated.
 
 use std::collections::BTreeMap;
 
@@ -45,12 +39,10 @@ impl Backlog {
     /// Returns the committed transactions that may have messages before the cursor, each with the location of its
     /// prepare record. Fetch those frames, and pass them to [`count_prepared`](Self::count_prepared).
     pub fn count_frame(&mut self, at: Position, frame: &Frame) -> Vec<(TxnId, Place)> {
-        // The cursor may be within a frame: it is at item `cursor.item` of the frame at `cursor.at`.
         let delivered_items = if at == self.cursor.at { self.cursor.item as usize } else { 0 };
         let mut prepare_records = Vec::new();
         for item in frame.items.iter().skip(delivered_items) {
             match item {
-                // Messages without a transaction are readable at once.
                 Item::Plain(messages) => {
                     self.written += messages.len() as u64;
                     self.readable += messages.len() as u64;
@@ -109,7 +101,6 @@ impl Backlog {
         if self.next >= end {
             return counted;
         }
-        // Extrapolate from the messages per position in the supplied frames.
         let span = |from: Position, to: Position| u128::from(to.as_u64().saturating_sub(from.as_u64()));
         let sampled_positions = span(self.cursor.at, self.next).max(1);
         let remaining_positions = span(self.next, end);

@@ -1,9 +1,5 @@
-//! Collects the messages of one committed transaction, for a reader that delivers each transaction whole when it
-//! reaches the commit marker.
-//!
-//! The log consists of *frames*, each a batch of items. A transaction is stored as numbered *chunks* of messages
-//! (`Item::Data`), then a *prepare record* that lists their frames (`Item::Prepared`), and then the marker. The marker
-//! points to the prepare record, so the reader works backwards from it:
+//! Collects the messages of one committed transaction, for a reader in commit order. The commit marker points to the
+//! prepare record, so the reader works backwards from it:
 //!
 //! 1. It fetches the frame with the prepare record.
 //! 2. It fetches each listed frame, and extracts the transaction's messages. An unlisted frame is never delivered.
@@ -15,7 +11,6 @@ use ratified_protocol::{ClientName, TxnId};
 
 use crate::frame::{Damaged, Frame, Item, Message, Place, Position, Prepared, TxnMarker};
 
-/// The delivery of one committed transaction.
 #[derive(Debug)]
 pub(crate) struct TxnDelivery {
     pub(crate) client: ClientName,
@@ -26,7 +21,6 @@ pub(crate) struct TxnDelivery {
     progress: Option<Progress>,
 }
 
-/// The contents of the prepare record, and how much of them has been extracted.
 #[derive(Debug)]
 struct Progress {
     remaining_frames: VecDeque<Position>,
@@ -37,15 +31,11 @@ struct Progress {
 }
 
 impl TxnDelivery {
-    /// Starts the delivery of the transaction that `marker` commits.
-    ///
-    /// # Errors
-    /// The marker points to no prepare record. No writer produces such a commit marker.
+    /// Starts the delivery of the transaction that `marker` commits. Fails if the marker points to no prepare record.
     pub(crate) fn new(client: ClientName, marker: &TxnMarker) -> Result<Self, Damaged> {
         Ok(Self { client, txn_id: marker.txn_id, prepare_record: marker.prepare_record_position()?, progress: None })
     }
 
-    /// Returns the positions of the next frames that the delivery needs, at most `max_frames` of them.
     pub(crate) fn needed_frames(&self, max_frames: usize) -> Vec<Position> {
         match &self.progress {
             None => vec![self.prepare_record.at],
@@ -63,9 +53,6 @@ impl TxnDelivery {
 
     /// Returns the transaction's messages in `frame`, which must be the [next needed one](Self::next_needed_frame).
     /// The first call only reads the prepare record, and returns no messages.
-    ///
-    /// # Errors
-    /// The frame does not match the prepare record.
     pub(crate) fn extract_messages(&mut self, frame: Frame) -> Result<Vec<Message>, Damaged> {
         let txn_id = self.txn_id;
         let Some(progress) = &mut self.progress else {
@@ -74,8 +61,7 @@ impl TxnDelivery {
         };
         let Some(at) = progress.remaining_frames.pop_front() else { return Ok(Vec::new()) };
 
-        // Take this transaction's chunks from the frame, which may also hold others. Their indexes must be consecutive.
-        // The error message calls a chunk a part.
+        // The frame may also hold the chunks of other transactions. The error message calls a chunk a part.
         let mut messages = Vec::new();
         for item in frame.items {
             let Item::Data(data) = item else { continue };
@@ -93,7 +79,6 @@ impl TxnDelivery {
         }
         progress.extracted_messages = progress.extracted_messages.saturating_add(messages.len() as u64);
 
-        // After the last frame, the totals must equal those in the prepare record.
         let totals_match = progress.extracted_chunks == progress.expected_chunks
             && progress.extracted_messages == progress.expected_messages;
         if progress.remaining_frames.is_empty() && !totals_match {
@@ -105,7 +90,6 @@ impl TxnDelivery {
         Ok(messages)
     }
 
-    /// Reads the prepare record in `frame`, and returns the progress before the first chunk.
     fn initial_progress(&self, frame: &Frame) -> Result<Progress, Damaged> {
         let (prepared, frames) = read_prepare_record(frame, self.prepare_record, self.txn_id)?;
         Ok(Progress {
@@ -119,9 +103,6 @@ impl TxnDelivery {
 }
 
 /// Returns the prepare record at `place` in `frame`, and the positions of the frames that it lists.
-///
-/// # Errors
-/// The item at `place` is not a valid prepare record of this transaction.
 pub(crate) fn read_prepare_record(
     frame: &Frame,
     place: Place,

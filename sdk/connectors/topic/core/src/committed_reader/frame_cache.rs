@@ -1,6 +1,4 @@
-//! Caches the frames (the log's batches of items) that a reader has read recently.
-//!
-//! A transaction is usually delivered soon after its frames were read, so the reader rarely has to fetch them again.
+//! Caches recently read frames. A transaction is usually delivered soon after its frames were read.
 
 use std::collections::{BTreeMap, VecDeque};
 

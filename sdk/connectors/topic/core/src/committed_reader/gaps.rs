@@ -1,8 +1,5 @@
-//! The lost ranges of a topic's log that a reader is allowed to skip.
-//!
-//! The log consists of *frames* (batches of items), at positions from 1. Frames can be missing from its middle, or from
-//! its beginning after a *trim* has deleted the oldest. A reader normally fails if it needs a missing frame. If the
-//! frame is in one of these gaps, the reader skips the affected transaction instead.
+//! The lost ranges of a log that a reader may skip, in its middle or at its trimmed beginning. Positions start at 1. A
+//! reader normally fails if it needs a missing frame. If the frame is in a gap, it skips the affected transaction.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +23,6 @@ impl Gaps {
         if from >= next {
             return;
         }
-        // Remove each range that overlaps or touches the new one, and widen `from..next` to cover it.
         self.0.retain(|&(start, end)| {
             let is_apart = end < from || next < start;
             if !is_apart {

@@ -1,9 +1,6 @@
 //! Decides which messages a reader in *log order* may deliver. Like a `read_committed` Kafka consumer, such a reader
 //! delivers each committed message at its own position, so it must read ahead to learn the message's outcome.
 //!
-//! The log consists of *frames*, each a batch of items. A transaction's items are numbered *chunks* of messages
-//! (`Data`), then a *prepare record* that lists their frames (`Prepared`), then a commit or abort marker (`Item::End`).
-//!
 //! For each chunk that the reader reaches:
 //!
 //! 1. Find the transaction's first marker after the chunk. If none is known, scan the following frames. The reader is
@@ -27,7 +24,7 @@ use crate::{
 
 /// The default limit on the markers in memory. See [`ReadAhead::cutoff`] for what happens at the limit.
 const DEFAULT_MAX_MARKERS: usize = 100_000;
-/// The limit on the total [weight](CachedRecord::weight) of the prepare records in memory.
+/// The limit on the total [weight](CachedRecord::weight) of the prepare records in memory: about 4 MB.
 const MAX_RECORDS_WEIGHT: usize = 500_000;
 
 /// The markers and prepare records that a reader in log order has found ahead of its position, the *cursor*.
@@ -59,7 +56,6 @@ enum Marker {
     Aborted,
 }
 
-/// What the reader must do with a chunk.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Visibility {
     Deliver,
@@ -70,7 +66,6 @@ pub(crate) enum Visibility {
 }
 
 impl ReadAhead {
-    /// Creates the state for a reader whose first item is at `start`.
     pub(crate) fn new(start: Place) -> Self {
         // A reader that starts within a frame may have missed chunks in that frame.
         let complete_from = if start.item == 0 { start.at } else { start.at.next() };
@@ -85,7 +80,6 @@ impl ReadAhead {
         }
     }
 
-    /// Returns the position at which the scan for markers continues.
     pub(crate) const fn scanned_to(&self) -> Position {
         self.scanned_to
     }
@@ -95,7 +89,6 @@ impl ReadAhead {
         self.blocked.is_some_and(|(_, scanned_to)| scanned_to >= end)
     }
 
-    /// Returns the ongoing transaction that blocks the reader, if there is one.
     pub(crate) fn blocking_txn(&self) -> Option<TxnId> {
         self.blocked.map(|(txn_id, _)| txn_id)
     }
@@ -161,7 +154,6 @@ impl ReadAhead {
         }
     }
 
-    /// Decides whether to deliver or skip the chunk at `place`, or returns the read that is needed to decide.
     pub(crate) fn check_visibility(
         &mut self,
         place: Place,
@@ -171,7 +163,6 @@ impl ReadAhead {
         self.blocked = None;
         match self.first_marker_after(data.txn_id, place) {
             None => {
-                // The outcome is unknown, so request more frames to scan for the marker.
                 let from = self.resume_scan(place.at);
                 self.blocked = Some((data.txn_id, from));
                 Ok(Visibility::Needs(Next::Read(from)))
@@ -278,7 +269,6 @@ impl PrepareRecords {
         }
     }
 
-    /// Caches the prepare record at `record_place`, which lists `frames`, for a reader that is at `cursor_at`.
     fn put(&mut self, cursor_at: Position, record_place: Place, frames: Vec<Position>) {
         let counts_all_chunks = frames.first().is_some_and(|first| *first >= self.complete_from);
         let record = CachedRecord { frames, next_chunk: counts_all_chunks.then_some(0) };

@@ -1,8 +1,8 @@
 //! The committed reader: it turns a log's frames into the messages of committed transactions.
 //!
-//! A *frame* is a batch of items from one writer, which the frame's *lane* names. A transaction's items are its chunks
-//! of messages (`Item::Data`), a prepare record that lists their frames, and a commit or abort marker (`Item::End`).
-//! `Item::Plain` holds messages without a transaction.
+//! A *frame* is a batch of items from one writer, which the frame's *lane* names. A transaction's items are numbered
+//! *chunks* of messages (`Item::Data`), a *prepare record* that lists their frames and counts their messages, and a
+//! commit or abort *marker* (`Item::End`). `Item::Plain` holds messages without a transaction.
 //!
 //! The reader does no I/O: [`Reader::next`] returns either messages or the frames that the caller must supply. It
 //! delivers in one of two orders:
@@ -15,8 +15,6 @@
 //!
 //! The reader fails if unread frames were *trimmed*, that is, removed from the beginning of the log. It skips missing
 //! frames only in the *gaps* that its caller has allowed (`gaps.rs`).
-//!
-//! `frame_cache.rs` keeps recently read frames, and `backlog.rs` counts unread messages.
 
 mod backlog;
 mod commit_order;
@@ -126,7 +124,6 @@ pub struct Reader {
     messages_to_skip: u64,
     /// Consecutive frames from the cursor on, each with its position and its writer's lane.
     frames: VecDeque<(Position, LaneName, Bytes)>,
-    /// The total size of `frames`.
     queued_bytes: usize,
     /// Frames that were read ahead join `frames` only while `queued_bytes` is below this limit.
     max_queued_bytes: usize,
@@ -211,8 +208,6 @@ impl Reader {
     /// The log is damaged.
     pub fn next(&mut self, max_messages: usize) -> Result<Next, ReaderError> {
         loop {
-            // Return the messages that are ready. Without any, take more from the transaction that is being delivered,
-            // or else from the next item of the queued frames. Without frames, request some.
             if !self.ready.is_empty() {
                 let count = max_messages.min(self.ready.len());
                 let messages: Vec<_> = self.ready.drain(..count).collect();
@@ -296,13 +291,11 @@ impl Reader {
         }
     }
 
-    /// Returns the next frames that the current transaction needs and the cache lacks.
     fn uncached_txn_frames(&self) -> Vec<Position> {
         let Some(txn) = &self.current_txn else { return Vec::new() };
         txn.needed_frames(MAX_FRAMES_PER_GET).into_iter().filter(|at| !self.cache.contains(*at)).collect()
     }
 
-    /// Enqueues the messages of the current transaction that are in its next frame.
     fn enqueue_txn_frame(&mut self, at: Position, bytes: &Bytes) -> Result<(), ReaderError> {
         let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(at))?;
         let Some(txn) = &mut self.current_txn else { return Ok(()) };

@@ -1,7 +1,6 @@
 //! The items that a frame holds, and the positions that address them. These types define stored bytes.
 //!
-//! A topic's log is a sequence of *frames*: batches of items that are appended atomically. The frames of one writer
-//! form its *lane*. There are two kinds of writer:
+//! A frame's writer is of one of two kinds:
 //!
 //! - A *client* writes transactions, like a `transactional.id` in Kafka. It stores each as chunks of messages
 //!   ([`Data`]), a prepare record ([`Prepared`]), and a commit or abort marker ([`TxnMarker`]). Each process that takes
@@ -123,7 +122,6 @@ impl Prepared {
         let mut frames = Vec::with_capacity(self.frames.len() + 1);
         for distance in &self.frames {
             at = at.checked_add(*distance)?;
-            // Each listed frame must lie after the previous one, and before this record.
             if *distance == 0 || at >= record_at.as_u64() {
                 return None;
             }
@@ -148,10 +146,7 @@ pub struct TxnMarker {
 }
 
 impl TxnMarker {
-    /// Returns the location of a committed transaction's prepare record.
-    ///
-    /// # Errors
-    /// The marker points to no prepare record. No writer produces such a commit marker.
+    /// Returns the location of the prepare record. Fails if there is none: no writer produces such a commit marker.
     pub(crate) fn prepare_record_position(&self) -> Result<Place, Damaged> {
         let not_prepared = || Damaged::new(format!("{} was committed without having been prepared", self.txn_id));
         self.prepared.ok_or_else(not_prepared)

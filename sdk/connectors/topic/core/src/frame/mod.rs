@@ -12,9 +12,7 @@
 //! - The frame's integers are big-endian.
 //! - `writer` and `counter` identify the frame, so that its writer can find it after a lost response.
 //! - `after` is the position of the lane's previous frame, or 0 if there is none.
-//! - `previous_snapshot` is the position of the lane's newest earlier snapshot, or 0 if there is none.
-//!
-//! The kinds of item are in `item.rs`.
+//! - `checkpoint` (`previous_snapshot`) is the position of the lane's newest earlier snapshot, or 0 if there is none.
 
 mod item;
 #[cfg(test)]
@@ -169,7 +167,6 @@ impl Frame {
     }
 }
 
-/// Decodes an optional position, where 0 means `None`.
 fn decode_position(bytes: [u8; 8]) -> Option<Position> {
     match u64::from_be_bytes(bytes) {
         0 => None,
@@ -177,14 +174,12 @@ fn decode_position(bytes: [u8; 8]) -> Option<Position> {
     }
 }
 
-/// Removes the first `N` bytes from `rest` and returns them.
 fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Damaged> {
     let (taken, remaining) = rest.split_first_chunk::<N>().ok_or_else(|| Damaged::new("it is truncated"))?;
     *rest = remaining;
     Ok(*taken)
 }
 
-/// Builds a frame from encoded items.
 #[derive(Debug)]
 pub(crate) struct FrameWriter {
     bytes: Vec<u8>,
@@ -276,7 +271,6 @@ fn encode_item(kind: u8, value: &impl Serialize) -> EncodedItem {
     EncodedItem(postcard::to_extend(value, vec![kind]).unwrap_or_default().into())
 }
 
-/// Decodes an item's body from the start of `rest`, and advances `rest` past it.
 fn decode_body<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, Damaged> {
     let (body, remaining) = postcard::take_from_bytes(rest).map_err(|error| Damaged::new(error.to_string()))?;
     *rest = remaining;

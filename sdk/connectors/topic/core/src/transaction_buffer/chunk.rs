@@ -1,8 +1,6 @@
-//! Splits a writer's messages into encoded *items*, each small enough for one atomic append (a *frame*) to a topic's
-//! log. The transaction buffer (`mod.rs`) then appends them.
-//!
-//! A [`Chunk`] holds messages of a transaction. It carries its writer's epoch, so that the buffer can reject a writer
-//! that a newer process has fenced. A [`Batch`] holds messages without a transaction.
+//! Splits a writer's messages into encoded items, each small enough for one frame. A [`Chunk`] belongs to a
+//! transaction, and carries its writer's epoch so that the buffer can reject a fenced writer. A [`Batch`] has no
+//! transaction.
 
 use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;
@@ -131,14 +129,12 @@ impl Limits {
         self.checked_bytes(message).map(drop)
     }
 
-    /// Returns the space that a message needs in an item, unless it fits in none.
     fn checked_bytes(&self, message: &Message) -> Result<usize, TooLarge> {
         let bytes = max_encoded_bytes(message);
         let max_bytes = self.max_message_bytes();
         if bytes > max_bytes { Err(TooLarge { max_bytes, bytes }) } else { Ok(bytes) }
     }
 
-    /// Returns the space that an item has for its messages.
     const fn max_message_bytes(&self) -> usize {
         self.max_item_bytes.saturating_sub(ITEM_OVERHEAD_BYTES)
     }
@@ -156,7 +152,6 @@ impl PendingMessages {
     /// Adds a message. If it does not fit with the earlier messages, removes and returns those.
     fn push(&mut self, message: Message, limits: &Limits) -> Result<Option<Vec<Message>>, TooLarge> {
         let bytes = limits.checked_bytes(&message)?;
-        // An item is full when it reaches the limit on its bytes or on its number of messages.
         let is_full =
             self.bytes + bytes > limits.max_message_bytes() || self.messages.len() >= limits.max_item_messages;
         let full = if is_full { self.take() } else { None };
@@ -172,7 +167,6 @@ impl PendingMessages {
     }
 }
 
-/// Returns an upper bound on a message's encoded size.
 fn max_encoded_bytes(message: &Message) -> usize {
     let key = message.key.as_ref().map_or(0, |key| key.len() + LENGTH_BYTES);
     let headers: usize = message.headers.iter().map(|(name, value)| name.len() + value.len() + 2 * LENGTH_BYTES).sum();

@@ -1,8 +1,5 @@
-//! The transaction buffer's cached state of its *lane*: the frames (atomic batches of items) that one client or named
-//! consumer has appended to a topic's log.
-//!
-//! This *view* covers the lane up to the newest frame that the buffer has read or appended. It may be stale, because
-//! other processes also append to the lane. It follows a transaction through these steps:
+//! The view: the buffer's cached state of its lane, up to the newest frame that it has read or appended. It follows a
+//! transaction through these steps:
 //!
 //! 1. A writer begins the transaction through this buffer. It is now *open*, which is recorded only in memory.
 //! 2. The buffer appends *chunks* of its messages. From the first chunk on it is also *ongoing*, which every process
@@ -61,7 +58,6 @@ pub(crate) struct OpenTxn {
 }
 
 impl OpenTxn {
-    /// Counts a chunk that was appended in the frame at `at`, and lists that frame unless it is already listed.
     fn record_chunk(&mut self, at: Position, messages: u64) {
         self.chunks = self.chunks.saturating_add(1);
         self.messages = self.messages.saturating_add(messages);
@@ -90,7 +86,6 @@ impl LaneView {
     pub(crate) fn apply_frame(&mut self, at: Position, frame: &Frame, frame_bytes: usize) {
         if self.head.is_none() {
             self.state = frame.leading_snapshot().cloned().unwrap_or_default();
-            // Every frame stores the position of the lane's newest snapshot in `previous_snapshot`.
             self.last_snapshot = frame.previous_snapshot;
         }
         let changes: Vec<StateChange> = frame.items.iter().map(StateChange::from).collect();
@@ -113,7 +108,6 @@ impl LaneView {
                 }
                 StateChange::Marker(txn_id, outcome) => {
                     self.open_txns.remove(txn_id);
-                    // The transaction was not ongoing, so this marker ended nothing.
                     if ended.is_none() {
                         self.aborted_before_data.insert(*txn_id, *outcome);
                     }

@@ -1,7 +1,5 @@
-//! The size limits for one writer of a topic.
-//!
-//! A writer appends *frames*, which are atomic batches of items, and its frames form its *lane*. The log limits the
-//! size of a frame. An item cannot span frames, so the other limits follow from that size.
+//! The size limits of a lane. The log limits the size of a frame. An item cannot span frames, so the other limits
+//! follow from that size.
 
 /// The size limits of a lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,7 +14,7 @@ pub struct Limits {
     /// The maximum number of *ongoing* transactions, which have messages but no commit or abort marker yet. The writer
     /// periodically stores its state in a *snapshot* item. That item lists them all, and must fit in a frame.
     pub max_ongoing: usize,
-    /// A snapshot (here called a checkpoint) is due after this many items.
+    /// A snapshot is due after this many items.
     pub snapshot_items: u64,
     /// A snapshot is due after this many bytes of frames.
     pub snapshot_bytes: u64,

@@ -1,8 +1,4 @@
-//! The commands that a transaction buffer sends to a topic's log, and the log's responses.
-//!
-//! A *transaction buffer* batches one writer's messages and its commit and abort markers into *frames*, which the log
-//! appends atomically. These frames form the writer's *lane*. The buffer does no I/O, so its caller executes each
-//! command on that lane.
+//! The commands that a transaction buffer's caller executes on the lane, and the log's responses.
 //!
 //! The buffer may not have seen the whole lane: other processes append to it too, and a read may come from a lagging
 //! replica. Each append therefore names the last frame that the buffer has seen, and fails if the lane has a newer one.

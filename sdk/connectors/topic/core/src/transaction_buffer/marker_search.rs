@@ -1,9 +1,7 @@
 //! Finds out whether a repeated commit has already been applied, by searching the log for the transaction's marker.
 //!
-//! A client appends *frames* (atomic batches of items) to the log, and its frames form its *lane*. A commit or abort
-//! appends a *marker* item, `Item::End`. A commit is repeated if its sender crashed or lost the response, and must not
-//! append a second marker. The transaction buffer remembers only recent outcomes, so for an older transaction it must
-//! look for the marker in the lane.
+//! A commit is repeated if its sender crashed or lost the response, and must not append a second marker (`Item::End`).
+//! The buffer remembers only recent outcomes, so for an older transaction it must search the lane.
 //!
 //! `validate.rs` starts the search at the frame that prepared the transaction, because the marker cannot come before
 //! it. The commit request stays at the front of the buffer's queue meanwhile. If the search reaches the lane's last
@@ -32,9 +30,7 @@ impl Buffer {
         };
         let txn_id = *txn_id;
         let Some(&(last_read, _)) = frames.last() else {
-            // The read returned nothing. Either it came from a lagging replica, or the frames were deleted with the
-            // oldest part of the log. `Phase::Stale` makes the buffer read the log's start again, which shows whether
-            // they were deleted. `Resume::Later` makes the caller back off first.
+            // Either the read came from a lagging replica, or the frames were trimmed. A refresh shows which.
             self.phase = Phase::Stale;
             return Ok(Resume::Later);
         };
@@ -50,7 +46,6 @@ impl Buffer {
                 }
             }
             None => {
-                // These frames have no marker. Continue after them, unless they include the lane's last frame.
                 let reached_head = Some(last_read) >= self.lane.head_position();
                 self.phase = if reached_head { Phase::Ready } else { Phase::SearchingMarker(last_read.next()) };
                 if let Some(commit) = self.queue.front_mut() {
@@ -62,7 +57,6 @@ impl Buffer {
     }
 }
 
-/// Returns the outcome of the transaction's first marker in these frames, if there is one.
 fn find_outcome(frames: &[(Position, Bytes)], txn_id: &TxnId) -> Result<Option<Outcome>, Damaged> {
     for (at, bytes) in frames {
         let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?;

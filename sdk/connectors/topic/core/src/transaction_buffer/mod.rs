@@ -1,8 +1,9 @@
 //! The transaction buffer: it validates one writer's requests, and batches them into conditional appends to the log.
 //!
-//! Each append is a *frame*, an atomic batch of items such as messages and commit markers. The frames of one client
-//! (like a `transactional.id` in Kafka) or of one named consumer form its *lane*. Several processes may append to a
-//! lane, so the buffer's cached state of the lane, its *view*, may be stale.
+//! Each append is a *frame*, an atomic batch of items. The frames of one client (like a `transactional.id` in Kafka) or
+//! of one named consumer form its *lane*. Several processes may append to a lane, so the buffer's cached state of the
+//! lane, its *view*, may be stale. A *snapshot* is an item that stores the lane's state, so that a new buffer need not
+//! read earlier frames. A *trim* deletes the log's oldest frames.
 //!
 //! The path of one request:
 //!
@@ -159,7 +160,6 @@ impl Buffer {
         Some(command)
     }
 
-    /// Returns the first command of a refresh, which reads the log's bounds and the lane's last frame.
     fn start_refresh(&mut self) -> Command {
         self.refreshes_started += 1;
         Command::Refresh
@@ -187,8 +187,7 @@ impl Buffer {
                     continue;
                 }
                 Action::Append(item, change) => {
-                    // A *snapshot* is an item that stores the lane's state, so that a new buffer need not read earlier
-                    // frames. It stores the state before its own frame, so it must be that frame's first item.
+                    // A snapshot stores the state before its own frame, so it must be that frame's first item.
                     if next_frame.is_empty() && self.lane.is_snapshot_due(&self.limits) {
                         next_frame.push_snapshot(&self.lane.state);
                     }
@@ -251,7 +250,6 @@ impl Buffer {
                 self.complete_append(at);
                 Ok(Resume::Now)
             }
-            // The lane has a frame that the view lacks, so refresh.
             LogResponse::Conflict => {
                 self.phase = Phase::Stale;
                 Ok(Resume::Now)
@@ -294,8 +292,7 @@ impl Buffer {
                     LaneResponse::Done
                 }
                 LaneRequest::Prepare { txn_id, .. } => self.lane.finish_prepare(txn_id),
-                // A trim deletes the log's oldest frames. It may now proceed: this frame's snapshot has the lane's
-                // state.
+                // The trim may proceed, because this frame's snapshot has the lane's state.
                 LaneRequest::Trim(_) => LaneResponse::Trimmable(at),
                 LaneRequest::Commit(txn_id, _) => match self.lane.recent_outcome(txn_id) {
                     Some(Outcome::Committed) => LaneResponse::CommittedNow,

@@ -1,7 +1,4 @@
-//! Collects the requests of one writer into its next *frame*: a batch of items that the log appends atomically.
-//!
-//! A writer's frames form its *lane*. Its *transaction buffer* appends one frame at a time, and a request passes
-//! through the three main types of this file:
+//! Collects requests into the next frame. The buffer appends one frame at a time, and a request has three stages:
 //!
 //! 1. It waits as a [`QueuedRequest`], until the buffer validates it against its cached state of the lane.
 //! 2. It adds one item to the [`NextFrame`]. For a transaction, that is a chunk of messages, a *prepare record* that
@@ -22,14 +19,12 @@ use crate::{
     lane_state::{LaneState, StateChange},
 };
 
-/// A submitted request that has no response yet.
 #[derive(Debug)]
 pub(crate) struct QueuedRequest {
     pub(crate) id: RequestId,
     pub(crate) request: LaneRequest,
-    /// The number of *refreshes* that had started when this request arrived. A refresh updates the buffer's cached
-    /// state from the log. A listing of transactions, for example, must include all that were written before it was
-    /// requested, so it waits until a refresh with a higher number has completed.
+    /// The number of refreshes that had started when this request arrived. A request that needs current state, such as
+    /// a listing, waits until a refresh with a higher number has completed.
     pub(crate) refreshes_at_submit: u64,
     /// Used only by a commit of a transaction that the cached state lacks. The transaction may have been committed long
     /// ago, so the buffer searches the log for its marker (`marker_search.rs`). This is the last frame that the search
@@ -75,7 +70,6 @@ pub(crate) struct NextFrame {
     has_fence: bool,
 }
 
-/// How much data of one transaction a frame holds.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DataCounts {
     pub(crate) chunks: u32,
@@ -83,7 +77,6 @@ pub(crate) struct DataCounts {
 }
 
 impl NextFrame {
-    /// Starts an empty frame that follows the lane's last known frame.
     pub(crate) fn new(id: FrameId, lane: &LaneView, max_bytes: usize) -> Self {
         let after = lane.head_position();
         Self {
@@ -112,12 +105,10 @@ impl NextFrame {
         self.has_fence || self.closed_txns.contains(txn_id)
     }
 
-    /// Returns how much of this transaction's data the frame holds, or `None` if it holds none.
     pub(crate) fn data_counts(&self, txn_id: &TxnId) -> Option<DataCounts> {
         self.data_counts.get(txn_id).copied()
     }
 
-    /// Returns the number of transactions with messages in the frame.
     pub(crate) fn txn_count(&self) -> usize {
         self.data_counts.len()
     }
@@ -126,13 +117,11 @@ impl NextFrame {
         self.writer.len() + item.len() <= self.max_bytes
     }
 
-    /// Adds a snapshot (`Item::Snapshot`): an item that stores the lane's state, for recovery. The frame must be
-    /// empty, because a snapshot is always the first item.
+    /// The frame must be empty, because a snapshot is always the first item.
     pub(crate) fn push_snapshot(&mut self, state: &LaneState) {
         self.push_item(&Item::Snapshot(state.clone()).encode(), StateChange::Snapshot(state.trimmed_below()));
     }
 
-    /// Adds an encoded item. `change` is its effect on the lane's state.
     pub(crate) fn push_item(&mut self, item: &EncodedItem, change: StateChange) {
         match change {
             StateChange::Prepared(txn_id) | StateChange::Marker(txn_id, _) => {

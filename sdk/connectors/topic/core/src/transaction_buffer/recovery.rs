@@ -1,9 +1,6 @@
 //! Brings a transaction buffer up to date with the log. This *refresh* runs at the start, after an append that
 //! conflicted or got no response, and when a request needs current state.
 //!
-//! The buffer appends *frames* (atomic batches of items) to its *lane*: the frames of one client or named consumer.
-//! Other processes append to that lane too, so the buffer's cached state of it, the *view*, may lack frames.
-//!
 //! 1. Read the log's bounds and the lane's last frame, its *head*. Fail if the log has lost a frame of the view.
 //! 2. Replay the frames that the view lacks, up to the head. If some of them were deleted by a *trim*, which removes
 //!    the oldest part of the log, discard the view and start again.
@@ -21,7 +18,6 @@ use super::{
 };
 use crate::frame::{Damaged, Frame, Position};
 
-/// How a frame that was read relates to the buffer's view.
 enum FrameContinuity {
     /// The frame is the next one to apply.
     Next,
@@ -33,8 +29,6 @@ enum FrameContinuity {
 
 impl Buffer {
     /// Handles the log's bounds and the lane's head (step 1), and starts a replay if the view lacks frames.
-    ///
-    /// Here and below, `Resume::Later` makes the caller back off before the next command.
     pub(super) fn handle_lane_head(
         &mut self,
         log_start: Position,
@@ -42,7 +36,6 @@ impl Buffer {
         head: Option<(Position, Bytes)>,
     ) -> Result<Resume, Damaged> {
         self.log_end = log_end;
-        // `known_at` and `known_id` identify the newest frame in the view.
         let Some((known_at, known_id)) = self.lane.head else { return self.start_first_replay(log_start, head) };
         // The log ends before that frame, so it has lost the frame.
         if log_end <= known_at {
@@ -87,7 +80,6 @@ impl Buffer {
             self.lane.apply_frame(at, &frame, bytes.len());
             return Ok(self.finish_refresh());
         }
-        // Every frame stores the position of the lane's newest snapshot in `previous_snapshot`.
         let from = match frame.previous_snapshot {
             Some(snapshot_at) if !self.was_seen_empty => snapshot_at,
             _ => log_start,
@@ -126,7 +118,6 @@ impl Buffer {
         }
     }
 
-    /// Returns whether the request commits a transaction that was prepared later than every frame in the view.
     fn is_prepared_after_lane_head(&self, queued: &QueuedRequest) -> bool {
         let LaneRequest::Commit(_, staged) = &queued.request else { return false };
         Some(staged.prepared.at) > self.lane.head_position()
@@ -167,7 +158,6 @@ impl Buffer {
         Ok(Resume::Now)
     }
 
-    /// Determines how a frame relates to the view. Fails if the frame contradicts the view.
     fn classify_frame(&self, at: Position, frame: &Frame) -> Result<FrameContinuity, Damaged> {
         let Some((known, known_id)) = self.lane.head else {
             // `after` is the position of the lane's previous frame, so only the lane's first frame has none. An empty

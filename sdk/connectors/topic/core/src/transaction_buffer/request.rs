@@ -1,8 +1,5 @@
 //! The requests that a transaction buffer accepts, and its responses. `validate.rs` has the rules for each request.
 //!
-//! The buffer appends *frames* (atomic batches) to a topic's log for one writer, and these form the writer's *lane*.
-//! The writer is a named consumer, or a client, which is like a `transactional.id` in Kafka.
-//!
 //! A transaction takes these requests:
 //!
 //! 1. `Begin`, and then `Data` for each chunk of messages.

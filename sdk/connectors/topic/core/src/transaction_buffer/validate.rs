@@ -1,13 +1,8 @@
-//! Validates each request to a transaction buffer, and chooses whether to respond, append or read the log first. This
-//! file only returns an `Action`, and `mod.rs` executes it.
+//! Validates each request against the view and the frame that is being filled, and returns an `Action` for `mod.rs`.
 //!
-//! The buffer appends *frames* (atomic batches of items) to its *lane*: the frames of one client or named consumer. A
-//! request is validated against the *view*, which is the buffer's cached state of the lane, and against the frame that
-//! is being filled.
-//!
-//! Other processes append to the lane too, so the view may be stale. That is safe for a request that appends: the
-//! append fails if the lane has a frame that the view lacks, and the request is then validated again. A request such as
-//! `List` appends nothing, so it first waits for a *refresh*, which reads the missing frames.
+//! A stale view is safe for a request that appends: the append fails if the lane has a frame that the view lacks, and
+//! the request is then validated again. A request such as `List` appends nothing, so it first waits for a *refresh*,
+//! which reads the missing frames.
 
 use ratified_protocol::{Epoch, Outcome, TxnId};
 
@@ -25,7 +20,6 @@ use crate::{
 
 /// The buffer's next action for a request. After the last three, the request stays queued and is validated again.
 pub(crate) enum Action {
-    /// Respond immediately, without writing.
     Respond(LaneResponse),
     /// Add this item, which has this effect on the lane, to the next frame.
     Append(EncodedItem, StateChange),
@@ -33,13 +27,11 @@ pub(crate) enum Action {
     AppendSnapshot(Box<LaneState>),
     /// Append the frame that is being filled first, because the result may depend on it.
     WaitForNextFrame,
-    /// Refresh the view of the lane.
     Refresh,
     /// Search the lane for the transaction's marker, from this position on.
     SearchMarker(Position),
 }
 
-/// The state against which a request is validated.
 pub(crate) struct Validator<'a> {
     pub(crate) lane: &'a LaneView,
     pub(crate) limits: &'a Limits,
@@ -73,7 +65,6 @@ impl Validator<'_> {
             LaneRequest::Commit(txn_id, staged) => self.commit(queued, txn_id, staged),
             LaneRequest::Abort(txn_id) => self.abort(*txn_id),
             LaneRequest::List => self.list(queued),
-            // Messages without a transaction need no check.
             LaneRequest::Plain(batch) => Action::Append(batch.encoded.clone(), StateChange::Plain),
             LaneRequest::RecordProgress(position) => append(&Item::Progress(*position)),
             LaneRequest::Unregister => append(&Item::Unregister),
@@ -111,7 +102,6 @@ impl Validator<'_> {
         }
         let state = &self.lane.state;
         if state.owner() < Epoch::FIRST {
-            // The stored epoch is already 0, so there is nothing to reset.
             return Action::Respond(LaneResponse::Done);
         }
         // The stored fence may only increase, so a reset increments a counter in its high bits (`lane_state.rs`).
@@ -278,7 +268,6 @@ impl Validator<'_> {
         }))
     }
 
-    /// Responds with the ongoing transactions, from a view that is newer than the request.
     fn list(&self, queued: &QueuedRequest) -> Action {
         if !self.next_frame.is_empty() {
             return Action::WaitForNextFrame;

@@ -1,8 +1,6 @@
 //! Creates the files of a new local log, and checks the format version of an existing one.
 //!
-//! As in Kafka, the log's records are stored in *segment* files, each named after its *base offset*: the offset of its
-//! first byte. A log starts with three files: an empty first segment, `END` (the log's bounds) and `ID` (its unique
-//! id).
+//! A log starts with three files: an empty first segment, `END` (the log's bounds) and `ID` (its unique id).
 
 use std::{
     fs::{self, File},
@@ -26,7 +24,6 @@ pub(super) fn check_format(dir: &Path) -> Result<(), SinkError> {
     let path = dir.join("FORMAT");
     let text = match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        // `at` adds the failed action and the path to an I/O error.
         text => text.map_err(at("read", &path))?,
     };
     match text.lines().next().unwrap_or_default().trim() {
@@ -52,7 +49,6 @@ pub(super) fn create_empty_log(dir: &Path, id_path: &Path) -> Result<String, Sin
     open_or_create(&first_segment)?;
     LogOffsets::default().write(&end_file).map_err(at("write", &end_path))?;
     end_file.sync_all().map_err(at("sync", &end_path))?;
-    // Write `ID` atomically, through a temporary file.
     let id = Uuid::new_v4().to_string();
     let temporary = dir.join("ID.new");
     fs::write(&temporary, format!("{id}\n")).map_err(at("write", &temporary))?;

@@ -4,9 +4,6 @@
 //! ```text
 //! END   first_base u64  active_base u64  synced_end u64  CRC-32 u32    (big-endian)
 //! ```
-//!
-//! The log is split into *segment* files, and a segment's *base* is the offset of its first byte. A *trim* deletes the
-//! oldest segments.
 
 use std::{fs::File, io, os::unix::fs::FileExt as _};
 

@@ -1,12 +1,7 @@
-//! Caches the position of each writer's last append to a local log.
+//! Caches each lane's *head*, the position of its last frame, against which the condition of an append is checked.
 //!
-//! The batches that one client or named consumer has appended form its *lane*, and the position of the last one is the
-//! lane's *head*. Appends are conditional: each must name its lane's current head, which rejects delayed and repeated
-//! appends. A process that opens the log therefore needs all heads.
-//!
-//! The log is split into segment files. Each new segment gets a `.heads` file with the heads as of its start, so that
-//! opening the log scans only the newest segment. The file's first line is a CRC-32 in hex, and each further line is
-//! `<position> <lane>`.
+//! Each new segment gets a `.heads` file with the heads as of its start, so that opening the log scans only the newest
+//! segment. The file's first line is a CRC-32 in hex, and each further line is `<position> <lane>`.
 
 use std::{
     collections::BTreeMap,

@@ -1,7 +1,10 @@
 //! A topic's log in a directory, for the processes of one machine.
 //!
-//! The log stores *frames*: batches that are appended atomically. The frames of one writer form its *lane*. An append
-//! (`store.rs`) is conditional, and has these steps:
+//! The log stores *frames*: batches that are appended atomically. The frames of one writer form its *lane*. As in
+//! Kafka, the log is split into *segment* files, and only the last (*active*) one receives appends. Offsets count bytes
+//! across all segments, and each file is named after its *base*: the offset of its first byte.
+//!
+//! An append (`store.rs`) is conditional, and has these steps:
 //!
 //! 1. Take the directory's file lock, and read the records that other processes have appended.
 //! 2. Check that the lane's last frame is the one that the writer expects (`lane_heads.rs`).
@@ -42,7 +45,6 @@ use super::{AppendError, Bounds, Log, ReadFrame};
 
 /// The size at which a new segment file is started. A trim deletes only whole segments.
 const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
-/// How often a waiting read checks for new frames.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A log in a directory on a local disk, shared by the processes of one machine.
@@ -81,7 +83,6 @@ impl LocalLog {
         .await
     }
 
-    /// Runs a blocking operation of the store on Tokio's blocking pool.
     async fn with_store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> Result<T, SinkError> + Send + 'static,
@@ -105,7 +106,6 @@ impl Log for LocalLog {
         Some(&self.dir)
     }
 
-    /// Claims are small records by which a job detects a second copy of itself, or lost commits.
     fn claims(&self, client: &ClientName) -> Option<Claims> {
         Some(claims_in_directory(&self.dir, client))
     }

@@ -1,5 +1,4 @@
-//! The format of a segment file's records. A record holds one frame (a batch that is appended atomically) and the name
-//! of its lane (the client or named consumer that appended it).
+//! The format of a segment file's records. A record holds one frame and the name of its lane.
 //!
 //! ```text
 //! record  length u32  lane length u16  lane  frame  after u64  CRC-32 u32  length u32    (big-endian)
@@ -23,7 +22,6 @@ pub(super) const MAX_FRAME_BYTES: usize = 1024 * 1024;
 /// The margin covers the overhead and the longest lane name.
 pub(super) const MAX_RECORD_BYTES: usize = MAX_FRAME_BYTES + 1024;
 
-/// A decoded record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) lane: LaneName,

@@ -1,10 +1,4 @@
 //! Finds and reads the segment files of a local log.
-//!
-//! The log is one sequence of records (`record.rs`), split across files. Offsets count bytes from the start of that
-//! sequence. As in Kafka, each file is named after its *base offset*: the offset of its first byte.
-//!
-//! The file `END` publishes the log's bounds (`LogOffsets`). It also names the *active* segment, which receives the
-//! appends.
 
 use std::{
     fs::{self, File},
@@ -31,7 +25,6 @@ pub(super) fn segment_path(dir: &Path, base: u64) -> PathBuf {
 /// Returns the base offsets of the segment files in ascending order. Other files are ignored.
 pub(super) fn list_base_offsets(dir: &Path) -> Result<Vec<u64>, FileError> {
     let mut bases = Vec::new();
-    // `at` adds the failed action and the path to an I/O error.
     for entry in fs::read_dir(dir).map_err(at("list", dir))? {
         let path = entry.map_err(at("list", dir))?.path();
         let stem = path.file_stem().and_then(|stem| stem.to_str()).filter(|stem| stem.len() == 20);
@@ -55,13 +48,11 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    /// Opens the segment that contains this offset. Returns `None` if its file is gone, normally because old segments
-    /// were trimmed (deleted).
+    /// Opens the segment that contains this offset. Returns `None` if its file is gone, normally after a trim.
     pub(super) fn open_containing(dir: &Path, offset: u64, log: LogOffsets) -> Result<Option<Self>, FileError> {
         let mut bases = list_base_offsets(dir)?;
         // Ignore a segment after the active one: a process may have created it, and died before it updated `END`.
         bases.retain(|base| *base <= log.active_base);
-        // The segment is the last one whose base is at or before the offset.
         let next_index = bases.partition_point(|base| *base <= offset);
         let Some(base) = next_index.checked_sub(1).and_then(|index| bases.get(index)).copied() else { return Ok(None) };
         let path = segment_path(dir, base);

@@ -1,10 +1,6 @@
 //! The blocking file operations of a local log, which several processes may have open at once.
 //!
-//! As in Kafka, the log is a sequence of records in segment files, and only the last (*active*) segment receives
-//! appends. Offsets count bytes across all segments, and a segment's *base* is the offset of its first byte.
-//!
-//! Each record holds one *frame*: a batch that is appended atomically. A frame's position is the offset of its record's
-//! end. Each writer's frames form its *lane*, and the lanes are interleaved in the log.
+//! A frame's position is the offset of its record's end.
 //!
 //! A process that changes the log holds an exclusive lock on the file `LOCK`. It syncs each record, and only then
 //! publishes the new end in the file `END`. Readers take no file lock, and never read beyond that end.
@@ -37,7 +33,6 @@ use super::{
 };
 use crate::log::{AppendError, Bounds, ReadFrame};
 
-/// How many bytes a scan of a segment reads at once.
 const READ_BYTES: usize = 1024 * 1024;
 /// An append takes milliseconds. A process that holds the lock this long is suspended, or its disk hangs.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -57,7 +52,6 @@ pub(super) struct Store {
 /// The state of the log as this process last read it. Other processes may have appended or trimmed since.
 #[derive(Default)]
 struct LogView {
-    /// The contents of `END`: the bases of the first and of the active segment, and the end of the synced records.
     offsets: LogOffsets,
     /// The *head* of each lane: the position of its last frame.
     heads: LaneHeads,
@@ -104,8 +98,7 @@ fn has_foreign_entries(dir: &Path) -> Result<bool, FileError> {
 impl Store {
     /// Opens or creates the log, and recovers the records that a crash has left after its published end.
     pub(super) fn open(dir: &Path, segment_bytes: u64) -> Result<Self, SinkError> {
-        // `check_local` rejects a URL in place of a directory. `at` adds the failed action and the path to an I/O
-        // error.
+        // `check_local` rejects a URL in place of a directory.
         check_local(dir).map_err(at("create", dir)).map_err(SinkError::unusable)?;
         fs::create_dir_all(dir).map_err(at("create", dir))?;
         check_format(dir)?;
@@ -127,8 +120,7 @@ impl Store {
         }
         let end_path = dir.join("END");
         let end_file = OpenOptions::new().read(true).write(true).open(&end_path).map_err(at("open", &end_path))?;
-        // The reserve is a filler file that is shrunk so that a trim (the deletion of the oldest segments) can run on a
-        // full disk. A log with only one segment has nothing that a trim could delete, and so needs no reserve.
+        // A log with only one segment has nothing that a trim could delete, and so needs no reserve of disk space.
         if list_base_offsets(dir)?.len() > 1 {
             reserve::fill(dir, segment_bytes);
         }
@@ -220,7 +212,6 @@ impl Store {
             from = if stored_heads.is_some() { offsets.active_base } else { offsets.first_base };
             view.heads = stored_heads.unwrap_or_default();
         }
-        // Scan the new records, and make each one the head of its lane.
         while from < offsets.synced_end {
             // Another process may have trimmed records that this one has not read.
             from = from.max(offsets.first_base);
@@ -361,7 +352,6 @@ impl Store {
         file.sync_data().or_else(|error| self.failed_sync.note(at("sync", path)(error)))
     }
 
-    /// Returns the position and contents of the lane's last frame.
     pub(super) fn last(&self, lane: &LaneName) -> Result<Option<(Position, Bytes)>, SinkError> {
         let head = {
             let mut view = self.view();
@@ -451,7 +441,6 @@ impl Store {
             self.refresh(&mut view)?;
             (view.heads.get(lane).copied(), view.offsets)
         };
-        // First collect the positions, walking backwards from the head to `from`.
         let mut positions = Vec::new();
         let mut segment: Option<Segment> = None;
         while let Some(position) = cursor.filter(|at| *at >= from && at.as_u64() > offsets.first_base) {
@@ -466,7 +455,6 @@ impl Store {
             };
             cursor = previous;
         }
-        // Then read the frames, oldest first, up to `max_bytes`.
         let mut frames = Vec::new();
         let mut total_bytes = 0;
         for position in positions.into_iter().rev() {

@@ -63,7 +63,6 @@ impl JetStreamApi {
         // Earlier events do not concern this request.
         disconnects.mark_unchanged();
         server_error.mark_unchanged();
-        // Completes when the server reports a missing permission for this request.
         let denied = async {
             loop {
                 server_error.changed().await.ok()?;
@@ -99,12 +98,10 @@ impl JetStreamApi {
         self.await_response(&subject, self.client.request(subject.clone(), body)).await
     }
 
-    /// Calls `$JS.API.<call>`, and returns its JSON response.
     pub(super) async fn call(&self, call: &str, body: &Value) -> Result<Value, RequestFailure> {
         parse_json_response(self.request(call, body).await?)
     }
 
-    /// Calls `$JS.API.STREAM.<call>.<stream>`, for example `INFO` or `PURGE`.
     pub(super) async fn call_stream(&self, call: &str, body: &Value) -> Result<Value, RequestFailure> {
         self.call(&format!("STREAM.{call}.{}", self.stream), body).await
     }
@@ -207,7 +204,6 @@ fn parse_direct_get(message: Message) -> Result<Option<StoredMessage>, SinkError
     }
 }
 
-/// Parses a JetStream response, and converts its `error` field to a failure.
 fn parse_json_response(message: Message) -> Result<Value, RequestFailure> {
     let mut response: Value = serde_json::from_slice(&message.payload)
         .map_err(|error| RequestFailure::NoResponse(format!("the NATS response is not JSON: {error}")))?;

@@ -88,8 +88,7 @@ impl ClaimLane {
         let index = self.read_index().await?;
         let Some(last) = self.log.last_frame(&self.lane, Some(cut)).await? else { return Ok(()) };
         let keep_from = index.values.into_values().fold(last.at, Position::min);
-        // A purge removes the messages before `seq`. With a `seq` of 0 or 1, NATS would purge the whole subject
-        // instead.
+        // With a `seq` of 0 or 1, NATS would purge the whole subject instead of the messages before `seq`.
         if keep_from.as_u64() > 1 {
             self.log.api.call_stream("PURGE", &json!({"filter": last.subject, "seq": keep_from})).await?;
         }
@@ -111,7 +110,6 @@ impl ClaimLane {
         }
     }
 
-    /// Reads the newest index.
     async fn read_index(&self) -> Result<Index, SinkError> {
         let mut found = self.fetch(&json!({"last_by_subj": self.log.topic.subject(&self.lane)})).await?;
         // Any NATS client can publish to the subject. If the last message is not from this SDK, find the last that is.
@@ -186,14 +184,12 @@ fn encode_frame(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, 
     let items = vec![
         // An empty snapshot of the lane's state, which lets the lane be loaded without its earlier frames.
         Item::Snapshot(LaneState::default()),
-        // The transaction's message, and then its abort marker.
         Item::Data(Data { txn_id, epoch: Epoch::FIRST, index: 0, messages }),
         Item::End(TxnMarker { txn_id, outcome: Outcome::Aborted, prepared: None, first }),
     ];
     Ok(Frame { id: FrameId { writer, counter: 0 }, after: head, previous_snapshot: head, items }.encode())
 }
 
-/// Returns the frame's one topic message, whose headers are the index and whose payload is the value.
 fn message_in(frame: Frame) -> Option<Message> {
     frame.items.into_iter().find_map(|item| if let Item::Data(mut data) = item { data.messages.pop() } else { None })
 }
@@ -208,7 +204,6 @@ impl ClaimStore for ClaimLane {
         let mut purged_at = None;
         // A trim can move the value between the read of the index and that of the value, so read the index again. If it
         // still points to the same purged frame, the value is gone.
-        // `remove` takes the position out of a temporary copy of the index. The stored index does not change.
         while let Some(at) = self.read_index().await?.values.remove(key).filter(|at| Some(*at) != purged_at) {
             match self.read_value(at).await? {
                 Some(value) => return Ok(Some(value.into())),

@@ -199,7 +199,6 @@ fn connect_error(error: ConnectError) -> SinkError {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => "the credentials",
         ConnectErrorKind::ServerParse | ConnectErrorKind::Configuration => "the URL",
         kind if is_tls || kind == ConnectErrorKind::Tls => "root_certificates and client_certificate",
-        // A determinate error is temporary, and means that nothing has changed.
         _ => return SinkError::determinate(text),
     };
     SinkError::rejected(format!("{text}; check {setting}"))

@@ -291,8 +291,7 @@ impl Log for NatsLog {
         Ok(())
     }
 
-    /// Stores a consumer's progress in a note, because the stream is too full to append it. Returns `true` to say that
-    /// it is stored. `flush_progress` appends it to the consumer's lane later.
+    /// Stores the progress in a note, because the stream is full. `flush_progress` appends it to the lane later.
     async fn defer_progress(&self, consumer: &ClientName, consumed: Consumed) -> Result<bool, SinkError> {
         let head = self.last(&LaneName::Consumer(consumer.clone())).await?.map(|(at, _)| at);
         self.write_note(&Note::Progress { consumer: consumer.clone(), head, consumed }).await?;
@@ -303,7 +302,6 @@ impl Log for NatsLog {
         self.append_deferred_progress().await
     }
 
-    /// Frees space in a stream that is too full for an ordinary trim.
     async fn reclaim(&self, keep_from: Option<Position>) -> Result<(), SinkError> {
         self.purge_lanes(keep_from).await
     }

@@ -1,7 +1,7 @@
 //! Stores *notes*: small records that can be written even when a topic's NATS stream, or its account, is full.
 //!
-//! Before a topic's old messages can be purged, its readers must append their progress, and each writer's state must be
-//! appended as a snapshot. A full stream rejects those appends, so notes take their place (`reclaim.rs`).
+//! A trim must append the readers' progress and the lanes' snapshots before it purges. A full stream rejects those
+//! appends, so notes take their place (`reclaim.rs`).
 //!
 //! A full JetStream still creates consumers. Each note is therefore stored as the metadata of a JetStream consumer that
 //! is never read. Such a consumer is only a container, and is unrelated to the topic's readers.

@@ -1,8 +1,5 @@
 //! Reads a topic's frames from its stream, which other NATS clients can publish to, purge or recreate.
 //!
-//! A *frame* is a batch that is appended atomically. It is one NATS message on the subject of its writer (its *lane*),
-//! and its position is the stream sequence.
-//!
 //! - A *foreign* message, which another publisher wrote, is skipped or replaced by a placeholder: an empty frame.
 //! - A purged range inside the stream is an error, unless the user has accepted that gap. A *trim*, which removes the
 //!   start of the stream, leaves no gap.
@@ -62,7 +59,6 @@ impl NatsLog {
             .filter(|_| message.was_conditional || Frame::has_checksum(&message.payload))
     }
 
-    /// Converts a message to its frame, or to a placeholder if it is foreign.
     pub(super) fn to_frame(&self, message: StoredMessage) -> Result<ReadFrame, SinkError> {
         match self.lane_of(&message) {
             Some(lane) => Ok((message.at, lane, message.payload)),

@@ -1,8 +1,8 @@
 //! Frees space in a topic's NATS stream that is too full to be trimmed.
 //!
-//! Each client or named consumer appends *frames* (NATS messages) to its own *lane* (subject). An ordinary trim purges
-//! all frames before a position, the *cut*. It first appends a snapshot of each lane's state, so that the lane can be
-//! loaded without the purged frames. A full stream rejects those appends, and also the consumers' progress.
+//! An ordinary trim purges all frames before a position, the *cut*. It first appends a snapshot of each lane's state,
+//! so that the lane can be loaded without the purged frames. A full stream rejects those appends, and also the
+//! consumers' progress.
 //!
 //! A full stream still accepts *notes*: small records in JetStream consumer metadata (`notes.rs`). So when a trim fails
 //! for lack of space, `Topic::trim` frees some in these steps:
@@ -32,7 +32,6 @@ use crate::{
 
 const READ_BYTES: usize = 1024 * 1024;
 
-/// A lane as it was read from the stream.
 #[derive(Default)]
 struct LoadedLane {
     /// The position of its last frame, or `None` if it is empty.
@@ -103,9 +102,8 @@ impl NatsLog {
         let mut trim = Trim::new(lanes.keys().cloned(), keep_from);
         loop {
             match trim.step() {
-                // `Trim` proposes the cut `below` to one lane. The lane rejects it if an ongoing transaction or its
-                // consumer still needs an earlier frame, and the cut then moves back. In an ordinary trim, a lane that
-                // agrees appends a snapshot. Here the response is computed from the loaded state instead.
+                // In an ordinary trim, a lane that agrees to the cut appends a snapshot. Here the response is computed
+                // from the loaded state instead.
                 TrimStep::Send(name, request) => {
                     let (Some(lane), LaneRequest::Trim(below)) = (lanes.get(&name), request) else {
                         return Err(stream_changed_error());
@@ -116,8 +114,7 @@ impl NatsLog {
                     };
                     trim.handle_response(&response);
                 }
-                // `Trim` needs frames as input. It looks for commit markers that a consumer has not read yet, and moves
-                // the cut before those transactions' messages, which the consumer still needs.
+                // `Trim` looks for unread commit markers, and moves the cut before their transactions.
                 TrimStep::Read(from) => {
                     let frames = self.read(from, None, READ_BYTES, Duration::from_secs(1)).await?;
                     if frames.is_empty() {
@@ -134,7 +131,6 @@ impl NatsLog {
     async fn head_and_snapshot(&self, name: &LaneName) -> Result<(Option<Position>, Option<Position>), SinkError> {
         let Some((at, bytes)) = self.last(name).await? else { return Ok((None, None)) };
         let frame = decode_frame(&bytes, at)?;
-        // A frame either starts with a snapshot, or points to the newest one in its field `previous_snapshot`.
         let snapshot = if frame.leading_snapshot().is_some() { Some(at) } else { frame.previous_snapshot };
         Ok((Some(at), snapshot))
     }

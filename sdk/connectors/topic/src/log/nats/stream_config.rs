@@ -58,7 +58,6 @@ pub(super) async fn open_or_create(
     if let Some(bytes) = max_bytes.filter(|bytes| *bytes < MIN_BYTES) {
         return Err(unsuitable(format!("max_bytes is {bytes}; use at least {MIN_BYTES}")));
     }
-    // Create the stream if it is missing. If the account demands a size limit, choose one and try again.
     let mut info = api.call_stream("INFO", &Value::Null).await;
     if info.as_ref().is_err_and(|failure| failure.has_code(STREAM_NOT_FOUND)) {
         info = create(api, topic, durability, max_bytes).await;
@@ -77,7 +76,6 @@ pub(super) async fn open_or_create(
         }
     }
     let info = info.map_err(|failure| failure.into_error(Stage::Open))?;
-    // Validate the settings, whether the stream is new or not.
     let config = info.get("config").unwrap_or(&Value::Null);
     let problems = find_problems(config, topic, durability);
     if !problems.is_empty() {
@@ -145,7 +143,6 @@ async fn create(
     }
 }
 
-/// Describes each setting that makes the stream unsuitable for a topic.
 fn find_problems(config: &Value, topic: &NatsTopic, durability: Durability) -> Vec<String> {
     let setting = |name: &str| config.get(name).cloned().unwrap_or(Value::Null);
     let mut problems = Vec::new();

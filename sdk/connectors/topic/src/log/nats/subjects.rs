@@ -1,6 +1,4 @@
 //! Validates the name of a topic in NATS, and derives its stream and subjects from it.
-//!
-//! Each lane (the messages that one client or named consumer appends) has its own subject.
 
 use std::{fmt::Write as _, str::FromStr, sync::Arc};
 
@@ -36,7 +34,6 @@ impl NatsTopic {
         format!("ratified-{}", self.0)
     }
 
-    /// Returns the pattern that matches the subjects of all lanes.
     pub(super) fn wildcard_subject(&self) -> String {
         format!("ratified.{}.>", self.0)
     }
