@@ -1,5 +1,4 @@
-//! `JobSink`, `EngineSink` and their builder. They add the record type to the code in `commit/`, which is compiled
-//! once.
+//! `JobSink`, `EngineSink` and their builder. They add the record type to `commit/`, whose code is compiled once.
 
 mod builder;
 mod engine_sink;

@@ -158,8 +158,7 @@ impl OwnLoop {
     }
 }
 
-/// Checks the setup without fencing a running owner. Returns the earlier setup if the position must be moved from
-/// there.
+/// Checks the setup without fencing a running owner. Returns the earlier setup, if the position must move from it.
 pub(super) async fn check_beside_owner(
     builder: &DynSinkBuilder,
     client: &ClientName,
@@ -192,11 +191,11 @@ pub(super) async fn open_first(
     }
 }
 
-/// Waits out an outage. Each attempt is conditional on the sink's epoch, so a fenced process cannot take its client
-/// back.
+/// Waits out an outage. Each attempt requires the sink's epoch, so a fenced process cannot take its client back.
 async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<(), RuntimeError> {
     let client = sink.transactions.owner.client.clone();
     let ownership = Ownership::new(Arc::default(), Some(sink.transactions.owner.epoch));
+    // This process has written before, so the new `open` must not count as a first start.
     ownership.note_claim();
     builder.settings.opener = Some(Arc::new(ownership));
     builder.settings.first_start = false;

@@ -28,7 +28,7 @@ pub(super) const fn is_taken(error: &RuntimeError) -> bool {
 }
 
 impl Standby {
-    /// A copy that could not take over fails now, while the others still run.
+    /// Runs the start checks at once, so that a copy which could not take over fails while the others still run.
     pub(super) async fn connect(
         mut builder: DynSinkBuilder,
         client: ClientName,
@@ -71,6 +71,7 @@ impl Standby {
                 self.log(outage);
             }
             logged = situation;
+            // Jitter adds up to half, so a wait never exceeds the polling interval.
             sleep(jittered(self.timing.poll() * 2 / 3)).await;
         }
     }
@@ -98,7 +99,6 @@ impl Standby {
         boxed(open_first(self.builder.clone(), self.client.clone(), self.start)).await.map(Some)
     }
 
-    /// Lets another copy take the sink.
     pub(super) async fn release(&mut self) {
         if let Some(heartbeat) = self.heartbeat.take() {
             heartbeat.release().await;

@@ -43,10 +43,10 @@ use tokio::time::Instant;
 use crate::connector::Committed;
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
-/// The pending transactions of all runtimes of the process, oldest first: one gauge must speak for all of them.
+/// The pending transactions of all runtimes of the process, oldest first. They share one gauge.
 static PENDING: Mutex<BTreeSet<(Instant, u64)>> = Mutex::new(BTreeSet::new());
 
-/// Counts a transaction as pending as long as it lives.
+/// Counts a transaction as pending until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct PendingTimer {
     since: Instant,
@@ -62,7 +62,6 @@ impl PendingTimer {
         timer
     }
 
-    /// Notes that the transaction is finished to the end.
     pub(crate) fn finished(&self) {
         metrics::histogram!("ratified_sdk_commit_seconds").record(self.since.elapsed().as_secs_f64());
     }
@@ -92,7 +91,8 @@ pub(crate) fn refresh() {
 /// The latest levels of every job of the process.
 static JOBS: Mutex<BTreeMap<u64, Levels>> = Mutex::new(BTreeMap::new());
 
-/// The values of [`JOB_GAUGES`]. A gauge appears once a job knows its value.
+/// One value per entry of [`JOB_GAUGES`], in that order. `None` adds nothing to a gauge. NaN means "not known at
+/// present", which a stale value or 0 would hide.
 type Levels = [Option<f64>; 5];
 type Combine = fn(f64, f64) -> f64;
 
@@ -111,15 +111,16 @@ pub(crate) struct JobGauges {
     readings: Mutex<Readings>,
 }
 
-/// For each gauge, the first of these sources that has a value wins.
+/// The sources of one job's levels. For each gauge, the first of `stopped`, `probed` and `reported` with a value wins.
 #[derive(Debug, Default)]
 struct Readings {
-    /// Set while the job is paused or parked.
+    /// Set while the job is paused, or parked (waiting for an operator after an error).
     stopped: Levels,
+    /// From the source's `LagProbe`, which also runs while the sink blocks the job.
     probed: Levels,
-    /// From the pipeline.
+    /// From the job's own progress reports.
     reported: Levels,
-    /// NaN for each kind of lag that the job has ever had.
+    /// NaN for each kind of lag that the job has ever had. It replaces a lag that cannot be measured.
     unknown: Levels,
 }
 
@@ -169,7 +170,7 @@ impl JobGauges {
         self.update(|readings| readings.stopped = Levels::default());
     }
 
-    /// The last lag that was known would hide the input that has arrived since.
+    /// Sets the lag to NaN, because the last known value would hide the input that has arrived since.
     pub(crate) fn source_unreachable(&self) {
         self.update(|readings| {
             let [records, bytes, time, ..] = readings.unknown;
@@ -182,7 +183,7 @@ impl JobGauges {
         unreachable.is_some()
     }
 
-    /// Forgets the values of the driver.
+    /// Forgets the values of a run that has ended.
     pub(crate) fn clear(&self) {
         self.update(|readings| {
             readings.reported = Levels::default();
@@ -205,6 +206,7 @@ impl JobGauges {
         jobs.extend(levels.map(|levels| (self.id, levels)));
         for (index, ((name, combine), previous)) in JOB_GAUGES.into_iter().zip(previous).enumerate() {
             let combined = jobs.values().filter_map(|levels| *levels.get(index)?).reduce(combine);
+            // A gauge cannot be removed, so it is set to 0 when the last job loses its value.
             if let Some(value) = combined.or(previous.and(Some(0.0))) {
                 metrics::gauge!(name).set(value);
             }

@@ -9,6 +9,9 @@
 //! 4. **Publish.** A background task makes the output visible and acknowledges it (`write/queue.rs`). After a crash,
 //!    the next `open` does that.
 //!
+//! A *job* takes its own checkpoints, and an *engine*, such as Flink, takes them for its sink. A *handle* is the sink's
+//! description of staged data. A *payload* is stored with a transaction: its handle and the source position.
+//!
 //! Start reading at `DynJobSink::commit` in `sinks/job.rs`, which `JobSink::commit` calls. A folder imports only from
 //! the rows below its own, which `tests/tests/module_order` checks.
 //!

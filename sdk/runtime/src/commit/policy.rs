@@ -21,16 +21,15 @@ impl SinkName {
         format!("{}.{slot}", self.0).parse()
     }
 
-    /// Returns the prefix of all its client names.
     pub(crate) fn prefix(&self) -> String {
         format!("{}.", self.0)
     }
 
-    /// The slot in the name of one of its clients; `None` for a client that is not of this sink.
+    /// The slot in a client's name; `None` for a client of another sink.
     pub(crate) fn slot_of(&self, client: &ClientName) -> Option<Slot> {
         let digits = client.as_str().strip_prefix(self.0.as_str())?.strip_prefix('.')?;
         let slot = digits.parse::<u32>().ok()?;
-        // One slot, one spelling: `3`, never `03` or `+3`.
+        // Each slot has one spelling: `3`, never `03` or `+3`.
         (slot.to_string() == digits).then_some(Slot::new(slot))
     }
 }
@@ -73,13 +72,11 @@ impl Worker {
         Slot::new(self.index)
     }
 
-    /// Whether the job has no other worker.
     pub(crate) const fn is_alone(self) -> bool {
         self.parallelism == 1
     }
 
-    /// Returns whether this worker finishes the transactions that the slot left behind. After the parallelism has
-    /// shrunk, every old slot still has exactly one owner.
+    /// Whether this worker finishes the slot's transactions. After a scale-down, every old slot has exactly one owner.
     pub(crate) const fn owns(self, slot: Slot) -> bool {
         slot.as_u32() % self.parallelism == self.index
     }
@@ -116,7 +113,6 @@ pub enum Lost {
 }
 
 impl Lost {
-    /// Returns the kind of loss that an error reports, if any.
     pub(crate) fn from_error(error: &RuntimeError) -> Option<Self> {
         match error {
             RuntimeError::TxnAborted { end_reason: Some(MaybeKnown::Known(EndReason::Fenced)), .. }
@@ -215,7 +211,6 @@ pub enum Point {
     Acked,
 }
 
-/// A callback that is notified at each [`Point`].
 #[derive(Clone)]
 pub(crate) struct Observer(pub(crate) Arc<dyn Fn(Point) + Send + Sync>);
 
@@ -237,7 +232,7 @@ impl fmt::Debug for Observer {
     }
 }
 
-/// The output that a program has chosen to continue without, if the destination has lost it.
+/// The commits that a program may lose: by id (`accept_loss_of`), or all up to an id (`accept_loss_through`).
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AcceptedLosses {
     pub(crate) named: Vec<TxnId>,

@@ -115,7 +115,6 @@ impl Capabilities {
         self
     }
 
-    /// The destinations, or else the places.
     pub(crate) fn described(&self) -> Vec<String> {
         let places = || self.places.iter().map(ToString::to_string).collect();
         if self.destinations.is_empty() { places() } else { self.destinations.clone() }
@@ -135,7 +134,6 @@ impl Capabilities {
         self
     }
 
-    /// The capabilities of two sinks that commit together.
     pub(crate) fn merge(mut self, mut other: Self) -> Self {
         self.complete_probes();
         other.complete_probes();
@@ -186,7 +184,6 @@ impl WriterCapabilities {
         self
     }
 
-    /// The capabilities of two writers that receive the same batches.
     pub(crate) const fn merge(self, other: Self) -> Self {
         Self {
             can_undo: self.can_undo && other.can_undo,

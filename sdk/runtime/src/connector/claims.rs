@@ -78,11 +78,11 @@ pub struct Claims {
     pub(crate) is_guarded: bool,
     /// Another member of the same composite has no claims.
     pub(crate) is_partial: bool,
+    /// See `ClaimsExt::checked_by_commit`.
     pub(crate) is_checked_by_commit: bool,
 }
 
 impl Claims {
-    /// The key of the record that says whether a job is paused.
     pub(crate) const PAUSE: &str = "pause";
 
     /// `place` identifies the store. Missing records are a loss in the place of the last commit, and a move anywhere
@@ -101,8 +101,7 @@ impl Claims {
         matches!(Key::parse(key), Some(Key::Head(_)))
     }
 
-    /// Whether this record must be durable when its `put` returns. That applies to decisions, and to the pause of a
-    /// job.
+    /// Whether this record must be durable when its `put` returns. That applies to decisions, and to a job's pause.
     pub fn needs_flush(key: &str) -> bool {
         Self::is_decision(key) || key == Self::PAUSE
     }

@@ -113,7 +113,7 @@ impl CommitRecord {
         self.sequence.is_some()
     }
 
-    /// Whether every reader that finds this record prefers it to the commit in that head.
+    /// Whether this record is later than a head record (`commit/rules/heads.rs`), so that every reader prefers it.
     pub(crate) fn supersedes(&self, head: Head) -> bool {
         self.is_complete && self.sequence.is_some_and(|sequence| sequence > (head.epoch, head.number))
     }
@@ -131,6 +131,7 @@ impl CommitRecord {
 
     /// The keys besides the [claim](Self::claim) that `check` needs, in byte order.
     pub fn key_ranges(&self) -> [RangeInclusive<String>; 2] {
+        // Ids are hexadecimal, so `g` sorts after all of them.
         let first = self.predecessor.map(|txn| txn.to_string()).unwrap_or_default();
         Key::PREFIXES.map(|prefix| format!("{prefix}{first}")..=format!("{prefix}g"))
     }

@@ -7,13 +7,9 @@ use serde_json::value::RawValue;
 
 use crate::connector::erased::AnyHandle;
 
-/// The maximum number of bytes of a handle that an error quotes.
 const MAX_EXCERPT_BYTES: usize = 500;
 
-/// Encodes a handle and verifies that it decodes to an equal value.
-///
-/// # Errors
-/// A message for the sink's author. The transaction must not be decided with such a handle.
+/// Fails with a message for the sink's author. The transaction must not be decided with such a handle.
 pub(crate) fn encode(handle: &dyn AnyHandle) -> Result<Box<RawValue>, String> {
     let encoded = handle.to_json().map_err(|error| error.to_string())?;
     let read = handle.decode_like(encoded.get().as_bytes()).map_err(|error| error.to_string())?;
@@ -28,10 +24,6 @@ pub(crate) fn encode(handle: &dyn AnyHandle) -> Result<Box<RawValue>, String> {
     ))
 }
 
-/// Decodes a handle.
-///
-/// # Errors
-/// A message that describes the invalid JSON.
 pub(crate) fn decode<H: DeserializeOwned>(encoded: &[u8]) -> Result<H, String> {
     serde_json::from_slice(encoded).map_err(|error| error.to_string())
 }

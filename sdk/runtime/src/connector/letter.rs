@@ -157,7 +157,7 @@ impl DeadLetter {
 
     pub(crate) fn why_forbidden(&self) -> String {
         const FORBIDDEN: &str = "was rejected, and never_reject forbids passing it";
-        // The search for a failing input makes a new letter of this very error.
+        // The search for a failing input turns this error into a new letter, which must not be wrapped again.
         if self.reason.contains(FORBIDDEN) {
             return Escaped(&self.reason).to_string();
         }
@@ -185,7 +185,6 @@ impl DeadLetter {
         self.stored_details().map_or_else(|| self.content.ends_with(CUT_MARK), is_cut)
     }
 
-    /// Sets the id, unless it has one.
     fn identify(&mut self) {
         if !self.details.id.is_empty() {
             return;
@@ -226,7 +225,6 @@ impl DeadLetter {
         self
     }
 
-    /// Sets the position, unless the source has.
     pub(crate) fn or_position(mut self, position: &str) -> Self {
         if self.position.is_empty() {
             self.position = escape_nul(position);

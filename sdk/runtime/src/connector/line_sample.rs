@@ -89,7 +89,7 @@ impl LineSample {
         self.sketches.iter().any(|(own, sketch)| *own == number && sketch.resembles(text, others.clone()))
     }
 
-    /// Whether this number of similar lines makes a file another export of the sampled one.
+    /// Whether this many similar lines make a file another export: at least two, and three quarters of the sketches.
     pub fn is_export(&self, similar: usize) -> bool {
         similar >= 2 && 4 * similar >= 3 * self.sketches.len()
     }
@@ -101,6 +101,7 @@ impl LineSample {
             self.lines.pop_if(|(last, _)| !last.is_power_of_two());
         }
         if self.lines.len() >= MAX_LINES {
+            // The first two stay, so this drops the oldest of the other powers of two.
             self.lines.remove(2);
         }
         self.lines.push((number, Self::checksum(text)));

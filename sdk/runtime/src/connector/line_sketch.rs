@@ -55,6 +55,7 @@ impl LineSketch {
         if all.len() == self.count {
             return Self::of(line).sum == self.sum;
         }
+        // A long line keeps only its smallest hashes, so the other line is compared only up to the last of them.
         let limit = self.words.last().copied().filter(|_| self.count > KEPT_WORDS).unwrap_or(u16::MAX);
         let found: Vec<_> = all.iter().map(|hash| *hash as u16).filter(|word| *word <= limit).collect();
         let (part, whole) = if all.len() > self.count { (&self.words, &found) } else { (&found, &self.words) };

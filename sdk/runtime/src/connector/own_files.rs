@@ -13,14 +13,14 @@ use crate::error::{Cause, SinkError};
 
 /// What a job keeps in its state directory. Input may lie beside it.
 const STATE_NAMES: [&str; 8] = ["coordinator", "files", "lock", "pending", "state", "token", "tokens.toml", "url"];
-/// A file name has a transaction id before the client's checksum.
+/// The built-in sinks name their files with a transaction id of this length, followed by one of the `marks`.
 const TXN_ID_CHARS: usize = 36;
 
 /// The output, dead letters and state of a job, as far as they are local files. See
 /// [`SourceHooks::exclude`](super::SourceHooks::exclude).
 #[derive(Debug, Clone, Default)]
 pub struct OwnFiles {
-    /// The parts of file names that identify the job's clients.
+    /// A dash and the checksum of each of the job's client names.
     marks: Vec<String>,
     output: Vec<PathBuf>,
     /// The URLs of tables in buckets, each with a final slash.

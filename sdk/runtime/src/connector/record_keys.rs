@@ -21,13 +21,12 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// Whether a process that has lost its claim must yield to this one. A fenced owner's late claim does not count.
+    /// Whether a process that has lost the claim `own` must yield to this one. A fenced owner's claim does not count.
     pub(crate) fn rivals(self, own: Self) -> bool {
         self != own && (self.store != own.store || self.epoch >= own.epoch)
     }
 
-    /// Whether this claim is a successor's, unless it comes from a copy of the store. A predecessor must not replace
-    /// it.
+    /// Whether this claim is a successor's, which `own` must not replace. It may also come from a copy of the store.
     pub(crate) fn outranks(self, own: Self) -> bool {
         self.store == own.store && self.epoch > own.epoch
     }
@@ -39,7 +38,7 @@ pub(crate) struct Head {
     pub(crate) epoch: u64,
     /// The number of the next checkpoint. A record with 0 only requests the epoch, and is empty.
     pub(crate) number: u64,
-    /// The process.
+    /// Identifies the process.
     pub(crate) token: u64,
 }
 

@@ -83,7 +83,6 @@ impl ChangedInput for Cause {
 }
 
 impl Cause {
-    /// What has taken the place of the input that was read.
     pub(crate) fn replacement(&self) -> Option<Replacement> {
         self.attached().copied()
     }

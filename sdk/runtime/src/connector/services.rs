@@ -1,5 +1,6 @@
 //! What a sink offers to a job besides transactions. It travels in the [capabilities](super::Capabilities), which every
-//! wrapper forwards.
+//! wrapper forwards. Each list has the callbacks of all sinks that commit together. A *probe* answers a yes-or-no
+//! question about the destination. The setters in `capabilities.rs` and `hooks/capabilities.rs` document each field.
 
 use std::{any::Any, collections::BTreeMap, fmt, sync::Arc};
 
@@ -21,7 +22,6 @@ type OnJob = Arc<dyn Fn(&mut JobContext) + Send + Sync>;
 type Owners = Arc<dyn Fn(Vec<TxnId>) -> BoxFuture<'static, Result<Vec<(TxnId, ClientName)>, SinkError>> + Send + Sync>;
 type Content = Arc<dyn Fn(&dyn Any) -> Option<Vec<u8>> + Send + Sync>;
 
-/// The rows in a destination.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Rows {
     None,
@@ -57,7 +57,6 @@ pub(crate) struct Services {
     /// A member of a composite sink has no output probe.
     lacks_output_probe: bool,
     pub(super) keyed_probes: Vec<Probe>,
-    /// See [`Capabilities::needs_position`](super::Capabilities::needs_position).
     pub(crate) position_probes: Vec<Probe>,
     pub(super) overwrite_probes: Vec<Probe>,
     /// The sink, or one of its members, is able to replace rows and has not declared whether it does.
@@ -128,7 +127,7 @@ impl Services {
         Ok(())
     }
 
-    /// The calls that follow meet any error again, and retry or report it.
+    /// Runs the sinks' slow reads ahead. An error is only logged, because the calls that follow meet it again.
     pub(crate) async fn catch_up(&self, client: &ClientName) {
         for read in &self.catch_ups {
             if let Err(error) = read(client.clone()).await {
@@ -158,7 +157,7 @@ impl Services {
         }
     }
 
-    /// Describes only this sink's output, and not that of a sink that was merged with it.
+    /// Takes the probes of the main sink, so that they do not describe the dead-letter sink that was merged with it.
     pub(crate) fn take_probes(&mut self, output: &Self) {
         self.output_probes.clone_from(&output.output_probes);
         self.file_probes.clone_from(&output.file_probes);
@@ -193,7 +192,6 @@ impl Services {
         }
     }
 
-    /// An output as the content of a dead letter, if the sink can show it.
     pub(crate) fn content_of(&self, record: &dyn Any) -> Option<Vec<u8>> {
         self.contents.iter().find_map(|content| content(record))
     }
@@ -230,7 +228,6 @@ impl Services {
         from_all(&self.other_records, client).await
     }
 
-    /// The ids of all systems, unless one is unknown.
     pub(crate) async fn identify(&self) -> Result<Option<Vec<String>>, SinkError> {
         let Some(lookups) = &self.system_ids else { return Ok(None) };
         let mut ids = Vec::new();

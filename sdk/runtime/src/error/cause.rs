@@ -116,7 +116,6 @@ impl Cause {
         }))
     }
 
-    /// Copies the details if a clone shares them.
     pub(super) fn details(&mut self) -> &mut Details {
         Arc::make_mut(&mut self.0)
     }

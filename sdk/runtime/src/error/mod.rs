@@ -73,7 +73,6 @@ pub enum ApiError {
     Setup(Cause),
 }
 
-/// The end of the message of a call that was given up.
 pub(crate) fn tried(attempts: u64) -> String {
     if attempts > 1 { format!(" (tried {attempts} times)") } else { String::new() }
 }

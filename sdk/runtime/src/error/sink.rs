@@ -93,7 +93,6 @@ impl SinkError {
         Self::indeterminate(Cause::new(error).attach(Blocked))
     }
 
-    /// The cause of a [blocked record](Self::blocked_record).
     pub(crate) fn blockage(&self) -> Option<&Cause> {
         match self {
             Self::Retry { cause, .. } if cause.attached::<Blocked>().is_some() => Some(cause),

@@ -13,7 +13,7 @@ const MAX_NUMBERS: u32 = u64::BITS;
 /// The presentation of a record's numbers that an `f64` would change, in the order of their appearance.
 #[derive(Debug, Default)]
 pub struct LongNumbers {
-    /// One bit per number.
+    /// One bit per number, set if it is passed as a number instead of as text.
     as_number: u64,
     seen: Cell<u32>,
 }
@@ -45,6 +45,7 @@ pub fn with_long_numbers<T, E: Error>(attempt: impl Fn(&LongNumbers) -> Result<T
 }
 
 #[cold]
+/// Starts with all long numbers as numbers, and then changes each to text if the type still accepts the record.
 fn search<T, E: Error>(attempt: &dyn Fn(&LongNumbers) -> Result<T, E>) -> Result<T, E> {
     let mut best = LongNumbers { as_number: u64::MAX, seen: Cell::new(0) };
     let mut value = attempt(&best)?;

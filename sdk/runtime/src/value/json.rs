@@ -50,6 +50,7 @@ pub(crate) fn from_own_json<'de, T: Deserialize<'de>>(json: &'de [u8]) -> Result
     }
 }
 
+/// Whether a word is a number that an `f64`, an `f32` or `rust_decimal` could change. Others take the fast path.
 fn needs_care(word: &str) -> bool {
     if (word.len() < LONG_RUN && !word.contains(['e', 'E'])) || is_integer(word) || word.parse::<f64>().is_err() {
         return false;
@@ -113,6 +114,7 @@ impl<'de, 'n> Json<'de, 'n> {
         if is_float(self.text) {
             return self.parser().deserialize_f64(visitor);
         }
+        // That is what the visitor of `serde_json::Value` expects.
         if (&visitor as &dyn Expected).to_string() == "any valid JSON value" {
             return Err(Error::custom(format_args!(
                 "serde_json::Value would round the number {:.100}; read it into a decimal type, an f64 or a \
@@ -124,7 +126,6 @@ impl<'de, 'n> Json<'de, 'n> {
     }
 }
 
-/// Defines methods whose value has no children.
 macro_rules! scalars {
     ($($method:ident($($argument:ident: $kind:ty),*)),*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $kind,)* visitor: V) -> Result<V::Value, Error> {
@@ -133,7 +134,6 @@ macro_rules! scalars {
     )*};
 }
 
-/// Defines methods whose value has children.
 macro_rules! containers {
     ($($method:ident($($argument:ident: $kind:ty),*)),*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $kind,)* visitor: V) -> Result<V::Value, Error> {

@@ -8,7 +8,7 @@ use serde::de::{Error, Visitor};
 const F64_DIGITS: usize = 15;
 /// Digits this far below the point are the noise of a printed float rather than part of an amount.
 const NOISE_SCALE: i64 = 9;
-/// The exact value of an `f64` has fewer.
+/// The exact value of an `f64` has fewer significant digits than this.
 const MAX_PRINTED_DIGITS: usize = 800;
 /// From here on, floats are more than a cent apart.
 const CENTS_LIMIT: f64 = (1_u64 << 46) as f64;
@@ -45,7 +45,7 @@ impl Digits {
         [format!("{value:e}"), serde_json::Value::from(value).to_string()].map(|text| Self::of(&text))
     }
 
-    /// That crate has a mantissa of 96 bits, and rounds anything longer.
+    /// `rust_decimal` has a mantissa of 96 bits, and rounds anything longer.
     pub(super) fn fits_rust_decimal(&self) -> bool {
         let is_small = |mantissa: u128| mantissa < 1 << 96;
         self.scale <= 0 || (self.scale <= RUST_DECIMAL_SCALE && self.significant.parse().is_ok_and(is_small))
@@ -81,6 +81,7 @@ pub fn is_rounded_float(value: f64) -> bool {
 pub fn parse_float<F: FromStr<Err = ParseFloatError> + Into<f64> + Copy>(text: &str) -> Result<F, String> {
     let value: F = text.parse().map_err(|error: ParseFloatError| error.to_string())?;
     let wide: f64 = value.into();
+    // A number that underflows needs at least five characters, as in `1e-46`.
     let is_extreme = wide.is_infinite() || (wide == 0.0 && text.len() > 4);
     if is_extreme && Digits::of(text).is_some_and(|digits| !digits.significant.is_empty()) {
         return Err(format!("it is outside the range of {}", type_name::<F>()));

@@ -73,7 +73,7 @@ fn days(year: i32, month: i32, day: i32) -> Option<i32> {
         1..=12 => 31,
         _ => 0,
     };
-    // In a year that starts in March, the leap day comes last.
+    // In a year that starts in March, the leap day comes last. This is Hinnant's `days_from_civil`, shifted to 1970.
     let (years, months) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = years * 365 + years / 4 - years / 100 + years / 400 + (153 * months + 2) / 5 + day - 719_469;
     (year > 0 && (1..=length).contains(&day)).then_some(days)

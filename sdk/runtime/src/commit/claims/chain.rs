@@ -21,7 +21,6 @@ use crate::{
 /// How often an idle job checks its destination.
 pub(crate) const WATCH_PERIOD: Duration = Duration::from_secs(30);
 
-/// The commits of a claim's client in the destination.
 pub(crate) struct Chain<'a> {
     destination: &'a Destination,
     claim: &'a WriterClaim,
@@ -51,7 +50,8 @@ impl<'a> Chain<'a> {
         self.destination.retry_claims(self.limit, attempt).await
     }
 
-    /// Publishes a decided transaction. `claims/mod.rs` lists the steps, which two shorter paths leave to the sink.
+    /// Publishes a decided transaction by the steps in `claims/mod.rs`. Two shorter paths leave the checks to the sink,
+    /// and fall back to those steps after any error.
     pub(crate) async fn publish(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed> {
         // A direct commit may have checked and replaced the records in its own transaction.
         let is_recorded = self.claim.ledger().recorded.contains(&txn.txn_id);
@@ -59,6 +59,7 @@ impl<'a> Chain<'a> {
             self.advance(txn)?;
             return Ok(Committed::Now);
         }
+        // Without `record`, the sink looks for the commit instead of assuming that this process has made it.
         let txn = &TxnContext { record: None, ..txn.clone() };
         if let Some(lists) = self.take_checked(txn)
             && let Ok(how) = boxed(self.publish_after_check(txn, handle, &lists)).await
@@ -70,13 +71,14 @@ impl<'a> Chain<'a> {
             // The sink's own check of this commit has failed.
             self.destination.retry("sink.verify_committed", self.limit, || self.check()).await?;
         } else if self.claim.ledger().is_checked_by_decider {
+            // The next direct commit will not call `verify_committed` for this one.
             self.destination.retry("sink.verify_committed", self.limit, || self.confirm_all_parts(txn, handle)).await?;
         }
         // The sink only confirms a direct commit, which is no replay in the process that made it.
         Ok(if self.claim.ledger().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
     }
 
-    /// A failover just before `done` can undo the publication of a commit or of a part, and no record shows that.
+    /// A failover just before `done` can undo a commit in one or all sinks. No record shows that, so the sinks check.
     async fn confirm_all_parts(&self, txn: &TxnContext, handle: &Handle) -> Result<()> {
         let committer = &self.destination.committer;
         let mut verified = committer.verify_committed(txn, Some(handle)).await;
@@ -88,7 +90,8 @@ impl<'a> Chain<'a> {
         verified.map_err(|error| Loss::OutputMissing.error(error))
     }
 
-    /// The listing that preceded a job's decision, if the sink's own check makes further ones unnecessary.
+    /// Takes the listing from before the decision, if publishing needs no other. That requires a job (`Sequential`),
+    /// sinks that all check the predecessor in `commit`, and no record of this or a later transaction.
     fn take_checked(&self, txn: &TxnContext) -> Option<Vec<Records>> {
         let stores = &self.records.stores;
         let is_checked =
@@ -236,7 +239,7 @@ impl<'a> Chain<'a> {
         self.confirm_all_parts(&txn, &handle).await
     }
 
-    /// Asks the sink for its own evidence of a commit.
+    /// Calls `verify_committed`. `lists` only chooses the kind of loss. An empty handle did not fit into the payload.
     pub(crate) async fn verify(&self, write: &Write, lists: &[Records]) -> Result<()> {
         let handle = self.destination.decode_handle(write.handle.as_bytes()).ok();
         let is_of_another_sink = handle.is_none() && !write.handle.is_empty();
@@ -251,7 +254,6 @@ impl<'a> Chain<'a> {
         verified.map_err(|error| loss.error(error))
     }
 
-    /// The error for a commit whose records are gone.
     fn missing(&self, write: &Write, lists: &[Records]) -> RuntimeError {
         let mut stores = self.records.stores.iter().zip(lists);
         let lacking = stores.find(|(_, records)| records.evidence(write.txn) != Evidence::Published);
@@ -271,15 +273,14 @@ impl<'a> Chain<'a> {
         loss.error(SinkError::Rejected(Cause::lost(fact).with_summary(summary)))
     }
 
-    /// The position in the record of the last published commit.
     pub(crate) async fn published_position(&self) -> Result<Option<Vec<u8>>> {
         let Some(txn) = self.claim.ledger().published_txn() else { return Ok(None) };
         let record = self.destination.retry_claims(self.limit, || self.records.commit(txn)).await?;
         Ok(record.and_then(|record| Envelope::from_payload(&record.payload).ok()?.position))
     }
 
-    /// Explains a writer's failure if the destination shows the reason: another owner, or a lost commit. Otherwise the
-    /// claim is held afterwards, unless the destination is down.
+    /// Fails if the destination explains a writer's failure by another owner or a lost commit. Otherwise the claim is
+    /// held afterwards, unless the destination is down.
     pub(crate) async fn diagnose(&self) -> Result<()> {
         self.destination.status.until_fewer_than(1).await?;
         match self.check().await {
@@ -289,10 +290,8 @@ impl<'a> Chain<'a> {
     }
 }
 
-/// The predecessor of the commit with this payload, if the destination lacks it.
-///
-/// A failover between a writer's check and its commit can leave that commit without its predecessor. Only `done` rules
-/// that out.
+/// The predecessor of the commit with this payload, if the destination lacks it. A failover between a writer's check
+/// and its commit can cause that, and only `done` rules it out.
 pub(crate) fn lost_predecessor(payload: &Payload, lists: &[Records], visible: &[TxnId]) -> Option<Write> {
     let lineage = Lineage::of(&Envelope::from_payload(payload).ok()?).ok()?;
     let previous = lineage.previous?;

@@ -1,7 +1,4 @@
-//! The claim that makes this process the destination's only writer.
-//!
-//! A newcomer writes its claim, deletes all others, and then looks for their data. A writer checks its claim after its
-//! data is staged, and before the decision. So either the writer misses its claim, or the newcomer sees the data.
+//! The claim that makes this process the destination's only writer. `claims/mod.rs` has the protocol.
 
 use std::{
     fmt::Debug,
@@ -33,7 +30,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The part of the authority that a claim needs, to tell its own job's writers and transactions from those of others.
+/// What a claim needs of the authority (a coordinator or head records), to tell its own job's writers from others.
 #[async_trait]
 pub(crate) trait Fencing: Debug + Send + Sync {
     /// Identifies the authority in claims and commit records.
@@ -69,7 +66,7 @@ pub(crate) struct WriterClaim {
     pub(crate) records: RecordStore,
     pub(crate) epoch: Epoch,
     pub(crate) id: Claim,
-    /// A command's claim does not make the job count as running.
+    /// Set for an operator's command, whose claim does not make the job count as running.
     pub(crate) is_command: bool,
     /// `false` for a worker that only finishes and checks the commits of earlier owners.
     pub(crate) is_required: bool,
@@ -89,7 +86,6 @@ impl Drop for WriterClaim {
 }
 
 impl WriterClaim {
-    /// Writes nothing yet.
     pub(crate) fn new(
         destination: &Arc<Destination>,
         authority: Arc<dyn Fencing>,
@@ -125,13 +121,11 @@ impl WriterClaim {
         TxnContext::new(self.client().clone(), txn, self.epoch)
     }
 
-    /// One attempt to list the client's staged transactions.
     pub(crate) async fn staged(&self) -> Result<Vec<TxnId>> {
         let staged = self.destination.committer.list_staged(self.client()).await;
         staged.map_err(|error| RuntimeError::Sink { call: "sink.list_staged", error })
     }
 
-    /// One attempt to list the client's published transactions.
     pub(crate) async fn visible(&self) -> Result<Option<Vec<TxnId>>> {
         self.destination.visible_once(self.client()).await
     }
@@ -140,7 +134,6 @@ impl WriterClaim {
         self.authority.successor(&self.destination.owner, Some(self), self.client(), self.epoch).await
     }
 
-    /// The value of a `commit` record of this writer.
     pub(crate) fn commit_value(&self, payload: Payload) -> Vec<u8> {
         let sequence = self.authority.sequence(self.epoch, self.ledger().next_checkpoint);
         let owner = self.destination.owner.to_string();
@@ -172,7 +165,7 @@ impl WriterClaim {
         }
     }
 
-    /// An owner that is slow to open must not cost its successor the claim.
+    /// Fails if a later epoch has the claim, because an owner that is slow to open must not evict its successor.
     async fn yield_to_successor(&self) -> Result<()> {
         let lists = self.records.list().await?;
         let is_outranked = lists.iter().flat_map(Records::claims).any(|other| other.outranks(self.id));
@@ -237,6 +230,7 @@ impl WriterClaim {
                     return Ok(());
                 }
             }
+            // A newcomer that has published will not withdraw.
             if !foreign.published.is_empty() || Instant::now() > deadline {
                 return Err(rivals::fenced(self, &lists).await);
             }
@@ -274,8 +268,7 @@ impl WriterClaim {
         self.records.delete_listed(lists, is_obsolete).await
     }
 
-    /// Removes the client's records and markers from all sinks. This claim stays until it is released. A head record
-    /// stays, so that epochs keep growing.
+    /// Removes the client's records and markers, except this claim, and the head records that keep epochs growing.
     pub(crate) async fn forget_commits(&self) -> Result<()> {
         for claims in self.destination.committer.claims(self.client()) {
             claims.store.forget_commits().await.map_err(store_error)?;

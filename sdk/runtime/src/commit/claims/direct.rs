@@ -28,8 +28,8 @@ use crate::{
 
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The record that a writer maintains in a new transaction. `None` if the job must check the destination itself: it has
-/// other claim stores than the one in `place`, or that one does not have its last commit.
+/// The record that a writer maintains in a new transaction. `None` if the job must use `announce`: it has other stores
+/// than the one in `place`, or the last commit went elsewhere or has no handle.
 pub(crate) async fn record_for(claim: &WriterClaim, place: &Place, txn: TxnId) -> Result<Option<CommitRecord>> {
     if !matches!(&claim.records.stores[..], [only] if only.place == *place) {
         return Ok(None);
@@ -39,7 +39,7 @@ pub(crate) async fn record_for(claim: &WriterClaim, place: &Place, txn: TxnId) -
         ledger.decided.keys().any(|txn| !ledger.recorded.contains(txn))
     };
     if is_publishing {
-        // Publishing changes the records.
+        // Publishing changes the records, so this waits until no commit is queued.
         claim.destination.status.until_fewer_than(1).await?;
     }
     let mut ledger = claim.ledger();

@@ -32,7 +32,7 @@ use crate::{
     },
 };
 
-/// Learns which of the commits that other workers may publish the destination must have by now.
+/// Follows `Ledger::awaited` to the newest acknowledged commit, and requires the destination to have that one.
 pub(crate) async fn catch_up(claim: &WriterClaim, limit: RetryLimit) -> Result<()> {
     let Some(awaited) = claim.ledger().awaited.clone() else { return Ok(()) };
     let Some(found) = newest_acknowledged(claim, limit, awaited).await? else { return Ok(()) };
@@ -46,24 +46,28 @@ pub(crate) async fn catch_up(claim: &WriterClaim, limit: RetryLimit) -> Result<(
     Ok(())
 }
 
-/// The destination's last commit, if it is older than `expected` but has the checkpoint that the engine has rewound to.
+/// For `accept_rewind_to`: the destination's last commit, if it may stand in for the later commit `expected`. The
+/// engine writes all output after the restored checkpoint again, so a commit of that checkpoint or later suffices.
 async fn sufficient_after_rewind(claim: &WriterClaim, limit: RetryLimit, expected: TxnId) -> Result<Option<Write>> {
     let Some(restored) = claim.destination.accepted_losses.after else { return Ok(None) };
     let lists = claim.destination.retry_claims(limit, || claim.records.list()).await?;
     let done: fn(&Records) -> Option<TxnId> = |records| records.txns().filter(|txn| records.is_done(*txn)).max();
-    // A restored lake table has the records from the middle of its last commit. The check completes that one.
+    // The newest `done` commit is tried first, and then the newest with any record: a restored lake table has the
+    // records from the middle of its last commit, which `Chain::check` completes. The store that lags most counts.
     for newest in [done, |records| records.txns().max()] {
         let Some(last) = lists.iter().map(newest).min().flatten().filter(|last| *last < expected) else { continue };
         let record = claim.destination.retry_claims(limit, || claim.records.commit(last)).await?;
         let lineage = record.and_then(|record| Lineage::after(last, &record.payload).ok());
         if let Some(lineage) = lineage.filter(|lineage| lineage.checkpoint >= Some(restored)) {
+            // `Lineage::after` has made `last` itself the predecessor.
             return Ok(lineage.previous);
         }
     }
     Ok(None)
 }
 
-/// Follows the predecessors from `write` on. The coordinator forgets only finished transactions.
+/// Follows the predecessors from `write` to the first one that is acknowledged (`Committed`) or unknown. The
+/// coordinator forgets only finished transactions.
 async fn newest_acknowledged(claim: &WriterClaim, limit: RetryLimit, write: Write) -> Result<Option<Write>> {
     let mut next = Some(write);
     while let Some(write) = &next {

@@ -17,7 +17,7 @@ pub(crate) struct Ledger {
     pub(crate) decided: BTreeMap<TxnId, Payload>,
     /// The direct commits for which the authority has recorded no commit. They may have a record.
     pub(crate) undecided: BTreeMap<TxnId, Payload>,
-    /// Such records that appeared after `open`. Their writer is harmless only while this owner keeps its claim.
+    /// Such commits whose records appeared after `open`. They are harmless only while this owner keeps its claim.
     pub(crate) late: BTreeSet<TxnId>,
     /// Whether `open` has settled the undecided transactions.
     pub(crate) is_settled: bool,
@@ -33,8 +33,7 @@ pub(crate) struct Ledger {
     pub(crate) committed_here: Option<TxnId>,
     /// An operator has accepted all transactions up to this one.
     pub(crate) accepted: Option<TxnId>,
-    /// The newest transaction that an engine's client had prepared or committed at `open`. Any worker may publish
-    /// those.
+    /// The newest transaction that an engine's client had prepared or committed at `open`. Any worker may publish it.
     pub(crate) inherited: Option<TxnId>,
     /// The predecessor of an engine's next commit, until it is known to be published.
     pub(crate) awaited: Option<Write>,
@@ -52,7 +51,7 @@ impl Ledger {
         Some(txn) > self.accepted.max(self.inherited).max(self.published_txn()) && !self.decided.contains_key(&txn)
     }
 
-    /// Notes the commit that is about to be decided.
+    /// Notes the commit that is about to be decided. Head and commit records store the checkpoint number after it.
     pub(crate) fn continue_after(&mut self, txn: &TxnContext) {
         self.next_checkpoint = txn.checkpoint.map_or(0, |number| number.as_u64().saturating_add(1));
     }

@@ -2,15 +2,14 @@
 //! predecessor.
 //!
 //! The coordinator alone cannot do this. A second copy of the job may have another coordinator, and a destination can
-//! be restored without it. So each commit names its predecessor (`formats/lineage.rs`), and the destination holds a
-//! few records of its own (`formats/records.rs`).
-//!
-//! `sdk/tests/runtime/interleavings.rs` tests their rules. An engine's sink adapts them, as `engine.rs` describes.
+//! be restored without it. So each commit names its predecessor (`formats/lineage.rs`), and the destination holds a few
+//! records of its own (`formats/records.rs`). `sdk/tests/runtime/interleavings.rs` tests their rules, and `engine.rs`
+//! adapts them to an engine's sink.
 //!
 //! # Records
 //!
-//! Each sink provides a small key-value store per client, which shares the fate of its data. The runtime defines the
-//! records:
+//! Each sink has a small key-value store per client, which shares the fate of its data. Its location is a *place*. A
+//! *listing* (`lists`) has the keys of each store. Transaction ids grow with time, so a greater id is a later one.
 //!
 //! | Key | Value | Lifetime |
 //! |---|---|---|
@@ -22,12 +21,9 @@
 //! store therefore needs no compare-and-set. Only keys decide whether a job may run. Values name owners and allow
 //! recovery.
 //!
-//! A direct commit checks and replaces these keys inside its own transaction, instead of with the separate calls below.
-//!
-//! A job without a coordinator adds head records. Before a takeover, a sink may write and delete the key `probe` to
-//! check its permissions.
-//!
-//! A dead-letter sink has no records. The output's records protect it, and users may delete it.
+//! In a direct commit, the sink's own transaction decides, and also checks and replaces these keys. A job without a
+//! coordinator adds head records (`rules/heads.rs`). Before a takeover, a sink may write and delete the key `probe` to
+//! check its permissions. A dead-letter sink has no records: the output's protect it, and users may delete it.
 //!
 //! # One writer (`claim.rs`, `rivals.rs`)
 //!

@@ -32,8 +32,7 @@ impl Foreign {
 
 type Findings = (Foreign, Vec<Records>);
 
-/// Like [`find_foreign`], but also finds another job whose last commit is older than this job's. That happens if this
-/// job has written somewhere else so far.
+/// Like [`find_foreign`], but also finds another job's commit that is older than this job's last one elsewhere.
 pub(crate) async fn survey(claim: &WriterClaim, limit: RetryLimit) -> Result<Findings> {
     let (mut foreign, lists) = find_foreign(claim, limit).await?;
     for newest in lists.iter().filter_map(|records| records.txns().max()) {
@@ -153,7 +152,7 @@ async fn owner_of_epoch(claim: &WriterClaim, lists: &[Records], epoch: Epoch) ->
 
 /// The error of a newcomer that has found another writer's data.
 ///
-/// `own` is the claim that this process already has with head records. A reader would take it for the other writer's.
+/// With head records, this process already has the claim `own`, which must not be reported as the other writer's.
 pub(crate) async fn ahead(
     claim: &WriterClaim,
     own: Option<&WriterClaim>,
@@ -184,7 +183,8 @@ pub(crate) async fn displacement(claim: &WriterClaim) -> Option<RuntimeError> {
     if is_displaced { Some(fenced(claim, &lists).await) } else { None }
 }
 
-/// A copy with another coordinator fences this owner in the sink too, whose error cannot name that copy.
+/// Replaces a sink's rejection with the fencing error, if a copy with another coordinator has fenced this owner in the
+/// sink. The sink's error cannot name that copy. An error that blames the records is kept.
 pub(crate) async fn unless_displaced(claim: &WriterClaim, error: RuntimeError) -> RuntimeError {
     let blames_rows = matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Capacity));
     if blames_rows || !error.is_sink_rejection() {

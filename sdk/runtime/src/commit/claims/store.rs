@@ -13,7 +13,7 @@ use crate::{
     error::SinkError,
 };
 
-/// A store that reports a loss has lost records.
+/// Wraps a claim store's error. If that reports a loss, the destination has lost records.
 pub(crate) fn store_error(error: SinkError) -> RuntimeError {
     Loss::DestinationBehind.error(error)
 }
@@ -45,12 +45,10 @@ impl RecordStore {
         self.is_empty() || self.stores.iter().any(|claims| claims.is_partial)
     }
 
-    /// One listing per store.
     pub(crate) async fn list(&self) -> Result<Vec<Records>> {
         self.try_list().await.map_err(store_error)
     }
 
-    /// The same with the sink's own error.
     pub(crate) async fn try_list(&self) -> Result<Vec<Records>, SinkError> {
         let mut lists = Vec::new();
         for claims in &self.stores {
@@ -66,7 +64,8 @@ impl RecordStore {
         Ok(())
     }
 
-    /// Writes a commit's record. A complete one is left alone, since a crash could cut the new one short.
+    /// Writes a commit's record. A complete one is left alone, since a crash could cut the new one short. A `done`
+    /// without its `commit` is left from a failover. It is removed first, because the new record would make it count.
     pub(crate) async fn put_commit(&self, lists: &[Records], id: TxnId, value: &[u8]) -> Result<()> {
         let key = Key::Commit(id).to_string();
         for (claims, records) in self.stores.iter().zip(lists) {
@@ -139,7 +138,6 @@ impl RecordStore {
         if is_done { Ok(None) } else { self.direct_record(txn).await }
     }
 
-    /// The payload in a transaction's record, if that is a direct commit.
     pub(super) async fn direct_record(&self, txn: TxnId) -> Result<Option<Payload>> {
         let payload = self.commit(txn).await?.map(|value| value.payload);
         Ok(payload.filter(is_direct))

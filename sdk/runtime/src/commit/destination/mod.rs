@@ -34,7 +34,6 @@ pub(crate) struct Destination {
     pub(crate) owner: ShortText,
     pub(crate) accepted_losses: AcceptedLosses,
     pub(crate) delays: RetryDelays,
-    /// See [`Capabilities::targets`](crate::author::Capabilities::targets).
     pub(crate) targets: Vec<String>,
     pub(crate) allows_new_targets: bool,
     /// The checksum of the destination's id, if it is known.
@@ -42,13 +41,12 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Leaves out the dead-letter sink.
     pub(crate) fn without_letters(&self) -> Self {
         let committer = self.committer.without_letters().unwrap_or_else(|| self.committer.clone());
         Self { committer, status: Status::default(), ..self.clone() }
     }
 
-    /// Says that a coordinator's position belongs to other targets than this sink's.
+    /// The description of the conflict, if the stored position belongs to other tables or topics than this sink's.
     pub(crate) fn new_targets(&self, lineage: &Lineage) -> Option<String> {
         lineage.other_targets(&self.targets).filter(|_| !self.allows_new_targets)
     }
@@ -77,7 +75,6 @@ impl Destination {
         how
     }
 
-    /// Removes the staged data of an aborted transaction.
     pub(crate) async fn remove_staged(
         &self,
         limit: RetryLimit,
@@ -97,7 +94,6 @@ impl Destination {
         self.sink_call("sink.list_visible", limit, || self.committer.list_visible(client)).await
     }
 
-    /// Repeats a call of the sink after temporary errors, until the limit.
     pub(crate) async fn sink_call<T: Send, Fut: Future<Output = Result<T, SinkError>> + Send>(
         &self,
         call: &'static str,
@@ -123,7 +119,6 @@ impl Destination {
         self.sink_call(call, limit, once).await?
     }
 
-    /// Like [`retry`](Self::retry), for steps that use the destination's records.
     pub(crate) fn retry_claims<T: Send, Fut: Future<Output = Result<T>> + Send>(
         &self,
         limit: RetryLimit,
@@ -132,7 +127,6 @@ impl Destination {
         self.retry("sink.claims", limit, attempt)
     }
 
-    /// Like [`list_visible`](Self::list_visible), without retries.
     pub(crate) async fn visible_once(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>> {
         let visible = self.committer.list_visible(client).await;
         visible.map_err(|error| RuntimeError::Sink { call: "sink.list_visible", error })

@@ -12,7 +12,6 @@ use crate::{
     error::{Cause, Certainty, SinkError, tried},
 };
 
-/// Repeats a call of a sink until it settles or the limit is reached.
 pub(crate) async fn sink_call<T: Send, Fut: Future<Output = Result<T, SinkError>> + Send>(
     call: &'static str,
     delays: RetryDelays,
@@ -23,7 +22,7 @@ pub(crate) async fn sink_call<T: Send, Fut: Future<Output = Result<T, SinkError>
     settled.map_err(|error| RuntimeError::Sink { call, error })
 }
 
-/// As [`sink_call`], for callers with errors of their own.
+/// Like [`sink_call`], but returns the sink's own error.
 pub(crate) async fn until_sink_settles<T: Send, Fut: Future<Output = Result<T, SinkError>> + Send>(
     call: &'static str,
     delays: RetryDelays,

@@ -22,35 +22,31 @@ pub(crate) struct Status(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     progress: watch::Sender<Progress>,
-    /// Every record checks this, and a lock would be a large part of its cost.
+    /// Whether `progress` has an error. Every record checks this, and a lock would be a large part of its cost.
     has_failed: AtomicBool,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Progress {
-    /// The error that stopped the runtime.
     pub(crate) error: Option<RuntimeError>,
     /// The failure of a commit or a check in the background, which no call may have returned yet.
     pub(crate) background_error: Option<RuntimeError>,
-    /// The number of queued commits.
     pub(crate) queued: usize,
     /// Whether the prepared transactions that no snapshot names are being settled.
     pub(crate) is_settling: bool,
     /// The newest transaction that is published and acknowledged.
     pub(crate) finished: Option<TxnId>,
-    /// How many commits found the data visible.
+    /// The number of commits whose output was already published.
     pub(crate) already: u64,
 }
 
 impl Progress {
-    /// The queued commits. The settling counts as one more.
     pub(crate) fn unfinished(&self) -> usize {
         self.queued + usize::from(self.is_settling)
     }
 }
 
 impl Status {
-    /// Fails once the runtime has stopped.
     pub(crate) fn check(&self) -> Result<()> {
         if !self.0.has_failed.load(Ordering::Acquire) {
             return Ok(());
@@ -94,7 +90,7 @@ impl Status {
         self.0.progress.borrow().clone()
     }
 
-    /// Waits until fewer than `count` commits are queued, or the runtime has stopped.
+    /// Waits until fewer than `count` commits are queued, or the runtime has stopped. With 1, all are published.
     pub(crate) async fn until_fewer_than(&self, count: usize) -> Result<()> {
         let mut progress = self.0.progress.subscribe();
         // This cannot fail, because the sender lives as long as `self`.

@@ -35,7 +35,6 @@ impl Loss {
         RuntimeError::Sink { call, error: error.attach(self) }
     }
 
-    /// The loss that an error reports, if any.
     pub(crate) fn of(error: &RuntimeError) -> Option<Self> {
         match error {
             RuntimeError::Sink { error, .. } if error.is_lost() => {
@@ -131,6 +130,7 @@ impl RuntimeError {
     pub(crate) fn with_remedy_for_loss(self, remedy: &str) -> Self {
         match self {
             Self::Sink { call, error: SinkError::Rejected(cause) } if cause.is_lost() => {
+                // Ids grow with time, so a new one is above those of all commits so far.
                 let now = super::show(&IdSource::above([]).draw().ok());
                 let accept = format!(
                     "To continue with a gap, set accept_loss_through to {now}, which covers all commits so far"
@@ -150,7 +150,7 @@ impl RuntimeError {
     /// The scope of a permanent error from staging records; `None` for every other error.
     pub(crate) fn staging_scope(&self) -> Option<ErrorScope> {
         let Self::Sink { error, .. } = self else { return None };
-        // A search would blame whichever input comes second.
+        // No single record is at fault here. A search for one would blame whichever input comes second.
         if self.is_marked::<crate::error::SharedTransaction>() {
             return None;
         }
@@ -170,18 +170,15 @@ impl RuntimeError {
         error.blockage().filter(|_| *call == WriterCall::Write.name())
     }
 
-    /// Whether the sink's error has this mark.
     pub(crate) fn is_marked<Mark: std::any::Any>(&self) -> bool {
         matches!(self, Self::Sink { error, .. } if error.attached::<Mark>().is_some())
     }
 
-    /// See [`SinkError::record_index`].
     pub(crate) fn record_index(&self) -> Option<usize> {
         let Self::Sink { error, .. } = self else { return None };
         error.record_index()
     }
 
-    /// Whether a call of the sink has failed permanently.
     pub(crate) fn is_sink_rejection(&self) -> bool {
         matches!(self, Self::Sink { error: SinkError::Rejected(_), .. })
     }

@@ -329,7 +329,6 @@ fn restored_checkpoint(restored: &Option<CheckpointId>) -> String {
     restored.map_or_else(|| "no checkpoint".to_owned(), |id| format!("checkpoint {id}"))
 }
 
-/// Formats the first few transactions.
 fn named(txns: &[(ClientName, TxnId)]) -> String {
     let named: Vec<_> = txns.iter().take(3).map(|(client, id)| format!("{id} of {client}")).collect();
     format!("{}{}", named.join(", "), if txns.len() > named.len() { ", ..." } else { "" })

@@ -33,7 +33,6 @@ impl Writer {
         std::mem::take(&mut self.0)
     }
 
-    /// Returns the bytes so far, followed by their checksum.
     pub(crate) fn finish_with_checksum(&mut self) -> Vec<u8> {
         let checksum = crc32fast::hash(&self.0);
         self.u32(checksum).finish()

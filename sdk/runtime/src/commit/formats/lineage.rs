@@ -104,7 +104,7 @@ impl Lineage {
         })
     }
 
-    /// Releases up to 0.7.0 stored these texts unmasked, and each commit inherits them.
+    /// Masks secrets in the texts. Releases up to 0.7.0 stored them unmasked, and each commit inherits them.
     fn with_masked_errors(mut self) -> Self {
         for action in &mut self.actions {
             action.effect = history_text(&action.effect);
@@ -114,7 +114,7 @@ impl Lineage {
         self
     }
 
-    /// The lineage that the successor of this commit inherits.
+    /// The lineage that the successor of this commit inherits. If this commit has output, it becomes `previous`.
     pub(crate) fn after(txn: TxnId, payload: &Payload) -> Result<Self> {
         let envelope = Envelope::from_payload(payload)?;
         let mut lineage = Self::of(&envelope)?;
@@ -150,7 +150,7 @@ impl Lineage {
         self.targets = if targets.len() > MAX_TARGETS { Vec::new() } else { targets.iter().map(checksum).collect() };
     }
 
-    /// Says that the earlier output is in none of these targets. A job may gain or lose some.
+    /// Describes the conflict if the earlier output is in none of these targets. A job may gain or lose some.
     pub(crate) fn other_targets(&self, targets: &[String]) -> Option<String> {
         let is_known = self.previous.is_some() && !self.targets.is_empty() && !targets.is_empty();
         let is_shared = targets.iter().any(|target| self.targets.contains(&checksum(target)));
@@ -161,7 +161,8 @@ impl Lineage {
         Some(format!("a job of this name has written to {earlier}, and this one writes to {}", targets.join(", ")))
     }
 
-    /// Any command of release 0.3.0 may have moved the position away from input that is gone.
+    /// Whether the output has rows that the position does not account for. Release 0.3.0 did not store this, and any of
+    /// its commands may have moved the position away from input that is gone.
     pub(crate) fn has_other_input(&self) -> bool {
         self.notes.has_other_input.unwrap_or(!self.actions.is_empty())
     }
@@ -172,7 +173,9 @@ impl Lineage {
         self.actions.truncate(MAX_ACTIONS);
     }
 
-    /// Adds as much of the lineage to a commit as fits. A commit that fits without it never fails because of it.
+    /// Encodes a commit with the first form of the lineage that fits the payload limit, so that the lineage never fails
+    /// a commit. The forms are: all of it; all but the predecessor's handle; only the predecessor's id and places,
+    /// `accepted` and `is_engine`; and none. A lineage that has only defaults is not stored.
     pub(crate) fn payload(&self, mut envelope: Envelope) -> Result<Payload> {
         let without_handle = || self.previous.clone().map(|write| Write { handle: String::new(), ..write });
         let Self { accepted, is_engine, .. } = *self;
@@ -185,11 +188,12 @@ impl Lineage {
                 return Ok(payload);
             }
         }
+        // An engine's empty position only carries the lineage. Without `is_engine`, it would pass for a job's.
         envelope.position.take_if(|_| is_engine);
         Envelope { lineage: None, ..envelope }.to_payload()
     }
 
-    /// The payload of an engine's transaction. It has a lineage only if the sink has claims.
+    /// The payload of an engine's transaction. It has a lineage only if the sink has claim stores, and so `places`.
     pub(crate) fn engine_payload(&self, slot: Slot, checkpoint: CheckpointId, handle: Vec<u8>) -> Result<Payload> {
         if self.places.is_empty() {
             return Envelope::new(slot, Some(handle), None).to_payload();

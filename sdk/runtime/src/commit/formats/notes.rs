@@ -47,7 +47,8 @@ impl Notes {
         self.replayed.iter().any(|commits| commits.after < Some(txn) && txn <= commits.through)
     }
 
-    /// If there are too many ranges, the oldest two become one that also covers the commits between them.
+    /// Notes that the input of the commits in `(after, through]` is read again, which outdates their dead letters. If
+    /// there are too many ranges, the oldest two become one that also covers the commits between them.
     pub(crate) fn replay(&mut self, after: Option<TxnId>, through: TxnId) {
         let is_covered = |old: &Commits| old.after <= after && through <= old.through;
         if after >= Some(through) || self.replayed.iter().any(is_covered) {

@@ -1,5 +1,4 @@
-//! The payload that the coordinator stores with a transaction. It holds everything that another process needs to finish
-//! the transaction.
+//! The payload that the coordinator stores with a transaction: all that another process needs to finish it.
 //!
 //! ```text
 //! payload   version u8 = 1  kind u8  slot u32  handleLength u32  handle (JSON)
@@ -22,7 +21,6 @@ const HANDLE: u8 = 1;
 const HANDLE_AND_POSITION: u8 = 2;
 const POSITION: u8 = 3;
 
-/// A payload as the runtime writes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Envelope {
     pub(crate) slot: Slot,
@@ -41,7 +39,6 @@ impl Envelope {
         Self { slot, decider: None, handle, position, lineage: None }
     }
 
-    /// Encodes the payload, or fails if it is too large.
     pub(crate) fn to_payload(&self) -> Result<Payload> {
         let mut writer = Writer::default();
         let kind = match (&self.handle, &self.position) {
@@ -88,8 +85,7 @@ impl Envelope {
     }
 }
 
-/// Encodes a handle and verifies the round trip. A handle that another process would decode wrongly, or not at all,
-/// thus fails before the commit decision.
+/// Encodes a handle and verifies the round trip, so that an undecodable handle fails before the decision.
 pub(crate) fn encode_handle(handle: &dyn AnyHandle) -> Result<Vec<u8>> {
     let encoded: Box<str> = handle::encode(handle).map_err(undecodable_handle)?.into();
     Ok(encoded.into_boxed_bytes().into_vec())

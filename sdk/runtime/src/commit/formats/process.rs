@@ -1,5 +1,4 @@
-//! Checks whether the process that wrote a claim still runs. Only commands use this: exactly once does not depend on
-//! it.
+//! Checks whether the process that wrote a claim still runs. Only commands use this; exactly once does not need it.
 
 use std::{
     collections::BTreeSet,
@@ -56,7 +55,7 @@ impl Process {
 /// `None` if the process has ended, also while it is a zombie.
 fn start_time(id: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-    // The command name before these fields may contain anything.
+    // The command name before these fields may contain anything. In proc(5), `state` is field 3 and `starttime` 22.
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     fields.next().filter(|state| *state != "Z")?;
     fields.nth(18).map(str::to_owned)

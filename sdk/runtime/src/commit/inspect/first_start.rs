@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl DynSinkBuilder {
-    /// Whether the program has left this rule in force, and the sink takes part in it.
+    /// Whether existing rows forbid a first start: no setting waives the rule, and the sink has a probe for them.
     pub(crate) fn guards_rows(&self) -> bool {
         let settings = &self.settings;
         let is_waived = settings.first_start || settings.accept_unknown_data || settings.accepted_through.is_some();
@@ -67,7 +67,7 @@ impl DynSinkBuilder {
         Ok(true)
     }
 
-    /// The client's inspection, if it may start over despite this error of `open`.
+    /// The client's inspection, if `open` has failed only because of traces, so that the client may start over.
     pub(crate) async fn only_traces(&self, client: &ClientName, error: &RuntimeError) -> Result<Option<Inspection>> {
         let settings = &self.settings;
         let may_be_first = settings.opener.as_ref().map_or(settings.first_start, |opener| opener.may_be_first());
@@ -116,7 +116,6 @@ impl DynSinkBuilder {
         })
     }
 
-    /// The rows in the main destination; `None` if the sink cannot tell.
     pub(crate) async fn rows(&self) -> Option<Rows> {
         let mut capabilities = self.sink.capabilities();
         capabilities.complete_probes();
@@ -124,7 +123,6 @@ impl DynSinkBuilder {
     }
 }
 
-/// The error for [`DynSinkBuilder::starts_on_rows`].
 pub(crate) fn rows_without_position(client: &ClientName) -> RuntimeError {
     Conflict::HasRows.error(client, format!("job {client} has no stored position, but its output is not empty"))
 }

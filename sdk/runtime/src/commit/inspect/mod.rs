@@ -1,4 +1,5 @@
-//! Reads a client's state from the coordinator and the destination for a command. It fences nothing and writes nothing.
+//! Reads a client's state from the coordinator and the destination, without fencing or writing. An operator's command
+//! uses this for its preview, and a starting copy for its checks. `claims/mod.rs` describes the records that it reads.
 
 mod first_start;
 mod preflight;
@@ -63,12 +64,11 @@ impl Inspector {
         self.settings.open_limit()
     }
 
-    /// A claim that is never written. It only compares the records of others with its own.
+    /// A claim that is never written, and only compares the records of others with its own. Epoch 0 means never opened.
     fn claim_at(&self, client: &ClientName, epoch: Option<Epoch>) -> WriterClaim {
         WriterClaim::new(&self.destination, self.authority.clone(), client, epoch.unwrap_or(Epoch::new(0)))
     }
 
-    /// The client's state and its unfinished transactions, as its authority has them.
     async fn read(&self, limit: RetryLimit, client: &ClientName) -> Result<(Inspection, Vec<Txn>)> {
         let Some(coordinator) = self.authority.coordinator() else { return self.read_heads(client).await };
         let api = coordinator.with_retry_limit(limit);
@@ -91,7 +91,7 @@ impl Inspector {
         Ok((found, recorded.unfinished(client)?))
     }
 
-    /// The limit of the first call for a client, which starts once the sink has read its records.
+    /// Lets the sink read the client's records ahead, which has no deadline. The returned limit starts after that.
     async fn limit_for(&self, client: &ClientName) -> RetryLimit {
         self.services.catch_up(client).await;
         self.limit()
@@ -202,6 +202,7 @@ impl Inspector {
             else {
                 continue;
             };
+            // A process on another host cannot be checked. It counts unless a later epoch or the lock excludes it.
             let is_ours = other.store == claim.id.store && other.epoch <= claim.id.epoch;
             let is_fenced = is_ours && (self.is_exclusive || other.epoch < claim.id.epoch);
             let liveness = process.map_or(Liveness::Unknown, |process| process.liveness(other.token));

@@ -19,7 +19,6 @@ use crate::{
 };
 
 impl DynSinkBuilder {
-    /// Runs the sink's [start checks](crate::author::Capabilities::start_check).
     pub(crate) async fn check_start(&self, client: &ClientName) -> Result<()> {
         let services = self.sink.capabilities().services;
         let check = || services.check_start(client, self.settings.commits_directly);
@@ -53,7 +52,6 @@ impl DynSinkBuilder {
         self.check_before_takeover_within(client, self.settings.open_deadline).await
     }
 
-    /// The same, with another deadline for the sink's start checks.
     pub(crate) async fn check_before_takeover_within(
         &self,
         client: &ClientName,
@@ -75,6 +73,7 @@ impl DynSinkBuilder {
         }
     }
 
+    /// An inspector, if another copy may be running. Fails if this copy has the wrong destination, or a clone of it.
     async fn running_copy(&self, client: &ClientName) -> Result<Option<Inspector>> {
         let has_coordinator = self.authority.coordinator().is_some();
         if has_coordinator

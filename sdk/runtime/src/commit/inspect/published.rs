@@ -22,10 +22,8 @@ pub(crate) type LastPublished = Result<Option<Published>, String>;
 
 impl Inspector {
     /// Call this when the destination's last commit has failed because its staged data is lost. No listing shows that:
-    /// the marker of an expired upload is still there, for example.
-    ///
-    /// Returns `true` if none of its output is visible. [`published`](Self::published) then returns the commit before
-    /// it.
+    /// the marker of an expired upload is still there, for example. Returns `true` if none of its output is visible,
+    /// and [`published`](Self::published) then returns the commit before it.
     pub(crate) async fn disregard_lost_commit(&mut self, client: &ClientName) -> Result<bool> {
         let main = self.of_main_sink();
         let Ok(Some(last)) = main.published(client).await? else { return Ok(false) };
@@ -54,7 +52,7 @@ impl Inspector {
         !self.place.starts_with(&lineage.destination)
     }
 
-    /// A job that kept its state in the destination has also recorded where it moved without output.
+    /// Takes the position from the newest head record, if that is a commit without output which follows `published`.
     async fn follow_head(&self, claim: &WriterClaim, published: &mut Published) -> Result<()> {
         let last = HeadLog { claim }.read(Outcomes::Observe).await?.last;
         let Some(payload) = last.and_then(|last| last.payload) else { return Ok(()) };
@@ -124,7 +122,7 @@ impl Inspector {
             }
             return Ok(Ok(Some(published)));
         }
-        // The writer of a stray `done` may have gone on to remove the records of the replica's last commit.
+        // A `done` without its `commit` is from a failover. Its writer may have removed the records of the last commit.
         let stray = lists.iter().flat_map(|records| records.txns().filter(|txn| records.has(Key::Done(*txn)))).max();
         Ok(stray.map_or(Ok(None), |txn| Err(format!("it failed over during commit {txn}, and has no earlier record"))))
     }

@@ -1,8 +1,7 @@
 //! Opens a client whose coordinator and destination disagree, on condition that neither changes after its inspection.
 //!
-//! A command inspects the coordinator and the destination without opening the client. After confirmation, it opens the
-//! client on condition that the epoch and the last commit are unchanged. It then commits the new position without
-//! output.
+//! A command inspects both without opening the client. After confirmation, it opens the client if the epoch and the
+//! last commit are unchanged, and commits the new position without output.
 //!
 //! A command that resolves a stop records the newest transaction that it has seen as accepted, and drops the
 //! predecessor. `seek --to destination` takes the position and the predecessor from the newest `commit` record instead.
@@ -13,15 +12,8 @@
 //!
 //! A client without state repairs itself if its destination is new; see `inspect/first_start.rs`.
 //!
-//! `job/advice/diagnosis.rs` collects the facts about a stop: how the destination's last commit compares with the
-//! job's, whether it has rows, and whether the source can repeat its input. The pure function in `job/advice/remedy.rs`
-//! chooses the remedies from them.
-//!
-//! `skip` runs the ordinary driver twice. The first run aborts every checkpoint, and its error names the input. The
-//! second run may reject exactly that input.
-//!
-//! A claim names its process, so a command on the same host can tell whether the job still runs. For another host it
-//! cannot, and asks for `--force`. Exactly once does not depend on this, since a command fences like any other owner.
+//! A command on another host cannot tell whether the job still runs, and asks for `--force`. Exactly once does not
+//! depend on this, since a command fences like any other owner.
 
 use ratified_protocol::{ClientName, Code};
 

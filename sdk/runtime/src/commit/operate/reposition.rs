@@ -22,8 +22,7 @@ pub(crate) struct Revision {
     pub(crate) last: Option<TxnId>,
 }
 
-/// Fences the client's owner and commits a position. A client with an unfinished transaction counts as changed, because
-/// only its sink can finish that.
+/// Fences the client's owner and commits a position. An unfinished transaction needs the sink, so it is a conflict.
 pub(crate) async fn reposition(
     builder: &DynSinkBuilder,
     client: &ClientName,

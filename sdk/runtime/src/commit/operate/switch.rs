@@ -43,8 +43,7 @@ impl DynSinkBuilder {
         Ok((own.item.is_none() || coordinated.last_txn() > own.last_txn()).then_some(earlier))
     }
 
-    /// Fences the client's owner at this builder's coordinator, and finishes its commits. Returns what remains to be
-    /// [imported](Self::import), if the client has a position.
+    /// Fences the owner at this builder's coordinator, and finishes its commits. Returns the state to import, if any.
     pub(crate) async fn export(mut self, client: &ClientName) -> Result<Option<Imported>> {
         self.settings.action = Some(self.switch_action());
         self.settings.opener = Some(Arc::new(Ownership::new(Arc::default(), None)));

@@ -1,4 +1,7 @@
 //! The part of recovery that compares the destination with the client's commits, and takes the claim.
+//!
+//! A *repair* is an `open` that an operator has confirmed from a preview. It accepts all that the destination holds,
+//! and may *adopt* the destination's last commit as the job's own.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -93,8 +96,7 @@ impl DestinationCheck {
         }
     }
 
-    /// The commits that `open` has finished may have lost their output too, such as a direct commit to a replaced
-    /// table.
+    /// Checks the commits that `open` has finished. They may have lost their output too, as in a replaced table.
     pub(super) async fn check_finished_commits(&mut self, context: &OpenContext) -> Result<()> {
         let OpenContext { session, destination, .. } = context;
         if destination.accepted_losses.covers_any()
@@ -105,7 +107,6 @@ impl DestinationCheck {
         Ok(())
     }
 
-    /// A repair takes the claim whatever the destination holds, and accepts all of that.
     async fn accept_all(
         &mut self,
         context: &OpenContext,
@@ -212,7 +213,6 @@ fn check_preview(claim: &WriterClaim, repair: &Repair, lists: &[Records]) -> Res
     Err(RuntimeError::Contended { client: claim.client().clone() })
 }
 
-/// The error for another writer's data, which may be a successor's.
 async fn displaced(context: &OpenContext, claim: &WriterClaim, foreign: Foreign) -> RuntimeError {
     match context.successor_or_outage(claim.client(), claim.epoch).await {
         Some(error) => error,

@@ -17,7 +17,6 @@ use crate::{
     error::SinkError,
 };
 
-/// The ledger of a worker's own client.
 pub(super) fn engine_ledger(context: &OpenContext, rules: &RecoveryRules, opened: &Opened) -> Ledger {
     let may_commit =
         |state: &MaybeKnown<TxnState>| matches!(state.known(), Some(TxnState::Prepared | TxnState::Committing));
@@ -62,7 +61,7 @@ pub(super) async fn check_client(
     Ok(())
 }
 
-/// The client's last commit, unless `accept_rewind` waives the check.
+/// The client's last commit. `accept_rewind` waives its check, but `accept_rewind_to`, which sets `after`, does not.
 fn required_commit(context: &OpenContext, rules: &RecoveryRules, opened: &Opened) -> Option<Write> {
     let is_waived = matches!(rules, RecoveryRules::Engine { accept_rewind: true, .. })
         && context.settings.accepted_losses.after.is_none();
@@ -88,8 +87,7 @@ async fn newest_write(
     Ok(payload.and_then(|payload| Lineage::after(id, &payload).ok()?.previous))
 }
 
-/// Publishes a decided transaction of an earlier owner of any client. `payload` is `None` once the transaction is
-/// acknowledged.
+/// Publishes a decided transaction of any client's earlier owner. `payload` is `None` once that is acknowledged.
 pub(crate) async fn replay(
     session: &Session,
     limit: RetryLimit,
@@ -102,8 +100,7 @@ pub(crate) async fn replay(
     let claim = session.finisher(&txn.client, txn.epoch);
     let lists = destination.retry_claims(limit, || claim.records.list()).await?;
     let all = |holds: &dyn Fn(&Records) -> bool| !lists.is_empty() && lists.iter().all(holds);
-    // Consumers may remove published output. Whether an acknowledged commit is lost is for the client's owner to
-    // tell, from the records.
+    // Consumers may remove published output. Only the client's owner checks whether an acknowledged commit is lost.
     let was_published = if payload.is_some() { all(&|records| records.is_done(id)) } else { !lists.is_empty() };
     let is_recorded = all(&|records| records.evidence(id) == Evidence::Published);
     let result = match payload {

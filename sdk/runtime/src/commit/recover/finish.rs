@@ -50,7 +50,6 @@ pub(crate) enum Finished {
     ReadAgain,
 }
 
-/// What is known about the transactions to finish.
 pub(super) struct Unfinished<'a> {
     pub(super) context: &'a OpenContext,
     pub(super) rules: &'a RecoveryRules,
@@ -59,7 +58,6 @@ pub(super) struct Unfinished<'a> {
     pub(super) last_committed: BTreeMap<ClientName, TxnId>,
 }
 
-/// A transaction as its authority has listed it.
 fn listed<'a>(clients: &'a [Opened], (id, client): &TxnRef) -> Option<(&'a Opened, &'a Txn)> {
     let opened = clients.iter().find(|opened| opened.owner.client == *client)?;
     Some((opened, opened.unfinished.iter().find(|txn| txn.txn_id == *id)?))
@@ -173,7 +171,7 @@ impl Finisher {
                 applied => return applied,
             }
         }
-        // The commit ends without its output.
+        // A repair discards this commit, or its loss is accepted. It ends without its output.
         all.context.try_remove_staged(txn).await?;
         authority.ack(*limit, txn, Outcome::Committed).await?;
         self.report.dropped.push(reported(key));

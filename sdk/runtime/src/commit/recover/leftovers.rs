@@ -1,5 +1,4 @@
-//! Cleans up the transactions that only the pending store or the sink remembers. Both are hints, so each outcome is
-//! looked up at the authority.
+//! Cleans up what only the pending store or the sink remembers. Both are hints, so the authority gives each outcome.
 
 use std::collections::BTreeSet;
 
@@ -35,10 +34,10 @@ impl Leftovers<'_> {
         self.clean_up_staged().await
     }
 
-    /// Applies the outcome of each pending id, and removes the id.
     async fn settle_pending(&mut self, named: &[SnapshotElement]) -> Result<()> {
         let owner = &self.opened.owner;
         let is_named = |id: TxnId| named.iter().any(|element| element.txn_id == id && element.client == owner.client);
+        // The recovery plan has finished these by now, except for those that it left alone.
         let finished: BTreeSet<_> = self.opened.unfinished.iter().map(|txn| txn.txn_id).collect();
         let left_alone: BTreeSet<_> = self.report.left_alone.iter().cloned().collect();
         for (id, handle) in owner.pending.contents().entries {
@@ -137,8 +136,7 @@ impl Leftovers<'_> {
         Ok(())
     }
 
-    /// The transaction's barrier did not finish, so its records are read again. Returns `false` if the sink fails to
-    /// remove it.
+    /// Returns `false` if the sink rejects the removal. The barrier did not finish, so the records are read again.
     async fn remove_at_least_once(&mut self, id: TxnId) -> Result<bool> {
         let owner = &self.opened.owner;
         match self.context.destination.remove_staged(self.context.limit, &owner.context(id), None).await {

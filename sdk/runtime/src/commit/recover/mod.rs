@@ -78,13 +78,11 @@ impl Recovery {
         result
     }
 
-    /// Takes a client's next epoch.
     pub(crate) async fn open_client(&self, client: ClientToOpen) -> Result<Opened> {
         self.context.authority.open(&self.context, client).await
     }
 
-    /// Recovers these clients, of which the first is the one that this process writes to. `named` are the transactions
-    /// in an engine's snapshots.
+    /// Recovers these clients. This process writes to the first. `named` has the transactions in an engine's snapshots.
     pub(crate) async fn recover(
         &mut self,
         clients: &mut [Opened],
@@ -115,7 +113,6 @@ impl Recovery {
         matches!(self.rules, RecoveryRules::LastCommit)
     }
 
-    /// Fails if the sink has transactions that the authority does not know.
     async fn check_unknown_data(&self, clients: &mut [Opened], findings: &mut RecoveryInput) -> Result<()> {
         let settings = &self.context.settings;
         for client in &mut *clients {
@@ -148,7 +145,7 @@ impl Recovery {
         let mut visible = destination.list_visible(*limit, &opened.owner.client).await?;
         if self.is_job() {
             for txn in &opened.unfinished {
-                // Settling compares a direct commit with the sink.
+                // A direct commit can be visible before the authority knows that. `settle_earlier` checks it.
                 if direct_payload(&**authority, *limit, txn).await?.is_some()
                     && let Some(visible) = &mut visible
                 {
@@ -171,8 +168,7 @@ impl Recovery {
         Ok(OwnedClient { client: opened.owner.client.clone(), unfinished, newest, visible, staged })
     }
 
-    /// Fences earlier owners in the sink, and settles their direct commits. An engine's worker claims only its own
-    /// client.
+    /// Fences earlier owners in the sink, and settles their direct commits. A worker claims only its own client.
     async fn fence(&mut self, opened: &mut Opened, is_claimed: bool) -> Result<Finished> {
         let context = &self.context;
         if is_claimed {
@@ -206,7 +202,7 @@ impl Recovery {
     ) -> Result<(Transactions, OpenReport)> {
         let OpenContext { session, settings, sink, limit, .. } = self.context;
         let writing = settings.for_writing();
-        // Most steps write nothing, and must work while a table is missing.
+        // `action` is set for an operator's command. Most write no output, and must work while a table is missing.
         let writer = match settings.action {
             Some(_) => None,
             None => Some(Writer::create(&session.destination, &*sink, &writing, limit).await?),

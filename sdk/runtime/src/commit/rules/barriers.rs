@@ -17,7 +17,6 @@ use crate::commit::{
 pub struct Barriers<T> {
     /// The checkpoint of the last barrier, or the restored checkpoint before the first barrier.
     newest: Option<CheckpointId>,
-    /// Whether the last barrier ended the input.
     is_final: bool,
     max_prepared: usize,
     /// The transactions that no completed checkpoint covers yet, each with the checkpoint it was prepared for.

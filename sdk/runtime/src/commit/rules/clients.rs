@@ -25,8 +25,7 @@ pub struct ClientToOpen {
     pub may_create: bool,
 }
 
-/// Returns a listed client with its slot. Returns `None` if it belongs to another sink, or if it is forgotten, which
-/// means that only its tombstone is left.
+/// Returns a listed client with its slot. `None` if it belongs to another sink, or only its tombstone is left.
 pub fn filter_sink_client(name: &SinkName, item: ClientItem) -> Option<(Slot, ClientItem)> {
     let slot = name.slot_of(&item.client_name)?;
     (!item.forgotten).then_some((slot, item))

@@ -68,12 +68,12 @@ pub(crate) enum Condition {
 /// Why a process may not take the next epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Obstacle {
+    /// Another process has a later epoch than the condition allows.
     Successor,
     /// The destination no longer has this process's records.
     Restored,
 }
 
-/// The head records in a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Heads(Vec<Head>);
 
@@ -93,8 +93,9 @@ impl Heads {
         self.epoch() > Some(epoch)
     }
 
-    /// The record that requests the next epoch, which is also above `floor`.
+    /// The record that requests the next epoch. That is also above `floor`, the epoch of state that is kept elsewhere.
     pub(crate) fn request(&self, token: u64, condition: Condition, floor: Option<Epoch>) -> Result<Head, Obstacle> {
+        // The highest epoch that another process may have.
         let required = match condition {
             Condition::Always => u64::MAX,
             Condition::Owning(epoch) => epoch.as_u64(),
@@ -122,8 +123,8 @@ impl Heads {
         self.0.contains(&head) && holds_epoch && !self.supersede(Epoch::new(head.epoch))
     }
 
-    /// The heads with a value, newest first. The flag is set if a crash can have cut the value short: earlier records
-    /// are removed only once it is complete.
+    /// The heads with a value, newest first; number 0 is only a request. The flag is set if a crash can have cut the
+    /// value short. That needs an earlier record, because those are removed only once the value is complete.
     pub(crate) fn written(&self) -> impl Iterator<Item = (Head, bool)> {
         self.0.iter().enumerate().rev().filter(|(_, head)| head.number > 0).map(|(index, head)| (*head, index > 0))
     }
@@ -152,6 +153,7 @@ impl HeadCommit {
 
     /// As a coordinator would report the commit that precedes checkpoint `next`.
     pub(crate) fn reported(self, next: u64) -> LastCommitted {
+        // A UUIDv7 starts with 48 bits of Unix milliseconds.
         let millis = self.txn.as_uuid().as_u128() >> 80;
         let time = WallTime::from_unix_millis(millis.try_into().unwrap_or_default());
         let mut last = LastCommitted::new(self.txn, time, EndReason::Client);

@@ -61,7 +61,6 @@ impl RecoveryRules {
         matches!(self, Self::Engine { named, .. } if named.contains(key))
     }
 
-    /// Returns the newest transaction of `client` that a restored snapshot lists.
     fn newest_named(&self, client: &ClientName) -> Option<TxnId> {
         match self {
             Self::Engine { named, .. } => named.iter().filter(|(_, owner)| owner == client).map(|(id, _)| *id).max(),
@@ -239,7 +238,6 @@ pub fn plan(rules: &RecoveryRules, findings: &RecoveryInput) -> Result<Vec<Recov
     Ok(commits.into_values().chain(after_commits).collect())
 }
 
-/// How recovery treats a prepared transaction.
 #[derive(PartialEq, Eq)]
 enum Resolution {
     Commit,
@@ -249,7 +247,6 @@ enum Resolution {
     Fail,
 }
 
-/// Chooses how recovery treats a transaction that was prepared for `checkpoint`.
 fn resolve_prepared(rules: &RecoveryRules, key: &TxnRef, checkpoint: Option<CheckpointId>) -> Resolution {
     // Without a restored checkpoint, the transaction's input is read again.
     let RecoveryRules::Engine { restored: Some(restored), share, unnamed, .. } = rules else {

@@ -38,7 +38,7 @@ pub(crate) struct Coordinator {
     pub(crate) api: CoordinatorApi,
     /// It runs in this process, which holds the lock of its state directory.
     pub(crate) is_embedded: bool,
-    /// The store identity that each client's pending store has.
+    /// The identity of the coordinator's store, as last written to each client's pending store.
     noted_stores: Mutex<BTreeMap<ClientName, StoreIdentity>>,
 }
 
@@ -162,6 +162,7 @@ impl Fencing for Coordinator {
     async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool> {
         match self.api.with_retry_limit(limit).get(&records.client, id, None).await {
             Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => Ok(false),
+            // Only a transaction that was begun can expire.
             Err(error) if error.code() != Some(Code::OutcomeExpired) => Err(error.into()),
             _ => Ok(true),
         }

@@ -30,7 +30,6 @@ use crate::{
 
 const SETTLE: &str = "sink.settle";
 
-/// Asks the deciding sink for the outcome. The sink first ends the transaction, or waits for its end.
 pub(crate) async fn settle(
     destination: &Destination,
     limit: RetryLimit,
@@ -85,7 +84,6 @@ pub(crate) fn missing(txn: &TxnContext, payload: &Payload) -> RuntimeError {
     Loss::Unpublishable.error(SinkError::lost(fact))
 }
 
-/// The ledger of a job, from its last commit and its unfinished transactions.
 pub(crate) async fn load_ledger(
     authority: &dyn Decisions,
     limit: RetryLimit,
@@ -108,6 +106,7 @@ pub(crate) async fn load_ledger(
             ledger.undecided.insert(txn.txn_id, payload);
         }
     }
+    // The authority's last commit is not published yet, so the destination must have the one before those.
     if let Some(oldest) = ledger.decided.values().next() {
         ledger.published = Lineage::of(&Envelope::from_payload(oldest)?)?.previous;
     }

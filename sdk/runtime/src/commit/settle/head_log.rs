@@ -1,4 +1,4 @@
-//! Reads and writes the head records of a job that keeps its state in the destination.
+//! Reads and writes the head records of a job without a coordinator. `rules/heads.rs` has their format and rules.
 
 use std::collections::BTreeSet;
 
@@ -90,7 +90,7 @@ impl HeadLog<'_> {
         Err(store_error(SinkError::determinate(format!("the records of {} keep changing", self.claim.client()))))
     }
 
-    /// Returns the head's epoch and number, or `None` if it was replaced meanwhile.
+    /// Returns the head's epoch and number: `(0, 0)` without a head, and `None` if it was replaced meanwhile.
     async fn read_head(&self, found: &mut Recorded) -> Result<Option<(u64, u64)>> {
         for (head, may_be_torn) in heads_in(&found.lists).written() {
             let values = self.claim.records.values(Key::Head(head)).await?;
@@ -105,6 +105,7 @@ impl HeadLog<'_> {
                     found.last = value.commit.map(|commit| commit.reported(head.number));
                     return Ok(Some((head.epoch, head.number)));
                 }
+                // A crash leaves incomplete JSON, and the head before it then counts. `Data` is another format.
                 Some(Err(error)) if !may_be_torn || error.classify() == Category::Data => {
                     let why = format!("{error}; use the release that wrote {}, or restore it", Key::Head(head));
                     return Err(RuntimeError::Undecodable { what: "head record", why });
@@ -126,7 +127,7 @@ impl HeadLog<'_> {
                 return Ok(false);
             }
             let value = values.iter().find_map(|value| serde_json::from_slice::<CommitValue>(value).ok());
-            // The writer of a head has ended the transactions of all earlier epochs.
+            // `sequence` has the record's epoch and number. A head's writer has ended all transactions before it.
             let Some(CommitValue { payload, sequence: Some(sequence), .. }) = value else { continue };
             if sequence <= head || !is_direct(&payload) {
                 continue;
@@ -152,8 +153,7 @@ impl HeadLog<'_> {
         Ok(self.claim.visible().await?.is_some_and(|visible| visible.contains(&txn)))
     }
 
-    /// Writes a head with the ledger's next checkpoint, and removes the earlier ones once it is decided. It is decided
-    /// unless the listing that follows has a later epoch.
+    /// Writes a head, and removes the earlier ones once it is decided: if the listing that follows has no later epoch.
     pub(crate) async fn write_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<()> {
         let (head, lists) = self.put_head(token, commit).await?;
         self.decide_head(head, &lists).await
@@ -170,7 +170,6 @@ impl HeadLog<'_> {
         if heads_in(&lists).decide(head) { Ok(false) } else { Err(restored(claim.client())) }
     }
 
-    /// Also returns the listing that followed the write.
     async fn put_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(Head, Vec<Records>)> {
         let claim = self.claim;
         let head = Head { epoch: claim.epoch.as_u64(), number: claim.ledger().next_checkpoint, token };
@@ -194,7 +193,6 @@ impl HeadLog<'_> {
     }
 }
 
-/// The error of an owner whose own records are gone.
 pub(crate) fn restored(client: &ClientName) -> RuntimeError {
     let fact = format!("the latest records of {client} are gone, so it was restored or has failed over");
     Loss::DestinationBehind.error(SinkError::lost(fact))

@@ -109,7 +109,6 @@ impl Decisions for HeadRecords {
         Ok(())
     }
 
-    /// A direct commit has written its own record.
     async fn commit_prepared(&self, _: RetryLimit, client: &ClientName, id: TxnId, _: Option<Epoch>) -> Result<Txn> {
         self.note_commit(client, id);
         Ok(Txn::new(client.clone(), id, TxnState::Committing))

@@ -1,5 +1,4 @@
-//! Decides each transaction, and settles it if the response is lost. An outcome is learned by its id, and never
-//! guessed.
+//! Decides each transaction, and settles it (learns its outcome by its id) if the response is lost. It never guesses.
 //!
 //! | What decides | After a lost response | File |
 //! |---|---|---|
@@ -63,7 +62,6 @@ pub(crate) trait Decisions: Fencing {
     /// For what only a coordinator offers: engines, partitions that move between processes, and operators' requests.
     fn coordinator(&self) -> Option<&CoordinatorApi>;
 
-    /// The coordinator, for a feature that cannot work without one.
     fn require_coordinator(&self) -> Result<&CoordinatorApi> {
         let none = || Cause::new("the job keeps its state in its destination, and has no coordinator");
         self.coordinator().ok_or_else(|| RuntimeError::Setup(none()))
@@ -114,7 +112,6 @@ pub(crate) trait Decisions: Fencing {
     /// Reports that the sink has applied the outcome, so that the payload is no longer needed.
     async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<()>;
 
-    /// Fetches the payload that a listing has left out.
     async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>>;
 
     /// The fencing error, if a successor has ended this transaction. That explains a failure of the sink's writer.

@@ -20,13 +20,12 @@ pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_UNFINISHED_IN_RESPONSE: usize = 1000;
 const PAGE_SIZE: u32 = 1000;
 
-/// A client as the coordinator lists it.
 pub(crate) async fn client_item(api: &CoordinatorApi, client: &ClientName) -> Result<Option<ClientItem>, ApiError> {
+    // The listing is sorted by name, so the client itself comes before any longer name with this prefix.
     let query = ClientQuery { prefix: Some(client.to_string()), page_size: Some(1), ..ClientQuery::default() };
     Ok(api.clients(&query).await?.items.into_iter().find(|item| item.client_name == *client))
 }
 
-/// Like [`client_item`], with a short timeout.
 pub(crate) async fn find_owner(api: &CoordinatorApi, client: &ClientName) -> Result<Option<ClientItem>, ApiError> {
     client_item(&api.with_deadline(Instant::now() + LOOKUP_TIMEOUT), client).await
 }
@@ -39,7 +38,6 @@ pub(crate) fn whole<T>(call: &'static str, page: List<T>) -> Result<List<T>, Api
     }
 }
 
-/// Reads all pages of a listing.
 pub(crate) async fn list_transactions(api: &CoordinatorApi, mut query: TxnQuery) -> Result<Vec<Txn>, ApiError> {
     query.page_size = Some(PAGE_SIZE);
     let mut txns = Vec::new();

@@ -90,7 +90,7 @@ impl DynEngineSink {
             if builder.sink.capabilities().is_ordered {
                 return Err(RuntimeError::OrderedSink);
             }
-            // The coordinator does not know the output of this mode.
+            // The coordinator does not know the output of at-least-once mode.
             builder.settings.accept_unknown_data |= driver.mode == Mode::AtLeastOnce;
             let client = name.client(driver.worker.slot())?;
             let mut checker = builder.clone();
@@ -101,7 +101,7 @@ impl DynEngineSink {
             }
             let restore = Restore { driver, name, checkpoint: restored, named };
             let error = match boxed(restore.clone().open(builder.clone())).await {
-                // Without a transaction in the snapshots, the sink may be allowed to start over.
+                // With empty snapshots, the sink may start over in a new destination (`inspect/first_start.rs`).
                 Err(error) if restore.named.is_empty() => error,
                 opened => return opened,
             };
@@ -119,7 +119,6 @@ impl DynEngineSink {
         self.barriers.check_write()
     }
 
-    /// Ends a call with an error that stops the runtime.
     pub(crate) fn stop(&mut self, error: RuntimeError) -> BoxFuture<'_, Result<()>> {
         boxed(self.transactions.leave(Err(error)))
     }
@@ -224,7 +223,6 @@ fn drive(driver: &EngineDriven) -> Drive {
     Drive { deciding, labels: run.collect::<BTreeMap<_, _>>().try_into().unwrap_or_default() }
 }
 
-/// The checkpoint that a worker restores.
 #[derive(Clone)]
 struct Restore {
     driver: EngineDriven,

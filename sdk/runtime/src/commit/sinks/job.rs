@@ -34,7 +34,7 @@ pub(crate) struct DynJobSink {
     lineage: Lineage,
     /// A transaction that was flushed ahead of `commit`.
     sealed: Option<Sealed>,
-    /// Every commit has a transaction of the sink.
+    /// The sink stores the source position itself, so even a commit without output needs a transaction of the sink.
     pub(crate) tracks_position: bool,
 }
 
@@ -57,7 +57,7 @@ impl DynSinkBuilder {
                 opener.note_open();
                 opener.note_claim();
             }
-            // This run may write the rows of the earlier dead letters, so `redrive` must hold them back.
+            // This run may write the rows of the earlier dead letters, so the `redrive` command must hold them back.
             if let Some(newest) = found.newest_trace() {
                 sink.notes().replay(None, newest);
             }
@@ -91,7 +91,6 @@ impl DynJobSink {
         Ok(sink)
     }
 
-    /// Passes the committed position to the sink's next transactions.
     fn share_position(&mut self) {
         if self.tracks_position {
             self.transactions.committed = Some(Arc::new(CommittedPosition(self.position().map(Arc::from))));
@@ -187,12 +186,10 @@ impl DynJobSink {
         boxed(self.transactions.session.status.until_fewer_than(1))
     }
 
-    /// How many commits are decided and not visible and acknowledged.
     pub(crate) fn unfinished(&self) -> usize {
         self.transactions.session.status.now().queued
     }
 
-    /// As [`Self::close`], without waiting for queued commits.
     pub(crate) async fn close_at_once(mut self) -> Result<()> {
         self.transactions.settings.close_deadline = Duration::ZERO;
         self.close().await
@@ -226,8 +223,7 @@ impl DynJobSink {
         }
     }
 
-    /// Notes the rows that the destination has before the job's first, which no reload restores. If the probe fails, it
-    /// may have some.
+    /// Notes whether the destination has rows from before the job, which no reload restores. A failed probe means yes.
     pub(crate) async fn note_other_rows(&mut self) {
         let services = self.sink().capabilities().services;
         if self.lineage.notes.has_other_input != Some(true) && services.has_output().await.unwrap_or(true) {
@@ -261,7 +257,6 @@ impl DynJobSink {
         Chain::new(&*session.required_claim()?, settings.open_limit()).published_position().await
     }
 
-    /// Removes the client's records and markers from the destination.
     pub(crate) async fn forget(&mut self) -> Result<()> {
         let Transactions { session, settings, .. } = &self.transactions;
         let claim = session.required_claim()?;
@@ -276,7 +271,6 @@ impl DynJobSink {
         usize::try_from(self.transactions.bytes_per_record).unwrap_or(usize::MAX)
     }
 
-    /// The bytes of the open transaction, as far as the sink reports them.
     pub(crate) fn staged_bytes(&self) -> u64 {
         self.transactions.staged_bytes()
     }
@@ -299,7 +293,6 @@ impl DynJobSink {
         self.transactions.ensure_open().await
     }
 
-    /// See [`Transactions::reserve`].
     pub(crate) async fn reserve(&mut self) -> Result<()> {
         self.check()?;
         self.transactions.reserve().await
@@ -309,7 +302,6 @@ impl DynJobSink {
         self.transactions.is_open()
     }
 
-    /// Whether the sink's own transaction decides each commit.
     pub(crate) fn is_direct(&self) -> bool {
         self.transactions.decider.is_some()
     }
@@ -349,7 +341,7 @@ impl DynJobSink {
         self.transactions.leave::<()>(Err(error.clone())).await.err().unwrap_or(error)
     }
 
-    /// The rows of a second copy make this one's look like duplicates. Returns the error that names that copy.
+    /// The error that names a second copy of the job, if there is one. Its rows make this copy's look like duplicates.
     pub(crate) async fn displacement(&mut self) -> Option<RuntimeError> {
         boxed(rivals::displacement(&*self.transactions.session.claim()?)).await
     }
@@ -369,8 +361,7 @@ fn note_targets(recovery: &mut Recovery, client: &ClientName) -> Result<()> {
     Ok(())
 }
 
-/// Opens and recovers the client. That is repeated if a prepared transaction turns out to be committed, because the
-/// position has then moved.
+/// Opens and recovers the client, again if a prepared transaction turns out to be committed and moves the position.
 async fn open_client(recovery: &mut Recovery, client: &ClientName) -> Result<Opened> {
     for _ in 0..MAX_RECOVERY_ATTEMPTS {
         let may_create = recovery.context.settings.first_start;

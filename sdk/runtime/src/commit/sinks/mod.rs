@@ -1,6 +1,5 @@
-//! The two kinds of open sink, without their record type. Each opens its clients, and commits through `write/`.
-//!
-//! `job.rs` takes its own checkpoints. `engine.rs` follows those of a stream engine.
+//! The two kinds of open sink, without their record type. `job.rs` takes its own checkpoints, and `engine.rs` follows
+//! those of a stream engine. Each opens its clients, and commits through `write/`.
 
 mod engine;
 mod job;

@@ -29,7 +29,6 @@ pub(crate) struct Unnamed {
 }
 
 impl Unnamed {
-    /// Returns `None` if there is nothing to settle.
     pub(crate) fn watch(
         session: Arc<Session>,
         policy: UnnamedPolicy,

@@ -33,7 +33,6 @@ pub(super) struct WorkerOpen<'a> {
 }
 
 impl WorkerOpen<'_> {
-    /// Recovers all clients of the worker, and returns its own.
     pub(super) async fn run(mut self) -> Result<Opened> {
         for element in self.named {
             self.coordinator.expect_store(&element.store)?;
@@ -55,13 +54,13 @@ impl WorkerOpen<'_> {
         if let Some(store) = &self.recovery.context.pending.open(client).await?.contents().store {
             self.coordinator.expect_store(store)?;
         }
-        // A separate view of the store, so that `reopen_known_store` does not take this request for an earlier contact.
+        // With a separate tracker of the store's identity, `reopen_known_store` does not count this as a contact.
         let coordinator = self.coordinator.with_own_store_tracker();
         if let Some(store) = self.coordinator.known_store() {
             coordinator.expect_store(&store)?;
         }
         let findings = match self.survey(&coordinator).await {
-            // A restored store responds only to `open`, and no job runs on it before that.
+            // A coordinator with a restored store responds only to `open`, and no job runs on it before that.
             Err(RuntimeError::Coordinator(ApiError::StoreChanged { .. } | ApiError::Rejected(_))) => return Ok(()),
             findings => findings?,
         };
@@ -99,7 +98,6 @@ impl WorkerOpen<'_> {
         }
     }
 
-    /// The progress of all clients of the sink.
     async fn survey(&self, coordinator: &CoordinatorApi) -> Result<RecoveryInput> {
         let clients = clients_of(coordinator, self.name).await?;
         let mut findings = RecoveryInput::default();
@@ -115,7 +113,6 @@ impl WorkerOpen<'_> {
     }
 }
 
-/// Every client of the sink that is not forgotten.
 async fn clients_of(coordinator: &CoordinatorApi, name: &SinkName) -> Result<Vec<(Slot, ClientItem)>> {
     let mut query = ClientQuery { sink: Some(name.to_string()), page_size: Some(PAGE_SIZE), ..ClientQuery::default() };
     let mut clients = Vec::new();

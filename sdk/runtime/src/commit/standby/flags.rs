@@ -1,4 +1,5 @@
-//! The records by which commands and copies pause, park and wake a job. They only decide who tries to open it.
+//! The records by which commands and copies pause, park and wake a job. They only decide who tries to open it. A
+//! *parked* copy has stopped on an error, and waits for an operator's command instead of exiting.
 //!
 //! A claim store has no compare-and-set, so each kind of writer has its own record, and cannot undo another's change.
 //!
@@ -162,8 +163,7 @@ impl FlagStore {
         Ok(())
     }
 
-    /// A coordinator cannot read the destination, so its dashboard shows the owner of the client `NAME.standby`
-    /// instead.
+    /// A coordinator cannot read the destination, so the state is shown as the owner of the client `NAME.standby`.
     async fn update_dashboard(&self) {
         let Some(coordinator) = &self.coordinator else { return };
         let Ok(flags) = self.read().await else { return };

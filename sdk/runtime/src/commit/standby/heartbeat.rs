@@ -61,7 +61,6 @@ pub(crate) struct Heartbeat {
     _task: OwnedTask,
 }
 
-/// One process's record.
 pub(super) struct Record {
     store: Arc<dyn ClaimStore>,
     key: String,
@@ -86,7 +85,6 @@ impl Record {
         within(limit, self.store.put(&self.key, &value)).await
     }
 
-    /// Continues after a first beat.
     pub(super) fn keep_beating(mut self, timing: Timing) -> Heartbeat {
         let (stop, mut stopped) = oneshot::channel();
         let (report, removed) = oneshot::channel();
@@ -122,7 +120,6 @@ impl Heartbeat {
     }
 }
 
-/// All times follow from the timeout.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timing {
     pub(crate) timeout: Duration,
@@ -135,7 +132,7 @@ impl Timing {
         Self { timeout: timeout.clamp(Duration::from_secs(1), Duration::from_secs(86_400)) }
     }
 
-    /// The time between heartbeats, and the limit of each request.
+    /// The time between heartbeats, and the limit of each request. A third of the timeout tolerates a lost heartbeat.
     pub(crate) fn period(self) -> Duration {
         self.timeout / 3
     }

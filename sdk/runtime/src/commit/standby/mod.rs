@@ -7,7 +7,7 @@
 //! 3. It beats from before its `open` until it gives the job up, also during outages, in which it has no claim.
 //!
 //! Heartbeats are the records `alive_<token>` in the claim store of the client `NAME.standby`. Under the job's own
-//! client, a write would conflict with the open transaction of a one-trait sink, and would hide the restore of a lake
+//! client, a write would conflict with the open transaction of a `DirectSink`, and would hide the restore of a lake
 //! table. `flags.rs` has the other records of that client.
 
 mod flags;
@@ -40,7 +40,6 @@ use crate::{
 
 const PREFIX: &str = "alive_";
 
-/// One process's view of the replicas of a job.
 #[derive(Clone)]
 pub(crate) struct Replicas {
     builder: DynSinkBuilder,
@@ -78,7 +77,6 @@ impl Replicas {
         Ok(())
     }
 
-    /// Reads enough to tell whether the job is free.
     pub(crate) async fn read(&mut self) -> Result<()> {
         if let Some(key) = self.signs.key_to_follow(Instant::now()) {
             let read = within(self.timing.period(), self.store.get(&key)).await;
@@ -160,7 +158,6 @@ impl Replicas {
         self.signs.is_claimed()
     }
 
-    /// Starts the heartbeat of the command with this name.
     pub(crate) async fn announce_command(&self, name: &str) -> Result<Heartbeat> {
         self.announce_as(new_key(), Role::Command, Some(name.to_owned())).await
     }
@@ -178,8 +175,7 @@ impl Replicas {
         Ok(heartbeat)
     }
 
-    /// Puts a heartbeat in `own` if this process is the only candidate for a free job. A cancelled call may leave one
-    /// too.
+    /// Puts a heartbeat in `own` if this process is the only candidate for a free job. A cancelled call may leave one.
     pub(crate) async fn try_take(&mut self, own: &mut Option<Heartbeat>) -> Result<()> {
         let read = self.become_candidate(own).await;
         if read.is_ok() && self.is_free() {
@@ -197,14 +193,14 @@ impl Replicas {
         self.read_except(Some(&key)).await
     }
 
-    /// Removes the heartbeats of the last reading. A live process writes its own again.
+    /// Starts this process's turn: removes the heartbeats of the last reading. A live process writes its own again.
     pub(crate) async fn begin_term(&mut self) {
         for dead in self.signs.keys() {
             if !matches!(timeout(self.timing.period(), self.store.delete(dead)).await, Ok(Ok(()))) {
                 tracing::debug!(key = dead, "cannot remove an old heartbeat; the next takeover does");
             }
         }
-        // These readings say nothing about the time after this process's term.
+        // Forgets the readings, which say nothing about the time after this turn.
         self.signs.read_failed();
     }
 }

@@ -31,8 +31,7 @@ impl Signs {
     }
 
     pub(crate) fn observe(&mut self, now: Instant, reading: Reading) {
-        // The commits of an owner that has fallen silent count from its last heartbeat, so that they do not delay a
-        // takeover.
+        // A silent owner's commits are dated from its last heartbeat, so that they do not delay a takeover.
         let last_beat = self.followed.take().and_then(|key| {
             let (value, since) = self.heartbeats.get(&key)?;
             (reading.heartbeats.get(&key) == Some(value)).then_some(*since)
@@ -45,8 +44,8 @@ impl Signs {
         }
     }
 
-    /// The key of the newest heartbeat, unless its next beat is overdue. While it lasts, no listing can show a free
-    /// job.
+    /// The key of the newest heartbeat, unless its next beat is overdue. Beats come at a third of the timeout, so half
+    /// of it counts as overdue. While the heartbeat lasts, no listing can show a free job.
     pub(super) fn key_to_follow(&self, now: Instant) -> Option<String> {
         let holders = self.heartbeats.iter().filter(|(_, (value, _))| holds_job(value));
         let (key, (_, since)) = holders.max_by_key(|(_, (_, since))| *since)?;

@@ -23,7 +23,6 @@ use crate::{
     pending::PendingStore,
 };
 
-/// A [`SinkBuilder`](crate::SinkBuilder) without its types.
 #[derive(Clone)]
 pub(crate) struct DynSinkBuilder {
     pub(crate) sink: Arc<dyn DynSink>,
@@ -68,7 +67,7 @@ pub(crate) struct Settings {
     pub(crate) accept_unknown_data: bool,
     pub(crate) accepted_through: Option<TxnId>,
     pub(crate) accepted_losses: AcceptedLosses,
-    /// Set for a supervised job.
+    /// Adds a condition to the takeover. Without one, the last `open` wins.
     pub(crate) opener: Option<Arc<dyn ClientOpener>>,
     pub(crate) observer: Observer,
     /// Set if an operator's command opens the client. It is recorded with the next commit.
@@ -78,7 +77,7 @@ pub(crate) struct Settings {
     pub(crate) earlier_authority: Option<Arc<dyn Authority>>,
     /// The sink whose destination had the state before this one's.
     pub(crate) earlier_sink: Option<Arc<dyn DynSink>>,
-    /// Set while it moves its state from there.
+    /// Set while the job moves its state from one of those two.
     pub(crate) imported: Option<Imported>,
     /// Shared by all attempts and splits of a job.
     pub(crate) has_warned_of_claims: Arc<AtomicBool>,
@@ -92,7 +91,6 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The limit of a step that starts now.
     pub(crate) fn open_limit(&self) -> RetryLimit {
         RetryLimit::Until(Instant::now() + self.open_deadline)
     }

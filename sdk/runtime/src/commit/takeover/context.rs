@@ -61,7 +61,6 @@ impl OpenContext {
         WriterClaim::new(&self.destination, self.authority.clone(), client, Epoch::new(0))
     }
 
-    /// The sink's location, for messages.
     pub(crate) fn place(&self) -> String {
         let places: Vec<_> = self.sink.capabilities().places.iter().map(ToString::to_string).collect();
         if places.is_empty() { "an unknown location".to_owned() } else { places.join(", ") }
@@ -109,7 +108,7 @@ impl OpenContext {
         if let Some(fenced) = session.successor(client, epoch).await {
             return Some(fenced);
         }
-        // That lookup also finds nothing if it fails.
+        // That lookup also returns `None` during an outage, so the records are read again for their error.
         let claim = session.claim()?;
         match claim.records.list().await {
             Ok(lists) if authority.later_epoch(&lists, epoch).is_some() => Some(rivals::fenced(&claim, &lists).await),
@@ -118,10 +117,8 @@ impl OpenContext {
         }
     }
 
-    /// Fences earlier owners in the sink itself.
-    ///
-    /// The sink may reject the epoch because it has stored a higher one from another authority. That one is then
-    /// replaced, if this process has the claim and `is_owner` confirms that it has no successor.
+    /// Fences earlier owners in the sink itself. The sink may reject the epoch because it has a higher one from another
+    /// authority. That one is replaced if this process has the claim, and `is_owner` confirms that it has no successor.
     pub(crate) async fn fence_sink(
         &self,
         client: &ClientName,

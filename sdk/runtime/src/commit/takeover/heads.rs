@@ -30,7 +30,7 @@ use crate::{
 const MAX_REQUESTS: usize = 20;
 const REQUEST_PAUSE: Duration = Duration::from_millis(50);
 
-/// Says that the records are those of a job with other targets.
+/// Describes the conflict, if the records are those of a job with other targets (tables or topics).
 pub(crate) fn other_job(found: &Recorded, destination: &Destination) -> Option<String> {
     if destination.allows_new_targets || !are_disjoint(&found.targets, &destination.targets) {
         return None;
@@ -42,7 +42,6 @@ pub(crate) fn other_job(found: &Recorded, destination: &Destination) -> Option<S
     Some(format!("a job of this name has written to {stored}{position}, and this one writes to {wanted}"))
 }
 
-/// The error of a job without a disk that has found output, but no state.
 pub(crate) fn lacks_state(client: &ClientName, place: &str) -> RuntimeError {
     Conflict::NoState.error(client, format!("the job has no state in {place}, but its output is not empty"))
 }
@@ -56,7 +55,6 @@ struct Takeover<'a> {
 }
 
 impl Takeover<'_> {
-    /// Takes the next epoch, fences earlier owners, and records their last commit again.
     async fn run(&self, client: ClientName) -> Result<Opened> {
         let Self { destination, limit, .. } = *self;
         let opener = self.settings.opener.as_ref();
@@ -68,6 +66,8 @@ impl Takeover<'_> {
         }
         let services = self.context.sink.capabilities().services;
         let other = destination.retry_claims(limit, || OtherSink::read(&services, &client)).await?;
+        // `other` has the records of another kind of sink in this database. If their epoch has passed the one that
+        // is being imported from there, a process has used that sink since the export.
         let imported = self.settings.imported.as_ref().map(|imported| imported.epoch);
         if self.settings.earlier_sink.is_some() && imported.is_some() && other.epoch > imported {
             return Err(RuntimeError::Contended { client });
@@ -125,8 +125,7 @@ impl Takeover<'_> {
         Ok(())
     }
 
-    /// Fails, before anything is written, if the records are not this job's to adopt. A command has checked that
-    /// itself.
+    /// Fails, before anything is written, if the records are another job's. A command has checked that itself.
     async fn check_origin(&self, reader: &WriterClaim, other: &OtherSink) -> Result<()> {
         if self.settings.is_origin_checked() {
             return Ok(());
@@ -163,7 +162,8 @@ impl Takeover<'_> {
         Ok(services.has_output().await.map_err(store_error)? && !has_state(&reader.records.list().await?))
     }
 
-    /// Such a writer's position may have moved without a record, and its staged data may be decided.
+    /// Whether a job with a coordinator has a later commit or staged data here. Its position may have moved without a
+    /// record, and its staged data may be decided.
     async fn has_coordinated_writer(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool> {
         let accepted = Lineage::after_last(found.last.as_ref())?.accepted.max(self.settings.accepted_through);
         let known = found.last_txn().max(accepted);
@@ -186,7 +186,6 @@ impl Takeover<'_> {
         Ok(false)
     }
 
-    /// Writes a request for the next epoch, and wins it if the listing that follows has no competitor.
     async fn win_epoch(&self, reader: &WriterClaim, condition: Condition, floor: Option<Epoch>) -> Result<Epoch> {
         let client = reader.client().clone();
         for _ in 0..MAX_REQUESTS {

@@ -19,11 +19,10 @@ pub(crate) struct Inspection {
     pub(crate) last: Option<LastCommitted>,
     pub(crate) position: Option<Vec<u8>>,
     pub(crate) lineage: Lineage,
-    /// Commits that are decided and not acknowledged, and the undecided one.
+    /// The number of commits that are decided and not acknowledged, plus 1 for `undecided`.
     pub(crate) pending: usize,
     /// A prepared direct commit. The position depends on its outcome.
     pub(crate) undecided: Option<TxnId>,
-    /// Its payload.
     pub(crate) undecided_payload: Option<Payload>,
     /// Whether a commit with output was acknowledged.
     pub(crate) has_published: bool,
@@ -68,7 +67,6 @@ impl Inspection {
         self.holder.as_ref().is_some_and(|(_, holder)| owner == Some(holder))
     }
 
-    /// The part that the coordinator knows.
     pub(crate) async fn of(coordinator: &CoordinatorApi, client: &ClientName) -> Result<Self> {
         Self::read(coordinator, client, false).await
     }
@@ -113,7 +111,7 @@ pub(crate) struct Published {
     pub(crate) write: Write,
     pub(crate) payload: Payload,
     pub(crate) position: Vec<u8>,
-    /// Otherwise it is still staged, at least in part.
+    /// `false` if the commit is still staged, at least in part.
     pub(crate) is_done: bool,
     /// Whether at least one sink has published it.
     pub(crate) is_visible: bool,
@@ -122,7 +120,7 @@ pub(crate) struct Published {
 }
 
 impl Published {
-    /// Turns a commit whose output may be lost into the reason.
+    /// Turns a commit whose output may be lost into an error with that reason.
     pub(crate) fn verified(found: Result<Option<Self>, String>) -> Result<Option<Self>, String> {
         match found {
             Ok(Some(Self { loss: Some(why), .. })) => Err(why),
@@ -132,6 +130,7 @@ impl Published {
 
     /// The state of a client that only the destination still knows.
     pub(crate) fn into_inspection(self) -> Result<Inspection> {
+        // The destination's record has no commit time, so 0 stands in.
         let mut last = LastCommitted::new(self.write.txn, WallTime::from_unix_millis(0), EndReason::Client);
         last.payload = Some(self.payload);
         let lineage = Lineage::after_last(Some(&last))?;
@@ -172,12 +171,10 @@ impl Repair {
         }
     }
 
-    /// Whether the job continues from this transaction or a later one.
     pub(crate) fn keeps(&self, txn: TxnId) -> bool {
         self.adopts.as_ref().is_some_and(|adopted| adopted.write.txn >= txn)
     }
 
-    /// Whether a decided commit is dropped without an attempt to publish it.
     pub(crate) fn discards(&self, txn: TxnId) -> bool {
         self.discards_pending && !self.keeps(txn)
     }

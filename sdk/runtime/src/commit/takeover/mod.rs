@@ -4,7 +4,8 @@
 //! The builder holds one of the two, and the rest of the protocol is the same for both.
 //!
 //! By default the last `open` wins. A [`ClientOpener`] adds a condition: a running job must still hold its epoch
-//! (`ownership.rs`), and a command needs the client to be as it was inspected (`unchanged.rs`).
+//! (`ownership.rs`), and an operator's command needs the client to be as it was inspected (`unchanged.rs`). A *repair*
+//! is such a command that also accepts a destination which disagrees with the client's state.
 
 mod builder;
 mod context;

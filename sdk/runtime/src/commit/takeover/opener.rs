@@ -28,7 +28,7 @@ pub(crate) trait ClientOpener: Debug + Send + Sync {
         proof: FirstStartProof<'_>,
     ) -> Result<OpenResponse>;
 
-    /// What stands in for the request's conditions if the state is in the destination.
+    /// The condition for head records, which stand in for a coordinator and so get no `open` request.
     fn condition(&self) -> Condition;
 
     /// Notes an epoch that was taken in the destination.

@@ -61,6 +61,7 @@ impl OtherSink {
             Some(last) => Envelope::from_payload(&last.payload)?.handle.is_some() && !self.records.is_done(last.txn),
             None => false,
         };
+        // The checkpoint number is not used here, so 1 stands in.
         let found = Inspection::with(None, last.map(|last| last.reported(1)), false)?;
         Ok(Inspection { pending: usize::from(is_pending), holder: self.holder(), ..found })
     }
@@ -69,7 +70,7 @@ impl OtherSink {
         serde_json::from_slice(self.values.get(&key)?).ok()
     }
 
-    /// That of the newest head, or a direct commit after it.
+    /// The commit of the newest head, or a direct commit after it.
     fn last_commit(&self) -> Option<HeadCommit> {
         let heads = heads_in(std::slice::from_ref(&self.records));
         let head = heads.written().find_map(|(head, _)| self.value::<HeadValue>(Key::Head(head)));

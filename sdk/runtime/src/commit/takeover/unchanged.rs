@@ -16,7 +16,6 @@ use crate::{
     },
 };
 
-/// Opens a client only if it has this epoch and this last commit.
 #[derive(Debug)]
 pub(crate) struct Unchanged {
     epoch: Option<Epoch>,

@@ -1,7 +1,5 @@
-//! Finds the record that the sink has rejected, for a program's own loop.
-//!
-//! A sink often reports a violated constraint without its record. The transaction is then staged again in shorter
-//! prefixes, each of which is aborted.
+//! Finds the record that the sink has rejected, for a program's own loop. A sink often reports a violated constraint
+//! without its record. The transaction is then staged again in shorter prefixes, each of which is aborted.
 
 use super::Transactions;
 use crate::{
@@ -19,6 +17,7 @@ impl Transactions {
         let kept = self.kept.get_mut();
         kept.append(records);
         let bytes = self.bytes.saturating_add(kept.shallow_bytes() as u64);
+        // A search needs all records of the transaction, so none are kept once some are missing.
         if kept.len() as u64 != self.records || self.records > MAX_KEPT_RECORDS || bytes > MAX_KEPT_BYTES {
             kept.clear();
         }
@@ -46,8 +45,8 @@ impl Transactions {
         // No record may be blamed for a commit that is not visible yet.
         self.session.status.until_fewer_than(1).await.ok()?;
         let count = records.len();
-        // The lengths of the longest prefix that passes, and of the shortest that fails. A single record needs no
-        // trial.
+        // The lengths of the longest prefix that passes, and of the shortest that fails. `count + 1` means that none
+        // has failed yet. A single record needs no trial.
         let mut passing = 0;
         let mut failing = if count == 1 { 1 } else { count + 1 };
         while passing + 1 < failing {

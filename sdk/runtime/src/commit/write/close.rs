@@ -31,7 +31,7 @@ impl Transactions {
 
     async fn abort_open(&mut self, limit: RetryLimit) {
         self.keep_alive.set(None);
-        // Whatever the writer holds open must not be in the way of removing what it staged.
+        // The writer's open transaction could block the removal of its staged data, so the writer is dropped first.
         self.writer = None;
         if let Some(open) = self.open.take()
             && let Err(error) = self.abort_staged(&open.txn, &open.handle, limit).await

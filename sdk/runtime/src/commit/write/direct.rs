@@ -47,8 +47,9 @@ use crate::{
     error::{ErrorScope, SinkError},
 };
 
-/// Steps 3 to 5. Afterwards the transaction's context has a commit record only if that is known to have replaced its
-/// predecessor's.
+/// Steps 3 to 5. `txn.record` is set if the writer maintains the commit record in its transaction. It stays set only if
+/// that record is known to have replaced its predecessor's. Otherwise publishing does so, as after a lost response, or
+/// if dead letters are still staged (`has_other_parts`).
 pub(crate) async fn commit(transactions: &mut Transactions, sealed: &mut Sealed, payload: &Payload) -> Result<()> {
     let session = transactions.session.clone();
     let limit = transactions.settings.open_limit();

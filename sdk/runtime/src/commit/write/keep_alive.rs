@@ -12,7 +12,6 @@ use crate::commit::{
     task::OwnedTask,
 };
 
-/// Renews the current transaction at a third of its timeout.
 pub(crate) struct KeepAlive {
     current: watch::Sender<Option<TxnId>>,
     _task: OwnedTask,
@@ -32,7 +31,6 @@ impl KeepAlive {
         Self { current, _task: OwnedTask::spawn(renewal.run(receiver)) }
     }
 
-    /// Sets the open transaction.
     pub(crate) fn set(&self, id: Option<TxnId>) {
         self.current.send_replace(id);
     }

@@ -41,18 +41,17 @@ use crate::{
     ids::IdSource,
 };
 
-/// How the transactions of a driver are decided.
+/// How the transactions of a job or an engine are decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Deciding {
     /// By the engine, once they are prepared.
     WhenPrepared,
-    /// By the job, straight from OPEN.
+    /// By the job, without a prepare.
     FromOpen,
     /// Not at all, in at-least-once mode.
     Never,
 }
 
-/// How the driver's transactions look to the authority.
 pub(crate) struct Drive {
     pub(crate) deciding: Deciding,
     pub(crate) labels: Labels,
@@ -70,13 +69,11 @@ pub(crate) struct WriteSettings {
 }
 
 impl WriteSettings {
-    /// The limit of a step that starts now.
     pub(crate) fn open_limit(&self) -> RetryLimit {
         RetryLimit::Until(Instant::now() + self.open_deadline)
     }
 }
 
-/// Writes a client's transactions, one at a time. Jobs and engines share it.
 pub(crate) struct Transactions {
     pub(crate) session: Arc<Session>,
     pub(crate) owner: Owner,
@@ -86,9 +83,9 @@ pub(crate) struct Transactions {
     pub(crate) sink: Arc<dyn DynSink>,
     /// The wrapper keeps `JobSink` and `EngineSink` `Sync`, here and for `buffer`.
     writer: Option<SyncWrapper<Box<dyn DynWriter>>>,
-    /// Set if the writer commits directly.
+    /// Set if the writer commits directly: its own transaction is the decision.
     pub(crate) decider: Option<Decider<()>>,
-    /// Set if the sink tracks the position.
+    /// The last committed position, for a sink that stores the position itself.
     pub(crate) committed: Option<Arc<CommittedPosition>>,
     keep_alive: KeepAlive,
     ids: IdSource,
@@ -98,12 +95,15 @@ pub(crate) struct Transactions {
     buffer: SyncWrapper<Batch>,
     /// The records that the sink has seen of the open transaction, if they are kept and all fit.
     kept: SyncWrapper<Batch>,
+    /// The records of the open transaction, including those in `buffer`.
     records: u64,
+    /// The writer's running total of staged bytes when it was last read.
     counted_bytes: u64,
     /// Bytes staged in the open transaction.
     bytes: u64,
     /// The mean size of recently staged records.
     pub(crate) bytes_per_record: u64,
+    /// Set from `enter` to `leave`. If the next call finds it set, a call was cancelled.
     is_busy: bool,
 }
 
@@ -231,6 +231,7 @@ impl Transactions {
         if self.open.is_some() {
             return Ok(());
         }
+        // Some sinks need the earlier commits published first. A limit of 1 waits for all of them.
         let is_ordered = self.drive.deciding == Deciding::FromOpen
             && (self.sink.capabilities().is_ordered
                 || self.writer.as_mut().is_none_or(|writer| writer.get_mut().capabilities().reads_earlier_commits));
@@ -238,7 +239,6 @@ impl Transactions {
         self.begin().await
     }
 
-    /// Begins at the authority, and then in the sink.
     async fn begin(&mut self) -> Result<()> {
         let mut txn = match self.reserved.take() {
             Some(txn) => txn,
@@ -305,7 +305,6 @@ impl Transactions {
         }
     }
 
-    /// Hands the buffered records to the sink.
     async fn flush(&mut self, is_last: bool) -> Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         if self.buffer.get_mut().is_empty() {
@@ -315,6 +314,7 @@ impl Transactions {
         let records = self.buffer.get_mut().split_off(0);
         let count = records.len() as u64;
         if self.settings.keeps_records {
+            // A direct writer with a commit record can then save round trips, because `pre_commit` follows at once.
             let is_single = is_last && count == self.records && open.txn.record.is_some();
             self.write_and_keep(records, is_single).await?;
         } else {
@@ -390,8 +390,8 @@ impl Transactions {
         Retrier::new(call.name(), self.session.destination.delays, self.settings.open_limit())
     }
 
-    /// Does the part of the next `begin` that does not involve the sink, while the last records of a direct
-    /// commit are collected. That takes two syncs off their path.
+    /// Begins the next transaction at the authority only, while the last records of a direct commit are collected. That
+    /// takes two syncs off their path.
     pub(crate) async fn reserve(&mut self) -> Result<()> {
         if self.decider.is_some() && self.open.is_none() && self.reserved.is_none() {
             self.reserved = Some(self.register().await?);

@@ -27,22 +27,18 @@ use crate::{
     pending::PendingLog,
 };
 
-/// How often the age of the oldest pending transaction is reported.
 const REFRESH_PERIOD: Duration = Duration::from_secs(5);
 
-/// A transaction that must be committed.
 pub(crate) struct QueuedCommit {
     pub(crate) txn: TxnContext,
     /// The sink's handle; `None`: the sink has nothing to apply.
     pub(crate) handle: Option<Handle>,
     /// The handle as snapshots store it.
     pub(crate) encoded: Vec<u8>,
-    /// Its next step.
     pub(crate) step: CommitStep,
     pub(crate) timer: PendingTimer,
 }
 
-/// The commits to publish, and the task that does it.
 pub(crate) struct CommitQueue {
     queue: Arc<Queue>,
     task: OwnedTask,
@@ -81,7 +77,6 @@ impl CommitQueue {
         self.queue.enqueue(commits);
     }
 
-    /// The queued commits, oldest first.
     pub(crate) fn unfinished(&self) -> Vec<Arc<QueuedCommit>> {
         self.queue.lock().unfinished().cloned().collect()
     }

@@ -37,7 +37,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// A wrapper may have consumed the records.
+    /// Prepares a retry of the write. There is none if the failed call has consumed the records, as a wrapper may.
     async fn prepare_rewrite(&mut self, retrier: &mut Retrier, has_records: bool, error: SinkError) -> Result<()> {
         if !has_records {
             return Err(WriterCall::Write.failed(error));

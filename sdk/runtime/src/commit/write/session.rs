@@ -19,7 +19,7 @@ use crate::{
 
 pub(crate) struct Session {
     pub(crate) destination: Arc<Destination>,
-    /// That of the destination. Every record checks it, so it is kept one pointer nearer.
+    /// The destination's status. Every record checks it, so it is kept one pointer nearer.
     pub(crate) status: Status,
     pub(crate) authority: Arc<dyn Decisions>,
     pub(crate) observer: Observer,
@@ -52,7 +52,6 @@ impl Session {
         *self.claim.lock().unwrap_or_else(PoisonError::into_inner) = Some(claim);
     }
 
-    /// The fencing error, if the client is confirmed to have an owner after `epoch`.
     pub(crate) async fn successor(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
         self.authority.successor(&self.destination.owner, self.claim().as_deref(), client, epoch).await
     }
@@ -85,7 +84,6 @@ impl Session {
         }
     }
 
-    /// Makes a decided transaction visible.
     pub(crate) async fn publish(&self, limit: RetryLimit, txn: &TxnContext, handle: &Handle) -> Result<Committed> {
         let how = match self.claim() {
             Some(claim) => boxed(Chain::new(&claim, limit).publish(txn, handle)).await?,

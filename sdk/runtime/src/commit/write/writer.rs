@@ -60,7 +60,6 @@ impl Transactions {
         self.writer.as_mut().is_some_and(|writer| writer.get_mut().has_other_parts())
     }
 
-    /// Gives a transaction its commit record, if the writer maintains one.
     pub(crate) async fn attach_record(&mut self, txn: &mut TxnContext) -> Result<()> {
         let place = self.decider.as_ref().and_then(|decider| decider.record.as_ref());
         if let Some(place) = place
@@ -79,6 +78,8 @@ impl Transactions {
         txn: &mut TxnContext,
         error: SinkError,
     ) -> Result<()> {
+        // "Not begun" means that the direct transaction has had no effect, as after a failed check of its commit
+        // record. Even a write can then be repeated, unless the destination shows another owner or a lost commit.
         let is_not_begun = CommitRecord::is_not_begun(&error);
         let is_in_doubt = is_not_begun || (error.is_lost() && txn.record.is_some());
         if is_in_doubt && let Some(claim) = self.session.claim() {

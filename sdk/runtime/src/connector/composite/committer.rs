@@ -141,6 +141,7 @@ impl SinkCommitter for CompositeCommitter {
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
         let each: Vec<_> = self.members.iter().map(|member| member.committer.claims(client)).collect();
+        // `is_partial` tells the runtime that these claims do not protect every member.
         let lacks_some = each.iter().any(Vec::is_empty);
         each.into_iter()
             .flatten()

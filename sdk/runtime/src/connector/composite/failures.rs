@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::names::MemberName;
 use crate::error::{Cause, Certainty, ErrorScope, SinkError};
 
-/// The errors that members returned for one call.
 #[derive(Debug, Default)]
 pub(super) struct Failures(Vec<(MemberName, SinkError)>);
 
@@ -15,8 +14,9 @@ impl Failures {
         result.map_err(|error| self.0.push((member.clone(), error))).ok()
     }
 
-    /// Combines the errors of a call before the commit decision. The most severe error determines what the runtime may
-    /// do. A determinate failure may be retried, because the retry skips the members that succeeded.
+    /// Combines the errors of a call before the decision. The most severe determines what the runtime may do: an error
+    /// of the sink itself, or else that of the earliest record. A determinate failure may be retried, because the retry
+    /// skips the members that succeeded.
     pub(super) fn before_decision(self) -> Result<(), SinkError> {
         let permanent = self.0.iter().map(|(_, error)| error).filter(|error| matches!(error, SinkError::Rejected(_)));
         let most_severe = permanent.min_by_key(|error| (error.scope() != ErrorScope::Sink, error.record_index()));
@@ -70,7 +70,6 @@ impl Failures {
     }
 }
 
-/// Adds the member's name to the error in its result.
 pub(super) fn named<T>(member: &MemberName, result: Result<T, SinkError>) -> Result<T, SinkError> {
     result.map_err(|error| match error {
         _ if error.blockage().is_some() => SinkError::blocked_record(describe(member, &error)),

@@ -36,7 +36,6 @@ impl CompositeHandle {
         self.members.iter().find(|(known, _)| known == name).map(|(_, handle)| handle)
     }
 
-    /// Rejects handles that are too large together.
     pub(super) fn check_size(&self) -> Result<(), SinkError> {
         let mut sizes = Vec::with_capacity(self.members.len());
         for (name, handle) in &self.members {

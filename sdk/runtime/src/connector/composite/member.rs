@@ -123,13 +123,11 @@ impl<R> MemberWriter<R> {
         Ok(MemberHandle::Live(handle))
     }
 
-    /// Selects this member's records from a batch.
     pub(super) fn route(&mut self, records: &[R]) {
         self.ends.clear();
         self.routed = (self.route)(records, &mut self.ends);
     }
 
-    /// Stages the records that `route` selected.
     pub(super) async fn write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
         let records = std::mem::take(&mut self.routed);
         // An empty batch of the composite is a health check, and goes to every member.
@@ -146,7 +144,6 @@ impl<R> MemberWriter<R> {
         records.iter().try_for_each(|routed| self.writer.check_record(routed))
     }
 
-    /// Tries to stage the records that `route` selected.
     pub(super) async fn try_write(
         &mut self,
         txn: &TxnContext,
@@ -176,7 +173,6 @@ impl<R> MemberWriter<R> {
         self.writer.is_full()
     }
 
-    /// Flushes the transaction, unless an earlier call already has.
     pub(super) async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
         if self.flushed == Some(txn.txn_id) {
             return Ok(());

@@ -134,7 +134,6 @@ impl<R: Send + 'static> CompositeBuilder<R> {
     }
 }
 
-/// Rejects two members that share a location.
 fn check_distinct_places<R>(members: &[Member<R>]) -> Result<(), CompositeError> {
     let mut taken = BTreeMap::new();
     for member in members {
@@ -156,7 +155,7 @@ impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
 
     fn capabilities(&self) -> Capabilities {
         let mut all: Vec<_> = self.members.iter().map(|member| member.capabilities()).collect();
-        // Only the first member that can commit directly does so.
+        // Only the first member that can commit directly does so. The others need the start checks for staging.
         all.iter_mut().skip_while(|one| !one.holds_transaction).skip(1).for_each(|one| one.services.always_stage());
         all.into_iter().reduce(Capabilities::merge).unwrap_or_default()
     }

@@ -22,7 +22,6 @@ pub struct CompositeWriter<R> {
     decider: Option<usize>,
 }
 
-/// A member, and the handle that it may change.
 type WithHandle<'a, R> = (&'a mut MemberWriter<R>, &'a mut MemberHandle);
 
 impl<R> CompositeWriter<R> {
@@ -30,7 +29,6 @@ impl<R> CompositeWriter<R> {
         Self { members, decider }
     }
 
-    /// Each member with its handle.
     fn with_handles<'a>(&'a mut self, handle: &'a mut CompositeHandle) -> Result<Vec<WithHandle<'a, R>>, SinkError> {
         let names = self.members.iter().map(|member| member.name());
         if !names.eq(handle.members.iter().map(|(name, _)| name)) {

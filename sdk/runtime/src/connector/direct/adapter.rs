@@ -62,7 +62,6 @@ pub struct Direct<S: DirectSink> {
     pub(super) write_ahead: Option<WriteAhead<S::Record>>,
     pub(super) has_trial: bool,
     pub(super) is_spool_inside: bool,
-    /// Set by `keep_commits`.
     kept: Option<usize>,
 }
 
@@ -189,12 +188,15 @@ impl<S: DirectSink> Direct<S> {
     }
 
     /// The state after a commit. The spool of a pruned commit is removed first, so that nothing can apply it again.
+    /// `tag` is 0 for a direct commit, and the random tag of its spool otherwise.
     pub(super) async fn with_commit(&self, txn: &TxnContext, mut state: State, tag: u32) -> Result<State, SinkError> {
         let least = if txn.commit_order == CommitOrder::Concurrent { MIN_KEPT_CONCURRENT } else { MIN_KEPT };
         let pruned = state.add(Commit { txn: txn.txn_id, tag }, self.kept.unwrap_or(DEFAULT_KEPT).max(least));
         if let Some(ahead) = self.write_ahead.as_ref().filter(|_| pruned.iter().any(|commit| commit.tag != 0)) {
             ahead.spool.remove_all(&txn.client, |txn, tag| pruned.contains(&Commit { txn, tag })).await?;
         }
+        // A marker with the job's position needs only a short list; see "The list of commits" above. Head records
+        // (`commit/rules/heads.rs`) need not keep an older position either.
         if let Some(record) = txn.record.as_ref().filter(|record| tag == 0 && record.holds_position()) {
             state.shorten_heads(|head| record.supersedes(head));
             if self.kept.is_none() {

@@ -1,4 +1,4 @@
-//! The job's continuity records, kept inside the marker.
+//! A `ClaimStore` inside the marker, for the job's claims, commit records and head records (`commit/claims/mod.rs`).
 
 use std::sync::Arc;
 
@@ -25,7 +25,6 @@ pub(super) struct MarkerClaims<S> {
 }
 
 impl<S: DirectSink> MarkerClaims<S> {
-    /// The stored state with this process's deferred changes.
     async fn view(&self) -> Result<State, SinkError> {
         let deferred = self.markers.local(&self.client, |local| local.deferred.clone());
         let stored = self.markers.read(&self.client).await?;
@@ -34,10 +33,9 @@ impl<S: DirectSink> MarkerClaims<S> {
         Ok(state)
     }
 
-    /// Leaves a change to the commit of a transaction, if it belongs to one.
-    ///
-    /// Other processes need not see such a change earlier: their own claim makes that commit fail. A spooled
-    /// transaction defers its record too, because the job's first sink may hold the database's only write lock.
+    /// Leaves a change to the commit of a transaction, if it belongs to one. Other processes need not see it earlier,
+    /// because their own claim makes that commit fail. A spooled transaction defers its record too, because the job's
+    /// first sink may hold the database's only write lock. A head record (`is_decision`) must be durable at once.
     fn defer(&self, key: &str, value: Option<&[u8]>) -> bool {
         self.markers.local(&self.client, |local| {
             let is_of_spooled = value.is_some() && local.spooled.is_some_and(|txn| key == format!("{COMMIT}{txn}"));

@@ -40,6 +40,7 @@ impl<S: DirectSink> DirectCommitter<S> {
         ))
     }
 
+    /// Stops deferring the commit record of a spooled transaction; see `MarkerClaims::defer`.
     fn release(&self, txn: &TxnContext) {
         self.0.markers.local(&txn.client, |local| local.spooled.take_if(|spooled| *spooled == txn.txn_id));
     }
@@ -51,6 +52,7 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
 
     async fn commit(&self, txn: &TxnContext, handle: &DirectHandle) -> Result<Committed, SinkError> {
         let Mode::Spooled(spooled) = handle.mode else {
+            // The runtime passes `record` only if `decide` has succeeded in this process, so no read is needed.
             if txn.record.is_some() {
                 return Ok(Committed::Already);
             }
@@ -121,10 +123,12 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&DirectHandle>) -> Result<(), SinkError> {
         // Without a handle, the transaction may not have written to this sink.
         let Some(handle) = handle else { return Ok(()) };
+        // A marker lists a direct commit with tag 0, and a spooled one with the random tag of its spool.
         let tag = if let Mode::Spooled(spooled) = handle.mode { spooled.tag } else { 0 };
         let state = self.state(&txn.client).await?;
         let proof = state.as_ref().map_or(Proof::Absent, |state| state.proof(Commit { txn: txn.txn_id, tag }));
         if self.0.is_elsewhere(handle, state.as_ref()) {
+            // The commit went to another destination, so this marker says nothing about it.
             return Ok(());
         }
         if proof == Proof::Absent {

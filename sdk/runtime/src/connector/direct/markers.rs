@@ -38,7 +38,6 @@ pub struct MarkerSummary {
 /// Conflicts in a row before the caller's own retry policy takes over.
 pub(super) const MAX_CONFLICTS: usize = 8;
 
-/// A marker as it was read.
 pub(super) struct Stored {
     pub(super) text: String,
     pub(super) state: State,
@@ -126,6 +125,7 @@ impl<S: DirectSink> Markers<S> {
     /// Requires two commits to fail. A missing comparison would otherwise show only in a rare race, as duplicates.
     async fn validate(&self, client: &ClientName, value: &str) -> Result<(), SinkError> {
         if self.accepts(client, None, value).await? {
+            // A failover may have removed the marker just before, so only a second success proves a fault.
             if self.accepts(client, None, value).await? {
                 return Err(self.faulty("commit created a marker that already exists; put markers under a unique key"));
             }
@@ -133,6 +133,7 @@ impl<S: DirectSink> Markers<S> {
             self.commit_alone(client, Some(value), &State::new(client.as_str()).revise()?).await?;
             return Err(SinkError::determinate(format!("the marker of {client} has just been removed")));
         }
+        // No marker has the value `{}`.
         if self.accepts(client, Some("{}"), value).await? {
             return Err(self.faulty(
                 "commit replaced a marker that differs from Marker::previous; return Marker::conflict instead",

@@ -1,4 +1,5 @@
-//! The contents of a marker, and the rules that read them.
+//! The contents of a marker, and the rules that read them. Its `claims` are the job's records (`record_keys.rs`),
+//! including *heads*, which hold the last commit of a job without a coordinator.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,6 @@ use crate::{
 const PRUNE_STEP: usize = 64;
 const COMMIT_BYTES: usize = 20;
 
-/// One commit in a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Commit {
     pub(super) txn: TxnId,
@@ -30,7 +30,6 @@ impl Commit {
     }
 }
 
-/// What a marker says about a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Proof {
     Present,
@@ -109,7 +108,6 @@ impl State {
         }
     }
 
-    /// The listed transactions, ascending.
     pub(super) fn txns(&self) -> Vec<TxnId> {
         let mut txns: Vec<_> = self.commits.iter().map(|commit| commit.txn).collect();
         txns.sort_unstable();
@@ -139,11 +137,9 @@ impl State {
         });
     }
 
-    /// Removes the commit from each superseded head. After a restart, it would otherwise double the size of the marker.
-    ///
-    /// A reader lists the records, and then reads their values. So a head keeps its commit unless a commit record that
-    /// is as old is about to be replaced. A reader that sees the shorter head has then listed a missing record, and
-    /// starts again.
+    /// Removes the commit from each superseded head, where it would double the marker's size after a restart. A reader
+    /// lists the records, and then reads their values. So a head keeps its commit unless a commit record that is as old
+    /// is about to be replaced. A reader that sees the shorter head then misses that record, and starts again.
     pub(super) fn shorten_heads(&mut self, is_superseded: impl Fn(Head) -> bool) {
         let keys: Vec<_> = self.claims.keys().filter_map(|key| Key::parse(key)).collect();
         let commits = keys.iter().filter_map(|key| if let Key::Commit(txn) = key { Some(*txn) } else { None });
@@ -190,7 +186,7 @@ impl State {
         describe_position(serde_json::from_slice::<Record>(&record).ok()?.payload.as_bytes())
     }
 
-    /// Those of the newest head record that has a value. Heads sort by their age.
+    /// The targets in the newest head record that has a value. Heads sort by their age.
     pub(super) fn targets(&self) -> Vec<String> {
         #[derive(Deserialize)]
         struct HeadValue {

@@ -59,6 +59,7 @@ impl<R> WriteAhead<R> {
     }
 
     pub(super) fn begin(&self, txn: &TxnContext) -> Spooling<R> {
+        // Tag 0 is reserved for direct commits.
         let spooled = Spooled { tag: Uuid::new_v4().as_fields().0.max(1), frames: 0, checksum: 0 };
         let frames = self.spool.create(spooled.name(txn));
         Spooling { frames, buffer: Vec::new(), tag: spooled.tag, encode: self.encode }
@@ -80,7 +81,6 @@ impl Spooled {
     }
 }
 
-/// A transaction that is being spooled.
 pub(super) struct Spooling<R> {
     frames: FrameWriter,
     buffer: Vec<u8>,
@@ -119,7 +119,6 @@ impl<R: Sync> Spooling<R> {
 }
 
 impl<S: DirectSink> Direct<S> {
-    /// Writes the spooled records to a new transaction of the destination.
     pub(super) async fn replay(&self, txn: &TxnContext, spooled: Spooled) -> Result<S::Transaction, SinkError> {
         let ahead = self.spool()?;
         let mut frames = ahead.spool.open(spooled.name(txn), spooled.frames, spooled.checksum);
@@ -147,7 +146,8 @@ impl<S: DirectSink> Direct<S> {
         let id = txn.txn_id;
         let commit = Commit { txn: txn.txn_id, tag: spooled.tag };
         let _writing = self.markers.writing.lock().await;
-        // This precedes the read of the marker, because another process may apply the commit and remove its spool.
+        // A spool inside the destination proves that a new address leads to the same one, before any marker can. It is
+        // listed before the marker is read, because another process may apply the commit and remove its spool.
         let is_first_at_new_address = self.is_spool_inside
             && handle.marker.is_none()
             && self.is_elsewhere(handle, None)

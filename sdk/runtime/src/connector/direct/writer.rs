@@ -23,6 +23,7 @@ use crate::{
 /// The writer of a [`Direct`] sink.
 pub struct DirectWriter<S: DirectSink> {
     direct: Direct<S>,
+    /// Whether this writer commits directly. Otherwise it spools.
     decides: bool,
     /// A prepared transaction is `None` if it is in the spool.
     current: Current<Open<S>, Option<Live<S>>>,
@@ -34,7 +35,6 @@ enum Open<S: DirectSink> {
     Spooling(Spooling<S::Record>),
 }
 
-/// An open transaction of the destination.
 struct Live<S: DirectSink> {
     transaction: S::Transaction,
     /// The marker at `begin`. The commit confirms every check of the claims since then.
@@ -59,7 +59,6 @@ impl<S: DirectSink> Drop for Registration<S> {
     }
 }
 
-/// Sets whether the runtime may repeat the call that failed.
 fn with_certainty(error: SinkError, certainty: Certainty) -> SinkError {
     match error {
         SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty, cause },
@@ -92,7 +91,7 @@ impl<S: DirectSink> Direct<S> {
         Ok((Open::Live(Live { transaction, base, registration }), handle))
     }
 
-    /// Needs no read if nothing has changed since this process wrote the marker.
+    /// Begins from the marker that this process wrote last, which saves a read. `None` if anything has changed since.
     async fn begin_after_own_write(&self, txn: &TxnContext) -> Option<(Stored, S::Transaction)> {
         let base = self.markers.local(&txn.client, |local| local.written.take())?;
         txn.record.as_ref()?.check(&base.state.claim_keys()).ok()?;
@@ -122,8 +121,7 @@ impl<S: DirectSink> Direct<S> {
 
     async fn begin_spooling(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
         let marker = if txn.is_beside_decider {
-            // A read could wait for a connection that only the end of the deciding transaction frees. `open` has made
-            // one.
+            // A read could wait for the connection that the job's first sink holds. `open` has read the marker's id.
             self.markers.local(&txn.client, |local| local.marker_id)
         } else {
             self.markers.read(&txn.client).await?.map(|stored| stored.state.id)

@@ -56,7 +56,7 @@ impl<R: Send + 'static> Records for Vec<R> {
     }
 }
 
-/// Records that only their sink can read, so they stay together.
+/// Records that only their sink can read, so they stay together. Any access to a single one is a bug, and panics.
 struct Encoded(Vec<EncodedBlock>);
 
 impl Records for Encoded {
@@ -137,7 +137,6 @@ impl Batch {
         self.len() == 0
     }
 
-    /// The `size_of` one record.
     pub(crate) fn record_bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |records| records.record_bytes())
     }
@@ -198,7 +197,6 @@ impl Batch {
         }
     }
 
-    /// Empty slots for this type of record.
     pub(super) fn new_slots(&self) -> Slots {
         self.0.as_ref().map(|records| records.new_slots()).unwrap_or_default()
     }

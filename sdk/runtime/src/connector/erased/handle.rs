@@ -9,7 +9,6 @@ use super::{matched, typed};
 
 pub(crate) struct Handle(Box<dyn AnyHandle>);
 
-/// The operations of [`TwoPhaseSink::Handle`](crate::connector::TwoPhaseSink::Handle).
 pub(crate) trait AnyHandle: Any + Send + Sync {
     fn to_json(&self) -> serde_json::Result<Box<RawValue>>;
     /// Decodes another handle of this type.

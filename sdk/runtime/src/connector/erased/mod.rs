@@ -18,8 +18,8 @@
 //!
 //! Keep these rules when you change the driver:
 //!
-//! * Forward a new connector method here. The erased traits have no defaults, so the compiler names each other
-//!   implementation.
+//! * Forward a new connector method here. The erased traits have no defaults, except for `commit_output`, so the
+//!   compiler names each other implementation.
 //! * Put a loop over a batch's records in typed code. Only the handling of rejected records makes a dynamic call per
 //!   record.
 
@@ -55,7 +55,6 @@ fn matched<T>(downcast: Option<T>) -> T {
     downcast.expect("a value reached a connector of another type")
 }
 
-/// A record, handle or position as its own type.
 pub(crate) fn typed<T: 'static>(value: &dyn Any) -> &T {
     matched(value.downcast_ref())
 }

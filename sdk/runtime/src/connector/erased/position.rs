@@ -16,7 +16,6 @@ pub(crate) type PositionDecoder = fn(&[u8]) -> Result<Position, PositionError>;
 #[derive(Clone)]
 pub(crate) struct Position(Arc<dyn AnyPosition>);
 
-/// The operations of [`Source::Position`].
 trait AnyPosition: Send + Sync {
     fn value(&self) -> &dyn Any;
     fn debug(&self) -> &dyn fmt::Debug;
@@ -58,7 +57,6 @@ impl Position {
         typed(self.0.value())
     }
 
-    /// See [`encode_position`].
     pub(crate) fn encode(&self) -> Result<Vec<u8>, PositionError> {
         self.0.encode()
     }

@@ -1,4 +1,4 @@
-//! The sink traits without their types. No method has a default, so an implementation cannot omit one.
+//! The sink traits without their types. Only `commit_output` has a default, so an implementation can omit no other.
 
 use std::{any::Any, fmt, sync::Arc};
 
@@ -18,7 +18,6 @@ use crate::{
 /// The records that a batch was staged without, by index. See `WriterRecordHooks::try_write_except`.
 pub(crate) type Rejected = Vec<(usize, SinkError)>;
 
-/// See [`TwoPhaseSink`].
 #[async_trait]
 pub(crate) trait DynSink: Send + Sync {
     fn capabilities(&self) -> Capabilities;
@@ -36,7 +35,6 @@ impl fmt::Debug for dyn DynSink {
     }
 }
 
-/// See [`SinkWriter`].
 #[async_trait]
 pub(crate) trait DynWriter: Send {
     fn capabilities(&self) -> WriterCapabilities;
@@ -67,7 +65,6 @@ pub(crate) trait DynWriter: Send {
     fn staged_bytes(&self) -> u64;
 }
 
-/// See [`SinkCommitter`].
 #[async_trait]
 pub(crate) trait DynCommitter: Send + Sync {
     /// The committer of the main destination, if this one also has a dead-letter sink.

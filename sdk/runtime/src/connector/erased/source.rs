@@ -13,7 +13,6 @@ use crate::{
     error::Cause,
 };
 
-/// See [`Read`].
 pub(crate) enum DynRead {
     Records(Batch),
     Idle,
@@ -30,7 +29,6 @@ impl<R: Send + 'static> From<Read<R>> for DynRead {
     }
 }
 
-/// See [`Source`].
 #[async_trait]
 pub(crate) trait DynSource: Send {
     fn capabilities(&self) -> SourceCapabilities;
@@ -86,7 +84,6 @@ impl dyn DynSource + '_ {
         moved.is_err_and(|error| error.attached::<Immovable>().is_some())
     }
 
-    /// Gives the source the sample that was stored with a position.
     pub(crate) fn restore_sample(&mut self, stored: Option<&LineSample>) {
         if let Some(sample) = self.line_sample() {
             *sample = stored.cloned().unwrap_or_default();

@@ -76,7 +76,6 @@ pub trait DirectHooks: DirectSink {
     }
 }
 
-/// Calls [`DirectHooks::begin_deciding`], or its default for a sink without hooks.
 pub(crate) async fn begin_deciding<S: DirectSink>(sink: &S, key: &str) -> Result<S::Transaction, SinkError> {
     match sink.hooks() {
         Some(hooks) => hooks.begin_deciding(key).await,
@@ -84,7 +83,6 @@ pub(crate) async fn begin_deciding<S: DirectSink>(sink: &S, key: &str) -> Result
     }
 }
 
-/// Calls [`DirectHooks::target_id_for`], or its default for a sink without hooks.
 pub(crate) async fn target_id(sink: &impl DirectSink, key: &str) -> Result<Option<String>, SinkError> {
     match sink.hooks() {
         Some(hooks) => hooks.target_id_for(key).await,

@@ -29,11 +29,9 @@ use ratified_protocol::beginning;
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
-/// The version byte in front of a stored position.
 const VERSION: u8 = 2;
-/// Release 8c024a7 stored positions as JSON. They are read, never written.
+/// An early release stored positions as JSON. They are read, never written.
 const JSON_VERSION: u8 = 1;
-/// The maximum number of bytes of a position's `Debug` text that an error quotes.
 const MAX_EXCERPT_BYTES: usize = 1000;
 
 /// A source position could not be encoded or decoded.

@@ -1,4 +1,5 @@
-//! Checks that a large value deserializes, without building a second copy of it.
+//! Checks that a large value deserializes, without building a second copy of it. `write.rs` divides its large
+//! collections into *runs* of whole elements, and the value is deserialized once per run, without the other runs.
 
 use std::{ops::Range, panic::catch_unwind};
 
@@ -10,7 +11,6 @@ use crate::connector::cpu;
 /// A value of up to this size is deserialized whole.
 const MAX_WHOLE_BYTES: usize = if cfg!(test) { 256 } else { 4 << 20 };
 
-/// A value at the end of a buffer.
 pub(crate) struct Appended<'a> {
     buffer: &'a [u8],
     start: usize,
@@ -38,7 +38,6 @@ impl<'a> Appended<'a> {
         decode_value::<T>(self.bytes()).map(drop)
     }
 
-    /// The value without its other runs.
     fn piece(&self, kept_run: usize) -> Vec<u8> {
         let mut piece = Vec::new();
         let mut next = self.start;

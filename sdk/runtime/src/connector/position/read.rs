@@ -13,10 +13,8 @@ use serde::{
 use super::tag::{self, CodecError};
 use crate::value::{HAS_ARBITRARY_PRECISION, JsonNumber, NUMBER_TOKEN};
 
-/// The maximum nesting depth of values.
 const MAX_DEPTH: u32 = 100;
 
-/// Decodes one value, which must use all of the bytes.
 pub(super) fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     Reader::new(bytes).finish(PhantomData)
 }
@@ -47,8 +45,7 @@ impl<'de> Reader<'de> {
         Self { bytes, depth: 0, rejects_renames: false, is_compared: false }
     }
 
-    /// Takes the rest of a map if it is a number that was stored under `arbitrary_precision`, and serde_json cannot
-    /// read that.
+    /// Takes the rest of a map that is a number stored under `arbitrary_precision`, if serde_json cannot read it.
     fn json_number(&mut self) -> Result<Option<JsonNumber>, CodecError> {
         let key = self.bytes.strip_prefix(&[tag::TEXT, NUMBER_TOKEN.len() as u8]);
         let value = key.and_then(|key| key.strip_prefix(NUMBER_TOKEN.as_bytes())?.strip_prefix(&[tag::TEXT]));
@@ -67,7 +64,6 @@ impl<'de> Reader<'de> {
         if self.bytes.is_empty() { Ok(value) } else { Err(error("more bytes follow")) }
     }
 
-    /// Compares the keys of the next value with a struct's fields.
     fn check_fields(&self, fields: &[&str]) -> Result<(), CodecError> {
         let read_keys = || PhantomData::<BTreeMap<&str, IgnoredAny>>.deserialize(&mut Self { ..*self }).ok();
         let Some(stored) = self.rejects_renames.then(read_keys).flatten() else { return Ok(()) };
@@ -123,7 +119,6 @@ impl<'de> Reader<'de> {
         std::str::from_utf8(self.counted()?).map_err(CodecError::custom)
     }
 
-    /// Reads a nested value, within the depth limit.
     fn within<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, CodecError>) -> Result<T, CodecError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
@@ -221,7 +216,6 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 }
 
-/// The elements of a sequence or map, up to its end.
 struct Elements<'a, 'de> {
     reader: &'a mut Reader<'de>,
 }
@@ -252,7 +246,6 @@ impl<'de> MapAccess<'de> for &mut Elements<'_, 'de> {
     }
 }
 
-/// An enum variant with content.
 struct Variant<'a, 'de> {
     reader: &'a mut Reader<'de>,
 }

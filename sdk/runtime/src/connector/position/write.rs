@@ -17,7 +17,8 @@ type Written = Result<(), CodecError>;
 /// The size at which a run of elements ends.
 const RUN_BYTES: usize = if cfg!(test) { 64 } else { 256 << 10 };
 
-/// Appends a value. Returns its large lists, sets and maps as ascending runs of whole elements.
+/// Appends a value. Returns its large lists, sets and maps as *runs*: ascending byte ranges of whole elements, which
+/// `pieces.rs` deserializes one at a time.
 pub(super) fn append(out: &mut Vec<u8>, value: &impl Serialize) -> Result<Vec<Range<usize>>, CodecError> {
     let mut runs = Vec::new();
     value.serialize(Writer { out, runs: &mut runs })?;
@@ -232,7 +233,6 @@ impl<'a> Serializer for Writer<'a> {
     }
 }
 
-/// The elements of a sequence, or the keys and values of a map.
 struct Elements<'a> {
     out: &'a mut Vec<u8>,
     runs: &'a mut Vec<Range<usize>>,
@@ -254,7 +254,7 @@ impl Elements<'_> {
         Ok(())
     }
 
-    /// A run replaces those inside its elements.
+    /// Ends the current run if it has this size. It replaces any runs inside its elements, so that runs never overlap.
     #[inline]
     fn end_run(&mut self, min_bytes: usize) {
         let end = self.out.len();

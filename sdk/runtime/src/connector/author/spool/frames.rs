@@ -73,7 +73,6 @@ impl FrameWriter {
         Ok(())
     }
 
-    /// Makes the frames durable.
     pub(crate) async fn seal(&self) -> Result<(), SinkError> {
         match &self.file {
             Some(file) => file.seal().await,

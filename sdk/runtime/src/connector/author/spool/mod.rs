@@ -37,7 +37,7 @@ enum Storage {
     Store(Arc<dyn StateStore>),
 }
 
-/// Identifies the frames of one sink's transaction.
+/// Identifies the frames of one sink's transaction. The random `tag` separates sinks that share a spool.
 #[derive(Debug, Clone)]
 pub(crate) struct SpoolName {
     pub(crate) client: ClientName,
@@ -96,7 +96,6 @@ impl Spool {
         FrameReader::new(self.0.clone(), name, count, checksum)
     }
 
-    /// The client's transactions, ascending.
     pub(crate) async fn txns(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
         let mut txns: Vec<_> = self.list(client).await?.into_iter().map(|(_, (txn, _))| txn).collect();
         txns.sort_unstable();
@@ -104,7 +103,6 @@ impl Spool {
         Ok(txns)
     }
 
-    /// Removes a transaction with this number of frames.
     pub(crate) async fn remove(&self, name: SpoolName, count: u32) -> Result<(), SinkError> {
         match &self.0 {
             Storage::Directory(root) => {
