@@ -114,7 +114,7 @@ pub(crate) struct JobGauges {
 /// The sources of one job's levels. For each gauge, the first of `stopped`, `probed` and `reported` with a value wins.
 #[derive(Debug, Default)]
 struct Readings {
-    /// Set while the job is paused, or parked (waiting for an operator after an error).
+    /// Set while the job is paused, or parked (waiting to try again after a permanent error).
     stopped: Levels,
     /// From the source's `LagProbe`, which also runs while the sink blocks the job.
     probed: Levels,

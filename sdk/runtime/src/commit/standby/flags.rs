@@ -1,5 +1,5 @@
 //! The records by which commands and copies pause, park and wake a job. They only decide who tries to open it. A
-//! *parked* copy has stopped on an error, and waits for an operator's command instead of exiting.
+//! *parked* copy has stopped on an error, and waits to try again instead of exiting.
 //!
 //! A claim store has no compare-and-set, so each kind of writer has its own record, and cannot undo another's change.
 //!
