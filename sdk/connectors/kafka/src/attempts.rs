@@ -75,8 +75,7 @@ fn attempt_timeout(elapsed: Duration, timeout: Duration) -> Duration {
     (elapsed / 2).max(SHORTEST_ATTEMPT).min(left)
 }
 
-/// Whether a broker has failed or a leader is changing. A new leader lists no offsets until its replicas have caught
-/// up.
+/// Whether a broker has failed or a leader is changing. A new leader lists no offsets until its replicas catch up.
 const fn is_failover(code: Code) -> bool {
     matches!(
         code,

@@ -1,5 +1,4 @@
-//! [`Brokers`]: the addresses, credentials and librdkafka properties from which the sink and the source create all
-//! their Kafka clients.
+//! [`Brokers`]: the addresses, credentials and librdkafka properties from which all Kafka clients are created.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -259,7 +258,6 @@ impl Brokers {
         self.tokens.as_ref()?.failure()
     }
 
-    /// Returns how long one call to the brokers may take.
     pub(crate) fn call_timeout(&self) -> Duration {
         self.timeout
     }
@@ -278,7 +276,6 @@ impl Brokers {
         brokers
     }
 
-    /// Returns the base configuration of every client. Each producer or consumer adds its own properties.
     pub(crate) fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("client.id", "ratified");

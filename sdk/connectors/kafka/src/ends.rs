@@ -13,7 +13,6 @@ use rdkafka::{
 
 use crate::{attempts::with_fresh_metadata, failure::is_missing, ffi};
 
-/// Lists partitions of one topic, each with an offset.
 pub(crate) fn offset_list(
     topic: &str,
     offsets: impl IntoIterator<Item = (i32, i64)>,
@@ -25,7 +24,7 @@ pub(crate) fn offset_list(
     Ok(list)
 }
 
-/// Returns the first offset and the end offset of a partition, from its leader. Blocks.
+/// Returns the first offset and the end offset of a partition, from its leader.
 pub(crate) fn ends_of<C: ClientContext>(
     client: &Client<C>,
     (topic, partition): (&str, i32),
@@ -34,7 +33,7 @@ pub(crate) fn ends_of<C: ClientContext>(
     with_fresh_metadata(client, topic, timeout, |attempt| client.fetch_watermarks(topic, partition, attempt))
 }
 
-/// Returns the first or the end offsets of many partitions, with one request to each leader. Blocks.
+/// Returns the first or the end offsets of many partitions, with one request to each leader.
 pub(crate) fn list_offsets<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     topic: &str,
@@ -72,7 +71,6 @@ pub(crate) fn connect_early<C: ClientContext>(client: &Client<C>, topic: &str) {
     let _ = (0..2).try_for_each(|_| client.fetch_metadata(Some(topic), Duration::from_millis(500)).map(drop));
 }
 
-/// Fetches a topic's metadata. Blocks.
 pub(crate) fn metadata_of<C: ClientContext>(
     client: &Client<C>,
     topic: &str,

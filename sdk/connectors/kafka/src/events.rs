@@ -89,7 +89,6 @@ impl<T: Send + Sync + 'static> Drop for LastReference<T> {
     }
 }
 
-/// Drops a client on a separate thread.
 pub(crate) fn close<T: Send + 'static>(client: T) {
     CLOSING.fetch_add(1, Relaxed);
     let closing = (client, Closing);

@@ -22,7 +22,6 @@ pub(crate) enum FailureKind {
     Transient,
 }
 
-/// Returns the error's code, if it has one.
 pub(crate) fn code_of(error: &DriverError) -> Option<Code> {
     match error {
         DriverError::AdminOp(code) => Some(*code),
@@ -51,12 +50,10 @@ pub(crate) fn kind_of(error: &DriverError) -> FailureKind {
     }
 }
 
-/// Whether the topic or the partition does not exist.
 pub(crate) const fn is_missing(code: Code) -> bool {
     matches!(code, Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownPartition | Code::UnknownTopicId)
 }
 
-/// Returns the remedy for a permanent error, or `None` for any other.
 fn remedy(error: &DriverError, code: Code) -> Option<&'static str> {
     let is_write = matches!(error, DriverError::MessageProduction(_) | DriverError::Transaction(_));
     let is_read = matches!(error, DriverError::MessageConsumption(_) | DriverError::MessageConsumptionFatal(_));
@@ -124,7 +121,6 @@ pub(crate) fn shown(text: &str) -> String {
     Escaped(&shortened(text, SHOWN_BYTES)).to_string()
 }
 
-/// Returns a message with the failed operation, the error and, if the error is permanent, its remedy.
 pub(crate) fn describe(doing: &str, error: &DriverError) -> String {
     match kind_of(error) {
         FailureKind::Permanent(remedy) => format!("cannot {doing}: {}; {remedy}", error_text(error)),

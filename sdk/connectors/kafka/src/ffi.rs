@@ -145,7 +145,6 @@ pub(crate) fn send_lingering<C: ProducerContext>(producer: &BaseProducer<C>) {
     unsafe { bindings::rd_kafka_flush(producer.client().native_ptr(), 1) };
 }
 
-/// Sets the token for a client's next login.
 pub(crate) fn set_token<C: ClientContext>(client: &Client<C>, token: &OAuthToken) -> Result<(), String> {
     let text = |text: &String| CString::new(text.as_str()).map_err(|_| "the token contains a NUL byte".to_owned());
     let value = text(&token.value)?;

@@ -38,8 +38,7 @@ impl LoginRejection {
         (now.duration_since(at) < REJECTION_LIFETIME).then_some(reason)
     }
 
-    /// Records the reason of an authentication or certificate error from the client's error callback. Ignores other
-    /// errors.
+    /// Records the reason of an authentication or certificate error, and ignores other errors.
     pub(crate) fn record(&self, error: &DriverError, reason: &str) {
         let has_failed = code_of(error) == Some(Code::Authentication) || reason.contains("certificate verify failed");
         if has_failed && !NO_REJECTIONS.iter().any(|text| reason.contains(text)) {
@@ -62,8 +61,7 @@ pub(crate) enum ConnectError {
     NoToken(String),
 }
 
-/// Repeats `request`, which takes the timeout of one attempt, until it succeeds, the login is rejected or the brokers'
-/// timeout expires. Blocks.
+/// Repeats `request` with growing timeouts until it succeeds, the login is rejected or the call times out. Blocks.
 pub(crate) fn first_response<T>(
     brokers: &Brokers,
     rejection: &LoginRejection,

@@ -41,6 +41,7 @@ impl OAuthToken {
 
     pub(crate) fn expires_at_ms(&self) -> i64 {
         let since = self.expires_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        // librdkafka converts this to microseconds, which must not overflow.
         i64::try_from(since.as_millis()).unwrap_or(i64::MAX).min(i64::MAX / 1000)
     }
 }
@@ -55,7 +56,6 @@ type Fetch = Box<dyn Fn() -> Result<OAuthToken, String> + Send + Sync>;
 /// Gives a client the token, if there is one. Returns `None` once the client is closed.
 type Subscriber = Box<dyn Fn(Option<&OAuthToken>) -> Option<Result<(), String>> + Send>;
 
-/// The current token and the clients that use it.
 pub(crate) struct Tokens {
     /// The wrapper keeps `Brokers` unwind-safe.
     fetch: AssertUnwindSafe<Fetch>,

@@ -209,7 +209,6 @@ unsafe fn count_partitions(assignment: *const rd::rd_kafka_MemberAssignment_t) -
     list.map_or(0, |list| list.cnt.try_into().unwrap_or(0))
 }
 
-/// Deletes a group's offsets in these partitions.
 pub(crate) fn delete_offsets<C: ClientContext>(
     client: &Client<C>,
     group: &str,

@@ -13,12 +13,11 @@ use crate::source::{Cluster, GroupOffsets, Partition, Settings};
 pub(super) struct Admitted {
     pub(super) identity: Identity,
     pub(super) offsets: GroupOffsets,
-    /// All partitions of the topics.
     pub(super) partitions: Vec<Partition>,
 }
 
-/// Checks that the group is not another job's, before anything is written. Sets `is_bad_deploy` if a check
-/// fails while other copies are working.
+/// Checks that the group is not another job's, before anything is written. Sets `is_bad_deploy` if a check fails while
+/// other copies are working. A new process then exits, and does not wait for an operator.
 pub(crate) async fn admit<S>(
     job: &Runner<S>,
     settings: &Settings,
@@ -50,12 +49,14 @@ pub(crate) async fn admit<S>(
             .with_id(job.destination_id().await?.as_deref())
             .with_targets(&job.target_ids().await?);
     identity.check_joining(group, &members).inspect_err(|_| *is_bad_deploy = true).map_err(invalid)?;
+    // A tagged member has a job's identity in its `client.id`, so it is a working copy of this job. Without one, only
+    // the metadata of the group's offsets shows whose group this is.
     if members.iter().any(identity::is_tagged) {
         job.check_sinks().await.inspect_err(|_| *is_bad_deploy = true)?;
     } else {
         offsets.iter().try_for_each(|(_, offset)| identity.check_offset(group, offset)).map_err(invalid)?;
     }
-    // Offsets without a stamp are no reset while their writer is a member.
+    // Offsets that no `KafkaGroup` wrote are later reported as a reset, unless an untagged member may be their writer.
     if !members.iter().all(identity::is_tagged) {
         offsets.clear();
     }

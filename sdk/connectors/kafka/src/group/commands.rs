@@ -1,8 +1,8 @@
-//! Runs the operator's commands, such as `seek` and `reset`, on a `KafkaGroup`, and on a `KafkaSource` that replaces
-//! one.
+//! Runs the operator's commands, such as `seek` and `reset`, on a `KafkaGroup` or a `KafkaSource` that replaces one.
 //!
-//! A command covers the coordinator clients of all partitions. It also updates each topic's [plan](super::plan), which
-//! holds the group's start offsets.
+//! A command covers the coordinator clients of all partitions, and updates each topic's [plan](super::plan). If the
+//! other kind of source has run more recently under the job's name, a *takeover* is pending. The command then also
+//! covers that kind's clients, the *predecessors*, which hand their positions over.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -72,7 +72,6 @@ impl<S: Source<Position = KafkaPosition>> Parts<S> {
     }
 }
 
-/// Runs a command on all partitions of a group.
 pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
     job: Runner<S>,
     source_settings: Settings,
@@ -194,7 +193,7 @@ fn sets_offsets(command: &Command) -> bool {
 async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Command) -> Result<Shared, JobError> {
     let group = group_of(job.name());
     let mut shared = Shared { group: group.to_owned(), ..Shared::default() };
-    // The others do not depend on the present position.
+    // Other commands do not depend on the present position.
     let is_relative = matches!(
         command,
         Command::Seek(SeekTarget::At(_) | SeekTarget::Destination | SeekTarget::Initial)

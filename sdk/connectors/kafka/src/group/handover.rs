@@ -1,7 +1,6 @@
 //! Carries a job's position between a `KafkaSource` and a `KafkaGroup` of the same name.
 //!
-//! A `seek` covers the clients of both kinds, the earlier kind first. Their sources hand their positions to the later
-//! ones.
+//! A `seek` covers the clients of both kinds. The earlier kind goes first, and hands its positions to the later one.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Keeps a consumer group to one job: one coordinator store and one destination. Two jobs in one group would each get
 //! only some of the partitions.
 //!
-//! Members advertise both in their `client.id`. The group's offsets carry them too, for a job that is not running.
+//! Members advertise both as *tags* in their `client.id`. The group's offsets carry them too, for a stopped job.
 
 use std::{collections::BTreeSet, fmt, time::UNIX_EPOCH};
 
@@ -69,7 +69,6 @@ impl Identity {
         format!("{configured}{tags}{TAG}{is_new} {since_ms} {store} {checksum} {destination}")
     }
 
-    /// Parses the text of [`client_id`](Self::client_id).
     fn of(member: &GroupMember) -> Option<Self> {
         let (tags, fields) = member.client_id.split_once(TAG)?;
         let (tags, id) = tags.rsplit_once(ID_TAG).unwrap_or_default();

@@ -3,6 +3,9 @@
 //! A *copy* is one running process of the job. Kafka decides which copy should read a partition, and correctness does
 //! not depend on that decision. Each partition is a client of the coordinator, whose epoch admits one writer and whose
 //! last commit holds the position.
+//!
+//! A topic's *plan* holds the offsets at which the group starts. During a *turn*, the client of one partition, the
+//! *lead*, commits the offsets of a copy's other partitions, its *followers*. `turns` has that protocol.
 
 mod admission;
 mod commands;
@@ -213,7 +216,6 @@ impl KafkaGroup {
         Self { max_open_partitions: Some(count), ..self }
     }
 
-    /// The settings of the partitions' sources, and the clients in `migrate_from`.
     fn configure<S>(&self, job: &Runner<S>) -> Result<(Settings, BTreeSet<ClientName>), JobError> {
         if job.is_embedded() {
             return Err(invalid(

@@ -1,5 +1,4 @@
-//! The names under which a consumer group appears at the coordinator. It has one client for each partition, and one
-//! for each topic's [plan](super::plan).
+//! The names of a consumer group's coordinator clients: one for each partition, and one for each topic's plan.
 
 use std::{fmt, process};
 
@@ -38,7 +37,6 @@ pub(super) fn owner() -> ShortText {
     ShortText::try_from(format!("{host}:{}:{suffix:08x}", process::id())).unwrap_or_default()
 }
 
-/// The client that stores a topic's plan.
 pub(super) fn plan_client(group: &str, topic: &str) -> Result<ClientName, JobError> {
     parse_client(&client_name(group, topic, PLAN_SUFFIX))
 }

@@ -1,8 +1,7 @@
 //! Finds each partition's own position for an operator's command.
 //!
-//! While a process reads several partitions, the client of one of them, the *lead*, commits the offsets of all. Such a
-//! period is a *turn*; see [`turns`](super::turns). A partition's newest offset may therefore be stored by another
-//! client.
+//! The lead of a [turn](super::turns) commits the offsets of all its followers, so a partition's newest offset may be
+//! stored by another client.
 
 use std::{collections::BTreeMap, ops::Range};
 

@@ -24,8 +24,9 @@ const SOURCE_THREADS: usize = 4;
 
 pub(super) struct Slots {
     free: Semaphore,
-    /// The slots that one partition takes while partitions take turns. They then keep to the threads of the consumers.
+    /// The slots that one partition takes while `is_crowded`. The sink's threads count as further consumers.
     crowded_weight: u32,
+    /// Whether the copy has more jobs than `DEFAULT_COUNT`.
     is_crowded: AtomicBool,
     waiting: AtomicUsize,
     /// Each probe blocks a thread.

@@ -244,8 +244,7 @@ pub(super) async fn reject_source(positions: &SplitPositions, settings: &Setting
     )))
 }
 
-/// `None` if this job cannot have used the client: its name is too long, or its records are forbidden or of another
-/// source.
+/// `None` if this job cannot have used the client: its name is too long, or its records are forbidden or foreign.
 pub(super) async fn read_client(
     positions: &SplitPositions,
     client: &str,

@@ -1,8 +1,7 @@
 //! Moves partitions' positions into one client, and back, so that a copy can commit all its partitions together.
 //!
-//! Each partition is a client of the coordinator, and a commit belongs to one client. So for one *turn*, the client of
-//! the copy's first partition, the *lead*, commits the offsets of the others, its *followers*. A turn lasts until the
-//! copy's assignment changes.
+//! A commit belongs to one client. So for one *turn*, the client of the copy's first partition, the *lead*, commits the
+//! offsets of the others, its *followers*. A turn lasts until the copy's assignment changes.
 //!
 //! | Role | Its stored position holds |
 //! |---|---|
@@ -88,13 +87,11 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) type Stored = StoredPosition<KafkaPosition>;
 
-/// The clients of a group's partitions.
 pub(super) struct Clients {
     pub(super) group: Arc<str>,
     pub(super) positions: SplitPositions,
 }
 
-/// Maps items concurrently, in order.
 async fn each<I, T, F: Future<Output = Result<T, JobError>>>(
     items: impl IntoIterator<Item = I>,
     limit: usize,

@@ -1,5 +1,5 @@
 //! Runs one job for a *unit*, a set of assigned partitions that are committed together. It takes them back if another
-//! copy, a process of the same job, fences it. [`turns`](super::turns) describes how partitions share a commit.
+//! copy fences it. [`turns`](super::turns) describes how partitions share a commit.
 
 use std::{
     collections::BTreeMap,
@@ -111,8 +111,7 @@ impl<S: Source> Instance<S> {
         Ok(plan.start_of(*number))
     }
 
-    /// An added partition reads Avro as its topic's first partition does. An added topic reads values as the earlier
-    /// ones do.
+    /// An added partition reads Avro as its topic's first one does. An added topic reads values as earlier ones do.
     async fn inherited_schemas(&self, topic: &Arc<str>) -> Result<Option<Arc<ReaderIds>>, JobError> {
         let clients = self.clients();
         if let Some(own) = clients.first_schemas(topic).await? {

@@ -1,5 +1,4 @@
-//! Follows the consumer group's assignment: divides this process's partitions into jobs, and replaces those jobs when
-//! the assignment changes.
+//! Divides the copy's assigned partitions into jobs, and replaces those jobs when the assignment changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

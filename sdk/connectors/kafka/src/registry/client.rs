@@ -121,7 +121,6 @@ pub(super) enum Registered {
     Other(String),
 }
 
-/// The body of an error response.
 #[derive(Deserialize, Default)]
 struct ErrorBody {
     error_code: Option<u32>,
@@ -313,7 +312,6 @@ impl SchemaRegistry {
         result?.map(|bytes| serde_json::from_slice(&bytes).map_err(invalid)).transpose()
     }
 
-    /// The body of a successful response.
     fn interpret(&self, path: &[&str], status: StatusCode, bytes: Vec<u8>) -> Result<Option<Vec<u8>>, Cause> {
         let request = format!("/{}", shown(&path.join("/")));
         if status.is_success() {

@@ -176,12 +176,10 @@ impl Schemas {
         self.plans.get(&id)?.iter().find(|plan| plan.part == part && plan.topic == *topic).map(Arc::as_ref)
     }
 
-    /// The versions of a topic's reader schemas.
     pub(crate) fn ids(&self, topic: &str) -> Option<Arc<ReaderIds>> {
         self.ids.get(topic).cloned()
     }
 
-    /// Returns the reader schemas to store in a topic's position.
     pub(crate) fn for_position(&self, topic: &str) -> Option<Arc<ReaderIds>> {
         let mut ids = self.ids(topic);
         if self.options.values_as_written {
@@ -226,7 +224,6 @@ impl Schemas {
         Ok(schemas)
     }
 
-    /// Whether it is time for [`refreshed`](Self::refreshed).
     pub(crate) fn is_outdated(&self) -> bool {
         self.changes != self.shared.changes.load(Relaxed) || self.next_lookup.is_some_and(|at| at <= Instant::now())
     }

@@ -112,6 +112,7 @@ impl Framing {
             AVRO => (id, Some(registry.parse(source).await?)),
             _ => (id, None),
         };
+        // A key keeps its earlier schema, and so its partition. A schema that the program names has version 0 here.
         match self.keys.as_ref().filter(|_| version > 1) {
             Some(keys) => self.earlier_key_schema(keys, version, newest).await,
             None => Ok(newest),
@@ -183,6 +184,7 @@ impl Framing {
         Ok(Version { id, version: 0, source })
     }
 
+    /// Appends the framed value. Returns `false` if it is null, which makes a tombstone or a record without a key.
     fn encode<T: Serialize>(&self, value: &T, out: &mut Vec<u8>) -> Result<bool, SinkError> {
         let (id, schema) = self.found.get().ok_or_else(|| SinkError::unusable("the sink's schema is not loaded"))?;
         out.push(0);
@@ -202,7 +204,7 @@ impl Framing {
                 std::any::type_name::<T>()
             )),
         })?;
-        // Confluent's serializers write no length for this schema.
+        // Confluent's serializers write no length for this schema, so remove the varint.
         if schema.is_bytes()
             && let Some(last) = out.iter().skip(start).position(|byte| *byte < 0x80)
         {

@@ -31,7 +31,6 @@ pub(super) const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two requests while the sink waits for the brokers' state to change.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Reads the current partitions and settings of one output topic.
 pub(super) async fn describe(brokers: &Brokers, topic: &str) -> Result<Target, SinkError> {
     let admin = Admin::shared(brokers)?;
     let partitions = admin.await_topic(topic).await?.ok_or_else(|| missing(topic))?;
@@ -84,14 +83,12 @@ impl Admin {
         Ok(admin)
     }
 
-    /// Returns the cluster's id, or `None` if the brokers have none.
     pub(super) async fn cluster_id(&self) -> Result<Option<String>, SinkError> {
         let client = self.client.clone();
         let timeout = self.timeout;
         blocking(move || Ok(client.inner().fetch_cluster_id(timeout))).await
     }
 
-    /// Deletes the records of a partition below an offset.
     pub(super) async fn delete_below(&self, topic: &str, partition: i32, offset: i64) -> Result<(), SinkError> {
         let failed = |error| determinate_error(&format!("delete records from {topic} [{partition}]"), &error);
         let below = offset_list(topic, [(partition, offset)]).map_err(failed)?;
@@ -103,8 +100,7 @@ impl Admin {
         AdminOptions::new().request_timeout(Some(self.timeout)).operation_timeout(Some(self.timeout))
     }
 
-    /// Sends a request that is safe to repeat. It first goes to the broker that the client chooses, and then to each
-    /// broker in turn. `request` also gets a broker's id.
+    /// Sends a request that is safe to repeat: first to any broker, then to each in turn. `request` gets a broker's id.
     async fn at_any_broker<T, F: Future<Output = KafkaResult<T>>>(
         &self,
         request: impl Fn(AdminOptions, i32) -> F,
@@ -140,8 +136,7 @@ impl Admin {
         .await
     }
 
-    /// Creates an internal topic, and waits until the brokers know it. Returns the number of its partitions. `plan`
-    /// takes the replication factor.
+    /// Creates a topic, waits until the brokers know it, and returns its partition count. `plan` takes the replicas.
     pub(crate) async fn create_internal_topic(
         &self,
         topic: &str,
@@ -161,7 +156,6 @@ impl Admin {
         Err(SinkError::determinate(format!("Kafka topic {topic} was created but is not visible yet")))
     }
 
-    /// Creates a topic by the first plan that the cluster accepts.
     async fn create_with_fallback(&self, topic: &str, plans: Vec<Plan>) -> Result<(), SinkError> {
         let mut rejected = None;
         for mut plan in plans {

@@ -1,7 +1,6 @@
 //! Reads a long or slow marker partition once, before the deadline of a start or a command begins. All calls block.
 //!
-//! Compaction leaves a partition's newest segment alone, and a hosted broker's can hold a gigabyte. An [owner](Owner)
-//! is one client in one sink; its commit markers are in one partition of the marker topic.
+//! Compaction leaves a partition's newest segment alone, and a hosted broker's can hold a gigabyte.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use super::{
 };
 use crate::mutex::Mutex;
 
-/// Each committer reads a partition that ends before this offset by itself, unless that is slow.
+/// A partition that reaches this offset is read in advance. A shorter one is left to each committer, unless it is slow.
 const LONG: i64 = 10_000;
 
 /// The markers that were read for each owner, with the id of the marker topic.

@@ -85,13 +85,16 @@ impl IntoSink for KafkaSinkBuilder {
 }
 
 impl KafkaSinkBuilder {
-    /// Stages rows until the commit decision. Transactions from before a change are still finished.
+    /// Makes rows wait in a staging area until the commit decision. One short Kafka transaction then publishes them.
     ///
-    /// Without this call, `Job::named` writes rows once, in a Kafka transaction that stays open for the checkpoint.
-    /// Engines, half messages, dead letters and later members of a `Composite` then use [`Staging::Topic`].
+    /// Without this call, `Job::named` commits *directly*: it writes rows once, in a Kafka transaction that stays open
+    /// for the whole checkpoint. A `JobSinkBuilder` does so only with `direct_commit(true)`.
     ///
-    /// A `JobSinkBuilder` also stages, unless it has `direct_commit(true)`. A job can switch between staging and
-    /// direct commits in either direction with work pending.
+    /// Some uses cannot commit directly, and default to [`Staging::Topic`]: stream engines, half messages
+    /// (`docs/guides/half-messages.md`), dead-letter sinks, and a `Composite` member if an earlier one commits
+    /// directly.
+    ///
+    /// You can add, change or remove this call while transactions are pending. The sink still finishes those.
     #[must_use]
     pub fn staging(mut self, staging: Staging) -> Self {
         self.settings.staging = Some(staging);
@@ -115,9 +118,7 @@ impl KafkaSinkBuilder {
     }
 
     /// Limits the bytes that one transaction writes, 1..=[`MAX_TRANSACTION_BYTES`]. A job checkpoints early to stay
-    /// within it.
-    ///
-    /// Default: 1 GiB.
+    /// within it. Default: 1 GiB.
     #[must_use]
     pub fn max_transaction_bytes(mut self, bytes: u64) -> Self {
         self.settings.max_transaction_bytes = bytes;
@@ -147,9 +148,7 @@ impl KafkaSinkBuilder {
     }
 
     /// Sets the retention that the staging topic must have, from one minute to ten years. It must exceed any outage of
-    /// the job or its coordinator.
-    ///
-    /// Default: seven days.
+    /// the job or its coordinator. Default: seven days.
     #[must_use]
     pub fn min_retention(mut self, retention: Duration) -> Self {
         self.settings.min_retention = retention;
@@ -159,11 +158,9 @@ impl KafkaSinkBuilder {
     /// Chooses what happens if a staged record outlives its topic's `message.timestamp.before.max.ms`, as it can during
     /// an outage, and the broker rejects it after the commit decision.
     ///
-    /// By default the sink logs a warning and publishes the record with the current time, keeping the original in
-    /// [`ORIGINAL_TIMESTAMP_HEADER`](crate::ORIGINAL_TIMESTAMP_HEADER). With `true`, the job stops until the limit is
-    /// raised.
-    ///
-    /// The default also applies to staged records within a minute of expiry. The header's name is `ratified.timestamp`.
+    /// With `false`, the default, the sink logs a warning and publishes the record with the current time. It keeps the
+    /// original in the header [`ratified.timestamp`](crate::ORIGINAL_TIMESTAMP_HEADER). It does the same for the
+    /// transaction's records that would expire within a minute. With `true`, the job stops until the limit is raised.
     #[must_use]
     pub fn strict_timestamps(mut self, is_strict: bool) -> Self {
         self.settings.strict_timestamps = is_strict;
@@ -213,13 +210,13 @@ impl KafkaSinkBuilder {
     }
 }
 
-/// The options of a [`KafkaSinkBuilder`] that only tests need.
+/// Options of a [`KafkaSinkBuilder`] that this project's tests change. Other programs keep the defaults.
 pub trait KafkaTuning: Sized {
-    /// Sets how often finished rows are deleted from the staging topic, up to a day; zero sweeps after
-    /// each commit. A pending sweep also runs when the Tokio runtime shuts down. Deletion stops at the oldest
-    /// unfinished transaction in the partition. Without the DELETE permission, rows stay until retention removes them.
+    /// Sets the interval of *sweeps*, which delete finished rows from the staging topic. It is at most a day, and zero
+    /// sweeps after each commit. Default: one minute.
     ///
-    /// Default: one minute.
+    /// A pending sweep also runs when the Tokio runtime shuts down. A sweep stops at the oldest unfinished transaction
+    /// in the partition. Without the DELETE permission, rows stay until retention removes them.
     #[must_use]
     fn sweep_every(self, time: Duration) -> Self;
 }

@@ -1,5 +1,4 @@
-//! The producer and the last commit marker of a direct writer, which pass from one [session](super::session) to the
-//! next.
+//! A direct writer's producer and last commit marker, which pass from one [session](super::session) to the next.
 
 use std::{collections::BTreeMap, mem, time::Instant};
 
@@ -13,9 +12,7 @@ use super::{
 /// The part of a session that outlives its writer. A search for dead letters uses many writers.
 pub(super) struct Chain {
     pub(crate) producer: Transactional,
-    /// The marker of the last commit.
     pub(crate) marker: Marker,
-    /// The identity of the marker topic.
     pub(crate) markers_id: String,
     /// The end of the marker's partition, as far as the last commit knew it.
     pub(crate) markers_end: i64,
@@ -26,6 +23,8 @@ pub(super) struct Chain {
 }
 
 impl Chain {
+    /// Takes the producer and the marker of a link that has fenced. Lost output is an error only with `needs_outputs`,
+    /// which is set if the runtime expects an earlier commit.
     pub(crate) fn take_from(
         link: &mut Link,
         settings: &Settings,

@@ -69,7 +69,7 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    /// An owner's claims, each with its Kafka key and its stored value.
+    /// An owner's claims: the name, the Kafka key and the stored value of each. A slot has the name in its value.
     pub(crate) fn of<'a>(&'a self, owner: &Owner) -> impl Iterator<Item = (&'a str, &'a str, &'a [u8])> + use<'a> {
         let prefix = stored_key(owner, "");
         self.values.range(prefix.clone()..).map_while(move |(stored_key, value)| {
@@ -130,7 +130,6 @@ impl ClaimLog {
         Ok(records.of(owner).filter(|(name, ..)| *name == key).map(|(_, stored, _)| stored.to_owned()).collect())
     }
 
-    /// Reads the partition to its end, and returns its records.
     pub(crate) fn current(&self, settings: &Settings) -> Result<MutexGuard<'_, Records>, SinkError> {
         let mut records = self.records.lock();
         let end = self.end(settings)?.unwrap_or(0);
@@ -141,6 +140,7 @@ impl ClaimLog {
         }
         let began = Instant::now();
         if records.clock.is_some_and(|clock| clock.has_paused(began)) {
+            // Compaction may have removed an unread tombstone.
             *records = Records::default();
         }
         let topic = settings.markers();

@@ -115,7 +115,8 @@ impl ClaimStore for MarkerClaims {
         self.committer.create_topics().await?;
         let settings = &self.committer.settings;
         let owner = &self.owner;
-        // A direct commit with dead letters gets its `done` record here.
+        // The runtime stores `done_<txn>` here if it had to wait for dead letters. If `commit_<txn>` is in a slot,
+        // `done_<txn>` gets one too.
         let commit = key.replacen("done_", "commit_", 1);
         if settings.slots.with(owner, |slots| slots.find(&commit)).is_some() {
             return self.write(in_slot(settings, owner, key, value)).await;

@@ -1,5 +1,4 @@
-//! Checks the cluster when the sink opens: the output topics, the sink's internal marker and staging topics, and the
-//! brokers' limit on transactions. Creates the internal topics if they are missing.
+//! Checks the topics and the brokers' transaction limit when the sink opens, and creates missing internal topics.
 
 use std::{
     collections::BTreeMap,
@@ -41,7 +40,7 @@ pub(super) async fn open(
         None => internal == InternalTopics::CreateAll,
     };
 
-    // Find the number of partitions of each topic. The output topics must exist before anything is created.
+    // The output topics must exist before anything is created.
     let mut markers = admin.find_topic(&marker_topic).await?;
     let mut staging = if stages_in_topic { admin.find_topic(&staging_topic).await? } else { None };
     let mut outputs = BTreeMap::new();
@@ -56,7 +55,6 @@ pub(super) async fn open(
         staging = Some(admin.create_internal_topic(&staging_topic, plan).await?);
     }
 
-    // Read and check the settings of all that exist.
     let existing = [markers.map(|_| marker_topic.clone()), staging.map(|_| staging_topic.clone())];
     let names: Vec<_> = existing.into_iter().flatten().chain(settings.topics.iter().cloned()).collect();
     let mut described = admin.settings(&names).await?;
@@ -105,7 +103,6 @@ pub(super) async fn open(
     Ok(Layout { targets, max_timeout })
 }
 
-/// Returns the cluster's id, or `None` if the brokers have none.
 pub(super) async fn id(settings: &Settings, plain: Arc<PlainProducer>) -> Result<Option<String>, SinkError> {
     let admin = Admin::shared(&settings.brokers)?;
     admin.await_first_response(settings.brokers.clone(), settings.markers(), plain).await?;

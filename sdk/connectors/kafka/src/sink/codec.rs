@@ -10,7 +10,6 @@ pub(super) const MAX_UNCOMPRESSED_BYTES: usize = 64 * 1024 * 1024;
 /// No larger than librdkafka's blocks, so that the estimate finds no repetition that librdkafka would miss.
 const BLOCK_BYTES: usize = 32 * 1024;
 
-/// The producer's compression, with its level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Codec {
     Gzip(u32),
@@ -20,8 +19,7 @@ pub(super) enum Codec {
 }
 
 impl Codec {
-    /// The codec in which a topic with this `compression.type` stores the producer's batches, unless it re-encodes
-    /// them.
+    /// The codec of the producer's batches, or `None` if a topic with this `compression.type` re-encodes them.
     pub(super) fn of(producer: &ClientConfig, topic: Option<&str>) -> Option<Self> {
         let name = producer.get("compression.type").or(producer.get("compression.codec"))?.to_ascii_lowercase();
         let level = producer.get("compression.level").and_then(|level| level.parse::<u8>().ok());

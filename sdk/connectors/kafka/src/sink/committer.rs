@@ -61,8 +61,7 @@ const MAX_LINKS: usize = 32;
 
 type Links = BTreeMap<ClientName, Arc<AsyncMutex<Link>>>;
 
-/// Publishes or discards staged rows, and settles direct commits: sequentially for one client, concurrently for
-/// different clients.
+/// Publishes or discards staged rows, and settles direct commits. Only calls for different clients run concurrently.
 #[derive(Clone)]
 pub struct KafkaCommitter {
     pub(super) settings: Arc<Settings>,
@@ -93,6 +92,8 @@ impl SinkCommitter for KafkaCommitter {
     /// error.
     async fn commit(&self, txn: &TxnContext, handle: &KafkaHandle) -> Result<Committed, SinkError> {
         self.check_name(txn, handle)?;
+        // A direct commit has already published its rows. `txn.record` is set if this process has just committed it,
+        // and the rest of that record remains to be stored. Otherwise the marker must prove the commit.
         match (&handle.direct, &txn.record) {
             (Some(marker), Some(record)) => return self.complete(txn, marker, record).await,
             (Some(marker), None) => return self.confirm(txn, marker).await,
@@ -116,8 +117,7 @@ impl SinkCommitter for KafkaCommitter {
             }
             let state = self.state_of(&link, txn, handle);
             if state != StagedState::Open {
-                // `Unread` here means that the marker topic ends before the begin note, so it was recreated or
-                // truncated.
+                // `Unread` here means that the marker topic ends before the begin note: it was recreated or truncated.
                 if state != StagedState::Committed {
                     self.require_old_marker(link, txn).await?;
                 }
@@ -167,6 +167,7 @@ impl SinkCommitter for KafkaCommitter {
         } else if !direct.is_some_and(|marker| link.has_passed(marker))
             && !link.is_ready(&ProducerLimits::minimal(self.settings.transaction_timeout))
         {
+            // The Kafka transaction may still be open, and this link has not fenced yet. Fencing ends it.
             let limits = self.idle_limits(&link.owner);
             link = self.renew(link, limits).await?;
         }
@@ -310,7 +311,6 @@ impl KafkaCommitter {
         self.settings.layout().unwrap_or_else(|| self.layout.clone())
     }
 
-    /// Returns the limits of the producer that a direct writer needs.
     pub(super) fn direct_limits(&self, owner: &Owner) -> ProducerLimits {
         let timeout = self.owners.expiries(owner, |expiries| expiries.timeout(self.settings.transaction_timeout));
         ProducerLimits::for_targets(&self.current_layout().targets, timeout)
@@ -338,8 +338,7 @@ impl KafkaCommitter {
         self.plain.get()?.write_record((&self.settings.markers(), owner.partition()), key, value).await
     }
 
-    /// Like [`write_record`](Self::write_record) for several records, which usually share one request. Returns the last
-    /// known offset.
+    /// Like [`write_record`](Self::write_record) for several records. Returns the last known offset.
     pub(super) async fn write_records(&self, owner: &Owner, notes: &[RecordChange]) -> Result<Option<i64>, SinkError> {
         self.plain.get()?.write_records((&self.settings.markers(), owner.partition()), notes).await
     }
@@ -360,7 +359,6 @@ impl KafkaCommitter {
         self.write_receipt(link, offset).await.map(drop)
     }
 
-    /// Returns the transaction's state according to the markers that the link has read.
     fn state_of(&self, link: &Link, txn: &TxnContext, handle: &KafkaHandle) -> StagedState {
         let is_begun_here = self.settings.begun_here.contains(&link.owner, txn.txn_id);
         link.log.state.staged_state(txn.txn_id, handle.noted_at, is_begun_here)
@@ -384,7 +382,7 @@ impl KafkaCommitter {
         if let Ok(Reached::HiddenMarker(offset)) = published {
             link = self.write_receipt(link, offset).await.map_err(indeterminate)?;
         }
-        // After a failure, it counts as a transaction whose rows may be open in the output.
+        // Without this entry, a retry checks the output for rows that this attempt has left open.
         self.settings.begun_here.ended(&link.owner, txn.txn_id);
         if published.is_ok() {
             self.settings.step(KafkaStep::Shown);
@@ -408,7 +406,6 @@ impl KafkaCommitter {
         if was_listed { Ok(()) } else { Err(lost(&format!("{txn_id} of {}", txn.client))) }
     }
 
-    /// Locks the client's link, and creates it if necessary.
     pub(super) async fn link(&self, client: &ClientName) -> LockedLink {
         let link = {
             let mut links = self.links.lock();
@@ -430,7 +427,6 @@ impl KafkaCommitter {
         self.read_markers(link).await
     }
 
-    /// Writes a barrier record, and reads the markers up to it.
     async fn read_markers(&self, mut link: LockedLink) -> Result<LockedLink, SinkError> {
         let barrier = self.write_record(&link.owner, &link.owner.barrier(), None).await?;
         let settings = self.settings.clone();
@@ -451,14 +447,13 @@ impl KafkaCommitter {
                 _ if blocked_at.get_or_insert_with(Instant::now).elapsed() < SHORT_WAIT => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
-                // Its committer has probably died.
+                // The unfinished commit's process has probably died, and fencing ends its Kafka transaction.
                 _ => return self.renew(link, ProducerLimits::minimal(self.settings.transaction_timeout)).await,
             }
         }
     }
 
-    /// Removes the staged rows of a finished transaction: a file at once, and records of the staging topic in a later
-    /// sweep.
+    /// Removes a file at once, and records of the staging topic in a later sweep.
     async fn remove_staged_rows(&self, handle: &KafkaHandle) -> Result<(), SinkError> {
         match &handle.staged {
             Some(Staged::File { path }) => {

@@ -65,7 +65,6 @@ pub enum KafkaStep {
 
 type StepHook = Arc<dyn Fn(KafkaStep) + Send + Sync>;
 
-/// The configuration and the state that the writers and committers of one sink share.
 pub(super) struct Settings {
     pub(super) brokers: Brokers,
     pub(super) topics: Vec<String>,
@@ -141,12 +140,10 @@ impl Settings {
         Owner::new(client, &self.name)
     }
 
-    /// Returns the `transactional.id` of this owner's producers. A new producer with this id fences the earlier ones.
     pub(super) fn transactional_id(&self, owner: &Owner) -> String {
         format!("{}.{owner}", self.prefix)
     }
 
-    /// Returns the directory for staged files, or `None` if new rows are not staged in files.
     pub(super) fn directory(&self) -> Option<&Path> {
         match &self.staging {
             None | Some(Staging::Topic) => None,
@@ -154,7 +151,6 @@ impl Settings {
         }
     }
 
-    /// Returns the result of the last check of the cluster, or `None` before the first.
     pub(super) fn layout(&self) -> Option<Arc<Layout>> {
         self.layout.lock().clone()
     }

@@ -10,7 +10,7 @@ pub(super) type Partition = (String, i32);
 /// For each partition, the offsets from a transaction's first row to its last.
 pub(super) type Spans = BTreeMap<Partition, Range<i64>>;
 
-/// Consecutive reports for one partition. They come batch by batch, so most rows extend the last run.
+/// Consecutive reports for one partition, which come batch by batch. Other producers' records may lie in between.
 #[derive(Debug)]
 struct Run {
     topic: String,
@@ -26,7 +26,7 @@ pub(super) struct Offsets {
 }
 
 impl Offsets {
-    /// A batch that the broker had already is reported with a negative offset.
+    /// Records one row. A broker stores a retried batch only once, and librdkafka may then report a negative offset.
     pub(super) fn add(&mut self, topic: &str, partition: i32, offset: i64) {
         match self.runs.last_mut() {
             _ if offset < 0 => _ = self.unplaced.insert((topic.to_owned(), partition)),
@@ -42,7 +42,11 @@ impl Offsets {
         self.runs.iter().map(|run| (run.topic.as_str(), run.partition, run.offsets.start))
     }
 
-    /// A partition without any known offset gets the highest one, so that its rows never count as the oldest open ones.
+    /// The span of each partition that has a row. Callers only compare its two bounds, because it need not be a valid
+    /// range: it can run backward if the partition was truncated during the transaction.
+    ///
+    /// A partition without any known offset gets `i64::MAX..i64::MAX`. The last stable offset never reaches that, so
+    /// `Leftovers::check` does not take these rows for the oldest open ones.
     pub(super) fn spans(&self) -> Spans {
         let mut spans = Spans::new();
         for Run { topic, partition, offsets } in &self.runs {

@@ -65,12 +65,12 @@ impl DirectWriter {
         self.current.put(written.map(Stage::Open))
     }
 
-    /// Ends the open transaction with this error.
     pub(super) fn fail(&mut self, txn: &TxnContext, error: SinkError) -> Result<(), SinkError> {
         self.current.take_open(txn).map_err(with_sink_scope)?;
         self.current.put(Err(error))
     }
 
+    /// Whether the job should checkpoint: at 80% of the size limit, or after a third of the timeout.
     pub(super) fn is_full(&self) -> bool {
         let settings = &self.committer.settings;
         self.open_bytes.saturating_add(self.open_bytes / 4) >= settings.max_transaction_bytes
@@ -99,7 +99,8 @@ impl DirectWriter {
         let committer = &self.committer;
         let owner = self.committer.settings.owner(&txn.client);
         let mut notes: Vec<_> = pruned.into_iter().map(|txn_id| (owner.abort_record(txn_id), None)).collect();
-        // Otherwise the receipt goes with the rest of the record.
+        // A *receipt* confirms the marker to readers that another open transaction blocks. The session has stored the
+        // commit record's first change. If there are more, `KafkaCommitter::complete` writes the receipt with them.
         if txn.record.as_ref().is_none_or(|record| record.changes().len() == 1) {
             notes.push(owner.receipt_for(offset));
         }
@@ -176,8 +177,7 @@ impl DirectWriter {
         result
     }
 
-    /// A broker rejects a checked record if its topic has changed. With the new settings, one pass finds all such
-    /// records.
+    /// A broker rejects a checked record if its topic has changed. With fresh settings, one pass finds all of those.
     async fn refresh_if_rejected<T>(&mut self, result: Result<T, SinkError>) -> Result<T, SinkError> {
         if result.as_ref().is_err_and(|error| error.scope() == ErrorScope::Unknown && !error.is_lost()) {
             for target in &self.committer.current_layout().targets {

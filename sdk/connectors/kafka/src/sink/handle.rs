@@ -45,12 +45,10 @@ pub(super) struct DirectMarker {
     pub(super) offset: Option<i64>,
 }
 
-/// Where rows are staged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Staged {
-    /// In the records of one partition at the offsets `first..=last`. Records of other transactions may lie between
-    /// them.
+    /// In one partition at the offsets `first..=last`. Records of other transactions may lie between them.
     Topic {
         topic: String,
         partition: i32,

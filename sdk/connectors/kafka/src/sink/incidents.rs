@@ -8,7 +8,6 @@ use std::mem;
 
 use super::counters::Counters;
 
-/// Per producer.
 #[derive(Debug, Default)]
 pub(super) struct Incidents {
     /// The producer must not run another transaction.
@@ -19,7 +18,6 @@ pub(super) struct Incidents {
     /// Whether the transaction's `EndTxn` was reported.
     has_end: bool,
     counters: Counters,
-    /// How often the counters were read.
     pub(super) samples: u64,
 }
 
@@ -34,8 +32,7 @@ impl Incidents {
         self.coordinator.is_some()
     }
 
-    /// Call it after an `EndTxn` has succeeded. Returns `false` if that was not reported, so a retry would not be
-    /// either.
+    /// Call it after an `EndTxn` has succeeded. Returns `false` if that was not reported, as a retry would not be.
     pub(super) fn expect_end(&mut self) -> bool {
         self.needs_new_epoch |= !self.has_end;
         self.has_end

@@ -1,17 +1,17 @@
-//! Decides whether a commit could also publish the rows of an aborted Kafka transaction.
+//! Decides whether a commit could also publish *leftovers*: the open rows of an aborted Kafka transaction.
 //!
 //! Kafka can miss the end of a transaction in a partition. Those rows stay open, and share the outcome of the
-//! producer's next transaction there. So after a fence or an abort, each partition is checked when it has first been
-//! written to. Before that, old rows could still be unreplicated and invisible.
+//! producer's next transaction there. So after a fence or an abort, each partition is checked once the brokers have
+//! acknowledged new rows in it. Before that, old rows could still be unreplicated and invisible.
 //!
 //! The partition's last stable offset is where its oldest open transaction starts:
 //!
 //! | Last stable offset | Meaning | Action |
 //! |---|---|---|
 //! | At the new rows | Nothing earlier is open | Commit |
-//! | At rows of the last commit | Kafka has missed that commit | Commit, because an abort would discard them |
-//! | Elsewhere | A missed abort, or another producer's transaction | Abort, and write the rows again |
-//! | Elsewhere, after such an abort | Another producer's transaction | Commit |
+//! | At rows of the last commit | Kafka has missed that commit | Commit them too, as an abort would discard them |
+//! | Elsewhere | A missed abort, or another producer's transaction | *Repair*: abort, and write the new rows again |
+//! | Elsewhere, after a repair | Another producer's transaction | Commit |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,23 +20,26 @@ use super::{
     outputs::Outputs,
 };
 
+/// The action for a whole transaction. The greatest finding of its partitions decides, so the variants' order matters.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Finding {
     Clear,
     MayHaveAbortedRows(Partition),
-    /// This outranks the others, because it is certain.
+    /// Commit, even if another partition may need a repair: its abort would certainly discard these committed rows.
     HasCommittedRows(Partition),
 }
 
 /// What one producer knows of its partitions.
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
+    /// The partitions that are known to have no leftovers, and are not checked again.
     clear: BTreeSet<Partition>,
     /// The rows that the last repair has aborted.
     aborted: Spans,
 }
 
 impl Leftovers {
+    /// The number of clear partitions. A direct writer keeps a copy of its rows for a repair until all are clear.
     pub(super) fn clear_partitions(&self) -> usize {
         self.clear.len()
     }
@@ -46,13 +49,17 @@ impl Leftovers {
         written
     }
 
-    /// `stable` has the last stable offsets, listed after the brokers have acknowledged `written`.
+    /// Applies the module's table to `written`, the open transaction's rows. `stable` has the last stable offsets,
+    /// listed after the brokers acknowledged those rows. `committed` has the offsets of the last commit.
     pub(super) fn check(&mut self, written: Spans, stable: &BTreeMap<Partition, i64>, committed: &Outputs) -> Finding {
         let mut finding = Finding::Clear;
         for (partition, rows) in written {
+            // A partition without a listed offset gets -1, which matches no rows and so proves nothing.
             let stable = stable.get(&partition).copied().unwrap_or(-1);
-            // The end of a transaction takes one offset, so rows that directly follow others show that it is missing.
+            // Whether our earlier rows at `start..end` are still open: they hold the last stable offset, or the new
+            // rows follow without the one offset that a control record takes. Old markers have no `start`.
             let is_open = |start: Option<i64>, end: i64| start == Some(stable) || end >= rows.start;
+            // Once a repair's abort has ended all our rows here, anything that is still open is another producer's.
             let is_repaired = self.aborted.get(&partition).is_some_and(|old| !is_open(Some(old.start), old.end));
             if stable >= rows.start || is_repaired {
                 self.clear.insert(partition);

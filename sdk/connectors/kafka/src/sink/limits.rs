@@ -1,5 +1,4 @@
-//! Estimates how long it takes to publish a transaction's staged rows, and derives the timeout and the size limits that
-//! the transactional producer needs for them.
+//! Estimates the time to publish staged rows, and derives the transactional producer's timeout and size limits.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -44,7 +43,6 @@ impl Throughput {
         self.bytes_per_s.store(next, Ordering::Relaxed);
     }
 
-    /// Returns how long publishing `bytes` may take, including the margin.
     pub(super) fn time_for(&self, bytes: u64) -> Duration {
         let estimate = self.bytes_per_s.load(Ordering::Relaxed);
         let bytes_per_s = if estimate == 0 { ASSUMED_BYTES_PER_S } else { estimate };
@@ -54,9 +52,6 @@ impl Throughput {
 
 /// Rejects a transaction that is too large to publish within the brokers' maximum transaction timeout. This check
 /// precedes the decision, after which the transaction could not be aborted.
-///
-/// # Errors
-/// A message with the reason and the remedy.
 pub(super) fn check(bytes: u64, throughput: &Throughput, max_timeout: Duration) -> Result<(), String> {
     let needed = throughput.time_for(bytes);
     if needed <= max_timeout {
@@ -82,7 +77,6 @@ impl ProducerLimits {
         Self { transaction_timeout, batch_bytes: BATCH_BYTES, record_bytes: BATCH_BYTES }
     }
 
-    /// Returns limits that fit any row that these topics accept.
     pub(super) fn for_targets(targets: &[SharedTarget], transaction_timeout: Duration) -> Self {
         targets.iter().map(SharedTarget::known).fold(Self::minimal(transaction_timeout), |limits, target| Self {
             batch_bytes: limits.batch_bytes.min(target.max_message_bytes.max(1)),

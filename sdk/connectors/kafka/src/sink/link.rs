@@ -1,5 +1,4 @@
-//! A committer's state for one owner, which is one client in one sink: its transactional producer, a consumer, and the
-//! owner's transactions as read from the marker topic.
+//! A committer's state for one owner: its producer, a consumer, and the transactions read from the marker topic.
 //!
 //! A new producer fences the owner's other producers. It may publish only after the markers have been read, because a
 //! fenced producer may have committed just before.
@@ -26,7 +25,7 @@ use crate::failure::error_text;
 /// A link that one caller uses. Blocking calls take it to their thread, and hand it back.
 pub(super) type LockedLink = OwnedMutexGuard<Link>;
 
-/// See the [module](self). All calls block.
+/// All calls block.
 pub(super) struct Link {
     pub(super) owner: Owner,
     pub(super) log: MarkerLog,
@@ -58,7 +57,6 @@ impl Link {
         }
     }
 
-    /// Returns whether the link has a usable producer that covers these limits.
     pub(super) fn is_ready(&self, limits: &ProducerLimits) -> bool {
         self.producer.as_ref().is_some_and(|producer| producer.limits.covers(limits))
     }
@@ -117,7 +115,6 @@ impl Link {
         self.read_markers(settings, Until::End(end))
     }
 
-    /// See [`MarkerLog::read_rest`].
     pub(super) fn read_rest(&mut self, settings: &Settings) -> Result<(), SinkError> {
         self.with_reader(settings, |log, reader| log.read_rest(settings, reader)).map_err(Stop::into_error)
     }
@@ -136,8 +133,7 @@ impl Link {
         Ok(result)
     }
 
-    /// Publishes the rows of a transaction that is known to be uncommitted, in one Kafka transaction with its commit
-    /// marker.
+    /// Publishes a transaction that is known to be uncommitted. With `records_outputs`, the marker lists end offsets.
     pub(super) fn publish(
         &mut self,
         settings: &Settings,
@@ -159,8 +155,7 @@ impl Link {
         let took = began.elapsed();
         if let Err(stop) = sent {
             if took >= producer.limits.transaction_timeout {
-                // The brokers have aborted the transaction. A slower measurement gives the next attempt a longer
-                // timeout.
+                // The transaction has expired. A slower measurement gives the next attempt a longer timeout.
                 settings.throughput.record(handle.bytes, took.saturating_mul(2));
             }
             producer.roll_back();

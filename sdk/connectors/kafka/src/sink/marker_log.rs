@@ -1,5 +1,4 @@
-//! Reads the partition of the marker topic that holds the commit markers of an owner: one client in one sink.
-//! [`markers`](super::markers) lists its records. All calls block.
+//! Reads an owner's partition of the marker topic. [`markers`](super::markers) lists its records. All calls block.
 //!
 //! Owners share partitions, and a `read_committed` consumer stops at the first open Kafka transaction, even a dead
 //! neighbour's. The records after it are then read uncommitted. An own marker counts there only if a receipt follows
@@ -25,11 +24,9 @@ use super::{
     scan_clock::ScanClock,
 };
 
-/// How long a reader waits for a record before it checks for an open transaction. The time doubles up to
-/// the longest wait.
+/// How long a reader waits for a record before it checks for an open transaction.
 const WAITS: RetryDelays = RetryDelays { first: Duration::from_millis(500), longest: Duration::from_secs(8) };
 
-/// How far markers are read.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Until {
     /// To this offset.
@@ -40,7 +37,6 @@ pub(super) enum Until {
     End(i64),
 }
 
-/// How a read has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reached {
     End,
@@ -181,8 +177,7 @@ impl MarkerLog {
         taken.map_err(|why| SinkError::unusable(format!("Kafka topic {markers}: {why}")).into())
     }
 
-    /// Searches the markers that are not compacted yet. They can still prove an old commit of 35a2bae, which kept no
-    /// range.
+    /// Searches the uncompacted markers. They can prove an old commit of release 35a2bae, which kept no id range.
     pub(super) fn was_ever_listed(&self, settings: &Settings, txn_id: TxnId) -> Result<bool, Stop> {
         let mut older = OwnerState::default();
         let reader = Reader::open(&settings.brokers)?;

@@ -1,6 +1,6 @@
 //! The records of the compacted marker topic, which proves every commit, and the state that is rebuilt from them.
 //!
-//! An [`Owner`] is one client in one sink. All its records are in one partition, under these keys:
+//! All records of an [`Owner`] are in one partition, under these keys:
 //!
 //! - `<owner>`: the commit [`Marker`], written by the Kafka transaction that publishes the rows.
 //! - `<owner> <txnId>`: the *begin note* of an unfinished transaction. Its value is the lowest offset that the staged
@@ -12,8 +12,7 @@
 //!   if an open Kafka transaction hides that marker.
 //! - `<owner>#<key>`: a [claim](super::claims) or a [slot](super::slots), written for the runtime.
 //!
-//! A direct commit, which stages nothing, writes no note. Other keys without a space are ignored, also by release
-//! 35a2bae.
+//! A direct commit writes no note. Other keys without a space are ignored, also by release 35a2bae.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,8 +24,7 @@ use ratified_runtime::{ClientName, Outcome, TxnId};
 use super::proof::{Marker, read_note};
 use crate::mutex::Mutex;
 
-/// The number of abort records that an owner keeps. A commit stays provable until this many later transactions have
-/// been aborted.
+/// A commit stays provable until this many later transactions of its owner have been aborted.
 const KEPT_ABORTS: usize = 1024;
 /// The capacity of [`BegunHere`].
 const MAX_NOTED: usize = 1024;
@@ -35,8 +33,7 @@ const MAX_NOTED: usize = 1024;
 /// still needed.
 pub(super) const PARTITIONS: i32 = 16;
 
-/// The owner of transactions: a client in one of the sinks that it writes to. No client name contains the separator
-/// `/`.
+/// A client in one of the sinks that it writes to. No client name contains the separator `/`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Owner(String);
 
@@ -74,7 +71,6 @@ impl Owner {
         (self.receipt(), Some(offset.to_string().into_bytes()))
     }
 
-    /// Returns the key of the barrier: a tombstone that a reader writes first, and then reads up to.
     pub(super) fn barrier(&self) -> String {
         format!("{} .", self.0)
     }
@@ -136,12 +132,10 @@ pub(super) struct OwnerState {
 }
 
 impl OwnerState {
-    /// Returns the next offset to read; 0 if nothing was read.
     pub(super) fn read_to(&self) -> i64 {
         self.read_to
     }
 
-    /// Records that all offsets before `end` have been read.
     pub(super) fn passed(&mut self, end: i64) {
         self.read_to = self.read_to.max(end);
     }
@@ -150,8 +144,7 @@ impl OwnerState {
         self.aborted.contains(&txn_id)
     }
 
-    /// Returns the outcome of a direct commit whose Kafka transaction has ended, or `None` if it is too old to be
-    /// known.
+    /// The outcome of a direct commit whose Kafka transaction has ended, or `None` if it is too old to be known.
     pub(super) fn direct_outcome(&self, txn_id: TxnId) -> Option<Outcome> {
         if self.is_committed(txn_id) {
             Some(Outcome::Committed)
@@ -172,9 +165,6 @@ impl OwnerState {
     }
 
     /// Applies one record of the marker partition.
-    ///
-    /// # Errors
-    /// The record is an invalid marker, note or key, or a tombstone for the marker.
     pub(super) fn apply(
         &mut self,
         owner: &Owner,
@@ -217,8 +207,7 @@ impl OwnerState {
         Ok(())
     }
 
-    /// Returns the state of a transaction whose begin note is at offset `noted_at`. `is_begun_here` is whether
-    /// [`BegunHere`] has it.
+    /// `noted_at` is the offset of the transaction's begin note. `is_begun_here` is whether [`BegunHere`] has it.
     pub(super) fn staged_state(&self, txn_id: TxnId, noted_at: i64, is_begun_here: bool) -> StagedState {
         if self.is_committed(txn_id) {
             StagedState::Committed
@@ -227,6 +216,7 @@ impl OwnerState {
         } else if self.begun.contains(&txn_id) {
             StagedState::Open
         } else if noted_at < self.read_to {
+            // Its note was removed without an abort record. That proves a commit, but only within the marker's range.
             if self.marker.range_contains(txn_id) { StagedState::Committed } else { StagedState::Ended }
         } else if is_begun_here {
             StagedState::Open
@@ -262,8 +252,7 @@ impl OwnerState {
     }
 }
 
-/// The unfinished transactions of all owners in one partition, each with the lowest offset that its staged rows can
-/// have.
+/// The unfinished transactions of all owners in one partition, with the lowest offset of each one's staged rows.
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
     begins: BTreeMap<Vec<u8>, i64>,
@@ -271,12 +260,10 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
-    /// Returns the next offset to read; 0 if nothing was read.
     pub(super) fn read_to(&self) -> i64 {
         self.read_to
     }
 
-    /// Applies one record of the marker partition.
     pub(super) fn apply(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
         self.read_to = self.read_to.max(offset.saturating_add(1));
         let Some(key) = key.filter(|key| key.contains(&b' ') && !key.ends_with(b" .")) else { return };

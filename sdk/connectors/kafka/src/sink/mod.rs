@@ -6,8 +6,11 @@
 //! - A *staged* commit writes a *begin note* to the marker topic, and the rows to `<prefix>.staging` or a file
 //!   (`writer`). After the decision, `committer` and `publish` copy the rows to their topics.
 //!
-//! Markers, transactional ids and fencing are per *owner*: one coordinator client in one named sink. `markers` lists
-//! the records of the marker topic.
+//! Markers, transactional ids and fencing are per *owner*: one coordinator client in one named sink. To *fence* is to
+//! open a new producer with the owner's transactional id. `markers` lists the records of the marker topic.
+//!
+//! *Claims* are the runtime's own records in that topic. They name the process that may write, and its last commits. A
+//! job's direct commit checks and updates them through the runtime's *commit record*, `TxnContext::record`.
 
 mod admin;
 mod backlog;
@@ -204,7 +207,6 @@ impl KafkaSink {
         }
     }
 
-    /// Checks the cluster's topics, creates the missing ones that `internal` selects, and caches the result.
     async fn check_cluster(&self, internal: InternalTopics) -> Result<Arc<Layout>, SinkError> {
         Ok(self.settings.keep_layout(cluster::open(&self.settings, self.plain.get()?, internal).await?))
     }

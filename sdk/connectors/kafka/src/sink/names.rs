@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::connection::KafkaError;
 
-/// The default name of a sink.
 pub(super) const MAIN: &str = "main";
 /// The default prefix of the sink's internal topics and transactional ids.
 pub const DEFAULT_PREFIX: &str = "ratified";
@@ -15,7 +14,6 @@ pub const MAX_PREFIX_CHARS: usize = 100;
 /// The longest name of a topic, in characters: Kafka's bound.
 pub const MAX_TOPIC_CHARS: usize = 249;
 
-/// Checks the name of a sink: 1..=24 of `A-Z a-z 0-9 _ -`.
 pub(super) fn sink_name(name: &str) -> Result<Arc<str>, KafkaError> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-';
     if (1..=MAX_SINK_NAME_CHARS).contains(&name.len()) && name.bytes().all(legal) {
@@ -24,7 +22,6 @@ pub(super) fn sink_name(name: &str) -> Result<Arc<str>, KafkaError> {
     Err(KafkaError::OutOfBounds { key: "the name of a sink", bounds: "1..=24 characters of A-Z a-z 0-9 _ -" })
 }
 
-/// Checks a prefix: the beginning of a topic's name.
 pub(super) fn prefix(prefix: &str) -> Result<Arc<str>, KafkaError> {
     if prefix.len() <= MAX_PREFIX_CHARS && is_topic(prefix) {
         return Ok(prefix.into());

@@ -1,4 +1,4 @@
-//! The state of direct commits that outlives a writer's [session](super::session), by owner: one client in one sink.
+//! Each owner's state of direct commits that outlives a writer's [session](super::session).
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::mutex::Mutex;
 
-/// The state that a sink keeps for each owner across writers and restarts of a job.
+/// Kept across writers and restarts of a job.
 #[derive(Default)]
 pub(super) struct Owners(Mutex<BTreeMap<Owner, Remembered>>);
 
@@ -23,7 +23,7 @@ struct Remembered {
     /// The link that has fenced last.
     link: Weak<AsyncMutex<Link>>,
     expiries: Expiries,
-    /// A repair has failed because its transaction was larger than the copy. Later ones are copied whole.
+    /// A transaction had to be written again (see `repair`), but had outgrown its copy. Later ones are copied whole.
     needs_whole_copy: bool,
 }
 

@@ -10,7 +10,6 @@ pub(super) fn of_key(key: &[u8], partitions: i32) -> i32 {
 }
 
 fn murmur2(bytes: &[u8]) -> u32 {
-    // Kafka's lengths are 32 bits, too.
     #[allow(clippy::cast_possible_truncation, reason = "so it is defined")]
     let mut hash = SEED ^ bytes.len() as u32;
     let (words, rest) = bytes.as_chunks::<4>();

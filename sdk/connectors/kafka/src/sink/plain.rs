@@ -86,7 +86,6 @@ impl Deliveries {
         }
     }
 
-    /// Returns the first failure that has been reported so far.
     fn check(&self) -> Result<(), SinkError> {
         self.state.lock().failed.clone().map_or(Ok(()), Err)
     }
@@ -95,8 +94,7 @@ impl Deliveries {
         self.state.lock().is_offset_unknown
     }
 
-    /// Waits for all delivery reports. Returns the first and the last offset, `None` if no record was sent, or the
-    /// first failure.
+    /// Waits for all reports. Returns the first and the last offset, `None` if nothing was sent, or the first failure.
     pub(super) async fn settled(&self) -> Result<Option<(i64, i64)>, SinkError> {
         self.until_fewer_than(1).await;
         self.check()?;
@@ -195,8 +193,7 @@ impl PlainProducer {
         Ok(Self { producer: AutoClose::new(producer) })
     }
 
-    /// Returns `false` after a fatal error, such as lost sequence numbers, from which an idempotent producer never
-    /// recovers.
+    /// An idempotent producer never recovers from a fatal error, such as lost sequence numbers.
     fn is_usable(&self) -> bool {
         self.producer.client().fatal_error().is_none()
     }
@@ -231,7 +228,6 @@ impl PlainProducer {
         partitions_of(self.producer.client(), topic, timeout).ok()?
     }
 
-    /// Queues a record, and waits while the queue is full. Its delivery report goes to `deliveries`.
     pub(super) async fn send(
         &self,
         deliveries: &Arc<Deliveries>,
@@ -281,8 +277,7 @@ impl PlainProducer {
         Ok(deliveries.state.lock().offsets.map(|(_, last)| last))
     }
 
-    /// Writes one record, waits until it is acknowledged, and returns its offset. The record may be written more than
-    /// once.
+    /// Writes one record, possibly more than once, and returns its offset once it is acknowledged.
     pub(super) async fn write_record(
         &self,
         to: (&str, i32),

@@ -1,6 +1,5 @@
-//! The stored formats of the commit marker, which proves the commits of an owner (one client in one sink), and of the
-//! begin note, which records that a staged transaction has begun. Both ignore unknown fields and reject an unknown
-//! version.
+//! The stored formats of the commit marker, which proves an owner's commits, and of the begin note, which records that
+//! a staged transaction has begun. Both ignore unknown fields and reject an unknown version.
 
 use std::collections::VecDeque;
 
@@ -42,7 +41,6 @@ pub(super) struct Marker {
 }
 
 impl Marker {
-    /// The marker after one more commit.
     pub(super) fn with(&self, txn_id: TxnId) -> Self {
         let mut next = Self { is_direct: false, ..self.clone() };
         next.committed.push_back(txn_id);
@@ -70,7 +68,7 @@ impl Marker {
     pub(super) fn would_list(&self, txn_id: TxnId) -> bool {
         match self.highest_unlisted {
             Some(highest) => txn_id > highest,
-            // 35a2bae may have dropped the range.
+            // Release 35a2bae may have dropped the range, so a full list is complete only after one of its own ids.
             None => self.committed.len() < KEPT_COMMITS || self.committed.iter().any(|listed| *listed < txn_id),
         }
     }

@@ -40,7 +40,6 @@ pub(super) enum Timestamps {
     ReplaceExpired,
 }
 
-/// One attempt to publish a transaction.
 pub(super) struct Publication<'a> {
     settings: &'a Settings,
     reader: &'a Reader,
@@ -81,7 +80,7 @@ impl<'a> Publication<'a> {
 
     /// Sends everything and waits for the brokers to have it. The Kafka transaction is left open.
     ///
-    /// With `earlier` outputs, the marker lists those and the partitions that are written now.
+    /// `earlier` is set in a job that checks for lost output. The marker then lists those offsets and the new ones.
     pub(super) fn send(
         mut self,
         producer: &mut Transactional,
@@ -92,7 +91,8 @@ impl<'a> Publication<'a> {
         let partition = owner.partition();
         let note_key = owner.note_key(self.txn.txn_id);
         let (mut marker, pruned) = state.marker_with(self.txn.txn_id);
-        // Only an earlier attempt to publish can have left rows, or a job's direct commit.
+        // Kafka can miss an abort, and this commit would then publish those rows too. Only an earlier attempt to
+        // publish can have left any, or a direct commit in a job that sets `earlier`.
         let is_first_attempt = |txn_id: &_| self.settings.begun_here.contains(owner, *txn_id);
         let is_checked = earlier.is_some() || !state.open_ids().iter().chain([&self.txn.txn_id]).all(is_first_attempt);
         if is_checked {
@@ -134,7 +134,6 @@ impl<'a> Publication<'a> {
         Err(repair::unrepaired().into())
     }
 
-    /// Begins the Kafka transaction, and queues all rows.
     fn send_rows(&mut self, producer: &mut Transactional, key: &str) -> Result<(), Stop> {
         let has_one_partition = matches!(self.targets[..], [(_, 1)]);
         producer.begin(!has_one_partition).map_err(|error| self.failed(producer, error))?;

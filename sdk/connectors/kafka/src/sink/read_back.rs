@@ -84,8 +84,7 @@ fn aborted(
     if rows.is_empty() {
         return Ok(rows);
     }
-    // Retention or compaction may have removed the row instead. In this order, that cannot happen between the two
-    // reads.
+    // Retention or compaction may have removed the row instead. This read comes second, so that counts as no loss.
     let present = Reader::uncommitted(&settings.brokers)?.has_records_at(topic, starts(&rows))?;
     rows.retain(|partition, _| present.contains(partition));
     Ok(rows)

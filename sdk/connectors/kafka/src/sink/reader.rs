@@ -1,5 +1,4 @@
-//! The sink's consumer. It reads a range of one partition, such as staged rows or commit markers, and queries offsets
-//! and metadata. All calls block.
+//! The sink's consumer. It reads a range of one partition, and queries offsets and metadata. All calls block.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -97,8 +96,7 @@ impl Reader {
             .set("isolation.level", isolation)
             .set("check.crcs", "true")
             .set("enable.partition.eof", "true")
-            // Short, because the next partition is not fetched until the pending fetch of the previous one has
-            // returned.
+            // Short, because the next partition is not fetched until the previous one's fetch has returned.
             .set("fetch.wait.max.ms", "10")
             .set("fetch.queue.backoff.ms", "2")
             .set("fetch.error.backoff.ms", "100")
@@ -109,7 +107,6 @@ impl Reader {
         Ok(Self { consumer: AutoClose::new(consumer), timeout: brokers.call_timeout() })
     }
 
-    /// Returns the number of a topic's partitions, or `None` if the topic does not exist.
     pub(super) fn partitions(&self, topic: &str) -> Result<Option<i32>, SinkError> {
         let partitions = partitions_of(self.consumer.client(), topic, self.timeout);
         partitions.map_err(|error| determinate_error(&format!("describe Kafka topic {topic}"), &error))
@@ -126,13 +123,11 @@ impl Reader {
         )))
     }
 
-    /// Returns the first offset and the end offset of a partition.
     pub(super) fn ends(&self, (topic, partition): (&str, i32)) -> Result<(i64, i64), SinkError> {
         let ends = ends_of(self.consumer.client(), (topic, partition), self.timeout);
         ends.map_err(|error| determinate_error(&format!("list the offsets of {topic} [{partition}]"), &error))
     }
 
-    /// Returns a partition's end offset, if its leader reports it in time.
     pub(super) fn end_within(&self, (topic, partition): (&str, i32), timeout: Duration) -> Option<i64> {
         list_offsets(&self.consumer, topic, [partition], Offset::End, timeout).ok()?.remove(&partition)
     }
@@ -231,10 +226,7 @@ impl Reader {
         })
     }
 
-    /// Gives `each` the records from this offset on, until it breaks.
-    ///
-    /// # Errors
-    /// Any error of `each`, and [`Stop::TimedOut`] if no record arrives for `idle_timeout`.
+    /// Gives `each` the records from this offset on, until it breaks or no record arrives for `idle_timeout`.
     pub(super) fn read(
         &self,
         partition: (&str, i32),
@@ -319,7 +311,6 @@ impl Reader {
     }
 }
 
-/// Ends a read once `is_done`.
 pub(super) fn stop_if(is_done: bool) -> ControlFlow<()> {
     if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
 }

@@ -1,5 +1,4 @@
-//! The consumers that all clients of a sink share. Each costs four threads and a connection to every broker that it
-//! uses.
+//! The consumers that all clients of a sink share. Each costs four threads, and a connection to each broker it uses.
 
 use std::{
     sync::{Arc, Condvar, PoisonError},

@@ -46,7 +46,6 @@ impl KafkaRecord {
         Self { key: Some(key.into()), ..Self::empty(topic) }
     }
 
-    /// Creates a record whose partition the sink chooses.
     pub(crate) fn of(
         topic: Arc<str>,
         key: Option<Bytes>,
@@ -112,8 +111,7 @@ impl KafkaRecord {
         Some(self.wire_bytes() - value.len() + codec.estimate(value)?)
     }
 
-    /// Appends the record to `out` as a row. Returns `None` if it has too many headers, or its length does not fit a
-    /// `u32`.
+    /// Appends the record as a row. Returns `None` if it has too many headers, or its length does not fit a `u32`.
     pub(super) fn stage(&self, target: u16, partition: i32, out: &mut Vec<u8>) -> Option<()> {
         let headers = u16::try_from(self.headers.len()).ok().filter(|count| usize::from(*count) <= MAX_HEADERS)?;
         // The row is longer than each of its fields, so this check covers their lengths too.
@@ -147,6 +145,7 @@ impl KafkaRecord {
     fn staged_bytes(&self) -> usize {
         let length = |bytes: &Option<Bytes>| LENGTH_BYTES + bytes.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter().map(|(name, value)| LENGTH_BYTES + name.len() + length(value));
+        // The numbers are the sizes of the target, the partition, the timestamp and the header count.
         2 + 4 + 8 + length(&self.key) + length(&self.value) + 2 + headers.sum::<usize>()
     }
 }
@@ -205,8 +204,7 @@ fn number<const BYTES: usize>(rest: &mut &[u8]) -> Option<[u8; BYTES]> {
     Some(*number)
 }
 
-/// Reads a length and that many bytes. The outer `None` means that the input is cut off, and the inner one a null
-/// field.
+/// Reads a length and that many bytes. The outer `None` is for cut-off input, and the inner one for a null field.
 #[allow(clippy::option_option, reason = "a value that is missing is not one that is cut off")]
 fn take<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let length = u32::from_le_bytes(number(rest)?);

@@ -1,4 +1,5 @@
-//! Ends the [leftovers](super::leftovers) of aborted Kafka transactions before a commit. All calls block.
+//! A *repair* aborts the open Kafka transaction, which also ends any [leftovers](super::leftovers): rows whose earlier
+//! abort Kafka has missed. The caller then writes its rows again. All calls block.
 
 use std::{
     collections::BTreeMap,

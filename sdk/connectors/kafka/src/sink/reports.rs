@@ -21,7 +21,7 @@ use rdkafka::{
 use super::{counters::Counters, delivered::Offsets, incidents::Incidents};
 use crate::{debug_log::DebugLog, events::Events, failure::code_of, ffi, mutex::Mutex};
 
-/// The delivery opaques of rows and of records in the marker topic.
+/// The delivery opaques of rows and of marker topic records. `ROW` must be 0, which `ffi::produce_batch` sends.
 pub(super) const ROW: usize = 0;
 pub(super) const MARKER: usize = 1;
 pub(super) const POLL: Duration = Duration::from_millis(1);
@@ -135,7 +135,7 @@ pub(super) fn poll_report(producer: &BaseProducer<Reports>) {
     }
 }
 
-/// Handles all events that are queued now. The count includes them.
+/// Handles all events that are queued now. `in_flight_count` includes them.
 pub(super) fn poll_all(producer: &BaseProducer<Reports>) {
     for _ in 0..producer.in_flight_count() {
         poll(producer, Duration::ZERO);

@@ -129,7 +129,6 @@ impl SharedTarget {
         Ok(())
     }
 
-    /// Checks a record and returns its partition.
     pub(super) fn route(&self, target: &Target, record: &KafkaRecord, now_ms: i64) -> Result<i32, SinkError> {
         self.check(target, record, now_ms)?;
         let partition = target.place(record, || self.turn.fetch_add(1, Ordering::Relaxed));
@@ -146,7 +145,6 @@ impl SharedTarget {
 /// The facts about the cluster that writers and committers need.
 #[derive(Debug)]
 pub(super) struct Layout {
-    /// The output topics.
     pub(super) targets: Vec<SharedTarget>,
     /// The brokers' `transaction.max.timeout.ms`.
     pub(super) max_timeout: Duration,

@@ -1,8 +1,7 @@
 //! A direct writer's Kafka transactions.
 //!
-//! An owner is one client in one sink. A session takes the producer that has fenced the owner's other producers, and
-//! the commit marker that was read afterwards. Any other commit must fence the session first, so the session extends
-//! that marker without reading it again.
+//! A session takes the producer that has fenced the owner's other producers, and the commit marker that was read
+//! afterwards. Any other commit must fence the session first, so the session need not read that marker again.
 
 use std::{
     collections::BTreeMap,
@@ -53,7 +52,7 @@ pub(super) struct Route {
 struct Open {
     began: Instant,
     marker: Option<Marker>,
-    /// All its rows, while a partition may need a repair.
+    /// All its rows, while a partition may need a repair (see `repair`), which aborts them and writes them again.
     copy: Option<RowCopy>,
 }
 
@@ -63,7 +62,7 @@ pub(super) struct Session {
     owners: Arc<Owners>,
     pub(super) owner: Owner,
     link: Arc<AsyncMutex<Link>>,
-    /// The link refers to this until it fences again.
+    /// `Link::lease` refers to this until the link fences again. Only until then may `drop` give the producer back.
     lease: Arc<()>,
     chain: Option<Chain>,
     reader: Arc<Reader>,
@@ -72,6 +71,7 @@ pub(super) struct Session {
     layout: Arc<Layout>,
     is_spread: bool,
     open: Option<Open>,
+    /// The producer must not be used again, so the next transaction opens a new session, which fences.
     has_failed: bool,
 }
 
@@ -83,8 +83,7 @@ impl Session {
         // A fence is unconditional, and would cost the rightful owner a checkpoint.
         record.check(&claims.list().await?)?;
         let mut session = Self::fence(committer, txn).await?;
-        // Only claims that are read after the fence count. An abort may have renewed a spare producer, which is a fence
-        // too.
+        // Only claims read after the fence count. An abort may have renewed a spare producer, which is a fence too.
         let mut checked = claims.list().await.and_then(|keys| record.check(&keys));
         let is_last =
             |txn_id| session.chain.as_ref().is_some_and(|chain| chain.marker.committed.back() == Some(&txn_id));
@@ -95,7 +94,6 @@ impl Session {
         checked.map(|()| session)
     }
 
-    /// Takes a producer that has fenced all others.
     async fn fence(committer: &KafkaCommitter, txn: &TxnContext) -> Result<Self, SinkError> {
         let client = &txn.client;
         let needs_outputs = txn.record.as_ref().is_some_and(|record| record.predecessor().is_some());
@@ -220,7 +218,7 @@ impl Session {
     fn try_add_marker(&mut self, txn: &TxnContext) -> Result<i64, SinkError> {
         self.flush_and_repair()?;
         let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
-        // Without a record, the job checks the destination itself.
+        // Without a commit record, the runtime checks for lost output itself, through `verify_committed`.
         let is_checking = txn.record.is_some();
         let rows = chain.producer.take_row_offsets();
         if is_checking && (chain.checked_at.elapsed() >= CHECK_EVERY || !chain.marker.outputs.is_continued_by(&rows)) {
@@ -247,13 +245,15 @@ impl Session {
         if is_checking && offset < earlier_end {
             return Err(markers_lost(&self.settings));
         }
+        // The marker is no claim. This only moves the claim log past it, which saves a fetch.
         self.settings.claim_logs.of(&self.owner).written(offset, self.owner.as_str(), None);
         Ok(offset)
     }
 
     /// Commits the transaction. Returns the abort records that may now be deleted.
     pub(super) fn commit(&mut self, txn: &TxnContext) -> Result<Vec<TxnId>, SinkError> {
-        // Claims are read uncommitted, so a newcomer sees this one whenever the transaction may have committed.
+        // The first change is the `commit_<txn>` claim. Claims are read uncommitted, so a new process sees it whenever
+        // the transaction may have committed.
         if let Some(record) = &txn.record
             && let Some((key, Some(value))) = record.changes().first()
         {

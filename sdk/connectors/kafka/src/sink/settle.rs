@@ -1,6 +1,5 @@
-//! The committer's part in direct commits, in which the writer's own Kafka transaction is the decision. The committer
-//! publishes no rows. It reads outcomes from the marker topic, and stores the rest of the runtime's commit record
-//! there.
+//! The committer's part in direct commits, which the writer's own Kafka transaction decides. The committer publishes no
+//! rows. It reads outcomes from the marker topic, and stores the rest of the commit record there.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +21,7 @@ impl KafkaCommitter {
     pub(super) async fn settle_direct(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<Outcome, SinkError> {
         self.check_location(txn, marker).await?;
         let mut link = self.catch_up(&txn.client).await?;
-        // A needless fence would cost the client's current owner a checkpoint.
+        // Fence only if the marker's transaction may be open. A needless fence costs the running job a checkpoint.
         if !link.has_passed(marker) {
             let limits = self.idle_limits(&link.owner);
             link = self.renew(link, limits).await?;
@@ -57,6 +56,7 @@ impl KafkaCommitter {
         let mut notes = vec![owner.receipt_for(offset)];
         let claims = MarkerClaims::new(self.clone(), &txn.client);
         let changes = record.changes();
+        // `Session::commit` has stored the first change.
         for (key, value) in changes.iter().skip(1) {
             match value {
                 Some(value) => notes.push(in_slot(&self.settings, &owner, key, value)),
@@ -150,7 +150,7 @@ impl KafkaCommitter {
         blocking(move || link.read_rest(&settings).map(|()| link)).await
     }
 
-    /// Another marker topic lacks the marker whatever the outcome was.
+    /// Fails unless the marker topic is the handle's. Another topic would lack the marker whatever the outcome was.
     async fn check_location(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<(), SinkError> {
         let settings = self.settings.clone();
         let markers = self.settings.markers();

@@ -61,7 +61,6 @@ impl Slots {
         format!("{:08x}.{number}", self.token)
     }
 
-    /// The key of the slot that has this record.
     pub(super) fn find(&self, name: &str) -> Option<String> {
         self.position(Some(name)).map(|number| self.key(number))
     }
@@ -76,8 +75,7 @@ impl Slots {
         self.key(number)
     }
 
-    /// Call it only once the brokers have acknowledged the slot's tombstone, which could otherwise remove the next
-    /// record.
+    /// Call it only once the slot's tombstone is acknowledged. That could otherwise remove the slot's next record.
     pub(super) fn free(&mut self, name: &str) {
         for held in &mut self.names {
             held.take_if(|held| held == name);
@@ -85,7 +83,6 @@ impl Slots {
     }
 }
 
-/// The value of a slot.
 pub(super) fn encode(name: &str, record: &[u8]) -> Vec<u8> {
     let mut value = vec![VERSION, name.len() as u8];
     value.extend(name.as_bytes());

@@ -27,8 +27,7 @@ use crate::mutex::Mutex;
 
 /// The key of the tombstone that a sweep writes to the marker partition, and then reads up to.
 const BARRIER: &str = " .";
-/// The timeout of each step, and the pause after a failure. It is short because a job that ends waits for its last
-/// sweep.
+/// The timeout of each step, and the pause after a failure. Short, because a job that ends waits for its last sweep.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sweeps in the background, one partition at a time. If a sweep fails, the next one or retention removes its rows.
@@ -39,7 +38,6 @@ pub(super) struct Sweeper {
     unfinished: Mutex<BTreeMap<i32, (Instant, Unfinished)>>,
 }
 
-/// When a partition may be swept next, and whether that is scheduled.
 struct Schedule {
     due: Instant,
     is_scheduled: bool,

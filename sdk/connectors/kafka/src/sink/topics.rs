@@ -1,5 +1,4 @@
-//! The settings that the sink's internal topics are created with and must have, and the validation of records against
-//! the settings of an output topic.
+//! The settings of the internal topics, and the validation of records against those of an output topic.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -22,7 +21,6 @@ const RETENTION_BYTES: &str = "retention.bytes";
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-/// A topic's settings, as the brokers report them.
 pub(super) type Settings = BTreeMap<String, String>;
 
 /// The partitions, replication factor and settings with which an internal topic is created.
@@ -61,6 +59,7 @@ impl Plan {
         Self::new(brokers, configs)
     }
 
+    /// `brokers` is the replication factor to try.
     fn new<const N: usize>(brokers: usize, configs: [(&'static str, String); N]) -> Self {
         let replicas = i32::try_from(brokers.clamp(1, 3)).unwrap_or(1);
         let mut settings = configs.to_vec();
@@ -69,7 +68,7 @@ impl Plan {
         Self { partitions: PARTITIONS, replicas, settings }
     }
 
-    /// For clusters that allow only their own replication factor.
+    /// For clusters that allow only their own replication factor, which -1 selects.
     pub(super) fn with_default_replicas(mut self) -> Self {
         self.settings.retain(|(key, _)| *key != MIN_IN_SYNC);
         Self { replicas: -1, ..self }
@@ -88,7 +87,6 @@ impl fmt::Display for Plan {
     }
 }
 
-/// The value of a limit that is switched off.
 const UNLIMITED: i64 = i64::MAX;
 
 /// A numeric setting. Brokers report no limit as a negative number, or as the largest one of some integer type.
@@ -117,9 +115,6 @@ fn check_partitions(partitions: i32) -> Result<(), String> {
 }
 
 /// Checks that the marker topic does not lose commit markers, and keeps tombstones for long enough.
-///
-/// # Errors
-/// A message that names the setting to change.
 pub(super) fn check_markers(partitions: i32, settings: &Settings) -> Result<(), String> {
     check_partitions(partitions)?;
     if !has_policy(settings, "compact") || expires(settings) {
@@ -138,9 +133,6 @@ pub(super) fn check_markers(partitions: i32, settings: &Settings) -> Result<(), 
 }
 
 /// Checks that the staging topic keeps rows for at least `min_retention`, the longest expected outage of a job.
-///
-/// # Errors
-/// A message that names the setting to change.
 pub(super) fn check_staging(partitions: i32, settings: &Settings, min_retention: Duration) -> Result<(), String> {
     check_partitions(partitions)?;
     if !settings.contains_key(CLEANUP) || has_policy(settings, "compact") {
@@ -184,8 +176,7 @@ pub(super) struct Target {
     /// How long compaction keeps a tombstone.
     pub(super) tombstone_ms: Option<u64>,
     codec: Option<Codec>,
-    /// How far a timestamp may lie before and after the brokers' clock, in milliseconds. There is no limit if the
-    /// brokers replace timestamps with their append time.
+    /// How far a timestamp may lie before and after the brokers' clock. `UNLIMITED` if they use their append time.
     pub(super) before_ms: i64,
     after_ms: i64,
 }

@@ -1,5 +1,4 @@
-//! The transactional producer, which writes rows and their commit marker in one Kafka transaction. Staged and direct
-//! commits both use it. All calls block.
+//! The producer that writes rows and their commit marker in one Kafka transaction, staged or direct. All calls block.
 
 use std::{
     mem,
@@ -101,6 +100,7 @@ impl Transactional {
         opened.update_incidents()?;
         let reports = opened.reports();
         if !reports.uses_counters && !reports.incidents.lock().knows_coordinator() {
+            // The debug log lacks an expected line. The next producer reads the statistics instead.
             reports.distrust_log();
             return Self::open(brokers, id, markers, limits);
         }
@@ -129,7 +129,6 @@ impl Transactional {
         self.producer.begin_transaction()
     }
 
-    /// Whether the producer must be replaced before the next transaction.
     pub(super) fn needs_new_epoch(&self) -> bool {
         self.reports().incidents.lock().needs_new_epoch
     }
@@ -264,7 +263,6 @@ impl Transactional {
         }
     }
 
-    /// Returns the first delivery failure of the transaction, if there is one.
     fn check(&self) -> Result<(), DriverError> {
         let first = self.reports().delivered.lock().first_failure.clone();
         first.map_or(Ok(()), |(error, _)| Err(error))
@@ -329,12 +327,12 @@ impl Transactional {
         self.commit()
     }
 
-    /// Like [`roll_back`](Self::roll_back), for a flushed transaction that is written again.
+    /// Like [`roll_back`](Self::roll_back), but remembers the checked partitions, for rows that are written again.
     pub(super) fn abort_for_repair(&mut self) -> bool {
         let mut leftovers = mem::take(&mut self.leftovers);
         leftovers.aborted(self.written());
         let is_aborted = self.roll_back();
-        // Otherwise this abort proves no more than any other.
+        // A coordinator that has moved can miss this abort too, so all partitions then stay unchecked.
         if self.coordinator_moves() == 0 {
             self.leftovers = leftovers;
         }

@@ -37,9 +37,7 @@ pub struct KafkaWriter {
     plain: Arc<SharedPlain>,
     current: Current<Box<Open>, KafkaHandle>,
     staged_bytes: u64,
-    /// The bytes that the open transaction has staged.
     open_bytes: u64,
-    /// Takes all calls, if the job commits directly.
     direct: Option<DirectWriter>,
 }
 
@@ -153,6 +151,7 @@ impl WriterHooks for KafkaWriter {
         if let Some(direct) = &self.direct {
             return direct.is_full();
         }
+        // Full at 80% of either limit.
         let with_margin = self.open_bytes.saturating_add(self.open_bytes / 4);
         with_margin >= self.settings.max_transaction_bytes
             || self.settings.throughput.time_for(with_margin) > self.layout.max_timeout
@@ -196,7 +195,6 @@ impl KafkaWriter {
         Self { settings, layout, plain, current: Current::default(), staged_bytes: 0, open_bytes: 0, direct }
     }
 
-    /// Ends the open transaction with this error.
     pub(super) fn fail(&mut self, txn: &TxnContext, error: SinkError) -> Result<(), SinkError> {
         if let Some(direct) = &mut self.direct {
             return direct.fail(txn, error);
@@ -293,7 +291,6 @@ impl KafkaWriter {
 }
 
 impl Open {
-    /// Appends a record to the buffer, and returns its staged size.
     fn push(
         &mut self,
         (index, target): (usize, &Target),
@@ -315,7 +312,6 @@ impl Open {
         Ok(bytes)
     }
 
-    /// Adds a topic to the handle, and returns its index there.
     fn add_target(&mut self, index: usize, target: &Target) -> u16 {
         let handle_index = u16::try_from(self.handle.targets.len()).unwrap_or(u16::MAX);
         self.handle.targets.push(target.name.clone());

@@ -1,5 +1,4 @@
-//! The time at which a job last had nothing to read. [`tombstones`](super::tombstones) uses it to detect missed
-//! deletes.
+//! The time at which a job last had nothing to read, by which [`tombstones`](super::tombstones) finds missed deletes.
 
 use std::time::UNIX_EPOCH;
 

@@ -89,7 +89,6 @@ impl Cluster {
         Ok((cluster, info))
     }
 
-    /// Runs blocking requests on another thread.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, Cause> + Send + 'static,
@@ -133,8 +132,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the topic's id, from the log or else from a request. These are two tasks, so that a stop skips the
-    /// second.
+    /// The topic's id, from the log or else from a request. These are two tasks, so that a stop skips the second.
     async fn first_id(&self) -> Result<Option<String>, Cause> {
         if let Some(id) = self.blocking(|cluster| Ok(cluster.logged_id())).await? {
             return Ok(Some(id));
@@ -147,7 +145,6 @@ impl Cluster {
         Ok(id)
     }
 
-    /// Requests the topic's id, and records it. Blocks.
     fn request_id(&self, timeout: Duration) -> Result<Option<String>, Cause> {
         let id = topic_id_of(self.consumer.client(), &self.topic, timeout).map_err(|error| self.undescribed(&error))?;
         if let Some(id) = &id {
@@ -385,7 +382,6 @@ impl Cluster {
         }
     }
 
-    /// Lists offsets to commit, with `stamp` as the metadata of each.
     fn stamped(&self, offsets: impl Iterator<Item = (i32, i64)>, stamp: &str) -> Result<TopicPartitionList, Cause> {
         let list = self.list(offsets)?;
         list.elements().iter_mut().for_each(|element| element.set_metadata(stamp));

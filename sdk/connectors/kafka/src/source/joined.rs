@@ -26,8 +26,7 @@ pub(crate) async fn join(
             let own = TopicInfo { origin, count: info.count, ends: [(*number, *ends)].into(), first: BTreeMap::new() };
             let resolved = KafkaPosition::begin(from, &own).map_err(Cause::new)?;
             let position = accept(settings, resolved)?;
-            // The topic is only as recent as its oldest partition. One that has read nothing cannot have missed a
-            // delete.
+            // The topic is as recent as its oldest partition. One that has read nothing has missed no delete.
             if !position.anchors.is_empty() {
                 joined.caught_up = if joined.anchors.is_empty() {
                     position.caught_up

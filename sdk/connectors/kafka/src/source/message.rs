@@ -64,7 +64,6 @@ impl KafkaMessage {
         KafkaRecord::of(topic.into(), self.key, self.value, self.headers, self.timestamp_ms)
     }
 
-    /// Returns the record's topic, partition and offset, such as `orders-3@120`.
     pub(crate) fn place(&self) -> String {
         format!("{}-{}@{}", self.topic, self.partition, self.offset)
     }
@@ -97,7 +96,6 @@ impl Arena {
     }
 }
 
-/// Copies the headers, and returns whether it has omitted any.
 fn headers_of(message: &BorrowedMessage<'_>) -> (Vec<(String, Option<Bytes>)>, bool) {
     let Some(headers) = ffi::headers(message) else { return (Vec::new(), true) };
     let mut readable = Vec::with_capacity(headers.len());

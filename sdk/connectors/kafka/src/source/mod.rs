@@ -1,6 +1,9 @@
 //! [`KafkaSource`], which reads Kafka topics as the input of a job, and its options. The job stores the next offsets as
 //! a [`KafkaPosition`] in each commit, and the consumer group's offsets only serve lag monitoring.
 //!
+//! A *split* is the set of partitions that one source reads. An *anchor* identifies a partition's last record read, so
+//! that a truncation is noticed. A `KafkaGroup` reads through this source too, with `Settings::group_offsets` set.
+//!
 //! `reading` implements the source with one `TopicReader` (`topic`) for each topic, whose requests go through
 //! `cluster`. `json` and `typed` decode values. `relocate` computes the positions of an operator's commands.
 
@@ -191,11 +194,11 @@ pub struct KafkaSource {
     /// Whether the last read returned no records.
     was_idle: bool,
     last_timestamp: LastTimestamp,
-    /// The job whose name is checked for a `KafkaGroup` at the first seek.
+    /// Set by a job, until the first seek has checked that no `KafkaGroup` of its name has newer output.
     pub(crate) unchecked_job: Option<GroupCheck>,
     pub(crate) handover: Handover,
     originals: Originals,
-    /// The sharing of the position from which a group's source has resumed. Later positions keep it.
+    /// The role (see `sharing`) in the position from which a group's source has resumed. Later positions keep it.
     sharing: Option<Arc<Sharing>>,
     /// The reader schemas of a group's partition that has no position yet.
     pub(crate) first_schemas: Option<Arc<readers::ReaderIds>>,

@@ -29,8 +29,8 @@ impl GroupOffset {
         self.stamp.split(' ').next() != Some(STAMP)
     }
 
-    /// Whether anyone but a `KafkaSource`, or anyone but a `KafkaGroup`, has written this offset. They have separate
-    /// positions.
+    /// Whether anyone but a `KafkaSource` (with `is_source`) or a `KafkaGroup` (without) has written this offset. The
+    /// two kinds have separate positions.
     pub(crate) fn is_of_other_than(&self, is_source: bool) -> bool {
         let is_of_other_kind = if is_source { self.writer().is_some() } else { self.stamp == STAMP };
         self.is_foreign() || is_of_other_kind
@@ -46,13 +46,11 @@ pub(crate) fn group_stamp(store: &str, destination: &str) -> String {
     format!("{STORE}{store} {destination}")
 }
 
-/// The command that moves a job to these offsets.
 pub(crate) fn seek_command<'a>(offsets: impl IntoIterator<Item = (&'a str, i32, i64)>) -> String {
     let offsets = offsets.into_iter().map(|(topic, partition, next)| format!("{topic}:{partition}={next}"));
     format!("`seek --to {}`", offsets.collect::<Vec<_>>().join(","))
 }
 
-/// Reads the notation of [`seek_command`].
 pub(crate) fn parse_offsets(text: &str) -> Result<BTreeMap<Partition, i64>, String> {
     let parse = |entry: &str| {
         let (topic, rest) = entry.trim().split_once(':')?;

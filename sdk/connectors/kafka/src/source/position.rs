@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{anchor::Anchor, caught_up::CaughtUp, readers::ReaderIds, sharing::Sharing};
 
-/// The most losses that an error message lists one by one.
 const MAX_LISTED_LOSSES: usize = 5;
 pub(super) const OTHER_INPUT: &str =
     "restore the setting, or read the new input with `seek --to start` or `seek --to end`";
@@ -34,20 +33,18 @@ impl Split {
         self != Self::SHARED && !self.is_one_partition()
     }
 
-    /// The partitions that a consumer group has assigned to one copy. The source's settings list them.
+    /// The partitions that a group has assigned to one copy. `contains` matches none; the source's settings list them.
     pub(crate) const SHARED: Self = Self { number: 0, of: 0 };
 
-    /// `None` if there is no such split.
     pub(crate) fn new(number: u32, of: u32) -> Option<Self> {
         (number < of).then_some(Self { number, of })
     }
 
-    /// The split that holds one partition, however many are added.
+    /// The split of one partition in a consumer group. With this divisor, no other partition ever matches.
     pub(crate) fn only(partition: i32) -> Self {
         Self { number: partition.unsigned_abs(), of: u32::MAX }
     }
 
-    /// Returns the split's partitions in a topic that has `count` partitions.
     pub(crate) fn partitions(self, count: i32) -> impl Iterator<Item = i32> {
         (0..count).filter(move |partition| self.contains(*partition))
     }
@@ -56,12 +53,10 @@ impl Split {
         u32::try_from(partition).ok().and_then(|partition| partition.checked_rem(self.of)) == Some(self.number)
     }
 
-    /// Names this stored split and the source's own, for an error message.
     pub(super) fn versus(self, own: Self) -> String {
         format!("split {} of {}, and this is split {} of {}", self.number, self.of, own.number, own.of)
     }
 
-    /// Whether this is the split of one partition in a consumer group.
     pub(crate) fn is_one_partition(self) -> bool {
         self.of == u32::MAX
     }
@@ -105,8 +100,7 @@ pub struct KafkaPosition {
     pub(crate) schemas: Option<Arc<ReaderIds>>,
 }
 
-/// The readable offsets of a partition, `low..high`. `high` is the last stable offset, so it excludes open
-/// transactions.
+/// A partition's readable offsets, `low..high`. `high` is the last stable offset, before any open transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ends {
     pub(super) low: i64,
@@ -135,7 +129,6 @@ impl TopicInfo {
         KafkaPosition { origin: self.origin.clone(), ..KafkaPosition::default() }
     }
 
-    /// The end offset of each partition.
     pub(super) fn end_offsets(&self) -> impl Iterator<Item = (i32, i64)> {
         self.ends.iter().map(|(partition, ends)| (*partition, ends.high))
     }
@@ -162,7 +155,7 @@ impl KafkaPosition {
         self.partitions.get(&partition).copied()
     }
 
-    /// Whether the record at `offset` is still to be read. That includes any record of an unknown partition.
+    /// Whether the partition's next offset is less than `offset`, or unknown.
     pub(crate) fn is_before(&self, partition: i32, offset: i64) -> bool {
         self.offset(partition).is_none_or(|next| next < offset)
     }
@@ -185,11 +178,7 @@ impl KafkaPosition {
     }
 
     /// Resolves a stored position against the topic. A partition keeps its stored offset if the log still has it.
-    /// Otherwise it restarts at its oldest record, and the loss is listed.
-    ///
-    /// # Errors
-    /// The position belongs to another topic, cluster or split, which is a mistake and not a loss. Or the split has too
-    /// many partitions.
+    /// Otherwise it restarts at its oldest record, and the loss is listed. A configuration error fails the call.
     pub(super) fn begin(stored: Option<&Self>, info: &TopicInfo) -> Result<Resolved, String> {
         let mut position = info.empty_position();
         let mut losses = Vec::new();
@@ -218,9 +207,6 @@ impl KafkaPosition {
     }
 
     /// Returns this position, extended by the partitions that were added to the topic.
-    ///
-    /// # Errors
-    /// The split has too many partitions.
     pub(super) fn grown(&self, info: &TopicInfo) -> Result<Resolved, String> {
         let mut position = self.clone();
         let mut losses = Vec::new();
@@ -344,7 +330,6 @@ fn is_another(was: Option<&String>, is: Option<&String>) -> bool {
     was.zip(is).is_some_and(|(was, is)| was != is)
 }
 
-/// Joins the first losses into one message, and counts the rest.
 pub(super) fn summarize_losses(losses: &[String]) -> String {
     match losses.split_at_checked(MAX_LISTED_LOSSES) {
         Some((listed, rest)) if !rest.is_empty() => {

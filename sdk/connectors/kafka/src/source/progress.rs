@@ -12,7 +12,6 @@ use super::{
     trail::{Run, Trail},
 };
 
-/// The reading state of one topic.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     position: KafkaPosition,
@@ -43,7 +42,6 @@ impl Progress {
         self.position = position;
     }
 
-    /// Returns the partitions to read now, each with its next offset.
     pub(super) fn wanted(&self) -> Vec<(i32, i64)> {
         let is_read = |partition: i32| match (self.replaying, &self.ends) {
             (Some(replaying), _) => partition == replaying,
@@ -76,7 +74,6 @@ impl Progress {
         true
     }
 
-    /// Records the last record that was taken from a partition.
     pub(super) fn anchor(&mut self, partition: i32, anchor: Anchor) {
         self.position.anchors.insert(partition, anchor);
     }
@@ -151,7 +148,6 @@ impl Progress {
         self.position.caught_up = CaughtUp::now();
     }
 
-    /// Returns whether a bounded source has reached the end of every partition.
     pub(super) fn is_over(&self) -> bool {
         self.ends.as_ref().is_some_and(BTreeMap::is_empty)
     }

@@ -1,5 +1,4 @@
-//! Implements [`Source`] for a [`KafkaSource`]: it seeks, reads and acknowledges each topic through that topic's
-//! [`TopicReader`], and joins their positions.
+//! Implements [`Source`] for a [`KafkaSource`], with one [`TopicReader`] for each topic.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -150,8 +149,7 @@ impl Source for KafkaSource {
         Ok(relocation)
     }
 
-    /// A letter without metadata gets its key, headers and timestamp from the topic, and is invalid if those have
-    /// expired.
+    /// A letter without metadata gets its key, headers and timestamp from the topic. It is invalid once they expire.
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
         self.originals.restore(&self.settings, letter).await
     }
@@ -238,7 +236,6 @@ impl SourceRecordHooks for KafkaSource {
 }
 
 impl KafkaSource {
-    /// Reads from the next topic that has records.
     async fn read_fetched(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
         for _ in 0..self.readers.len() {
             self.turn = (self.turn + 1) % self.readers.len();
@@ -253,8 +250,7 @@ impl KafkaSource {
         Ok(if self.readers.iter().all(TopicReader::is_over) { Read::End } else { Read::Idle })
     }
 
-    /// Fails if the group's offsets show that another consumer has processed records which this job would read, or the
-    /// reverse.
+    /// Fails if the group's offsets show that this job would repeat another consumer's records, or skip unread ones.
     async fn check_disagreement(&mut self, disagreement: &Disagreement, has_position: bool) -> Result<(), Cause> {
         let group = &self.settings.group;
         if disagreement.is_empty() {

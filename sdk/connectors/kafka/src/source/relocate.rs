@@ -189,7 +189,6 @@ fn keep_truncated(from: &KafkaPosition, to: &mut KafkaPosition, info: &TopicInfo
     kept
 }
 
-/// The position with the topics that have moved, and all others as they are.
 fn combine(moves: Vec<Moved>, committed: Option<&KafkaPosition>) -> Option<Relocation<KafkaPosition>> {
     if moves.is_empty() {
         return None;

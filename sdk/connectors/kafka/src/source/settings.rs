@@ -71,8 +71,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Retentions(Arc<Mutex<BTreeMap<String, Option<Duration>>>>);
 
 impl Retentions {
-    /// `None` if the topic is not compacted. A source needs no permission to read settings, so a failure counts as
-    /// that.
+    /// `None` if the topic is not compacted, or the request fails: a source needs no permission to read settings.
     pub(crate) async fn of(&self, brokers: &Brokers, topic: &str) -> Option<Duration> {
         let mut known = self.0.lock().await;
         if let Some(retention) = known.get(topic) {

@@ -57,7 +57,6 @@ impl KafkaPosition {
         self.sharing.as_ref().is_some_and(|sharing| sharing.role == Role::Lead)
     }
 
-    /// The lead of a follower.
     pub(crate) fn lead(&self) -> Option<&Partition> {
         match &self.sharing.as_ref()?.role {
             Role::Follower(lead) => Some(lead),

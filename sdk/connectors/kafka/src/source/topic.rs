@@ -43,7 +43,7 @@ pub(super) struct TopicReader {
     settings: Settings,
     progress: Progress,
     open: Option<Open>,
-    /// Replaces the start setting once that has been resolved.
+    /// The start of a partition without a stored position: a group's plan, or the start setting once it is resolved.
     pub(super) pinned: Option<KafkaPosition>,
     /// Whether the last seek chose a position that a later one might not choose again.
     pub(super) commits_start: bool,
@@ -74,7 +74,6 @@ struct Open {
     lagging: BTreeMap<i32, (i64, Instant)>,
 }
 
-/// The state of the periodic check for new partitions.
 struct Discovery {
     next: Instant,
     running: Option<JoinHandle<Result<TopicInfo, Cause>>>,
@@ -143,7 +142,7 @@ impl TopicReader {
         CaughtUp::start(&mut position);
         let ahead = foreign_ahead(&offsets, &position);
         let contradicting = if stored.is_some() { ahead.clone() } else { other_start(&offsets, &position) };
-        // The caller either stops, or has a reason to ignore them.
+        // The caller either stops now or may ignore these offsets, so they must not stop the job later.
         position.overridden.extend(ahead);
         if stored.is_some() && !self.owns_offsets {
             self.owns_offsets = true;
@@ -168,8 +167,7 @@ impl TopicReader {
         Ok(contradicting)
     }
 
-    /// A job runs without access to its group. Only a first start waits for an outage of the group's coordinator to
-    /// end.
+    /// A job runs without access to its group. Only a first start waits out an outage of the group's coordinator.
     async fn offsets_to_check(
         &self,
         cluster: &Cluster,
@@ -194,7 +192,6 @@ impl TopicReader {
         }
     }
 
-    /// Returns the records that have been fetched, if any.
     pub(super) async fn read(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
         if self.is_over() {
             return Ok(Vec::new());
@@ -297,8 +294,7 @@ impl TopicReader {
         position.offsets().any(|(partition, next)| found.was_reset(&self.topic, partition, next))
     }
 
-    /// Checks the offsets that `position` is about to overwrite. Fails if someone else has moved them ahead, and warns
-    /// if back.
+    /// Checks the offsets that `position` will overwrite. Fails if someone has moved them ahead, and warns if back.
     async fn check_offsets(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
         let Some(Open { cluster, .. }) = &self.open else { return Ok(()) };
         let topic = &self.topic;

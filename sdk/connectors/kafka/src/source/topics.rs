@@ -17,7 +17,6 @@ impl KafkaPosition {
         self.by_topic().iter().find(|position| position.origin.topic == topic)
     }
 
-    /// One position for each topic.
     pub(crate) fn by_topic(&self) -> &[Self] {
         if self.topics.is_empty() && self.moved_to.is_none() { slice::from_ref(self) } else { &self.topics }
     }
@@ -70,7 +69,6 @@ impl KafkaPosition {
         self.by_topic().iter().filter_map(|topic| Some(topic.schemas.as_ref()?.values)).max()
     }
 
-    /// Replaces each topic's reader schemas.
     pub(crate) fn with_schemas(mut self, of_topic: impl Fn(&str) -> Option<Arc<ReaderIds>>) -> Self {
         let topics = if self.topics.is_empty() { slice::from_mut(&mut self) } else { &mut self.topics[..] };
         topics.iter_mut().for_each(|topic| topic.schemas = of_topic(&topic.origin.topic));

@@ -27,7 +27,6 @@ pub(super) struct Trail {
 }
 
 impl Trail {
-    /// Records that a record was read. `end` is the offset after it.
     pub(super) fn passed(&mut self, partition: i32, end: i64) {
         match self.runs.back_mut() {
             Some(run) if run.partition == partition => run.end = end,

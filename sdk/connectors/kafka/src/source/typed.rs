@@ -89,6 +89,7 @@ pub struct KafkaTyped<T, S = KafkaSource> {
     blocked: Option<(KafkaPosition, Cause)>,
     /// The place of a record that `skip` passes.
     passed: Option<String>,
+    /// Tells the source whether the job's sink takes JSON text.
     job: OwnFiles,
 }
 
