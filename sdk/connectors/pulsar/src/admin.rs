@@ -30,11 +30,11 @@ const MAX_ENTRY_BYTES: usize = MAX_UNCOMPRESSED_BYTES as usize;
 pub(crate) struct Admin {
     pulsar: Pulsar,
     http: OnceCell<reqwest::Client>,
-    /// Whether the job does without an API that it has never reached.
+    /// The job may do without an API that it has never reached. The API is then *absent*, and requests are forbidden.
     is_optional: AtomicBool,
     has_responded: AtomicBool,
     has_failed: AtomicBool,
-    /// From then on, a 404 for a topic's policies, or a proxy's for its statistics, is an outage and not a wrong URL.
+    /// Once set, a 404 for a topic's policies, or a proxy's for its statistics, is an outage and not a wrong URL.
     has_found_topic: AtomicBool,
 }
 
@@ -155,7 +155,6 @@ impl Admin {
         }
     }
 
-    /// Lets every request be [forbidden](Response::Forbidden) if the first cannot connect.
     pub(crate) fn set_optional(&self, is_optional: bool) {
         self.is_optional.store(is_optional, Relaxed);
     }
@@ -179,7 +178,6 @@ impl Admin {
         self.json(method, &format!("v2/{path}"), body).await
     }
 
-    /// Reads a path of the API for transactions.
     pub(crate) async fn transactions(&self, path: &str) -> Result<Response> {
         self.json(Method::GET, &format!("v3/transactions/{path}"), None).await
     }

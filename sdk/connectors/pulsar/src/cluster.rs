@@ -60,8 +60,7 @@ impl Pulsar {
         })
     }
 
-    /// Authenticates with a token. A token file is read again for each connection, and when a broker asks for a new
-    /// token.
+    /// Authenticates with a token. A token file is read again for each connection, and whenever a broker asks.
     pub fn credential(mut self, credential: Credential) -> Self {
         self.credential = Some(credential);
         self

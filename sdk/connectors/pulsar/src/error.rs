@@ -74,8 +74,7 @@ impl Error {
         self
     }
 
-    /// Whether a broker gives this error for a wrong setting, and also if it cannot reach its identity provider or its
-    /// metadata store.
+    /// Whether this error can mean a wrong setting, or an outage of the broker's identity provider or metadata store.
     pub(crate) fn is_ambiguous(&self) -> bool {
         let has_check_failed = || self.to_string().contains("Exception occurred while trying to authorize");
         self.is(ServerError::AuthenticationError) || (self.is(ServerError::AuthorizationError) && has_check_failed())

@@ -59,7 +59,6 @@ impl PulsarMessage {
         self
     }
 
-    /// The size of its value, keys and properties.
     pub(crate) fn bytes(&self) -> usize {
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let properties: usize = self.properties.iter().map(|(name, value)| name.len() + value.len()).sum();

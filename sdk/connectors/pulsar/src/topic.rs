@@ -44,7 +44,6 @@ impl Topic {
         Self { name: parent.map_or(&*self.name, |(name, _)| name).to_owned(), ..self.clone() }
     }
 
-    /// The path in the admin API.
     pub(crate) fn path(&self) -> String {
         format!("persistent/{}", self.encoded())
     }

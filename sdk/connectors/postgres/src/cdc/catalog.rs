@@ -31,7 +31,7 @@ pub(crate) struct Catalog {
     /// The publication is of all tables or of a schema.
     #[serde(skip_serializing)]
     pub(super) takes_new_tables: bool,
-    /// They are no members, whatever the publication says.
+    /// Ratified's own tables. They are never members, whatever the publication says.
     #[serde(skip_serializing)]
     pub(crate) control_tables: Vec<u32>,
     /// The largest OID of any enum label.
@@ -67,7 +67,6 @@ impl Catalog {
     /// The tables that store the rows of a table: itself or its partitions.
     pub(crate) fn storage_of(&self, oid: u32) -> impl Iterator<Item = &Table> {
         let plain = self.table(oid).filter(|table| !table.is_partitioned);
-        // A plain table needs no search for partitions.
         let candidates = plain.map_or(self.tables.as_slice(), std::slice::from_ref);
         let is_below = move |table: &Table| self.ancestry(table).any(|above| above.oid == oid);
         candidates.iter().filter(move |table| !table.is_partitioned && is_below(table))
@@ -151,7 +150,7 @@ pub(crate) struct Table {
     pub(super) is_logged: bool,
     #[serde(skip_serializing)]
     pub(super) has_filter: bool,
-    /// In any publication of updates or deletes.
+    /// Some publication of updates or deletes has a column list for the table.
     #[serde(skip_serializing)]
     pub(super) has_column_list: bool,
     #[serde(skip_serializing)]
@@ -260,7 +259,7 @@ pub(crate) struct Attribute {
     /// The GENERATED clause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) generated: Option<String>,
-    /// Set if it differs from the type's.
+    /// Set if the column's collation differs from that of its type.
     #[serde(skip_serializing)]
     pub(crate) collation: Option<String>,
     #[serde(skip_serializing)]
@@ -307,7 +306,7 @@ impl Constraint {
 /// An extension, a collation or a function that must exist before a table or a column can be created.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Prerequisite {
-    /// Zero stands for the table.
+    /// The number of the column that needs it, or zero for the table itself.
     pub(crate) column: u16,
     /// The kind and the name, as in `extension citext`.
     pub(crate) name: String,

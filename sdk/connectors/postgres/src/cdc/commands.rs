@@ -1,4 +1,4 @@
-//! The job commands `accept`, `seek` and `reset` for a change capture source.
+//! The job commands `accept` (`Relocate::PastLoss`), `seek` and `reset` for a change capture source.
 
 use ratified_runtime::{
     Cause,

@@ -2,7 +2,7 @@
 
 use super::catalog::Relation;
 
-/// The start of a table's name, and columns that it has. A table whose name is free has no other columns.
+/// The start of a table's name, and columns that it has. With an empty start, it must have no other columns.
 const SIGNATURES: [(&str, &[&str]); 8] = [
     ("marker", &["sink", "client", "txn_id", "checkpoint", "written_at", "seen_at"]),
     ("owner", &["sink", "client", "epoch", "since"]),
@@ -16,7 +16,6 @@ const SIGNATURES: [(&str, &[&str]); 8] = [
     ("", &["batch", "needs_from", "nonce", "changes"]),
 ];
 
-/// The signatures as the rows of a VALUES list.
 pub(super) fn values() -> String {
     SIGNATURES.map(|(prefix, columns)| format!("('{prefix}', '{{{}}}'::name[])", columns.join(","))).join(", ")
 }

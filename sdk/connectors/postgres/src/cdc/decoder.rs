@@ -18,7 +18,7 @@ use super::{
 
 /// PostgreSQL counts time from the year 2000.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
-/// Two LSNs and a time.
+/// The two LSNs and the time that follow the tag `w` of a WAL message. A keepalive has the tag `k`.
 const DATA_HEADER_BYTES: usize = 24;
 
 pub(super) enum Event {
@@ -58,7 +58,7 @@ pub(super) struct Decoder {
     parser: LogicalReplicationParser,
     /// Each is defined on first use, because the server also describes partitions whose rows it sends under their root.
     relations: BTreeMap<u32, (Relation, State)>,
-    /// The last relation that was described since the previous row.
+    /// The last relation described since the previous row. The server describes a partition just before its first row.
     described: Option<u32>,
     pub(super) commit: Commit,
     next_index: u64,

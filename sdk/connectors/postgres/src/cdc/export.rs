@@ -35,7 +35,6 @@ impl Inspection {
         &self.control.session
     }
 
-    /// The server process of this connection.
     pub(crate) async fn pid(&self) -> Result<Option<i32>, Cause> {
         query_json(self.session(), "SELECT pg_backend_pid()::text", &[]).await
     }
@@ -55,7 +54,7 @@ impl Inspection {
         self.control.is_true(&format!("EXISTS ({sessions})")).await
     }
 
-    /// Whether the slot of a stopped job may hold changes of rows.
+    /// Whether the slot of a stopped job may hold an insert, update, delete or truncation.
     pub(crate) async fn has_backlog(&self) -> Result<bool, Cause> {
         let sql = format!(
             "SELECT (count(*) >= {PEEKED} OR bool_or(chr(get_byte(data, 0)) IN ('I', 'U', 'D', 'T')) IS TRUE)::text \

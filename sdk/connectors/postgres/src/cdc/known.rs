@@ -1,7 +1,6 @@
 //! The published tables as a position records them, and their differences from the catalog.
 //!
-//! A table's *file* is its `relfilenode`, which a truncation or a rewrite replaces. The encoding and the digests are
-//! part of the stored format.
+//! The encoding and the digests are part of the stored format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +42,7 @@ pub(super) struct KnownTable {
     pub(super) file: u32,
     /// Covers the transactions that last altered each column.
     pub(super) versions: Digest,
-    /// Covers names and types. `None` for a table that the stream has not reached.
+    /// Covers names and types. `None` for a table that is not published, or that the stream has not reached.
     pub(super) shape: Option<Digest>,
     /// Covers column numbers. `None` if the shape came from the stream, which has none.
     pub(super) numbers: Option<Digest>,
@@ -206,6 +205,7 @@ impl Known {
     }
 
     /// Takes over membership and files from a reviewed catalog. Columns and names follow when the stream reaches them.
+    /// `suspects` are the tables whose new files are unexplained.
     pub(super) fn follow(&mut self, catalog: &Catalog, suspects: &BTreeSet<u32>) {
         self.version = digest(&catalog.version);
         self.tables.retain(|oid, _| catalog.table(*oid).is_some());

@@ -49,20 +49,28 @@ fn end_of_timeline(history: &str, timeline: u32) -> Option<Lsn> {
 
 /// Rereads the unconfirmed WAL just before a position. A server restored from a disk snapshot keeps its timeline and
 /// its slot, and may since have written other transactions there.
+///
+/// A transaction's LSN is the start of its commit record. `Stream::open` starts replication at the LSN of the job's
+/// last transaction, which is before the position. The original server sends that transaction again, and no other
+/// before the position. If the slot's `confirmed` LSN is later, the server starts there instead, and sends none.
 pub(super) struct Overlap {
     /// The LSN and time of the job's last transaction, until the server has sent it again.
     expected: Option<(Lsn, i64)>,
+    /// The job's position.
     end: Lsn,
 }
 
 impl Overlap {
+    /// `None` if the slot has confirmed the position, so that nothing is sent again.
     pub(super) fn new(position: &CdcPosition, confirmed: Lsn) -> Option<Self> {
         let (lsn, time) = position.last_commit;
+        // Without a time, the job last read a snapshot, so there is no transaction to expect.
         let expected = time.filter(|_| confirmed <= lsn).map(|time| (lsn, time));
         (confirmed < position.lsn).then_some(Self { expected, end: position.lsn })
     }
 
-    /// Checks a keepalive or the start of a transaction, and returns whether it is past the overlap.
+    /// Returns whether a message is at or after the position. For the start of a transaction, `lsn` is that of
+    /// `commit`. A keepalive has no `commit`, and its `lsn` is how far the server has decoded.
     pub(super) fn is_passed(&mut self, lsn: Lsn, commit: Option<Commit>) -> Result<bool, Cause> {
         let is_passed = lsn >= self.end;
         let is_consistent = match commit {

@@ -87,7 +87,6 @@ impl Memory {
         inbox.borrow().iter().filter(is_open).cloned().collect()
     }
 
-    /// Notes that a span has been read.
     pub(super) fn finish(&mut self, span: &Span, exported: Option<Box<Snapshot>>) {
         self.doubts.clear();
         self.is_history_behind = false;
@@ -112,7 +111,7 @@ impl Memory {
         Ok(())
     }
 
-    /// Whether later changes could overtake a migration.
+    /// Whether later changes could overtake a migration that the sink has not adopted yet.
     pub(super) fn awaits_migration(&self) -> bool {
         self.unsettled.as_ref().is_some_and(|(migration, _)| migration.adopted.get().is_none())
     }

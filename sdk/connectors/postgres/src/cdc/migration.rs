@@ -29,7 +29,7 @@ pub(crate) struct Migration {
     pub(crate) dropped: BTreeSet<u32>,
     /// The rows of removed tables and partitions stay where they are.
     pub(crate) keeps_removed: bool,
-    /// The token that passes the removed tables, unless it was accepted.
+    /// The token with which an operator can accept the removal of tables. `None` if there is nothing to accept.
     pub(crate) token: Option<String>,
     /// The requests that this commit fulfils.
     pub(crate) requests: Vec<Uuid>,

@@ -11,6 +11,11 @@
 // * The *horizon* is the LSN of the last checked reading. The stream never passes it.
 // * A *span* is the transactions from the position to a moment after some DDL, with any tables that are copied again.
 // * A *mirror* is a job whose sink is a `MirrorSink`. It applies DDL to its target as a *migration*.
+// * A *member* is a table of the publication, or a partition of one. It is *published* if its changes arrive under its
+//   own name, and *hidden* if they arrive under that of an ancestor.
+// * A table's *file* is its `relfilenode`. A new one is *unexplained* until the stream shows why, as by a truncation.
+// * A *doubt* names a table that must be copied again. One with OID 0 only forces a span to end at a snapshot.
+// * A *gap* is a range of changes that the server cannot send. A position has LSN 0 until its snapshot is complete.
 
 mod attachment;
 mod batch;
@@ -80,7 +85,6 @@ impl From<Failure> for Cause {
     }
 }
 
-/// The statements that set up a session of the source.
 fn session_settings() -> String {
     format!("{}; {SESSION_SETTINGS}", crate::database::detect_dead_client("SET"))
 }

@@ -41,7 +41,7 @@ impl Signals {
     }
 }
 
-/// The `application_name` by which others can see that the slot's job is running.
+/// The `application_name` by which others can see that the slot's job is running. The server keeps 63 bytes of it.
 pub(super) fn application(slot: &str) -> String {
     format!("{APPLICATION} {slot}").chars().take(63).collect()
 }

@@ -17,7 +17,7 @@ pub struct CdcPosition {
     pub(super) database: u32,
     pub(super) slot: String,
     pub(super) lsn: Lsn,
-    /// The commit LSN and time of the last transaction read. The snapshot has no time.
+    /// The start of the last transaction's commit record, and its time. After a snapshot: its LSN, and no time.
     pub(super) last_commit: (Lsn, Option<i64>),
     /// The encoded state of the publication.
     pub(super) tables: Bytes,

@@ -63,7 +63,6 @@ impl Publication {
         Ok(tables)
     }
 
-    /// The present definitions, as a mirror needs them.
     pub(crate) async fn catalog(&self) -> Result<Catalog, Cause> {
         Control::open(self).await?.for_mirror(true).catalog().await
     }
@@ -143,7 +142,7 @@ impl Control {
         format!("{}{READING}", self.members.replace("= $1", &format!("= {}", literal(&self.publication.name))))
     }
 
-    /// This must precede the snapshot of a reading.
+    /// The end of the flushed WAL. Read it before the catalog, so that the horizon never exceeds what was checked.
     async fn flushed(&self) -> Result<Lsn, Cause> {
         Ok(query_json(&self.session, &format!("SELECT ({WAL_END} - '0/0')::text"), &[]).await?.unwrap_or_default())
     }

@@ -93,8 +93,7 @@ pub struct Column {
     pub type_name: String,
     /// Whether the column is part of the replica identity, and so present in [`Change::before`].
     pub is_identity: bool,
-    /// Whether the column is part of the unique key: the identity index, or the primary key under REPLICA IDENTITY
-    /// FULL.
+    /// Whether the column is in the unique key: the identity index, or the primary key under REPLICA IDENTITY FULL.
     pub is_key: bool,
     pub(crate) encoding: Encoding,
 }
@@ -255,14 +254,11 @@ pub struct Row<'a> {
 impl<'a> Row<'a> {
     /// Deserializes the row, matching fields to columns by name.
     ///
-    /// From a JSON column, a `String` field gets the document's text, and any other type gets the document.
-    ///
-    /// In a flattened struct, a newtype, or a tagged or untagged enum, a `String` gets the content of a JSON string
-    /// instead.
+    /// From a JSON column, a `String` field gets the document's text, and any other type gets the document. In a
+    /// flattened struct, a newtype, or a tagged or untagged enum, a `String` gets the content of a JSON string instead.
     ///
     /// # Errors
-    /// A value does not fit its field, or a field needs an [unchanged](Value::Unchanged) value. The error names the
-    /// column.
+    /// A value does not fit its field, or a needed one is [unchanged](Value::Unchanged). The error names the column.
     pub fn deserialize<T: DeserializeOwned>(&self) -> Result<T, Cause> {
         typed::from_columns(self.sent_columns(), self.rejects_quoted_json).map_err(|error| {
             let hint =

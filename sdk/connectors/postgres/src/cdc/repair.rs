@@ -37,8 +37,7 @@ const SETTLE_ATTEMPTS: u32 = 3;
 /// Separates the indexes of copied rows from those of a snapshot that ended at the same LSN.
 const FIRST_INDEX: u64 = 1 << 48;
 
-/// Tables that must be copied although the catalog does not show it, with the reasons. An OID that is not published
-/// only forces a snapshot.
+/// By OID, why a table must be copied although the catalog does not show it. An unknown OID only forces a snapshot.
 pub(super) type Doubts = BTreeMap<u32, String>;
 
 /// The stream has shown something that the span did not provide for, and must be read again.
@@ -170,7 +169,7 @@ impl Repair {
             }
         }
         for (&oid, reason) in &self.doubts {
-            // Zero is no table in a doubt, but all tables in a finding.
+            // Zero is no table in a doubt, but all tables in a finding, so an OID that matches nothing replaces it.
             let oid = if oid == 0 { u32::MAX } else { oid };
             findings.push(Finding::gap(oid, reason.clone(), Digest::default()));
         }

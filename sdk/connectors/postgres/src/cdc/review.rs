@@ -104,7 +104,7 @@ impl Review<'_> {
         findings
     }
 
-    /// Whether a catalog row is certain to be as old as the position.
+    /// Whether a catalog row is certain to be as old as the position. A `version` is the row's `xmin`.
     fn is_old(&self, version: u32) -> bool {
         self.baseline.mark.as_ref().is_some_and(|mark| !mark.precedes(version, &self.catalog.reading))
     }
@@ -123,7 +123,7 @@ impl Review<'_> {
         !self.catalog.ancestry(table).any(|above| self.has_moved(above))
     }
 
-    /// Whether the table has been a member since it was created.
+    /// Whether the table was created as a member, through its parent, its schema or `FOR ALL TABLES`.
     fn is_born_member(&self, table: &Table) -> bool {
         let is_by_parent = |parent: &Table| self.is_old_member(parent) || self.is_born_member(parent);
         let is_by_listing = table.is_listed && table.listed_version.is_none_or(|version| self.is_old(version));

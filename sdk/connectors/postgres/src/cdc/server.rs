@@ -29,7 +29,7 @@ impl Server {
         (current_setting('max_slot_wal_keep_size', true) = '-1') IS TRUE AS keeps_all_wal FROM pg_database, \
         CAST(current_setting('max_replication_slots') AS int) AS slots WHERE datname = current_database()) AS server";
 
-    /// The time within which an asynchronous commit is flushed.
+    /// PostgreSQL flushes an asynchronous commit within three times `wal_writer_delay`.
     pub(super) fn async_commit_delay(&self) -> Duration {
         Duration::from_millis(3 * self.writer_delay_ms)
     }

@@ -18,12 +18,11 @@ pub(super) struct Settings {
     pub(super) allow_removed_tables: bool,
     pub(super) copies_tables: bool,
     pub(super) accepted: Vec<String>,
-    /// Set under a named job, whose connections it identifies. Such a job commits the slot's name before the slot is
-    /// created, and so can recognize another owner's.
+    /// Identifies the connections of a job that runs under `Job::named`. `None` otherwise.
     pub(super) job_key: Option<JobKey>,
     /// The stream is read only to find the change that stops it.
     pub(super) is_rehearsal: bool,
-    /// As in the position of the last seek.
+    /// `accept` has given up lost changes, so the next snapshot replaces the slot and continues the earlier output.
     pub(super) follows_gap: bool,
     pub(super) mirror: MirrorLink,
 }

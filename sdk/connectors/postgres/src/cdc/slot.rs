@@ -24,7 +24,7 @@ const STATE: &str = "active_pid, (wal_status = 'lost' OR to_jsonb(slot) ->> 'con
     (to_jsonb(slot) ->> 'failover' = 'false') IS TRUE AS lacks_failover, current_setting('synchronous_standby_names') \
     AS synchronous_names, coalesce(confirmed_flush_lsn - '0/0', 0) AS confirmed, wal_end - '0/0' AS wal_end, \
     coalesce(wal_end - restart_lsn, 0) AS retained_bytes";
-/// Its description, and whether it is prepared.
+/// Describes the cluster's oldest transaction that has written, and selects whether it is prepared.
 const OLDEST_WRITER: &str = "SELECT json_build_array(name, is_prepared)::text FROM ( SELECT format('prepared \
     transaction %L in database %I, which may belong to a stopped job', gid, database), true, transaction FROM \
     pg_prepared_xacts UNION ALL SELECT format('the transaction of process %s (%L) in database %L', pid, \

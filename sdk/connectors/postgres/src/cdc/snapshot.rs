@@ -116,7 +116,7 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Creates the job's slot, and starts the copy of all tables.
+    /// Creates the job's slot, and starts the copy of all tables. After a gap, only `copy_tables` copies their rows.
     pub(super) async fn initial(settings: Settings) -> Result<Box<Initial>, Cause> {
         let mut control = Control::open(&settings.publication).await?.for_mirror(settings.feeds_mirror());
         let mut connection = slot::connect(&settings, &control).await?;
@@ -127,6 +127,7 @@ impl Snapshot {
         if scope == Scope::Whole {
             check_copy(&settings, &control, &catalog, &catalog.published().collect::<Vec<_>>()).await?;
         }
+        // Fails for too many tables, before a slot exists that would retain WAL.
         Known::of(&catalog).encode()?;
         takeover::label(&settings, &control, &mut connection).await?;
         slot::ensure(&settings, &control, &mut connection).await?;
@@ -190,6 +191,7 @@ impl Snapshot {
             }
         }
         let mut tables = VecDeque::new();
+        // The zero keeps the SQL list from being empty.
         let mut oids = vec!["0".to_owned()];
         for table in copied(&catalog, scopes) {
             let partitions = scopes.get(&table.oid).and_then(|scope| scope.condition(table, ""));

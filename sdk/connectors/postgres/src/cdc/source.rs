@@ -39,7 +39,8 @@ use crate::{Database, PostgresError, database::checked_name};
 enum Phase {
     /// Before `seek`, or after a failed or cancelled read.
     Closed,
-    /// The position holds only the slot's name, and the next read starts the snapshot.
+    /// The position holds only the slot's name, and the next read starts the snapshot. A named job commits that
+    /// position before it creates the slot, so that it can tell its own slot from another job's.
     Claiming,
     /// The snapshot waits for open transactions.
     Starting(Task<Box<Initial>>),
@@ -59,8 +60,7 @@ enum Phase {
 /// * The slot advances with the job's commits, and also while the publication is quiet.
 /// * A job rejects a slot that it did not create, until `accept` takes it over. A source that is read outside a job
 ///   takes it over with a warning.
-/// * The temporary slot of every snapshot waits for the cluster's open and prepared transactions, as the job's own slot
-///   does.
+/// * Like the job's own slot, each snapshot's temporary slot waits for the cluster's open and prepared transactions.
 /// * `Job::named` releases the slot after a failed attempt, and a waiting standby does not use it.
 /// * When `Job::named` starts to read, it terminates an earlier copy's connection to the slot. It recognizes that
 ///   connection by a shared advisory lock that is derived from the job's name. It leaves the connection alone if the
@@ -72,15 +72,13 @@ enum Phase {
 ///   seconds to advance its slot.
 /// * `reset` keeps a slot that may be another job's, and logs a warning. That is the case if the job's position is
 ///   lost, belongs to another server or slot, or is before the slot's.
-/// * To start again after lost changes, a program without commands calls [`retire`](Self::retire) and uses a new job
-///   name.
+/// * To start over after lost changes, a program without commands calls [`retire`](Self::retire) and renames the job.
 ///
 /// Before PostgreSQL 18, the server cannot decode past a write that was made while the publication did not exist. The
 /// job commits the earlier changes and stops, as after the loss of its slot.
 ///
 /// # New partitions
-/// A new partition is captured automatically. So is a table that is attached while it is empty, as pg_partman does it,
-/// in two cases:
+/// A new partition is captured automatically. So is a table that is attached while empty, as by pg_partman, if either:
 ///
 /// 1. `ATTACH PARTITION` is in the transaction that created the table.
 /// 2. `ATTACH PARTITION` is the first write of its transaction.
@@ -89,8 +87,7 @@ enum Phase {
 /// published. If the partition has rows, the job therefore looks up the transaction that inserted the first one. It
 /// stops unless it has received that transaction from the slot.
 ///
-/// A partition whose replica identity has other columns than its table's key stops the job. The error has the
-/// statements that fix it.
+/// A partition whose replica identity has other columns than its table's key stops the job, with the SQL that fixes it.
 ///
 /// # Undetected changes
 /// * The job may notice a truncated partition only after it has committed later rows.
@@ -502,7 +499,6 @@ impl Source for CdcSource {
         ))
     }
 
-    /// Drops the slot if the position shows that it is this job's.
     async fn release(&mut self, committed: Option<&CdcPosition>) -> Result<(), Cause> {
         self.phase = Phase::Closed;
         commands::release(&self.settings, &committed.cloned().unwrap_or_default()).await

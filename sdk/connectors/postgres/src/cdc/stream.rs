@@ -1,8 +1,7 @@
 //! Reads transactions from the slot, and batches them so that a job can checkpoint between them.
 //!
-//! The stream decodes messages until it has a [`Need`], meets that need, and decodes the same message again. It stops
-//! at the *horizon*, up to which the [`Tracker`] has checked the catalog for DDL. DDL that concerns a mirror or needs a
-//! copy of a table starts a [`Span`].
+//! The stream decodes messages until it has a [`Need`], meets that need, and decodes the same message again. The
+//! [`Tracker`] moves the horizon. DDL that concerns a mirror or needs a copy of a table starts a [`Span`].
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -157,6 +156,7 @@ impl Stream {
         // Replication commands have no escape string syntax.
         let publication = identifier(&settings.publication.name).replace('\'', "''");
         let slot = identifier(name);
+        // This is before the position, so that `Overlap` can verify the job's last transaction.
         let start = position.last_commit.0;
         let options = format!("proto_version '1', publication_names '{publication}'");
         connection.query(&format!("START_REPLICATION SLOT {slot} LOGICAL {start} ({options})")).await?;
@@ -210,7 +210,7 @@ impl Stream {
         }
     }
 
-    /// Whether it is time to close the stream, because its confirmations do not move the slot.
+    /// Whether to close the stream, so that SQL can advance the slot. A job that `abstains` confirms no flushed LSN.
     pub(super) fn is_due_to_close(&self) -> bool {
         let is_between = !self.is_inside && self.span.is_none() && matches!(self.stage, Stage::Streaming);
         self.signals.abstains.load(Ordering::Relaxed)
@@ -234,7 +234,6 @@ impl Stream {
         self.settings.until_caught_up && self.tracker.has_caught_up && self.span.is_none()
     }
 
-    /// The estimated rows that are left of a copy.
     pub(super) fn rows_to_copy(&self) -> Option<u64> {
         if let Stage::Copying(snapshot) = &self.stage { Some(snapshot.estimated_remainder()) } else { None }
     }
@@ -347,7 +346,7 @@ impl Stream {
         Ok(gap(format!("{fact}, and the slot cannot pass that: {error}. Check that this is the job's publication")))
     }
 
-    /// `is_paused`: nothing may be delivered, because it could overtake a migration.
+    /// `is_requested`: a copy or a verification is due. `is_paused`: a transaction could overtake a migration.
     fn decode_buffered(&mut self, max_records: usize, is_requested: bool, is_paused: bool) -> Result<Need, Cause> {
         if self.span.as_ref().is_some_and(Span::skips_stream) {
             return Ok(Need::SpanEnd);
@@ -463,6 +462,7 @@ impl Stream {
     fn is_drained(&mut self, is_allowed: bool) -> bool {
         let since = *self.draining_since.get_or_insert_with(Instant::now);
         let (lsn, time) = self.position.last_commit;
+        // A transaction's LSN is before the position that follows it. A snapshot, which has no time, ends at its LSN.
         let is_committed = self.acknowledged > lsn || (self.acknowledged == lsn && time.is_none());
         let is_needless = self.settings.is_rehearsal || is_allowed;
         let is_over = is_committed || is_needless || self.is_inside || since.elapsed() >= self.settings.timeout();
@@ -553,7 +553,6 @@ impl Stream {
         self.span = Some(span);
     }
 
-    /// Starts the copy that follows the span's transactions.
     fn start_last_copy(&mut self) -> Result<(), Cause> {
         let Some(span) = &self.span else { return Ok(()) };
         let has_changed = |table: &Table| span.is_copied(table.oid) && self.tracker.is_changed(&table.relation());

@@ -24,7 +24,7 @@ pub(super) struct JobKey(u32, u32);
 impl JobKey {
     pub(super) fn of(job: &ClientName) -> Self {
         let [a, b, c, d, e, f, g, h, ..]: [u8; 32] = Sha256::digest(format!("ratified-cdc {job}")).into();
-        // The lock function takes signed integers, and pg_locks shows unsigned ones.
+        // The lock function takes signed integers, and pg_locks shows unsigned ones, in rows with `objsubid = 2`.
         Self(u32::from_be_bytes([a, b, c, d]) >> 1, u32::from_be_bytes([e, f, g, h]) >> 1)
     }
 }

@@ -9,7 +9,6 @@ use super::{
     settings::Settings,
 };
 
-/// A change that stops the job until its token is accepted.
 #[derive(Debug, thiserror::Error)]
 #[error("{change}. {remedy}")]
 pub(super) struct Unaccepted {

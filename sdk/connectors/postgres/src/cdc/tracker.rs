@@ -51,14 +51,14 @@ pub(super) struct Tracker {
     /// The baseline has changed since it was stored in the position.
     is_dirty: bool,
     latest: Checked,
-    /// The reading whose definitions are compared next.
+    /// The reading whose columns are compared with the baseline, once the stream has reached it.
     pending: Checked,
     /// The fingerprint of the catalog whose definitions were compared in full.
     compared: String,
     next_read: Instant,
     /// For each new partition that the stream has yet to explain, the transaction that wrote its first row.
     first_writers: BTreeMap<u32, u32>,
-    /// The catalog has a change that the stream cannot pass without a [`Span`].
+    /// The catalog has a change that the stream cannot pass without a [`Span`], or a mirror lacks its history.
     pub(super) needs_span: bool,
     /// The stream has reached the first reading.
     pub(super) has_caught_up: bool,
@@ -192,7 +192,7 @@ impl Tracker {
             let findings = repair::findings(&self.control, &self.settings, &review).await?;
             let (suspects, mut stops): (Vec<_>, Vec<_>) =
                 findings.into_iter().partition(|finding| finding.kind == Kind::NewFile);
-            // A copy needs no operator, so a rehearsal leaves it out.
+            // A rehearsal only looks for the change that `accept` must pass, and a copy needs no `accept`.
             stops.retain(|finding| finding.kind == Kind::Removed || !(self.settings.is_rehearsal && self.can_copy()));
             if self.settings.copies_tables && stops.iter().any(|finding| finding.kind == Kind::Gap) {
                 self.needs_span = true;
@@ -226,7 +226,7 @@ impl Tracker {
         Ok(())
     }
 
-    /// Accepts a partition's first file.
+    /// Accepts a partition's first file, whose number is the partition's OID.
     fn explain(&mut self, oid: u32) {
         self.first_writers.remove(&oid);
         self.baseline.known.tables.entry(oid).and_modify(|known| known.file = oid);

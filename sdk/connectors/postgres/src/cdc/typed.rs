@@ -40,7 +40,6 @@ pub(super) fn from_columns<'a, T: DeserializeOwned>(
     }
 }
 
-/// One attempt to deserialize a row.
 #[derive(Clone, Copy)]
 struct Attempt<'de> {
     numbers: &'de LongNumbers,

@@ -19,7 +19,7 @@ fn lost(fact: String, repair: &str) -> Trouble {
 }
 
 impl Scope<'_> {
-    /// Whether the position names a query and tables that it must be compared with.
+    /// Whether the position has a query and tables to compare. Early releases stored no `origin`.
     pub(super) fn must_check(&self, position: &PostgresPosition) -> bool {
         position.after.is_some() && position.origin != Origin::default()
     }
@@ -33,7 +33,7 @@ impl Scope<'_> {
         Ok(())
     }
 
-    /// Rejects replaced tables. Returns false while they have no row up to the position, so that it cannot be decided.
+    /// Rejects replaced tables. Returns `false` while that is undecidable, because they have no row up to the position.
     pub(super) async fn check_tables(&self, position: &PostgresPosition, key: &Key) -> Result<bool, Trouble> {
         let hashed = position.evidence.as_ref().map_or(self.width, |evidence| evidence.columns.min(self.width));
         let has_row = self.query.has_row(key, hashed, position.row);
@@ -125,7 +125,7 @@ impl Scope<'_> {
         ))
     }
 
-    /// Ties the position to the current query and tables.
+    /// Ties the position to the current query and tables. With `has_new_row`, its row was hashed in this transaction.
     pub(super) fn adopt(&self, position: &mut PostgresPosition, has_new_row: bool) {
         let tables = &self.tables;
         let (exact, query) = self.query.digests(position);

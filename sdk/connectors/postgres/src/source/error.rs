@@ -4,7 +4,6 @@ use ratified_runtime::Cause;
 
 use crate::database::Failure;
 
-/// Why rows cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Trouble {
     #[error("{0}")]

@@ -1,4 +1,4 @@
-//! A PostgreSQL query as a job source.
+//! A PostgreSQL query as a job source. A *key* is a position's values in binary, and a *scope* is one transaction.
 
 mod checks;
 mod error;
@@ -45,8 +45,7 @@ type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 /// Each read is one read-only transaction with the role's usual settings, such as its time zone. It leaves no session
 /// state, so transaction poolers work. Updates and deletes of rows that were already read are not captured.
 ///
-/// The source stops with an error on a repeated or NULL position, a [late row](Self::wait_for_writers), a changed query
-/// or a replaced table.
+/// A repeated or NULL position, a [late row](Self::wait_for_writers), a changed query or a replaced table is an error.
 ///
 /// ```no_run
 /// # use ratified::Cause;
@@ -274,7 +273,6 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
         SourceCapabilities::default().bounded(!self.options.follows)
     }
 
-    /// [`Relocate::At`] takes the values of the position columns, separated by commas, and continues after them.
     async fn relocate(
         &mut self,
         request: &Relocate,
@@ -315,7 +313,6 @@ impl<R: Send + 'static> SourceHooks<PostgresPosition> for PostgresSource<R> {
     }
 }
 
-/// A dead letter contains the decoded record in `Debug` format. An error of `decode` stops the job.
 impl<R: fmt::Debug + Send + 'static> JobSource for PostgresSource<R> {
     type Source = Self;
     type Value = R;

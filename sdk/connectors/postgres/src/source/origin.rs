@@ -36,6 +36,7 @@ pub(super) struct Tables {
     /// Changes with TRUNCATE or a swap, but also with VACUUM FULL or a new partition.
     pub(super) files: u64,
     pub(super) roots: u64,
+    /// Every transaction with an older 32-bit id has ended.
     pub(super) horizon: i64,
     pub(super) is_standby: bool,
     pub(super) filters_by_clock: bool,

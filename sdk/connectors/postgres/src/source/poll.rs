@@ -38,7 +38,7 @@ struct State {
     keys: BTreeMap<Vec<String>, Key>,
     watermark: Watermark,
     files: u64,
-    /// The last read left rows unread. Audits wait until the source has caught up.
+    /// The last read left rows unread. The search for late rows, `audit`, pauses until the source has caught up.
     has_backlog: bool,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Scope<'a> {
     pub(super) options: Options,
     pub(super) tables: Tables,
     pub(super) columns: Vec<Column>,
-    /// The number of columns of the query.
+    /// The number of the query's columns. In a batch, the flag for a repeated position and the row's hash follow them.
     pub(super) width: usize,
 }
 
@@ -75,7 +75,7 @@ impl Connection {
         Ok(Self { session, begin, types: Vec::new(), state: State::default() })
     }
 
-    /// A `limit` of zero is a seek.
+    /// A `limit` of zero is a seek, which only validates the position.
     pub(super) async fn poll(
         &mut self,
         query: &Query,

@@ -67,6 +67,7 @@ pub(super) struct Evidence {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Window {
     pub(super) start: Mark,
+    /// Replaces `start` once `WINDOW_ROWS` rows have been read after it.
     next_start: Mark,
     end: Vec<String>,
 }

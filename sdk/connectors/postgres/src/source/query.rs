@@ -27,7 +27,6 @@ pub(super) struct Query {
     pub(super) columns: Vec<String>,
 }
 
-/// A statement and its parameters.
 #[derive(Default)]
 pub(super) struct Sql<'a> {
     pub(super) text: String,

@@ -52,7 +52,6 @@ impl Scope<'_> {
         self.position_at(&key::parse(self.session, &self.columns, &committed.values()).await?).await
     }
 
-    /// The number of rows in `(after, until]`, up to [`MAX_COUNTED`].
     pub(super) async fn count(&self, after: &Key, until: &Key) -> Result<u64, Trouble> {
         Ok(self.row("count rows", &self.query.count(after, until)).await?.try_get::<_, i64>(0)?.unsigned_abs())
     }

@@ -3,7 +3,7 @@
 //! Positions are drawn in ascending order. So once a position is visible, each smaller one is either visible or belongs
 //! to a transaction that is writing at that moment. When those transactions have ended, the range is complete.
 //!
-//! `now()` is drawn when its transaction starts. For a time, any open transaction therefore counts as a writer.
+//! `now()` is drawn when its transaction starts. With a timestamp position, every open transaction counts as a writer.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ const WARN_EVERY: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct Watermark {
     complete: Option<Key>,
-    /// All rows up to `complete` were read.
+    /// All rows up to `complete`, which is the watermark, were read.
     pub(super) is_drained: bool,
     candidate: Option<Candidate>,
 }
@@ -79,7 +79,7 @@ impl Candidate {
     /// Writers that started after the first call draw greater positions, and do not count.
     fn is_blocked_by(&mut self, mut open: Vec<(String, Option<i32>)>) -> bool {
         let first = self.writers.get_or_insert_with(|| open.iter().map(|(id, _)| id.clone()).collect());
-        // Prepared transactions get new ids when the server restarts, which a pooler can hide.
+        // Prepared transactions get new ids, starting with `-1/`, when the server restarts. A pooler can hide that.
         open.retain(|(id, _)| first.contains(id) || id.starts_with("-1/"));
         if !open.is_empty() && self.seen.elapsed() >= self.next_warning {
             self.next_warning = self.seen.elapsed() + WARN_EVERY;

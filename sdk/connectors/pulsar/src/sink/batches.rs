@@ -1,8 +1,7 @@
 //! Collects the messages of one partition into entries.
 //!
 //! A broker dispatches a whole entry by one key. For Key_Shared subscriptions, each key therefore gets its own batches.
-//! Other topics keep the order of all messages, and their entries share one key in case such a subscription is added
-//! later.
+//! Other topics keep the order of all messages. Their entries share one key, in case such a subscription is added.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -97,7 +96,6 @@ impl Batches {
         batch.bytes() - before
     }
 
-    /// Ends all batches.
     pub(super) fn close(&mut self) {
         let open = [std::mem::take(&mut self.open)].into_iter().chain(std::mem::take(&mut self.by_key).into_values());
         self.full.extend(open.filter(|batch| batch.count > 0));

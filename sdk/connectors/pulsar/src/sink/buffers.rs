@@ -54,7 +54,7 @@ impl Buffer {
         self.max_read_position < entry && self.ongoing_txn_size != Some(0)
     }
 
-    /// Whether a transaction has ended here although the buffer cannot have aborted it by itself.
+    /// Whether a transaction has ended here while above the low water mark, so that the buffer cannot have aborted it.
     fn has_received_end(&self, txn: TxnId, last: EntryId) -> bool {
         let mark = self.low_water_marks.as_ref().and_then(|marks| marks.get(&txn.coordinator.to_string()));
         self.max_read_position >= last && mark.is_some_and(|mark| (0..txn.number.cast_signed()).contains(mark))
@@ -159,8 +159,7 @@ impl Buffers {
         Ok(open)
     }
 
-    /// The status of each span of a manifest. `is_committed` says that the coordinator's decision is known to be a
-    /// commit.
+    /// The status of each span of a manifest. With `is_committed`, the coordinator is known to have committed.
     pub(super) async fn statuses(&self, attempt: &Attempt, is_committed: bool) -> Result<Vec<Status>> {
         self.has_had_access.fetch_or(attempt.manifest.confirms, Relaxed);
         let txn = attempt.txn;
@@ -212,8 +211,7 @@ impl Buffers {
         }
     }
 
-    /// Fails if commits cannot be confirmed, unless the program allows that. Says what to grant if they cannot be
-    /// repaired.
+    /// Fails if commits cannot be confirmed, unless the program allows that. Warns if they cannot be repaired.
     pub(super) async fn check_access(&self, allows_unconfirmed: bool) -> Result<()> {
         let output = &self.output;
         let Some(partition) = self.client.partitions(output).await?.into_iter().next() else { return Ok(()) };

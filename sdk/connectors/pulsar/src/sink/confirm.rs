@@ -2,12 +2,10 @@
 //!
 //! While a bundle unloads, a coordinator's lookup of a partition can fail with `BrokerMetadataException`. Pulsar counts
 //! that as a delivered commit. The partition keeps the transaction open, and aborts it when a later one ends there. So
-//! neither the response nor the marker proves that the rows have committed, and a missing marker does not prove the
-//! opposite.
+//! neither the response nor the marker proves that the rows have committed. Nor does a missing marker disprove it.
 //!
 //! 1. Before its commit, a writer stores a [`Manifest`] of its entries in the marker topic.
-//! 2. A transaction counts as committed if the coordinator has said so, or if its marker or any of its rows has
-//!    committed.
+//! 2. A transaction counts as committed if the coordinator has said so, or if its marker or any row has committed.
 //! 3. No marker is returned or replaced until the last commit is complete. Its input is therefore not acknowledged, and
 //!    no later row commits. This holds for a successor too, which reads the manifest.
 //! 4. A *repair* completes it: a new transaction with the same marker, and the same entries for each partition that
@@ -37,7 +35,7 @@ use crate::{
     wire::TxnId,
 };
 
-/// After this many, the job's retry policy takes over.
+/// After this many rounds of `settle`, the job's retry policy takes over.
 const MAX_ROUNDS: usize = 12;
 
 /// A commit that lacks its marker or some rows.
@@ -118,7 +116,7 @@ impl Commits<'_> {
         if self.log.history.value.as_deref() != previous
             || self.find_incomplete(Some(txn)).await?.as_ref().map(Incomplete::parts) != repaired.map(Incomplete::parts)
         {
-            // Its marker blocks the topic's readers until then.
+            // A conflict. Abort at once, because the open marker blocks the topic's readers.
             return self.session.coordinators.abort(txn).await.map(|()| None);
         }
         if let Some(mut output) = output {

@@ -39,6 +39,7 @@ pub(super) struct TopicSchema {
     pub(super) schema: PulsarSchema,
     /// `None` for a string, and for a JSON schema in the format of Pulsar 2.0.
     parsed: Option<Schema>,
+    /// Caches which JSON structures fit a derived schema, so that `is_too_narrow` rarely parses a record.
     shapes: Mutex<Shapes>,
 }
 
@@ -58,7 +59,8 @@ impl TopicSchema {
         self.schema.is_inferred() && !lock(&self.shapes).fits(json, || self.check(json).is_ok())
     }
 
-    /// Whether a string in a `serde_json::Value` can become the text of a document.
+    /// Whether the schema has Debezium's `Json` type, whose Avro string holds a document. The document `"123"` would
+    /// lose its quotes there, so the sink reports this to the job's source, which then rejects such documents.
     pub(super) fn takes_json_text(&self) -> bool {
         self.schema.kind() == Type::Avro && self.parsed.as_ref().is_some_and(Schema::has_json_field)
     }
@@ -68,6 +70,7 @@ impl TopicSchema {
         let checked = match (self.schema.kind(), &self.parsed) {
             (Type::Avro, Some(schema)) => read_datum::<IgnoredAny>(schema, value).map(drop),
             (Type::Json, Some(schema)) => match serde_json::from_slice(value) {
+                // A `None` without a key is written as `null`, whatever the schema is.
                 Ok(Value::Null) => Ok(()),
                 Ok(json) => schema.check_json(&json),
                 Err(error) => Err(Problem::Invalid(error.to_string())),
@@ -86,7 +89,7 @@ pub(super) struct Serde<R> {
     json: fn(&R, &mut Vec<u8>) -> Result<(), Cause>,
     avro: fn(&Schema, &R, &mut Vec<u8>) -> Result<bool, Problem>,
     describe: fn(&R) -> Option<Value>,
-    /// A topic with a string schema gets JSON texts, not strings.
+    /// Set by `PulsarSink::json`: under a string schema, a string is written as JSON, with its quotes.
     keeps_json: bool,
 }
 
@@ -124,7 +127,8 @@ impl<R: Serialize> Serde<R> {
 }
 
 impl<R> Serde<R> {
-    /// Appends the value. Returns `false` for `None`.
+    /// Writes the value to `out`, which must be empty. Returns `false` for a record that is `None`, which may become a
+    /// tombstone. `out` then stays empty for Avro, and has `null` otherwise.
     pub(super) fn encode(
         &self,
         record: &R,
@@ -147,10 +151,11 @@ impl<R> Serde<R> {
         if out == b"null" {
             return Ok(false);
         }
+        // A string schema takes the text itself, without JSON's quotes and escapes.
         if kind == Some(Type::String) && !self.keeps_json && out.starts_with(b"\"") {
             *out = serde_json::from_slice::<String>(out).map_err(SinkError::invalid_record)?.into();
         }
-        // A record that does not fit a derived schema is not an error; see `is_too_narrow`.
+        // A record that is outside a derived schema is no error. The caller sends it without a schema version.
         if let Some(known) = schema
             && !known.schema.is_inferred()
         {
@@ -167,14 +172,13 @@ impl<R> Serde<R> {
         records.iter().all(|record| self.fits(record, &candidate)).then_some(candidate.schema)
     }
 
-    /// A record that is not JSON is rejected later.
+    /// Also `true` for a record that cannot be written as JSON, which `encode` rejects later.
     pub(super) fn fits(&self, record: &R, schema: &TopicSchema) -> bool {
         let mut json = Vec::new();
         (self.json)(record, &mut json).is_err() || schema.check(&json).is_ok()
     }
 }
 
-/// The bytes of a raw message.
 pub(super) fn value_of(message: &PulsarMessage) -> &[u8] {
     message.value.as_ref().map_or(&[], Bytes::as_ref)
 }

@@ -92,7 +92,7 @@ pub(super) struct History {
     pub(super) announced: Vec<TxnId>,
     /// Transactions that must not commit, and that a partition may still have open.
     pub(super) abandoned: Vec<TxnId>,
-    /// That of the last marker until it is confirmed, and all later ones.
+    /// The attempt of the last marker until it is confirmed, and all later attempts.
     attempts: Vec<Attempt>,
 }
 
@@ -162,7 +162,7 @@ impl History {
                 self.value = Some(String::from_utf8(entry.payload.to_vec()).map_err(|_| foreign())?);
                 let identity = entry.metadata.properties.iter().find(|property| property.key == OUTPUT);
                 self.identity = identity.and_then(|json| serde_json::from_str(&json.value).ok()).unwrap_or_default();
-                // Its writer has ended every transaction with an earlier intent.
+                // A marker's writer has ended every transaction with an earlier intent.
                 let ended = self.unresolved.iter().position(|(_, other)| *other == txn).map_or(0, |index| index + 1);
                 self.unresolved.drain(..ended);
                 self.supersede_by(txn);

@@ -1,7 +1,6 @@
 //! Describes a struct with an Avro schema, as Apache's clients do for JSON messages.
 //!
-//! A value shows only some of its type. A field that it does not reveal, such as `None`, is left out, which JSON
-//! allows.
+//! A value shows only some of its type. A field that it does not reveal, such as `None`, is left out, as JSON allows.
 
 use std::{any::type_name, cell::RefCell, collections::BTreeSet, fmt::Error};
 
@@ -13,7 +12,7 @@ use serde_json::{Value, json};
 
 pub(super) fn describe<R: Serialize>(record: &R) -> Option<Value> {
     let mut schema = Describer(&RefCell::default()).of(record).ok()?;
-    // A tombstone is no part of the schema.
+    // An `Option` gives `["null", type]`. Its `None` is a tombstone, which is no part of the schema.
     schema = schema.get_mut(1).map(Value::take).unwrap_or(schema);
     (schema.get("type")? == "record").then_some(schema)
 }

@@ -54,8 +54,7 @@ pub(super) enum Status {
 
 /// The outcome of a transaction that its coordinator has forgotten, and whose marker has not committed.
 ///
-/// One committed partition proves the commit. Without one, no consumer has seen a row, so it is safe to call it
-/// aborted.
+/// One committed partition proves the commit. Without one, no consumer has seen a row, so an abort is safe to report.
 pub(super) fn outcome(statuses: &[Status]) -> Option<Outcome> {
     if statuses.contains(&Status::Committed) {
         Some(Outcome::Committed)

@@ -43,8 +43,7 @@
 //! of the last confirmed commit. The subscription also keeps the broker from deleting the idle topic. If the marker is
 //! missing or older than the job's last commit, the continuity check stops the job.
 //!
-//! A marker also has the creation time of each output partition that has rows. Another time means that the partition
-//! was recreated.
+//! A marker also has the creation time of each output partition that has rows, which reveals a recreated partition.
 
 use std::{sync::Arc, time::Duration};
 
@@ -135,7 +134,7 @@ pub(super) async fn check_settings(client: &Client, topic: &Topic) -> Result<boo
     Err(Error::Permanent(format!("the marker topic {topic} may lose the proof of commits: {why}")))
 }
 
-/// Exempts the marker topic alone. Returns whether the broker has allowed that.
+/// Exempts the marker topic from the age quota, with -1 for no limit. Returns whether the broker has allowed that.
 async fn lift_age_quota(client: &Client, topic: &Topic) -> Result<bool> {
     let path = format!("{}/backlogQuota?backlogQuotaType=message_age", topic.path());
     let unlimited = json!({"limitTime": -1, "limitSize": -1, "policy": "producer_request_hold"});
@@ -259,7 +258,6 @@ impl MarkerLog {
         Ok(stored)
     }
 
-    /// A confirmed marker holds the whole state, so nothing before its intent is needed.
     pub(super) fn trim_before(&self, intent: EntryId) {
         self.holder.acknowledge(intent.previous(), &[]);
     }
@@ -278,7 +276,7 @@ impl MarkerLog {
         let mut deadline = Instant::now() + self.timeout + STALL;
         let mut stalls_at = Instant::now() + STALL;
         while self.history.read_to < target {
-            // An intent is usually followed by its marker, which makes an abort unnecessary.
+            // An intent's marker usually follows, so an earlier transaction gets a moment before it is aborted.
             let may_block = self.history.unresolved.first().is_some_and(|(intent, _)| *intent < aborted_before);
             match timeout(if may_block { STALL / 30 } else { STALL / 10 }, self.reader.next()).await {
                 Ok(entry) => {
@@ -311,8 +309,7 @@ impl MarkerLog {
         self.history.announced.iter().copied().filter(|txn| !own.contains(txn)).collect()
     }
 
-    /// Discards the markers whose end has missed this topic. Afterwards they look aborted, so a commit is recorded
-    /// first.
+    /// Discards the markers whose end has missed this topic. They then look aborted, so a commit is recorded first.
     async fn discard_orphans(&mut self, own: &[TxnId]) -> Result<()> {
         for txn in self.orphans.among(&self.topic, &self.announced_by_others(own)).await? {
             let attempt = self.history.candidates().into_iter().find(|attempt| attempt.txn == txn);

@@ -1,4 +1,9 @@
 //! The sink and its options.
+//!
+//! * A *marker* is the value that a job commits with its rows, in a topic of its own. An *intent* in that topic
+//!   announces a transaction, and a *manifest* lists the *span* of entries that it has in each partition.
+//! * An *entry* is one stored batch. A coordinator has *forgotten* a transaction once it has finished with it.
+//! * A *derived* or *inferred* schema is one that a sink has built from its records, for a topic that had none.
 
 mod batches;
 mod buffers;
@@ -192,8 +197,7 @@ impl<R> PulsarSink<R> {
         self
     }
 
-    /// Writes with this schema, which the broker adds to the topic if it is new and compatible. Default: the topic's
-    /// newest.
+    /// Writes with this schema, which the broker adds if it is new and compatible. Default: the topic's newest.
     pub fn schema(mut self, schema: PulsarSchema) -> Self {
         self.settings.schema = Some(schema);
         self
@@ -297,8 +301,7 @@ impl<R> PulsarSink<R> {
     /// Continues after a transaction whose commit Pulsar has dropped, although some of its rows may be missing.
     ///
     /// The sink normally repairs such a commit. If the broker has already deleted the rows, the job stops and names the
-    /// transaction, such as `"3:1207"`. This call affects no other transaction, and can be removed after the next
-    /// start.
+    /// transaction, such as `"3:1207"`. This call affects no other transaction. It is needed for one start only.
     ///
     /// # Errors
     /// The text is not the id of a Pulsar transaction.

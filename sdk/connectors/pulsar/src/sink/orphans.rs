@@ -34,7 +34,7 @@ impl Orphans {
                 forgotten.push(*txn);
             }
         }
-        // In this order, because a transaction that is open now may still commit.
+        // The coordinator is queried before the partition, because a transaction that it still knows may yet commit.
         if forgotten.is_empty() { Ok(forgotten) } else { self.buffers.open_among(partition, &forgotten).await }
     }
 

@@ -154,7 +154,6 @@ impl Output {
         self.partitions.iter().map(|partition| partition.created).collect()
     }
 
-    /// The partitions that the transaction has written to.
     pub(super) fn written(&self) -> impl Iterator<Item = usize> {
         self.partitions.iter().enumerate().filter(|(_, partition)| partition.is_added).map(|(index, _)| index)
     }
@@ -186,8 +185,7 @@ impl Output {
         Ok(version)
     }
 
-    /// The program did not request the inferred schema, so records that do not fit go without it, unless the namespace
-    /// enforces it.
+    /// The program did not request the derived schema, so records that do not fit go without it if the broker allows.
     pub(super) async fn do_without_schema(&mut self, client: &Client) -> Result<()> {
         let Some(first) = self.partitions.first().filter(|_| self.schema.is_some() && !self.accepts_any) else {
             return Ok(());
@@ -245,7 +243,6 @@ impl Output {
         self.ready = (0..self.partitions.len()).collect();
     }
 
-    /// Sends the full batches.
     pub(super) async fn send(&mut self, sending: Sending<'_>) -> Result<()> {
         while let Some(index) = self.ready.pop() {
             if self.partitions.get(index).is_some_and(|partition| !partition.is_added && !partition.batches.is_empty())
@@ -303,6 +300,7 @@ impl Output {
         self.confirm(sending.settings, 0).await
     }
 
+    /// Waits for the broker's receipts until at most `max_bytes` are in flight.
     async fn confirm(&mut self, settings: &Settings, max_bytes: usize) -> Result<()> {
         while self.unconfirmed_bytes > max_bytes
             && let Some((index, bytes, receipt)) = self.unconfirmed.pop_front()
@@ -319,7 +317,6 @@ impl Output {
         Ok(())
     }
 
-    /// Prepares for the next transaction.
     pub(super) fn reset(&mut self) {
         for partition in &mut self.partitions {
             partition.is_added = false;

@@ -64,8 +64,7 @@ impl Repair {
                 None => match stored::entry(&session.client, &partition, span.first).await? {
                     Response::Found(_) => Origin::Broker,
                     _ if settings.accepted.contains(&txn) => Origin::Remainder,
-                    // No subscription reads past an open transaction, so retention would have deleted committed rows
-                    // too.
+                    // Nobody reads past an open transaction, so retention would have deleted committed rows too.
                     Response::Missing if *status == Status::Open => Origin::Remainder,
                     Response::Missing => return Err(stop("has since deleted its rows there")),
                     Response::Forbidden => {

@@ -44,13 +44,14 @@ pub(super) struct Session {
     is_checked: OnceCell<()>,
     is_access_checked: OnceCell<()>,
     logs: Mutex<HashMap<String, LogSlot>>,
-    /// That of each key's marker when it was last read.
+    /// The output's identity in each key's marker, when that was last read.
     pub(super) identities: Mutex<HashMap<String, Identity>>,
     idle: Mutex<Option<Output>>,
     /// A topic that was unloaded reports no subscription types until its consumers return.
     has_key_shared: AtomicBool,
     keeper: Once,
     warning: Once,
+    /// This sink's open transactions, which `settle` must not abort as those of a dead writer.
     pub(super) open: Mutex<Vec<TxnId>>,
 }
 
@@ -128,7 +129,6 @@ impl Session {
         lease.ok_or_else(|| Error::Unavailable(format!("the marker topic of {key} was deleted")))
     }
 
-    /// Takes the idle producers, or opens others.
     pub(super) async fn output(&self, settings: &Settings) -> Result<Output> {
         let mut output = lock(&self.idle).take().filter(Output::is_open).unwrap_or_else(Output::new);
         if !output.is_open() || output.listed_at.elapsed() >= DISCOVERY_INTERVAL {

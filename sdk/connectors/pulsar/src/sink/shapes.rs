@@ -1,5 +1,5 @@
-//! Remembers which JSON texts fit a derived schema. That depends only on their field names and the kinds of their
-//! values, so most messages need no parsing.
+//! Remembers which JSON texts fit a derived schema. That depends only on their *shape*: the field names and the kinds
+//! of values. Most messages therefore need no parsing.
 
 use std::collections::HashSet;
 

@@ -64,8 +64,7 @@ pub(super) async fn check_deleted(client: &Client, partition: &Topic) -> Result<
     if client.partition_count(partition).await?.is_none() {
         return Ok(());
     }
-    // A topic's metadata also counts a deleted partition. A producer either fails on that, or recreates it for the
-    // retry.
+    // Metadata also counts a deleted partition. A producer either fails on that, or recreates it for the retry.
     match Producer::open(client, partition, None).await {
         Err(error) if error.is(ServerError::TopicNotFound) => Ok(()),
         _ => Err(wrongly_missing(client, partition)),

@@ -99,6 +99,7 @@ enum Stage {
     Committed,
 }
 
+/// Aborts an uncommitted transaction on drop. Unless a commit was sent, the outcome is certain to be an abort.
 struct Registration {
     session: Arc<Session>,
     id: TxnId,

@@ -22,7 +22,7 @@ pub(super) struct Lag {
     pub(super) client: Arc<Client>,
     pub(super) topic: Topic,
     pub(super) subscription: String,
-    /// When each partition last had no unread message.
+    /// When each partition last had no unread message. If its cursor has no time (0), when it was first measured.
     pub(super) caught_up_at: Mutex<HashMap<usize, u64>>,
 }
 

@@ -1,4 +1,7 @@
 //! The source and its options.
+//!
+//! * A *cursor* is the position in one partition. A *place* is a partition with the job's subscription to it.
+//! * The *seal* is a subscription property that each acknowledgement sets, and that a reset erases; see `place`.
 
 mod chunks;
 mod job;
@@ -40,7 +43,7 @@ use crate::{
     wire::Client,
 };
 
-/// Their position must fit in a commit.
+/// The position of this many partitions must fit in a commit.
 const MAX_PARTITIONS: usize = 512;
 const MAX_READ_BYTES: u64 = 1 << 20;
 const IDLE_WAIT: Duration = Duration::from_millis(100);
@@ -87,9 +90,8 @@ const IDLE_WAIT: Duration = Duration::from_millis(100);
 ///   unread message that still exists.
 /// - The job stops if it was down for longer than the topic's TTL or age quota, and the topic has moved more than once.
 ///   If nothing was produced meanwhile, `accept` loses nothing.
-/// - The job cannot notice that `expire-messages` was run on its subscription, if the topic has since moved twice, or
-///   once for a partition with transactions. The same holds for a TTL that was set and removed again. The job
-///   continues.
+/// - The job continues without noticing `expire-messages` on its subscription, if the topic has since moved twice, or
+///   once for a partition with transactions. The same holds for a TTL that was set and removed again.
 ///
 /// A retention policy that outlasts the job's downtime prevents a loss in all these cases.
 #[must_use]
@@ -115,7 +117,7 @@ pub struct PulsarSource<T> {
     bytes_read: u64,
     /// The error of the next read, after the records that preceded it were returned.
     failure: Option<Error>,
-    /// The place of a message that `skip` passes.
+    /// The topic and id of a message that the command `skip` passes.
     passed: Option<String>,
 }
 
@@ -151,8 +153,7 @@ impl<T: DeserializeOwned> PulsarSource<PulsarEvent<T>> {
 }
 
 impl<T> PulsarSource<T> {
-    /// Reads each message by its schema: Avro, JSON or a string. Without a schema it is JSON, and a tombstone is
-    /// `None`.
+    /// Reads each message by its schema: Avro, JSON or a string. Without a schema it is JSON. A tombstone is `None`.
     ///
     /// A message that is not a `T` is an unreadable record. At a schema of another type, or at an Avro schema that
     /// cannot fill `T`, the job commits the earlier messages and stops.

@@ -27,10 +27,10 @@ pub(super) struct Partition {
     acknowledged: EntryId,
     /// No unread message precedes the entry after this one.
     cleared_to: EntryId,
-    /// The number of queued entries that arrived before the subscription was last found in place.
+    /// This many queued entries need no check for a gap: they arrived before the subscription was last found in place.
     proved: usize,
     has_transactions: bool,
-    /// See [`PLAIN`].
+    /// The job has met no transaction here. The seal stores this as [`PLAIN`].
     is_plain: bool,
     /// The value of the property [`EXPIRED`].
     expired: u64,
@@ -133,8 +133,7 @@ impl Partition {
         }
         self.acknowledged = self.acknowledged.max(through);
         self.seal(self.acknowledged);
-        // The broker now moves the subscription past the markers that follow. Seeing that here spares the next entry's
-        // check.
+        // The broker moves the subscription past the transaction markers that follow. Noting that saves a later check.
         if self.has_transactions
             && let Ok(bounds) = self.consumer.bounds().await
             && bounds.last == through
@@ -143,8 +142,7 @@ impl Partition {
         }
     }
 
-    /// The next entry of the compacted ledger. Only a new reader confirms its end, since one can be moved like any
-    /// other.
+    /// The next entry of the compacted ledger. A reader can be moved, so only a new one confirms the ledger's end.
     pub(super) async fn next_compacted(&mut self, cursor: Cursor, end: EntryId) -> Result<Option<Entry>> {
         let mut after = Cursor { compacted_to: None, ..cursor }.retained().read_through();
         if let Some(reader) = &mut self.compacted {
@@ -159,8 +157,8 @@ impl Partition {
         Ok(entry)
     }
 
-    /// Whether messages before this entry were skipped, and can still be read. Ids also have gaps between ledgers and
-    /// for transactions.
+    /// Whether messages before this entry were skipped, and can still be read. A gap in the ids does not prove that,
+    /// since new ledgers and transactions also leave gaps.
     pub(super) async fn has_skipped(&mut self, cursor: Cursor, received: &Entry) -> Result<bool> {
         self.has_transactions |= received.metadata.txnid_least_bits.is_some();
         self.is_plain = !self.has_transactions;
@@ -192,8 +190,7 @@ impl Partition {
     }
 
     /// Checks a partition that delivers nothing, and moves its cursor along with the broker's ledgers. With
-    /// `notes_time`, it also notes that nothing is unread now. Returns whether messages were skipped, and can still be
-    /// read.
+    /// `notes_time`, it also notes that nothing is unread. Returns whether skipped messages can still be read.
     pub(super) async fn check_idle(&mut self, cursor: &mut Cursor, notes_time: bool) -> Result<bool> {
         if cursor.compacted_to.is_some() || self.consumer.queued() > 0 {
             return Ok(false);

@@ -1,17 +1,13 @@
 //! A partition and the job's subscription to it, and the proof that nothing unread is gone.
 //!
-//! A position has the ledger, entry and batch index of each partition. The source is the Exclusive consumer of the
-//! job's subscription, and acknowledges each commit. A new copy of the job disconnects a frozen one by resetting the
-//! subscription to its own position.
+//! The source is the Exclusive consumer of the job's subscription, and acknowledges each commit.
 //!
-//! While the subscription is at the job's position, nothing is lost. If it is ahead, a reader starts **at** the last
-//! entry that the job has read. The reason is that a reader that requests a deleted entry silently starts at a later
-//! one. If that entry arrives, the source moves the subscription back. A running source makes the same check at each
-//! gap in the ids.
+//! While the subscription is at the job's position, nothing is lost. If it is ahead, `read_after` looks for the last
+//! entry that the job has read. If that entry arrives, the source moves the subscription back. A running source makes
+//! the same check at each gap in the ids.
 //!
 //! If the entry does not arrive, `Cursor::loss` decides. A broker moves an idle subscription to each new ledger, which
-//! looks the same as a backlog that was cleared and deleted. So every acknowledgement sets the subscription property
-//! `ratified`. The broker's own move keeps that property. Clearing, skipping, resetting and eviction erase it.
+//! looks the same as a backlog that was cleared and deleted. The property `SEAL` tells the two apart.
 //!
 //! Expiry keeps the property, and its counters end when the topic is unloaded. A position that is younger than the TTL
 //! has lost nothing. For an older one, the source needs the version of the ledger list (`internal-info`), which it
@@ -99,7 +95,6 @@ impl Place {
         Ok(self.property_in(&internal, SEAL).is_some() && self.property_in(&internal, UNCLAIMED).is_none())
     }
 
-    /// Whether the subscription has the property [`PLAIN`].
     pub(super) async fn is_plain(&self) -> Result<bool> {
         Ok(self.internal().await?.is_some_and(|internal| self.property_in(&internal, PLAIN).is_some()))
     }

@@ -30,7 +30,7 @@ pub(super) struct Cursor {
     /// Reading continues after this entry, or inside it.
     pub(super) entry: EntryId,
     pub(super) state: State,
-    /// Every unread message was published after this time, in milliseconds since 1970.
+    /// Every unread message was published after this time, in milliseconds since 1970. Zero if no time is known.
     pub(super) time: u64,
     /// The revision of the partition's ledger list at a moment when nothing was unread.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -19,7 +19,7 @@ use crate::{
 
 /// The buffers of all partitions together.
 const BUFFER_BYTES: usize = 16 << 20;
-/// A note that changes the position costs a commit.
+/// An idle partition notes in its cursor when nothing was unread. That changes the position, and so costs a commit.
 const MAX_NOTE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Reading {
@@ -80,7 +80,6 @@ impl Reading {
         Ok(())
     }
 
-    /// The last entry of each partition.
     pub(super) async fn ends(&self) -> Result<Vec<EntryId>> {
         let bounds = try_join_all(self.partitions.iter().map(|partition| partition.consumer.bounds())).await?;
         Ok(bounds.into_iter().map(|bounds| bounds.last).collect())

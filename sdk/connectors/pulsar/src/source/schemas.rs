@@ -48,7 +48,6 @@ impl Schemas {
         Self { is_typed, reader, job, readers, latest, is_open, fetched, written }
     }
 
-    /// The versions that make up the reader schema.
     pub(super) fn ids(&self) -> &[u64] {
         self.readers.ids()
     }

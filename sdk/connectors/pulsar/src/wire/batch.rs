@@ -73,7 +73,6 @@ fn decompress(metadata: &MessageMetadata, payload: Bytes) -> io::Result<Bytes> {
     if length == out.len() { Ok(out.into()) } else { Err(io::Error::other("its size is not the stated one")) }
 }
 
-/// Appends a message to a batch.
 pub(crate) fn append(batch: &mut Vec<u8>, metadata: &mut SingleMessageMetadata, value: &[u8]) {
     metadata.payload_size = i32::try_from(value.len()).unwrap_or(i32::MAX);
     put_sized(batch, metadata);
@@ -85,8 +84,7 @@ pub(crate) fn first(mut payload: Bytes) -> Result<SingleMessageMetadata, String>
     take_sized(&mut payload)
 }
 
-/// The messages of an entry, with `None` for each that compaction has removed. The error is the reason why they are
-/// unreadable.
+/// The messages of an entry, with `None` for each that compaction has removed, or why they are unreadable.
 pub(crate) fn messages(metadata: &MessageMetadata, payload: Bytes) -> Result<Vec<Option<PulsarMessage>>, String> {
     if !metadata.encryption_keys.is_empty() {
         return Err("it is encrypted end to end, which this source does not support".to_owned());

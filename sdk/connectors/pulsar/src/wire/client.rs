@@ -85,7 +85,6 @@ impl Client {
         Ok(connection)
     }
 
-    /// Checks the response to a lookup of a topic's broker or metadata.
     fn check_lookup(&self, topic: &Topic, code: Option<i32>, message: Option<&str>) -> Result<()> {
         self.access.check(&topic.namespace, Error::check(code, message), Instant::now().into_std())
     }

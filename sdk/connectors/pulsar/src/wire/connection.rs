@@ -171,7 +171,6 @@ async fn handshake(
     Ok((stream, response.connected.ok_or_else(|| Error::protocol("no confirmation of the connection"))?))
 }
 
-/// Ends when the connection is dropped.
 async fn write_all(
     writer: impl AsyncWrite + Unpin,
     mut queued: mpsc::UnboundedReceiver<Bytes>,

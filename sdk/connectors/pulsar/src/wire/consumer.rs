@@ -37,7 +37,6 @@ pub(crate) struct Entry {
     pub(crate) damage: Option<String>,
 }
 
-/// Where a subscription stands.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
     /// The subscription has passed everything up to this entry.

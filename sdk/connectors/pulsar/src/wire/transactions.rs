@@ -30,7 +30,6 @@ const REMEMBERED_OUTCOMES: usize = 1024;
 /// A coordinator repeats an end every second by itself, unless it takes the error for permanent.
 const REDELIVERY_DELAY: Duration = Duration::from_secs(3);
 
-/// A Pulsar transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TxnId {
     pub(crate) coordinator: u64,
@@ -54,14 +53,14 @@ impl FromStr for TxnId {
 
 pub(crate) struct Coordinators {
     client: Arc<Client>,
-    /// Chooses `own`. All writers of a topic use the same coordinator, so that each can sweep for the others.
+    /// Chooses `own`. A topic's writers share a coordinator, so that each can free a partition that another one blocks.
     choice: u32,
     /// The one that begins this process's transactions.
     own: OnceCell<u64>,
     connections: Mutex<HashMap<u64, Arc<Connection>>>,
     /// The latest outcomes that this process knows.
     outcomes: Mutex<VecDeque<(TxnId, Outcome)>>,
-    /// Until a broker rejects that.
+    /// Whether `discard` may send an abort straight to a partition. Cleared once a broker has rejected that.
     may_end_on_partitions: AtomicBool,
 }
 

@@ -1,4 +1,4 @@
-//! Startup and authentication of a replication connection.
+//! Startup and authentication of a replication connection. The constants are the protocol's authentication codes.
 
 use bytes::{Buf as _, Bytes};
 use postgres_protocol::{

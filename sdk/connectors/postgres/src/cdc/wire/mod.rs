@@ -56,7 +56,6 @@ struct ServerError {
     text: String,
 }
 
-/// A field of an error or a notice.
 fn field(body: &[u8], code: u8) -> Option<Cow<'_, str>> {
     body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[code])).map(String::from_utf8_lossy)
 }
@@ -199,7 +198,6 @@ pub(super) struct Connection {
     writer: WriteHalf<Box<dyn Socket>>,
     database: Database,
     timeout: Duration,
-    /// The server process.
     pub(super) pid: i32,
     /// Shared with the socket below TLS, which then batches for longer.
     is_replicating: Arc<AtomicBool>,

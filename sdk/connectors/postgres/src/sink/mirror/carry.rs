@@ -15,7 +15,7 @@ use crate::{
 };
 
 const DOING: &str = "copy the state of the source's jobs";
-/// The schema and name of each of the control tables `$1`, and whether it is a coordinator's store.
+/// The schema and name of each of the control tables `$1`, and whether it is a coordinator's store, which has `nonce`.
 const TABLES: &str = "SELECT nspname::text, relname::text, \
      EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'nonce') \
      FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = ANY ($1::oid[]) ORDER BY 1, 2";
@@ -165,7 +165,7 @@ impl Schema<'_> {
         Ok(None)
     }
 
-    /// Staged rows are not mirrored, and may belong to a commit that is decided.
+    /// Staged rows, whose `id` is positive, are not mirrored. They may belong to a commit that is decided.
     async fn check_finished(&self, writer: &Writer) -> Result<(), Failure> {
         let staged = self.table("staged");
         let rows = writer.rows();
@@ -182,7 +182,7 @@ impl Schema<'_> {
         Err(Failure::permanent(DOING, why))
     }
 
-    /// A table of deleted keys or of decisions.
+    /// Copies a table of deleted keys or of decisions. With `has_moved`, a job writes to the target, whose rows stay.
     async fn carry_table(&self, name: &str, has_moved: bool, cutover: &mut Cutover) -> Result<(), Failure> {
         let table = self.table(name);
         if !self.is_in_target(&table).await? && !self.create(name).await? {

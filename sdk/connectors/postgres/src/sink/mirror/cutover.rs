@@ -19,7 +19,7 @@ use crate::{
 const SCHEMAS: &str = "SELECT nspname::text FROM pg_namespace AS s WHERE nspname !~ '^pg_|^information_schema$' \
      AND (SELECT bool_or(oid::regclass IN (SELECT to_regclass(name) FROM unnest($1::text[]) AS name)) FROM pg_class \
           WHERE relnamespace = s.oid AND relkind IN ('r', 'p')) IS NOT FALSE";
-/// The tables other than those with the OIDs `$1`.
+/// The user's tables other than those with the OIDs `$1`. OIDs below 16384 belong to the system.
 const OTHER_TABLES: &str = "SELECT oid::regclass::text FROM pg_class WHERE relkind IN ('r', 'p') AND relpersistence <> \
     't' AND oid >= 16384 AND NOT relispartition AND oid <> ALL ($1::oid[]) AND oid NOT IN (SELECT objid FROM pg_depend \
     WHERE deptype = 'e') ORDER BY 1";
@@ -134,7 +134,6 @@ pub(super) fn get<T: FromSqlOwned>(row: &Row, index: usize) -> Result<T, Failure
     row.try_get(index).map_err(|error| Failure::new("prepare the cutover", error))
 }
 
-/// The first column of each row.
 pub(super) fn texts(rows: &[Row]) -> Result<Vec<String>, Failure> {
     rows.iter().map(|row| get(row, 0)).collect()
 }

@@ -31,6 +31,7 @@ enum Verdict {
 }
 
 impl Policy {
+    /// `need` is the option that allows a step. `migration.token` is set while removed tables await `accept`.
     fn verdict(&self, need: Need, migration: &Migration) -> Verdict {
         let passes_removal = self.follows_schema || self.follows_drops || migration.token.is_none();
         match need {
@@ -73,6 +74,7 @@ impl Migrator {
             changes.include_optional();
         }
         for step in changes.steps.iter_mut().filter(|step| policy.verdict(step.need, migration) != Verdict::Skip) {
+            // A guard that finds a row shows that the step would discard data.
             if let Some(guard) = &step.guard
                 && session.query_opt("look for rows in the target", guard, &[]).await.map_err(without_access)?.is_some()
             {

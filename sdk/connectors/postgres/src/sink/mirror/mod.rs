@@ -1,4 +1,8 @@
 //! Applies captured changes to the tables of the same names in another database.
+//!
+//! * A *migration* takes the target from the source's `previous` definitions to its `current` ones. It arrives with the
+//!   changes that follow DDL, and can include a *copy*, which replaces a table's rows from a new snapshot.
+//! * The *history* is the source's definitions as of the last commit. A *version* is the `TableSchema` of a change.
 
 mod carry;
 mod cutover;
@@ -156,11 +160,9 @@ impl MirrorSink {
     /// * drop the table constraints that the source has dropped;
     /// * drop the foreign keys, indexes and defaults that do not suit a new type.
     ///
-    /// The job never creates a function. If a generated column or a partition key needs one, the job stops, and its
-    /// error has the definition.
+    /// The job never creates a function. It stops with the definition if a generated column or partition key needs one.
     ///
-    /// The job never drops a view, trigger or policy. If one blocks a change, the job stops, and the statements in its
-    /// error drop it.
+    /// The job never drops a view, trigger or policy. If one blocks a change, the job stops with the SQL that drops it.
     ///
     /// A missing partition or enum value, or a constraint that only the target has, stops the job only when a row needs
     /// the change.

@@ -11,7 +11,7 @@ use crate::database::qualified;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(super) struct Model {
-    /// By OID. A planned table gets an unused number.
+    /// By OID. A planned table gets a number above all OIDs.
     pub(super) tables: BTreeMap<u64, Stored>,
     pub(super) types: BTreeMap<String, StoredType>,
     pub(super) schemas: BTreeSet<String>,
@@ -37,7 +37,7 @@ pub(super) struct Dependent {
     pub(super) column: Option<String>,
     pub(super) rule: Option<String>,
     pub(super) kind: DependentKind,
-    /// Drops it.
+    /// The statement that drops the object.
     pub(super) sql: String,
     /// The name of an index, and the statement that creates it.
     pub(super) index: Option<String>,
@@ -162,7 +162,6 @@ impl Model {
         parent.map_or(id, |parent| self.owner(*parent, column))
     }
 
-    /// Renames a type wherever it is used.
     pub(super) fn rename_type(&mut self, old: &str, new: &str) {
         let rename = |name: &mut String| {
             // The basis of a domain or a range has a prefix.

@@ -51,7 +51,7 @@ pub(crate) struct Request {
 /// A migration that the source has sent and that the target does not have yet.
 #[derive(Serialize, Deserialize)]
 struct Pending {
-    /// The position after it.
+    /// The source's position after the migration.
     end: Lsn,
     /// The OIDs of the tables whose rows it replaces.
     tables: Vec<u32>,
@@ -67,7 +67,7 @@ impl Request {
         Self { exports: true, requester, ..Self::new(0, "a verification was requested") }
     }
 
-    /// The next migration only removes the request.
+    /// Cancels a verification whose requester is gone. The next migration removes the request, and exports nothing.
     pub(crate) fn withdraw(&mut self) {
         self.exports = false;
     }
@@ -99,7 +99,6 @@ impl Notes {
         connect_aside(&self.settings).await.map_err(target_error)
     }
 
-    /// The id and content of each record of a kind.
     async fn read(&self, session: &Session, kind: &str) -> Result<Vec<(Uuid, String)>, Failure> {
         let sql = format!("SELECT txn_id, parts FROM {} WHERE sink = $1 AND client = $2", self.settings.own("staged"));
         let rows = or_empty(session.query(DOING, &sql, &[&self.key, &kind]).await)?;

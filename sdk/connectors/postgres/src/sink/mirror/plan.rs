@@ -28,7 +28,7 @@ use crate::{
 pub(super) struct Plan {
     pub(super) version: Arc<TableSchema>,
     pub(super) table: Table,
-    /// The columns that identify a row.
+    /// The columns that identify a row: the key, or else all under a full identity. Empty without a replica identity.
     key: Vec<usize>,
     pub(super) statements: Statements,
     /// Some partitions were copied, and the changes of their rows match nothing.

@@ -40,7 +40,6 @@ fn is_copied(version: &TableSchema) -> bool {
     version.migration.as_ref().is_some_and(|migration| migration.replaced.get(&version.oid) == Some(&Scope::Whole))
 }
 
-/// A table's name, and the names and types of its columns.
 fn shape(table: &TableSchema) -> (String, Vec<(&str, &str)>) {
     (table.to_string(), table.columns.iter().map(|column| (&*column.name, &*column.type_name)).collect())
 }
@@ -72,7 +71,6 @@ impl Migrator {
         Ok((migration, changes))
     }
 
-    /// Gives the remedy for rows that the target has rejected.
     pub(super) async fn explain_rejection(&self, version: &TableSchema, failure: Failure) -> SinkError {
         // Class 22 is invalid data, and class 23 a violated constraint.
         let is_about_rows = |error: &&DbError| ["22", "23"].iter().any(|class| error.code().code().starts_with(class));
@@ -107,8 +105,7 @@ impl Migrator {
         Ok(self.mirrored.catalog().await?.types != migration.current.types)
     }
 
-    /// Stops for the statements that the job has left out, such as a missing partition. Otherwise returns the tables
-    /// that must be copied.
+    /// Fails if the job has left out statements, as for a missing partition. Otherwise returns the tables to copy.
     async fn require_optional_steps(
         &self,
         version: &TableSchema,

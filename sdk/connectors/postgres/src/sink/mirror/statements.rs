@@ -27,8 +27,7 @@ pub(super) struct Statements {
     pub(super) insert: String,
     pub(super) truncate: String,
     pub(super) delete: String,
-    /// Updates rows that keep their key. Absent if the order of rows could violate another unique index, or a column
-    /// cannot be updated.
+    /// Updates rows in place. Absent if a column cannot be updated, or row order could violate another unique index.
     pub(super) update: Option<String>,
     /// Deletes all rows of the batch, then inserts their new versions. Absent if the table has no unique key.
     pub(super) replace: Option<String>,

@@ -45,8 +45,8 @@ pub(super) async fn check_permissions(settings: &Settings, mirrored: &Mirrored) 
     Err(SinkError::unusable(format!("the role cannot write to the mirror's target; run {grant}")))
 }
 
-/// Drops the tables that will be copied again, and those whose change repeats one in the source: the old name is no
-/// longer published, or the new one is.
+/// `displaced` has the target tables that were dropped or renamed since they got rows. This keeps those that lost data.
+/// A table is exempt if it will be copied again, or if the source has made the same change.
 pub(in crate::sink) async fn keep_losses(
     displaced: &mut Vec<Displaced>,
     settings: &Settings,

@@ -79,9 +79,8 @@ impl MirrorSink {
     /// Compares every published table with the target as of one source commit, by row count and checksum. Writes and
     /// the job may continue. `progress` gets each result and the number of tables that are left.
     ///
-    /// A running job commits at a snapshot of the source, and pauses for about a second while this call imports that
-    /// snapshot. The snapshot first waits for the open transactions of the source's cluster, and the mirror continues
-    /// meanwhile.
+    /// A running job commits at a snapshot of the source, and pauses for about a second while this call imports it. The
+    /// snapshot first waits for the open transactions of the source's cluster. The mirror continues meanwhile.
     ///
     /// Both databases keep a snapshot until the comparison ends. Each table is locked against DDL while it is read.
     /// Only published columns are compared. A table that is truncated or altered before its turn is not equal.

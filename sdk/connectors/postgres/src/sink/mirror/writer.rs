@@ -190,7 +190,7 @@ struct Transaction {
     migrator: Arc<Migrator>,
     line: Line,
     known: Known,
-    /// The transaction, until its tables are compared with those of the previous commit.
+    /// The transaction, until `check_tables` has verified that no table was recreated since the previous commit.
     unchecked: Option<TxnContext>,
     window_bytes: usize,
     /// The plan whose snapshot is being copied.
@@ -251,6 +251,7 @@ impl Transaction {
             }
             self.used.extend(self.migrator.apply(self.line.session(), migration, &mut self.has_altered_types).await?);
             self.known.migration = Some(migration.clone());
+            // The source holds back later transactions until this is set.
             migration.adopted.get_or_init(|| ());
         }
         if change.operation() == Operation::Alter {

@@ -4,6 +4,8 @@
 //! values the plan cannot preserve is unproven, and must be copied.
 //!
 //! Here and in the submodules, a `table` is the source's, and an `id` identifies a table of the target's [`Model`].
+//! `original` is the target before the plan, and `model` is the target after the steps so far. A table is *published*
+//! if its changes arrive under its own name, and is a *hidden* partition if they arrive under that of an ancestor.
 
 mod columns;
 mod partitions;
@@ -25,7 +27,7 @@ use crate::{
     database::identifier,
 };
 
-/// The option that lets the job run a statement.
+/// The option that lets the job run a statement. No option allows one that needs an `Operator`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     /// Part of copying a table.
@@ -37,7 +39,7 @@ pub(super) enum Need {
     FollowDrops,
     /// Like `FollowDrops`, but without the option the statement is left out.
     OptionalDrop,
-    /// Drops a table that has left the mirror. With whether the source has dropped it too.
+    /// Drops a table that has left the mirror. `true` if the source has dropped it too.
     Removal(bool),
     Operator,
 }

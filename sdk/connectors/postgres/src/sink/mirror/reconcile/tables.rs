@@ -151,7 +151,6 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// The target's table with the name that this table of the source has at present.
     fn find_current(&self, oid: u32) -> Option<u64> {
         self.model.find(self.current.table(oid)?.key())
     }
