@@ -121,9 +121,8 @@ impl Coordinator {
         Ok(handle)
     }
 
-    /// Starts a cluster node. The conditional `inline` only shortens builds. In a release build, the cluster's code is
-    /// then compiled only by programs that call this function. A debug build compiles it here, once for all test
-    /// binaries.
+    /// Starts a cluster node. The conditional `inline` only shortens builds: in a release build, only programs that
+    /// call this compile the cluster's code. A debug build compiles it here, once for all test binaries.
     #[cfg_attr(not(debug_assertions), inline)]
     fn join_cluster(config: &Config) -> Starting<'_, Handle> {
         Box::pin(Self::listen_in_cluster(config))
@@ -142,7 +141,6 @@ impl Coordinator {
         metrics.enable_cluster_metrics();
         let node_key = NodeKey::generate();
         let node_id = node_key.node_id();
-        // Enable the forwarding of requests for partitions that other coordinators own.
         let peer_client = PeerClient::new(config, node_key, frontend.tls(), url.starts_with("https:"));
         let peer_client = peer_client.map_err(|e| start_error(e.into()))?;
         frontend.enable_forwarding(peer_client, config.etcd.peers.clone());
@@ -244,7 +242,6 @@ impl Components {
             frontend.enable_spans(SpanExporter::new(url)?);
         }
 
-        // Start the background tasks: file reloads, disk space sampling, the HTTP server, and statistics sampling.
         let (stop, stop_receiver) = watch::channel(false);
         let reloader = Reloader::default();
         tokio::spawn(reloader.clone().run(credentials.clone(), metrics.clone(), stop_receiver.clone()));

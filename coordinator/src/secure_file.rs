@@ -19,7 +19,6 @@ const GROUP_OR_OTHER_ACCESS: u32 = 0o077;
 /// How long a reload waits before it reads a changed file again. A partly written file can parse as a complete one.
 pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(100);
 
-/// The result of a successful reload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reloaded {
     /// The contents are the same as before.
@@ -38,10 +37,7 @@ pub(crate) enum Sensitivity {
     Secret,
 }
 
-/// Reads a whole file.
-///
-/// # Errors
-/// The file cannot be read, is not a regular file, exceeds 1 MiB, or has a mode that `sensitivity` does not allow.
+/// Reads a whole regular file of at most 1 MiB, if `sensitivity` allows its mode.
 pub(crate) fn read(path: &Path, sensitivity: Sensitivity) -> io::Result<Vec<u8>> {
     // Without this flag, opening a named pipe would block forever.
     let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).unwrap_or_default();

@@ -64,7 +64,6 @@ impl Caller {
         &self.permissions
     }
 
-    /// Returns the response to `GET /v1/whoami`.
     pub(crate) fn who_am_i(&self) -> WhoAmIResponse {
         WhoAmIResponse::new(self.name.clone(), self.expires, self.permissions.granted().clone())
     }
@@ -109,10 +108,7 @@ impl ReloadableTokenFile {
 }
 
 impl Authenticator {
-    /// Loads `token_file`. If none is configured, every caller has all permissions.
-    ///
-    /// # Errors
-    /// The file is unreadable or invalid. The message names the line and the field.
+    /// Loads `token_file`, if one is configured. An error names the line and the field.
     pub(crate) fn load(config: &Config) -> Result<Self, ConfigError> {
         let token_file = match &config.token_file {
             Some(path) => TokenFile::load(path, None)
@@ -123,7 +119,6 @@ impl Authenticator {
         Ok(Self { token_file, unrestricted_caller: Arc::new(Caller::unrestricted()) })
     }
 
-    /// Returns whether callers must authenticate.
     pub(crate) const fn is_enforced(&self) -> bool {
         self.token_file.is_some()
     }
@@ -133,10 +128,8 @@ impl Authenticator {
         self.unrestricted_caller.clone()
     }
 
-    /// Rereads `token_file`, and applies it if it has changed. In that case it blocks for [`SETTLE_TIME`].
-    ///
-    /// # Errors
-    /// The file is unreadable or invalid. The previous version stays in effect.
+    /// Rereads `token_file`, and applies it if it has changed, in which case it blocks for [`SETTLE_TIME`]. After an
+    /// error, the previous version stays in effect.
     pub(crate) fn reload(&self) -> Result<Reloaded, String> {
         let Some(token_file) = &self.token_file else { return Ok(Reloaded::Unchanged) };
         let load_if_differs_from = |previous: &TokenFile| TokenFile::load(&token_file.path, Some(previous));
@@ -164,9 +157,6 @@ impl Authenticator {
     }
 
     /// Identifies a caller by the value of its `Authorization` header.
-    ///
-    /// # Errors
-    /// The token is missing, malformed, unknown or expired.
     pub(crate) fn authenticate_token(
         &self,
         authorization: Option<&[u8]>,
@@ -185,9 +175,6 @@ impl Authenticator {
     }
 
     /// Identifies a caller that sent no token by the names in its client certificate.
-    ///
-    /// # Errors
-    /// `token_file` has none of the names, or their entry has expired.
     pub(crate) fn authenticate_certificate(
         &self,
         names: &CertificateNames,

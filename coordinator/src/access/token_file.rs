@@ -107,7 +107,6 @@ struct Entry {
     admin: bool,
 }
 
-/// The kind of credential that an entry describes.
 #[derive(Clone, Copy)]
 enum EntryKind {
     Token,
@@ -167,10 +166,8 @@ pub(crate) struct TokenFile {
 }
 
 impl TokenFile {
-    /// Reads and parses the file. Returns `None` if its content is the same as that of `previous`.
-    ///
-    /// # Errors
-    /// A message with the path, line and field. It never contains a token, even one that is in the file by mistake.
+    /// Reads and parses the file. Returns `None` if its content is the same as that of `previous`. An error has the
+    /// path, line and field. It never contains a token, even one that is in the file by mistake.
     pub(super) fn load(path: &Path, previous: Option<&Self>) -> Result<Option<Self>, String> {
         let with_path = |problem: String| format!("{}: {problem}", path.display());
         let bytes = secure_file::read(path, Sensitivity::Public).map_err(|e| with_path(e.to_string()))?;
@@ -180,7 +177,6 @@ impl TokenFile {
         Self::parse(&bytes).map(Some).map_err(with_path)
     }
 
-    /// Parses and validates the file's content.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let text = std::str::from_utf8(bytes).map_err(|_| "the file is not valid UTF-8".to_owned())?;
         let error_at = |span: Option<Range<usize>>, field: &str, problem: &str| {
@@ -199,7 +195,6 @@ impl TokenFile {
             return Err("the file has no entries; add at least one [[token]] or [[certificate]]".to_owned());
         }
 
-        // Each entry is paired with its kind, and with a label for error messages.
         let tokens = document.token.into_iter().enumerate();
         let tokens = tokens.map(|(index, entry)| (EntryKind::Token, format!("token[{index}]"), entry));
         let certificates = document.certificate.into_iter().enumerate();

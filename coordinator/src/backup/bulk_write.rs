@@ -19,8 +19,7 @@ pub(crate) fn write_contents(
     contents: StoreContents,
     on_progress: &mut dyn FnMut(u64),
 ) -> Result<(), StoreError> {
-    // Every write carries a fencing token, called a claim. The lock on the data directory already excludes other
-    // writers, so a placeholder is enough.
+    // The directory's lock already excludes other writers, so a placeholder is enough as the fencing token (claim).
     let claim = Claim { load_count: 0, nonce: LoadNonce::new(Uuid::nil()) };
     let last_batch = 0;
     write_contents_after(store, claim, last_batch, contents, on_progress)

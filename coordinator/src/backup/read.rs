@@ -11,16 +11,12 @@ use ratified_protocol::{BackupReader, BackupSummary};
 
 use crate::store::{EmbeddedStore, StoreError};
 
-/// The size of the buffer for reading a backup file.
 const READ_BUFFER_BYTES: usize = 1 << 20;
 
 /// A store's encoded records: each key with its value.
 pub(crate) type RecordMap = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Reads the backup file or data directory at `path`. Returns records only if the whole source is intact.
-///
-/// # Errors
-/// Fails if the source cannot be read or is damaged.
 pub(super) fn read_records(path: &Path) -> Result<RecordMap, StoreError> {
     let open_error = |source| StoreError::File { action: "open", path: path.to_owned(), source };
     let metadata = std::fs::metadata(path).map_err(open_error)?;

@@ -102,9 +102,6 @@ pub fn restore(from: &Path, data_dir: &Path) -> Result<Restored, RestoreError> {
 }
 
 /// Prepares the changes that restoring `backup` at the current time makes to its records.
-///
-/// # Errors
-/// See [`LineageFull`].
 pub(crate) fn new_restoration(backup: &StoreContents) -> Result<Restoration, LineageFull> {
     let now = SystemClock::new().now().wall;
     // An incarnation identifies the `open` call of a client's owner. A new one fences all previous owners.
@@ -121,8 +118,8 @@ fn build_store(backup: StoreContents, restoration: &Restoration, dir: &Path) -> 
     let cluster_id =
         store.cluster_id().ok_or_else(|| StoreError::rejected("the restore", "the new store has no cluster id"))?;
     let from = backup.store.clone();
-    // An id is a UUID and a *load count*, the number of starts. `Restoration::loads` skips every count that the
-    // original can have reached. The random nonce distinguishes this start from any other with the same count.
+    // An id is a UUID and a *load count*, the number of starts. `next_load_count` skips every count that the original
+    // can have reached. The random nonce distinguishes this start from any other with the same count.
     let new_id = StoreId::new(cluster_id, Restoration::next_load_count(from.max_load_count()));
     let (contents, counts) = backup.into_restored(restoration, new_id, LoadNonce::new(Uuid::new_v4()));
     write_contents(&mut store, contents, &mut |_| {})?;
@@ -133,7 +130,6 @@ fn build_store(backup: StoreContents, restoration: &Restoration, dir: &Path) -> 
     }
 }
 
-/// Fails unless `dir` is empty or does not exist.
 fn require_empty_dir(dir: &Path) -> Result<(), RestoreError> {
     // A directory that holds a store in the legacy format gets an error of its own.
     log::legacy::ensure_migrated(dir)?;

@@ -16,7 +16,6 @@ use crate::store::{Snapshot, StoreError};
 /// A chunk is sent once it reaches this size.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// The rate limit and the cancellation check of one backup.
 pub(crate) struct StreamControl<'a> {
     /// The maximum rate at which the store is read.
     pub(crate) bytes_per_second: u64,
@@ -24,11 +23,8 @@ pub(crate) struct StreamControl<'a> {
     pub(crate) is_cancelled: &'a dyn Fn() -> bool,
 }
 
-/// Sends a backup of `snapshot` to `chunks`, and returns its size in bytes. Blocks the calling thread.
-///
-/// # Errors
-/// Fails if the receiver is gone, the coordinator is shutting down, or the store cannot be read. The backup is then
-/// incomplete.
+/// Sends a backup of `snapshot` to `chunks`, and returns its size in bytes. Blocks the calling thread. After an error,
+/// the backup is incomplete.
 pub(crate) fn stream_snapshot(
     mut snapshot: Box<dyn Snapshot>,
     header: &BackupHeader,

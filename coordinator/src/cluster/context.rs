@@ -17,12 +17,10 @@ use crate::{
     telemetry::metrics::Metrics,
 };
 
-/// The shared state of one cluster node. It is created once at startup.
 #[derive(Debug)]
 pub(super) struct NodeContext {
     /// The configuration, with its limits scaled down to one partition.
     pub(super) config: Config,
-    /// The etcd client.
     pub(super) gateway: Arc<Gateway>,
     pub(super) health: Arc<EtcdHealth>,
     /// The store's keys in etcd.
@@ -46,7 +44,6 @@ impl NodeContext {
         Duration::from_millis(self.config.etcd.request_timeout_ms) * 2
     }
 
-    /// Returns the options for a partition's store.
     pub(super) fn store_options(&self) -> EtcdOptions {
         EtcdOptions {
             timeout: Duration::from_millis(self.config.storage_timeout_ms),

@@ -14,7 +14,6 @@ use ratified_cluster::{
 
 use super::context::NodeContext;
 
-/// A failed step of the periodic exchange with etcd.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PollError {
     #[error("lease request failed: {0}")]
@@ -23,7 +22,6 @@ pub(super) enum PollError {
     Txn(#[from] MachineError),
 }
 
-/// This node's lease and member key.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
     /// The lease, and when its last confirmed grant or renewal was sent.
@@ -33,10 +31,8 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Renews the lease when due, or gets a new one if it has expired. Writes `member` to etcd if it has changed.
-    ///
-    /// # Errors
-    /// etcd did not respond, or rejected a request. The next call retries.
+    /// Renews the lease when due, or gets a new one if it has expired. Writes `member` to etcd if it has changed. After
+    /// an error, the next call retries.
     pub(super) async fn renew(&mut self, context: &NodeContext, member: Member) -> Result<(), PollError> {
         // Abandon a lease whose renewals have gone unconfirmed for a whole TTL. They may still reach etcd, with only
         // the responses lost. They would then keep the lease alive, and prevent a takeover although this node
@@ -45,7 +41,7 @@ impl Membership {
             tracing::warn!("no lease renewal was confirmed within lease_ttl_seconds; abandoning the lease");
             self.forget_lease();
         }
-        // Renew the lease once a quarter of its TTL has passed.
+        // Renew once a quarter of the TTL has passed.
         if let Some((lease, renewed_at)) = self.lease
             && renewed_at.elapsed() >= context.lease_ttl() / 4
         {
@@ -57,7 +53,6 @@ impl Membership {
                 self.forget_lease();
             }
         }
-        // Get a new lease if there is none.
         let lease = match self.lease {
             Some((lease, _)) => lease,
             None => {

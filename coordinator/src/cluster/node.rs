@@ -51,7 +51,6 @@ const BACKOFF_AFTER_REJECTED_LOAD: Duration = Duration::from_secs(60);
 /// How many lease TTLs a new process waits for an earlier member with the same URL to expire.
 const URL_WAIT_LEASES: u32 = 3;
 
-/// The state of this node's polling loop.
 #[derive(Debug)]
 pub(crate) struct Node {
     context: Arc<NodeContext>,
@@ -76,9 +75,6 @@ pub(crate) struct Node {
 
 impl Node {
     /// Creates a node that advertises `url` and keeps `partition_table` up to date. It does not contact etcd yet.
-    ///
-    /// # Errors
-    /// [`ClusterError::Gateway`].
     pub(crate) fn new(
         config: &Config,
         id: NodeId,
@@ -129,10 +125,8 @@ impl Node {
     }
 
     /// Joins the cluster and polls until shutdown. Calls `on_joined` after the first successful poll. When this returns
-    /// `Ok`, all partitions are released and all their requests have a response.
-    ///
-    /// # Errors
-    /// See [`ClusterError`]. The caller must stop serving requests.
+    /// `Ok`, all partitions are released and all their requests have a response. After an error, the caller must stop
+    /// serving requests.
     pub(crate) async fn run(mut self, on_joined: impl FnOnce()) -> Result<(), ClusterError> {
         let mut stop = self.stop.clone();
         self.cluster_id = tokio::select! {
@@ -246,7 +240,6 @@ impl Node {
             // The lease has expired and removed the member key. The next poll registers again.
             self.membership.forget_lease();
         }
-        // Publish the view for request routing, and then claim and release partitions.
         self.context.partition_table.record_observation(self.context.node, view.clone(), self.context.lease_ttl());
         self.update_ownership(&view).await;
         // While etcd is near its storage quota, the partitions reject new transactions.
@@ -396,7 +389,6 @@ impl Node {
     }
 }
 
-/// Returns the category under which the metrics count a failure.
 fn failure_kind(failure: &Failure) -> PartitionFailure {
     match failure {
         _ if failure.is_lost_ownership() => PartitionFailure::LostOwnership,

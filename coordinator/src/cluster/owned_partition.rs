@@ -62,9 +62,6 @@ pub(super) struct PartitionExit {
 
 impl OwnedPartition {
     /// Starts a thread that claims and serves a partition that has no owner in `view`.
-    ///
-    /// # Errors
-    /// The thread cannot be spawned.
     pub(super) fn start(
         context: &Arc<NodeContext>,
         partition: Partition,
@@ -103,7 +100,6 @@ impl OwnedPartition {
         Ok(owned)
     }
 
-    /// Returns whether the partition has finished loading.
     pub(super) fn is_serving(&self) -> bool {
         self.is_serving.load(Ordering::Relaxed)
     }

@@ -35,7 +35,6 @@ const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// wait to read that result.
 const RETENTION: Duration = Duration::from_secs(60);
 
-/// A request to forward to a peer.
 #[derive(Debug, Clone)]
 pub(crate) struct ForwardedRequest {
     pub(crate) method: Method,
@@ -45,7 +44,6 @@ pub(crate) struct ForwardedRequest {
     pub(crate) body: Bytes,
 }
 
-/// A peer's complete response.
 #[derive(Debug)]
 pub(crate) struct PeerResponse {
     pub(crate) status: u16,
@@ -79,9 +77,6 @@ impl PeerClient {
     ///
     /// If the `peers` setting lists certificate names, coordinators authenticate each other with mutual TLS. This
     /// client then presents this coordinator's own certificate, and trusts the CAs in `tls_client_ca`.
-    ///
-    /// # Errors
-    /// The system's CAs or a TLS file cannot be read.
     pub(crate) fn new(
         config: &Config,
         node_key: NodeKey,
@@ -158,9 +153,6 @@ impl PeerClient {
 
     /// Forwards a request to `owner`, and waits for the whole response. `store_id` identifies the cluster and the
     /// partition that `owner` is expected to serve.
-    ///
-    /// # Errors
-    /// See [`ForwardFailure`].
     pub(crate) async fn send(
         &self,
         forwarded: &ForwardedRequest,

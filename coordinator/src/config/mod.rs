@@ -3,9 +3,6 @@
 //! 1. [`Sources::resolve`] starts from the defaults and applies each source (`sources.rs`).
 //! 2. Each key parses its value and sets a field of [`Config`] (`keys/`, `values.rs`).
 //! 3. [`Config::check`] validates combinations of keys.
-//!
-//! `etcd.rs`, `postgres.rs` and `tls.rs` define the settings for those subjects. `endpoint.rs` and `server_name.rs`
-//! define value types that are validated when parsed.
 
 mod endpoint;
 mod etcd;
@@ -317,7 +314,6 @@ impl Config {
         Some(("operator_listen", address))
     }
 
-    /// Checks that each TLS key is set together with the keys that it requires.
     fn check_tls(&self) -> Result<(), ConfigError> {
         let needs = |key, needed| Err(ConfigError::invalid_combination(key, format!("requires {needed}")));
         match (&self.tls_certificate, &self.tls_key, &self.tls_client_ca, self.tls_client_auth) {

@@ -1,4 +1,4 @@
-//! The settings for `store = "postgres"`, and the mapping between the `store` key and the fields of [`Config`].
+//! The settings for `store = "postgres"`.
 
 use std::{fmt, path::PathBuf};
 

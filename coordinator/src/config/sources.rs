@@ -14,7 +14,6 @@ use super::{
 /// An environment variable that sets a key consists of this prefix and the key in upper case.
 const ENV_PREFIX: &str = "RATIFIED_";
 
-/// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Origin {
     File(PathBuf),

@@ -15,7 +15,6 @@ pub enum ClientAuth {
 impl ClientAuth {
     pub(super) const NAMES: [&str; 3] = ["off", "optional", "required"];
 
-    /// Returns the value's name in the configuration.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -47,7 +46,6 @@ pub enum TlsVersion {
 impl TlsVersion {
     pub(super) const NAMES: [&str; 2] = ["1.2", "1.3"];
 
-    /// Returns the value's name in the configuration.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::V1_2 => "1.2",

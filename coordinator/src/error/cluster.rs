@@ -59,9 +59,6 @@ pub enum ClusterError {
 }
 
 /// Checks that a store in this state may be served.
-///
-/// # Errors
-/// [`ClusterError::Halted`], [`ClusterError::State`].
 pub(crate) fn check_cluster_state(state: ClusterState) -> Result<(), ClusterError> {
     match state {
         ClusterState::Ready => Ok(()),

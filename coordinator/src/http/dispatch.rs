@@ -45,9 +45,7 @@ use super::{
 };
 use crate::ui;
 
-/// Serves a request for the API or the dashboard, and records its metrics.
-///
-/// `forwarder` is `Some` only in a cluster.
+/// Serves a request for the API or the dashboard, and records its metrics. `forwarder` is `Some` only in a cluster.
 pub(super) async fn handle_request(frontend: &Frontend, forwarder: Option<Forwarder>, request: Request) -> Response {
     let started = Instant::now();
     let (parts, body) = request.into_parts();

@@ -17,10 +17,7 @@ const RETRY_AFTER_SECONDS: &str = "1";
 /// The initial size of a JSON buffer. A response about one transaction fits without reallocating.
 const INITIAL_BUFFER_BYTES: usize = 512;
 
-/// Builds a JSON response.
-///
-/// # Errors
-/// The body cannot be serialized, which is a bug.
+/// Builds a JSON response. A body that cannot be serialized is a bug.
 pub(crate) fn json_response<T: Serialize>(status: StatusCode, body: &T) -> Result<Response, Problem> {
     let mut bytes = Vec::with_capacity(INITIAL_BUFFER_BYTES);
     serde_json::to_writer(&mut bytes, body).map_err(|e| {
@@ -30,7 +27,6 @@ pub(crate) fn json_response<T: Serialize>(status: StatusCode, body: &T) -> Resul
     Ok(typed_response(status, "application/json", bytes))
 }
 
-/// Builds the response for a rejected or failed request.
 pub(crate) fn error_response(problem: &Problem) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = typed_response(status, PROBLEM_MEDIA_TYPE, serde_json::to_vec(problem).unwrap_or_default());
@@ -51,7 +47,6 @@ pub(crate) fn empty_response(status: StatusCode) -> Response {
     response
 }
 
-/// Builds a response with the given `Content-Type`.
 pub(crate) fn typed_response(status: StatusCode, media_type: &'static str, body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     *response.status_mut() = status;

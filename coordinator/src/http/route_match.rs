@@ -19,7 +19,6 @@ static ROUTER: LazyLock<Router<usize>> = LazyLock::new(|| {
     router
 });
 
-/// The entry of the route table that matches a path.
 pub(super) struct RouteMatch<'a> {
     /// The resource's index in [`RESOURCES`].
     pub(super) index: usize,
@@ -35,9 +34,6 @@ impl<'a> RouteMatch<'a> {
     }
 
     /// Returns the name and percent-decoded value of each placeholder, such as `{clientName}`.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` if a value is not valid UTF-8.
     pub(super) fn path_params(&self) -> Result<Vec<(&'static str, Cow<'_, str>)>, Problem> {
         self.path_params.iter().map(|(name, value)| Ok((name, percent_decode(name, value)?))).collect()
     }

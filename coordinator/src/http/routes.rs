@@ -53,7 +53,6 @@ pub(super) enum BodyKind {
     Batch,
 }
 
-/// The code that serves a route.
 pub(super) enum Handler {
     /// The request is parsed by this function and queued for the state machine.
     StateMachine(ParseRequest),
@@ -78,7 +77,6 @@ impl Resource {
             .all(|route| matches!(route.handler, Handler::ServerInfo(InfoEndpoint::Health | InfoEndpoint::Ready)))
     }
 
-    /// Returns the value of the `Allow` header.
     pub(super) fn allowed_methods(&self) -> String {
         let mut methods: Vec<_> = self.routes.iter().map(|route| route.method).collect();
         if methods.contains(&"GET") {

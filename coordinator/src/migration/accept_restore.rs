@@ -72,7 +72,7 @@ pub async fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<
         view = etcd.read_view().await?;
     }
     let meta = view.meta.record;
-    // The lost writes may have contained claims with higher load numbers, which clients have seen. `Restoration::loads`
+    // The lost writes may have contained claims with higher load numbers, which clients have seen. `next_load_count`
     // therefore jumps far beyond the highest number in the snapshot.
     let highest_load_number = view.claims.values().map(|claim| claim.record.load_count).max().unwrap_or_default();
     let new_load_number = Restoration::next_load_count(highest_load_number);
@@ -87,7 +87,6 @@ pub async fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<
     let mut empty_partitions = Vec::new();
     for (done, token) in (0..).zip(&tokens) {
         on_progress(Progress { step: Step::Accept, done, total });
-        // `load` reads the partition's records.
         let partition = etcd.load(token, &meta).await?;
         if partition.records.is_empty() {
             empty_partitions.push((token, partition));

@@ -19,8 +19,7 @@ use crate::{
 /// The number of records that the store adds to each write: the write's sequence number and the store's clock.
 const BATCH_META_RECORDS: usize = 2;
 
-/// Locks the destination directory. `cluster_id` is the UUID of the store that is being migrated, which the copy keeps.
-/// Also returns what the directory currently holds.
+/// Locks the destination directory, and returns what it holds. The copy keeps the store's UUID, `cluster_id`.
 pub(super) fn open_target(config: &Config, cluster_id: Uuid) -> Result<(EmbeddedStore, TargetState), StoreError> {
     let mut options = EmbeddedOptions::new(&config.data_dir);
     options.segment_bytes = config.log_segment_bytes;

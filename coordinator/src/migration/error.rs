@@ -48,8 +48,7 @@ pub enum MoveError {
     /// A record exceeds `etcd_max_entry_bytes`.
     #[error(transparent)]
     Entry(#[from] EntryError),
-    /// The store's *lineage*, the list of stores that it was successively restored from, has reached its maximum
-    /// length.
+    /// The store's *lineage*, the list of stores that it was successively restored from, is at its maximum length.
     #[error(transparent)]
     Lineage(#[from] LineageFull),
     /// The records are inconsistent, so no coordinator could load them.

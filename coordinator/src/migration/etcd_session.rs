@@ -42,9 +42,7 @@ pub(super) type Records = BTreeMap<Bytes, Bytes>;
 
 /// How long to wait for the leases of killed coordinators to expire, as a multiple of the lease's TTL.
 const MAX_WAIT_IN_LEASE_TTLS: u32 = 3;
-/// The interval between reads of the member list during that wait.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The interval between progress reports while etcd has not responded.
 const CONNECT_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The error if another process changes a claim or the cluster's metadata first. The source is not retired then.
 const STORE_IN_USE: &str = "a coordinator or another move is using the store; the source is still authoritative. \
@@ -80,7 +78,6 @@ impl EtcdSession {
         let request_timeout = Duration::from_millis(config.etcd.request_timeout_ms);
         let max_wait = session.timeout.saturating_add(request_timeout.saturating_mul(2));
         let probe = async {
-            // Find the etcd cluster that the endpoints belong to.
             session.gateway.discover::<MoveError>(&session.keys, session.timeout).await?;
             // Fencing depends on etcd's compares, so check that they are enforced.
             session.drive(ProbeCompares(session.keys.clone())).await.map_err(MoveError::from)
@@ -94,10 +91,7 @@ impl EtcdSession {
         self.gateway.drive(machine, self.timeout).await
     }
 
-    /// Reads the cluster's metadata, members and claims.
-    ///
-    /// # Errors
-    /// Fails if no store exists under the prefix, or if etcd cannot be read.
+    /// Reads the cluster's metadata, members and claims. Fails if no store exists under the prefix.
     pub(super) async fn read_view(&self) -> Result<View, MoveError> {
         match self.drive(ReadView::new(self.keys.clone())).await {
             Ok(view) => Ok(view),
@@ -155,8 +149,8 @@ impl EtcdSession {
                 load_count: min_loads,
                 node: self.node,
                 url: owner_label.to_owned(),
-                // This claim is free from the start: it
-                // fences earlier owners, but any coordinator may take over as soon as the cluster is ready.
+                // This claim is free from the start: it fences earlier owners, but any coordinator may take over as
+                // soon as the cluster is ready.
                 state: ClaimState::Free,
                 nonce: self.nonce,
             };

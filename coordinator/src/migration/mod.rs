@@ -98,7 +98,6 @@ pub enum Step {
 pub type ProgressCallback<'a> = dyn FnMut(Progress) + 'a;
 
 impl Step {
-    /// Returns the progress report for the start of this step, which has `total` units.
     fn started(self, total: u64) -> Progress {
         Progress { step: self, done: 0, total }
     }

@@ -25,11 +25,8 @@ use crate::{
 /// The `tracing` target. It is fixed instead of following the module path, because operators filter the log by it.
 const LOG_TARGET: &str = "ratified_coordinator::cluster::tenure";
 
-/// Loads a partition and serves it. Blocks until its inbox is closed or its store fails. Calls `on_serving` once
-/// requests are accepted.
-///
-/// # Errors
-/// The load failed, the store failed or was taken over, or the code panicked. No request is left waiting.
+/// Loads a partition and serves it. Calls `on_serving` once requests are accepted. Blocks until its inbox is closed,
+/// its store fails or is taken over, or the code panics. No request is left waiting.
 pub(crate) fn run_partition(
     config: &Config,
     store: Box<dyn Store>,

@@ -35,14 +35,12 @@ use crate::{
     writer::{Inbox, QueueUsage},
 };
 
-/// How long a request may still run after contact with etcd is lost. A request that does not need etcd finishes within
-/// this time.
+/// How long a request may still run after contact with etcd is lost. A request that needs no etcd finishes by then.
 const LOST_CONTACT_GRACE: Duration = Duration::from_millis(250);
 
 /// A partition that this process has loaded.
 #[derive(Debug)]
 pub(crate) struct ServingPartition {
-    /// The queue of the partition's writer.
     pub(crate) inbox: Arc<Inbox>,
     /// The store's id and its *loads*: this start on the store, and the earlier ones. A request names the last load
     /// that its client saw, which reveals a store that was rolled back.
@@ -67,7 +65,6 @@ pub(crate) enum PartitionRoute {
     Closed(Code, Option<Arc<ServingPartition>>),
 }
 
-/// One partition's entry in the table.
 #[derive(Debug)]
 struct Slot {
     route: PartitionRoute,
@@ -78,7 +75,6 @@ struct Slot {
 /// This node's latest view of the cluster. It may be stale, so it only suggests where to forward a request.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterObservation {
-    /// This node's ID.
     pub(crate) node: NodeId,
     /// The members and the partitions' owners.
     pub(crate) view: Arc<View>,
@@ -121,7 +117,6 @@ impl ServingPartition {
         Self { store_headers: StoreHeaders::new(&history), inbox, history, is_shared: false }
     }
 
-    /// Sets whether another process can take over the store unnoticed.
     pub(crate) fn with_shared_store(self, is_shared: bool) -> Self {
         Self { is_shared, ..self }
     }
@@ -138,7 +133,6 @@ impl PartitionRoute {
 }
 
 impl PartitionTable {
-    /// Creates a table in which no partition is local.
     pub(crate) fn new(partitions: Partitions) -> Arc<Self> {
         let empty_slot = |_| watch::Sender::new(Slot { route: PartitionRoute::NotLocal, registration_id: 0 });
         Arc::new(Self {
@@ -230,7 +224,6 @@ impl PartitionTable {
         self.partitions
     }
 
-    /// Returns the partition's current route.
     pub(crate) fn route(&self, partition: Partition) -> PartitionRoute {
         self.slot(partition).map_or(PartitionRoute::NotLocal, |slot| slot.borrow().route.clone())
     }

@@ -219,18 +219,13 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
     Decoder::default().decode(key, value)
 }
 
-/// Decodes a sequence of entries. Consecutive entries often belong to one client, and then share one allocation of its
-/// name.
+/// Decodes a sequence of entries. Consecutive entries of one client share one allocation of its name.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
     last_client: Option<ClientName>,
 }
 
 impl Decoder {
-    /// Decodes a key and its value.
-    ///
-    /// # Errors
-    /// See [`decode`].
     pub(crate) fn decode(&mut self, key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
         let (tag, rest) = key.split_first().ok_or_else(|| damaged(key, "the key is empty"))?;
         let record = match *tag {
@@ -431,8 +426,7 @@ fn damaged(key: &[u8], problem: impl Into<String>) -> StoreError {
     StoreError::damaged(describe_key(key), problem)
 }
 
-/// Formats a key for messages: its kind, name, id and participant. Bytes that cannot be parsed are shown in
-/// hexadecimal.
+/// Formats a key for messages: its kind, name, id and participant. Unparsable bytes are shown in hexadecimal.
 pub(crate) fn describe_key(key: &[u8]) -> String {
     let Some((tag, rest)) = key.split_first() else {
         return "key (empty)".to_owned();

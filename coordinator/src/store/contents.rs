@@ -41,10 +41,7 @@ pub(crate) struct RestoreCounts {
 }
 
 impl StoreContents {
-    /// Decodes all keys and values of a store.
-    ///
-    /// # Errors
-    /// [`StoreError::Damaged`] if a record is invalid, a meta record is missing, or the format is unsupported.
+    /// Decodes a whole store. Fails if a record is invalid, a meta record is missing, or the format is unsupported.
     pub(crate) fn decode<K, V>(entries: impl IntoIterator<Item = (K, V)>) -> Result<Self, StoreError>
     where
         K: AsRef<[u8]>,

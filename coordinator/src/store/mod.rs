@@ -12,16 +12,6 @@
 
 // The coordinator uses a store in this order: `claim` fences earlier owners, `load` reads every record, and then
 // `write` and `sync` make one batch durable at a time. `confirm` checks ownership when there is nothing to write.
-//
-//   log/          The embedded store: a log in the data directory
-//   etcd/         One partition in etcd, and the etcd client
-//   postgres/     A log in a PostgreSQL table
-//   memory.rs     A store without durability
-//   contents.rs   All records of a store, decoded, for restores and migrations
-//   codec.rs      The encoding of keys and values
-//   snapshot.rs   A consistent view of a store, for backups
-//   status.rs     Size and health, readable from other threads
-//   error.rs      Storage errors
 
 pub(crate) mod codec;
 mod contents;

@@ -32,7 +32,6 @@ impl StoreStatus {
         self.outage.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Sets [`outage`](Self::outage) and returns its previous value.
     pub(crate) fn set_outage(&self, cause: Option<String>) -> Option<String> {
         std::mem::replace(&mut self.outage.lock().unwrap_or_else(PoisonError::into_inner), cause)
     }

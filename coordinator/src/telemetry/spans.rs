@@ -21,9 +21,7 @@ use crate::{
 /// The `tracing` target. Operators filter by it, so it is fixed instead of derived from the module path.
 const LOG_TARGET: &str = "ratified_coordinator::spans";
 
-/// The interval between exports.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// The timeout for one request to the collector.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the last export. It is short, because it delays the shutdown.
 const FINAL_EXPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +34,6 @@ const KIND_SERVER: u8 = 2;
 /// OTLP's `STATUS_CODE_ERROR`.
 const STATUS_ERROR: u8 = 2;
 
-/// An HTTP request whose response is ready.
 #[derive(Debug)]
 pub(crate) struct CompletedRequest<'a> {
     /// The caller's span, from the `traceparent` header.
@@ -49,7 +46,6 @@ pub(crate) struct CompletedRequest<'a> {
     pub(crate) duration: Duration,
 }
 
-/// The spans since the last export.
 #[derive(Debug, Default)]
 struct SpanBuffer {
     spans: Vec<Value>,
@@ -57,7 +53,6 @@ struct SpanBuffer {
     dropped: usize,
 }
 
-/// Buffers spans and sends them to the collector.
 #[derive(Debug)]
 pub(crate) struct SpanExporter {
     url: String,
@@ -66,10 +61,7 @@ pub(crate) struct SpanExporter {
 }
 
 impl SpanExporter {
-    /// Creates an exporter for the collector at `endpoint`.
-    ///
-    /// # Errors
-    /// Fails if the HTTP client cannot be built, for example because the system's CA certificates cannot be read.
+    /// Creates an exporter for the collector at `endpoint`. May fail if the system's CA certificates are unreadable.
     pub(crate) fn new(endpoint: &str) -> Result<Self, ConfigError> {
         let config_error = |problem: String| ConfigError::unusable_value("otlp_endpoint", problem);
         let tls = client_config(&TlsFiles::default(), endpoint.starts_with("https:"))
@@ -112,7 +104,6 @@ impl SpanExporter {
         }
     }
 
-    /// Exports the remaining spans at shutdown.
     pub(crate) async fn flush(&self) {
         self.export(FINAL_EXPORT_TIMEOUT).await;
     }

@@ -31,9 +31,6 @@ pub struct TlsError {
 ///
 /// `uses_https` is `false` if all of the client's URLs are plain HTTP. The system's CA certificates are then not
 /// loaded, so a host without any still works.
-///
-/// # Errors
-/// See [`TlsError`].
 pub(crate) fn client_config(files: &TlsFiles, uses_https: bool) -> Result<ClientConfig, TlsError> {
     let file_error = |path: &Path, problem: String| TlsError { path: path.to_owned(), problem };
     let provider = crate::tls::crypto_provider();

@@ -2,10 +2,6 @@
 //!
 //! Certificate files are reloaded while the coordinator runs. A connection that was made with the previous files closes
 //! once its current request has a response.
-//!
-//! - `certificate.rs`: the names and the expiry of a certificate.
-//! - `client.rs`: TLS for outgoing connections.
-//! - `failure.rs`: recognizing misconfigurations in the errors of those connections.
 
 mod certificate;
 mod client;
@@ -49,7 +45,6 @@ pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// The server's `tls_*` configuration keys.
 #[derive(Debug)]
 struct TlsSettings {
     certificate: PathBuf,
@@ -78,7 +73,6 @@ pub(crate) struct ServerTls {
     loaded: watch::Sender<Arc<LoadedTls>>,
 }
 
-/// A connection that has completed its handshake.
 pub(crate) struct TlsConnection {
     pub(crate) stream: TlsStream<TcpStream>,
     /// The names in the client's certificate; empty if it presented none.
@@ -109,10 +103,7 @@ impl ReloadWatch {
 }
 
 impl ServerTls {
-    /// Loads the configured files. Returns `None` if TLS is not configured.
-    ///
-    /// # Errors
-    /// A file is unreadable or invalid. The error names its configuration key.
+    /// Loads the configured files. Returns `None` if TLS is not configured. An error names the configuration key.
     pub(crate) fn load(config: &Config) -> Result<Option<Self>, ConfigError> {
         let (Some(certificate), Some(key)) = (config.tls_certificate.clone(), config.tls_key.clone()) else {
             return Ok(None);
@@ -129,11 +120,8 @@ impl ServerTls {
         Ok(loaded.map(|loaded| Self { settings, loaded: watch::Sender::new(Arc::new(loaded)) }))
     }
 
-    /// Rereads the files, and applies them if they have changed. In that case it blocks for [`SETTLE_TIME`].
-    ///
-    /// # Errors
-    /// A file is unreadable or invalid, or only one of the certificate and its key has been replaced so far. The
-    /// previous version stays in effect.
+    /// Rereads the files, and applies them if they have changed, in which case it blocks for [`SETTLE_TIME`]. After an
+    /// error, as when only one of the certificate and its key has been replaced, the previous version stays in effect.
     pub(crate) fn reload(&self) -> Result<Reloaded, String> {
         let current = self.loaded.borrow().clone();
         let load_if_changed = || {
@@ -152,10 +140,7 @@ impl ServerTls {
         Ok(Reloaded::Changed)
     }
 
-    /// Performs the server side of the handshake.
-    ///
-    /// # Errors
-    /// The client does not use TLS, times out, or lacks a trusted certificate where one is needed.
+    /// Performs the server side of the handshake, within `HANDSHAKE_TIMEOUT`.
     pub(crate) async fn accept(&self, tcp: TcpStream) -> std::io::Result<TlsConnection> {
         let mut reloads = self.loaded.subscribe();
         let config = reloads.borrow_and_update().config.clone();

@@ -58,7 +58,6 @@ const HEADERS: [(HeaderName, &str); 6] = [
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// An embedded file of the dashboard.
 #[derive(Debug)]
 pub(crate) struct File {
     name: &'static str,
@@ -66,7 +65,6 @@ pub(crate) struct File {
     text: &'static str,
 }
 
-/// Embeds a file from the `files` directory.
 macro_rules! embed {
     ($name:literal, $media_type:expr) => {
         File { name: $name, media_type: $media_type, text: include_str!(concat!("files/", $name)) }

@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use crate::store::{StoreStatus, codec::Meta};
 
-/// A round in progress.
 #[derive(Debug, Clone, Copy)]
 struct Round {
     /// The number of the batch that began the round.
@@ -37,7 +36,6 @@ pub(super) struct Compaction {
 }
 
 impl Compaction {
-    /// Creates the schedule for a store that held `live_bytes` of keys and values when it was loaded.
     pub(super) fn new(status: Arc<StoreStatus>, live_bytes: u64) -> Self {
         Self { status, live_bytes, ..Self::default() }
     }
@@ -97,7 +95,6 @@ impl Compaction {
         &self.load_meta
     }
 
-    /// Adds to the bytes that the current round has copied.
     pub(super) fn record_copied(&mut self, bytes: u64) {
         if let Some(round) = &mut self.round {
             round.copied_bytes = round.copied_bytes.saturating_add(bytes);

@@ -85,7 +85,7 @@ impl StoreJob {
     }
 }
 
-/// The writer's lifecycle. A store failure leads from any phase to `Ended`.
+/// A store failure leads from any phase to `Ended`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Serving,
@@ -114,9 +114,7 @@ pub(crate) struct Writer {
     store: Option<Box<dyn Store>>,
     /// The fencing token that every write carries.
     claim: Claim,
-    /// When the job in flight started.
     job_started: Option<Instant>,
-    /// Whether the job in flight is an ownership check.
     is_checking_ownership: bool,
     /// Delays a batch briefly for more requests, like Kafka's `linger.ms`. Set only for a shared store, where each
     /// write is expensive.
@@ -130,7 +128,6 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Creates the writer for a store that has just been loaded.
     pub(crate) fn new(
         loaded: Loaded,
         store: Box<dyn Store>,
@@ -236,7 +233,6 @@ impl Writer {
         }
     }
 
-    /// Runs one turn of a writer that is serving.
     fn serve(&mut self) -> Result<NextAction, StoreError> {
         self.check_storage_timeout()?;
         self.respond_and_log();
@@ -252,7 +248,6 @@ impl Writer {
             self.phase = Phase::Draining;
             return self.drain();
         }
-        // Fill the batch: first with the due sweeps, and then with requests.
         if capacity.requests > 0 {
             self.run_due_sweeps(turn.sweep_at)?;
         }
@@ -265,7 +260,6 @@ impl Writer {
         // `capacity` was computed before this turn applied anything, so the batch may have filled up early.
         self.inbox.requeue(requests);
         self.respond_and_log();
-        // Write the batch, unless it should wait for more requests or another job is in flight.
         if let Some(delay) = self.linger_delay() {
             return Ok(NextAction::Sleep(self.pipeline.remaining_capacity(), delay));
         }

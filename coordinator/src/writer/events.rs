@@ -35,14 +35,12 @@ struct Ring {
     changes: VecDeque<(WallTime, Transition)>,
 }
 
-/// A change in the ring, with the number by which cursors refer to it.
 struct NumberedChange<'a> {
     number: u64,
     time: WallTime,
     change: &'a Transition,
 }
 
-/// Selects changes from the feed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct EventFilter {
     /// The cursor of an earlier response: a load number and a change number. `None` selects the newest changes.
@@ -51,11 +49,9 @@ pub(crate) struct EventFilter {
     pub(crate) client_prefix: String,
     /// The clients whose transactions the caller has permission to read.
     pub(crate) visible: NameSet,
-    /// The maximum number of changes to return.
     pub(crate) size: usize,
 }
 
-/// The newest state changes since the store was loaded.
 #[derive(Debug)]
 pub(crate) struct Events {
     ring: Mutex<Ring>,

@@ -58,13 +58,11 @@ struct FlowState {
 /// A request's position in the queue. The order of the fields is the sort order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
-    /// The virtual start time.
     start: u64,
     /// The order of arrival, which breaks ties.
     sequence: u64,
 }
 
-/// Queued requests, in the order that the module describes.
 #[derive(Debug, Default)]
 pub(super) struct FairQueue {
     waiting: BTreeMap<Position, (Flow, QueuedRequest)>,
@@ -88,7 +86,6 @@ impl FairQueue {
         self.len() == 0
     }
 
-    /// Returns the arrival time of the oldest request; `None` if the queue is empty.
     pub(super) fn oldest_arrival(&self) -> Option<Now> {
         let oldest_waiting = self.arrival_times.first_key_value().map(|(_, now)| *now);
         self.requeued.iter().map(|queued| queued.now).chain(oldest_waiting).min_by_key(|now| now.uptime)

@@ -139,7 +139,6 @@ impl State {
         if total.requests() >= max_requests.saturating_add(extra_slots) {
             return Err(SubmitError::Full);
         }
-        // The other limits do not apply to operators.
         if sender.is_operator {
             return Ok(());
         }
@@ -216,7 +215,6 @@ impl Inbox {
     /// Applies the limits to the sum of all inboxes that share `total`. Call it before any request is queued.
     #[must_use]
     pub(crate) fn with_shared_usage(self, total: Arc<QueueUsage>) -> Self {
-        // Replace the still empty state with one whose counts are also added to `total`.
         Self { state: Mutex::new(State { usage: InboxUsage::within(total), ..State::default() }), ..self }
     }
 
@@ -233,10 +231,7 @@ impl Inbox {
         self.submit_as(Sender::default(), request, bytes)
     }
 
-    /// Like [`Inbox::submit`], with the limits that apply to this sender.
-    ///
-    /// # Errors
-    /// The queue is full or closed, or this sender fills half of it. The request was not queued.
+    /// Like [`Inbox::submit`], with the limits that apply to this sender. After an error, the request was not queued.
     pub(crate) fn submit_as(
         &self,
         sender: Sender,
@@ -275,7 +270,6 @@ impl Inbox {
         self.wake_writer();
     }
 
-    /// Returns whether [`Self::request_ownership_check`] was called, and clears that request.
     pub(super) fn take_ownership_check_request(&self) -> bool {
         std::mem::take(&mut self.lock().ownership_check_requested)
     }

@@ -11,10 +11,8 @@ use ratified_core::Request;
 
 /// A batch with fewer callers does not delay the next one.
 const MIN_CALLERS: usize = 16;
-/// The longest delay, however long a write takes.
 const MAX_DELAY: Duration = Duration::from_millis(10);
 
-/// Tracks how many callers the next batch waits for, and until when.
 #[derive(Debug, Default)]
 pub(super) struct Linger {
     /// The callers in the batch that is being filled.
@@ -27,7 +25,6 @@ pub(super) struct Linger {
 }
 
 impl Linger {
-    /// Records that a request for this many callers has joined the staged batch.
     pub(super) fn on_request_staged(&mut self, callers: usize) {
         self.staged_callers += callers;
         self.expected_callers = self.expected_callers.saturating_sub(callers);

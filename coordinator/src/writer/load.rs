@@ -80,7 +80,6 @@ const PAGE_RECORDS: usize = 1024;
 /// The number of pages by which reading may run ahead of recovery.
 const PAGES_AHEAD: usize = 16;
 
-/// Decoded records, on their way to the recovery thread.
 struct RecordPage {
     load_number: u64,
     records: Vec<Record>,
@@ -138,7 +137,6 @@ pub fn load(
     let pipeline = Pipeline::new(machine, stored.last_batch.unwrap_or_default(), effects, capacity, store.limits())?;
     let mut pipeline = pipeline.with_store_status(store.status(), stored.live_bytes).shared(store.is_shared());
 
-    // The meta records that this load writes.
     let mut load_meta = vec![
         Meta::Format(FORMAT),
         Meta::ClusterId(store_id.cluster_id()),
@@ -208,7 +206,6 @@ fn read_store(
 fn recover_pages(limits: Limits, pages: &mpsc::Receiver<RecordPage>) -> Result<Option<Recovery>, RecoveryError> {
     let mut recovery = None;
     for page in pages {
-        // The first page creates the recovery, which needs the load number.
         let started = recovery.get_or_insert_with(|| Recovery::new(limits, page.load_number));
         for record in page.records {
             started.add(record)?;

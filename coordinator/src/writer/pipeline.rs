@@ -96,14 +96,11 @@ struct WaitingRequest {
 #[derive(Debug)]
 pub struct Pipeline {
     machine: StateMachine,
-    /// The configured size of a batch.
     capacity: BatchCapacity,
-    /// The store's own limits for a batch.
     store_limits: BatchLimits,
     next_batch_number: u64,
     /// The newest revision of the state machine that is durable.
     synced_revision: Revision,
-    /// The batch that new steps join.
     staged: PendingBatch,
     /// The batch that is being written, or the effects that wait for the current ownership check.
     in_flight: Option<PendingBatch>,
@@ -183,9 +180,6 @@ impl Pipeline {
     }
 
     /// Like [`Pipeline::step`], and attaches `trace` to the state changes that the input causes.
-    ///
-    /// # Errors
-    /// A record cannot be encoded. That is a bug, and the caller must stop.
     pub(crate) fn step_with_trace(
         &mut self,
         trace: Option<TraceId>,
@@ -266,7 +260,6 @@ impl Pipeline {
         if !has_changes && !held_need_sync {
             return Ok(None);
         }
-        // Add this batch's share of a running compaction, and then number the batch and put it in flight.
         self.compaction.remember_meta(meta);
         self.copy_live_records()?;
         let mut sealed = std::mem::take(&mut self.staged);
@@ -406,7 +399,6 @@ impl Pipeline {
         self.in_flight.is_some()
     }
 
-    /// Returns how many requests and sweeps have joined the staged batch.
     pub(crate) fn staged_steps(&self) -> usize {
         self.staged.steps
     }
@@ -481,7 +473,6 @@ impl Pipeline {
     }
 }
 
-/// Returns the request's ticket if the effect is a response.
 fn reply_ticket(held: &HeldEffect) -> Option<Ticket> {
     match &held.effect {
         Effect::Reply { ticket, .. } => Some(*ticket),

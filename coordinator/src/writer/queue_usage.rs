@@ -9,7 +9,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-/// The number and size of the requests in all inboxes that share this value.
+/// The number and total body size of the requests in all inboxes that share this value.
 #[derive(Debug, Default)]
 pub(crate) struct QueueUsage {
     requests: AtomicUsize,
@@ -17,12 +17,10 @@ pub(crate) struct QueueUsage {
 }
 
 impl QueueUsage {
-    /// Returns the number of queued requests.
     pub(crate) fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// Returns the total size of their bodies.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -31,19 +29,16 @@ impl QueueUsage {
 /// One inbox's part of the totals. Dropping it subtracts that part.
 #[derive(Debug, Default)]
 pub(super) struct InboxUsage {
-    /// The totals of all inboxes, including this one.
     pub(super) total: Arc<QueueUsage>,
     requests: usize,
     bytes: usize,
 }
 
 impl InboxUsage {
-    /// Creates the counts of an empty inbox. Each later change to them is also applied to `total`.
     pub(super) fn within(total: Arc<QueueUsage>) -> Self {
         Self { total, requests: 0, bytes: 0 }
     }
 
-    /// Counts one more queued request, whose body has `bytes` bytes.
     pub(super) fn add(&mut self, bytes: usize) {
         self.requests += 1;
         self.bytes += bytes;
@@ -51,7 +46,6 @@ impl InboxUsage {
         self.total.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Reverses `add` for a request that has left the queue.
     pub(super) fn remove(&mut self, bytes: usize) {
         self.requests -= 1;
         self.bytes -= bytes;

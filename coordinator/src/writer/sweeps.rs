@@ -14,9 +14,7 @@ use crate::config::Periods;
 #[derive(Debug)]
 pub struct Sweeps {
     periods: Periods,
-    /// When each sweep is next due.
     due_at: [(Sweep, Uptime); Sweep::ALL.len()],
-    /// The sweeps that continue in the next turn.
     unfinished: BTreeSet<Sweep>,
 }
 

@@ -38,14 +38,10 @@ struct Shared {
     inbox: Arc<Inbox>,
 }
 
-/// A handle to the running threads, for waiting until the writer ends.
 pub(crate) struct WriterThreads(mpsc::Receiver<ThreadExit>);
 
 impl WriterThreads {
-    /// Starts both threads.
-    ///
-    /// # Errors
-    /// A thread cannot be spawned. The inbox is then closed.
+    /// Starts both threads. If one cannot be spawned, the inbox is closed.
     pub(crate) fn start(writer: Writer) -> io::Result<Self> {
         let shared = Arc::new(Shared { inbox: writer.inbox(), writer: Mutex::new(writer) });
         let (exit_sender, exit_receiver) = mpsc::channel();
@@ -91,7 +87,6 @@ impl Shared {
         loop {
             next = match next {
                 NextAction::Sleep(batch_capacity, timeout) => {
-                    // If the batch has no capacity left, a new request could not be applied, so it wakes no thread.
                     self.inbox.sleep(batch_capacity, timeout);
                     self.with_writer(Writer::run_turn)?
                 }

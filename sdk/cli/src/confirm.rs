@@ -21,10 +21,8 @@ impl ActionArgs {
     /// Performs steps 2 and 3, and returns whether the command must send the real request.
     ///
     /// `preview` is the part of `dry_run_response` that describes the effect. The whole response is needed only for
-    /// JSON output. `subject` names the client, transaction or participant.
-    ///
-    /// # Errors
-    /// The preview is missing, stdin is not a terminal, or the operator did not confirm.
+    /// JSON output. `subject` names the client, transaction or participant. Fails if the preview is missing, stdin is
+    /// not a terminal, or the operator does not confirm.
     pub(crate) fn confirm<T: Serialize>(
         &self,
         printer: Printer,

@@ -53,7 +53,6 @@ impl Failure {
         &self.message
     }
 
-    /// Prints the message to stderr and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
             eprintln!("ratify: {}", self.message);

@@ -9,7 +9,6 @@ use crate::{
     failure::{Exit, Failure},
 };
 
-/// Prints in the format that `--output` selected.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Printer {
     format: OutputFormat,

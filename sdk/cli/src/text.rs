@@ -23,7 +23,6 @@ pub(crate) fn format_time(time: WallTime) -> String {
     }
 }
 
-/// Formats an optional value, with `-` for `None`.
 pub(crate) fn or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
@@ -53,7 +52,6 @@ impl Table {
         self.rows.push(cells.into_iter().map(|cell| Escaped(&cell.to_string()).to_string()).collect());
     }
 
-    /// Returns the number of characters in the column's longest cell.
     fn column_width(&self, column: usize) -> usize {
         let cells = self.rows.iter().filter_map(|row| row.get(column));
         cells.map(|cell| cell.chars().count()).max().unwrap_or_default()

@@ -73,14 +73,17 @@ fn is_prose(before: &str, rest: &str) -> bool {
     let is_offset =
         || rest.get(1..).and_then(|rest| rest.split_once('=')).is_some_and(|(number, _)| number.parse::<u16>().is_ok());
     match rest.starts_with(' ') {
+        // The next word is not a token in "OAUTHBEARER needs a bearer token".
         true => before.ends_with("oauthbearer") || before.ends_with(" a bearer"),
         false => rest.starts_with("::") || is_offset() || (rest.starts_with(": ") && is_file()),
     }
 }
 
+/// Masks URLs, and then each secret that follows a separator (`=`, `:` or a space). `is_exempt` gets the lower-case
+/// text before the separator and the text from it on, and returns `true` to leave that value unmasked.
 fn masked(text: &str, is_exempt: fn(&str, &str) -> bool) -> String {
     let text: String = text.split_inclusive(char::is_whitespace).map(mask_urls).collect();
-    // This keeps all byte offsets.
+    // ASCII lower-casing keeps all byte offsets, so they apply to `text` too.
     let lowercase = text.to_ascii_lowercase();
     let mut masked = String::new();
     let mut copied = 0;
@@ -108,16 +111,19 @@ fn secret_after(before: &str, rest: &str) -> Option<(usize, usize)> {
     if !is_secret {
         return None;
     }
+    // `some(` starts the `Debug` form of an option, as in `secret: Some("abc")`.
     let value = rest.get(1..)?.trim_start_matches([' ', '\\']).trim_start_matches("some(");
     if let Some(quote) = value.chars().next().filter(|first| ['"', '\''].contains(first)) {
         let quoted = value.get(1..)?;
         return Some((rest.len() - quoted.len(), quoted.find(quote).unwrap_or(quoted.len())));
     }
+    // The scheme of an `Authorization` value stays visible.
     let value = value.trim_start_matches("bearer ").trim_start_matches("basic ").trim_start_matches("token ");
     let length = value.find(|next: char| next.is_whitespace() || "&,;)}\"".contains(next)).unwrap_or(value.len());
     (length > 0).then_some((rest.len() - value.len(), length))
 }
 
+/// Masks the login and the query values of each URL in `word`. Punctuation after a URL is kept.
 fn mask_urls(word: &str) -> String {
     let mut parts = word.split("://");
     let mut masked = parts.next().unwrap_or_default().to_owned();

@@ -9,7 +9,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-/// A caller's IP address.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RemoteAddress {
     address: IpAddr,

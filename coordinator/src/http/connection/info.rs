@@ -7,7 +7,6 @@ use axum::http::request::Parts;
 use super::{address_limit::RemoteAddress, state::ConnectionState};
 use crate::tls::CertificateNames;
 
-/// The connection on which a request arrived.
 #[derive(Debug)]
 pub(crate) struct ConnectionInfo {
     pub(crate) remote: RemoteAddress,

@@ -32,7 +32,6 @@ use crate::{
 /// different orders, so an action's record may come later in one partition than in another.
 const LOOKAHEAD: usize = 64;
 
-/// Returns one page of the merged audit log.
 pub(super) async fn page(
     frontend: &Frontend,
     routed: &RoutedRequest,

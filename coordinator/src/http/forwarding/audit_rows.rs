@@ -20,14 +20,12 @@ const MAX_COPY_DISTANCE_MS: u64 = 60_000;
 /// record it too. Until then, the action is *unsettled*.
 const SETTLE_MS: u64 = 2_000;
 
-/// The direction in which the log is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
     Forward { now: WallTime },
     Backward,
 }
 
-/// One page of the merged log.
 #[derive(Debug)]
 pub(super) struct Page {
     /// Oldest first.
@@ -73,7 +71,6 @@ struct Action<'a> {
     copies: Vec<&'a AuditItem>,
 }
 
-/// A record, and the action that it belongs to.
 struct GroupedRecord<'a> {
     record: &'a AuditItem,
     /// The action's position in [`Actions::list`]. `None` if the list was full, so the action is left to a later page.
@@ -87,7 +84,6 @@ impl GroupedRecord<'_> {
     }
 }
 
-/// The operator actions that may appear on a page.
 #[derive(Default)]
 struct Actions<'a> {
     /// The actions, in the reading order of their first records.

@@ -34,7 +34,6 @@ pub(super) async fn split_by_partition(
     routed: &RoutedRequest,
     items: &[Result<ManyItem, Problem>],
 ) -> Result<Response, Problem> {
-    // Group the valid items' indexes by partition, and set the invalid items aside with their errors.
     let partitions = frontend.partition_table().partitions();
     let partition_of =
         |item: &Result<ManyItem, Problem>| item.as_ref().ok().map(|item| partitions.of(&item.client_name));
@@ -58,8 +57,7 @@ pub(super) async fn split_by_partition(
         requests.push((partition, routed.with_request(request, routed.path_and_query().to_owned(), body.into())));
     }
 
-    // Send the batches and join their results. `store` is for the response header by which the caller detects a
-    // replaced or rolled-back store.
+    // `store` is for the response header by which the caller detects a replaced or rolled-back store.
     let responses = request_all(frontend, requests).await;
     let store = merged_store_id(&responses);
     let mut results = BTreeMap::new();

@@ -39,7 +39,6 @@ use crate::http::{
 /// How long a slow partition may delay a response that can do without it.
 pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One partition's buffered response.
 pub(super) struct PartitionResponse {
     status: StatusCode,
     headers: HeaderMap,
@@ -130,10 +129,7 @@ pub(super) async fn collect_until(
     responses
 }
 
-/// Parses every response.
-///
-/// # Errors
-/// The response for the caller, if any partition failed or cannot be parsed.
+/// Parses every response. The error is the response for the caller, if any partition failed or cannot be parsed.
 pub(super) fn parse_all<T: DeserializeOwned>(mut responses: Responses) -> Result<BTreeMap<Partition, T>, Response> {
     let first_failed =
         responses.iter().find(|(_, response)| !response.status.is_success()).map(|(partition, _)| *partition);
@@ -146,10 +142,7 @@ pub(super) fn parse_all<T: DeserializeOwned>(mut responses: Responses) -> Result
     parsed.ok_or_else(|| error_response(&Problem::new(Code::StorageUnavailable, detail)))
 }
 
-/// Parses the successful responses, and skips the others.
-///
-/// # Errors
-/// The response for the caller, if no partition succeeded.
+/// Parses the successful responses. The error is the response for the caller, if no partition succeeded.
 pub(super) fn parse_available<T: DeserializeOwned>(
     mut responses: Responses,
 ) -> Result<BTreeMap<Partition, T>, Response> {
@@ -170,7 +163,6 @@ pub(super) fn merged_store_id(responses: &Responses) -> Option<StoreId> {
     StoreId::merged(responses.values().filter_map(store_id))
 }
 
-/// Builds the caller's response from a merged body and store id.
 pub(super) fn merged_response<T: Serialize>(body: &T, store: Option<StoreId>) -> Result<Response, Problem> {
     let mut response = json_response(StatusCode::OK, body)?;
     if let Some(value) = store.and_then(|store| HeaderValue::try_from(store.to_string()).ok()) {

@@ -57,7 +57,6 @@ pub(super) fn parse_cursors(frontend: &Frontend, after: Option<&str>) -> Result<
 }
 
 /// Polls all partitions in rounds until one has items or `wait` is over. An unresponsive partition is skipped.
-///
 /// `request_for` builds a partition's request, given how long it may wait.
 async fn poll_partitions<T: DeserializeOwned>(
     frontend: &Frontend,
@@ -126,6 +125,7 @@ pub(super) async fn checks(
     max_checks: Option<u64>,
     wait: Duration,
 ) -> Result<Response, Problem> {
+    // The default and the maximum match those of one partition (`requests/poll_checks.rs` in `ratified-core`).
     let max_checks = max_checks.unwrap_or(100).clamp(1, 1000);
     // Each partition gets an equal share of the limit, so that few checks are dropped.
     let partition_count = frontend.partition_table().partitions().all().count() as u64;

@@ -59,9 +59,8 @@ pub(super) async fn list_by_name<T: Listed + Serialize + DeserializeOwned>(
     merged_response(&page, store)
 }
 
-/// Returns one page of unfinished transactions, longest in their current state first.
-///
-/// The page token holds one token for each partition that has more items.
+/// Returns one page of unfinished transactions, longest in their current state first. The page token holds one token
+/// for each partition that has more items.
 pub(super) async fn stuck(
     frontend: &Frontend,
     routed: &RoutedRequest,

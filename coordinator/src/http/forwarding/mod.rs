@@ -41,9 +41,6 @@ impl Forwarder {
 }
 
 /// Executes a request on the owner of its partition, or on the owners of all partitions that it spans.
-///
-/// # Errors
-/// The request is malformed, or this coordinator is stopping.
 async fn route_request(frontend: &Frontend, routed: RoutedRequest) -> Result<Response, Problem> {
     let table = frontend.partition_table();
     let partitions = table.partitions();
@@ -67,9 +64,6 @@ async fn route_request(frontend: &Frontend, routed: RoutedRequest) -> Result<Res
 }
 
 /// Sends a request to all partitions that it spans, and merges their responses.
-///
-/// # Errors
-/// The request is malformed, or this coordinator is stopping.
 async fn route_to_many(frontend: &Frontend, routed: RoutedRequest) -> Result<Response, Problem> {
     let request = match &routed.request {
         // Each coordinator reports its own configuration.
@@ -94,8 +88,7 @@ async fn route_to_many(frontend: &Frontend, routed: RoutedRequest) -> Result<Res
             let wait = Duration::from_millis(*wait_ms);
             feeds::decisions(frontend, &routed, participant, after.as_deref(), wait).await
         }
-        // A producer group's poll for prepared transactions whose outcome it must report. `max_checks` limits their
-        // number.
+        // A producer group's poll for up to `max_checks` prepared transactions whose outcome it must report.
         Request::Checks { group, max_checks, wait_ms } => {
             feeds::checks(frontend, &routed, group, *max_checks, Duration::from_millis(*wait_ms)).await
         }

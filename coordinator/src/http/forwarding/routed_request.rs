@@ -34,7 +34,6 @@ const FORWARDED_HEADERS: [HeaderName; 4] = [
     HeaderName::from_static(TRACE_HEADER),
 ];
 
-/// A request that has passed validation and is ready to be routed.
 #[derive(Clone)]
 pub(crate) struct RoutedRequest {
     /// The parsed form, for a local partition.
@@ -54,10 +53,7 @@ pub(crate) struct RoutedRequest {
 }
 
 impl RoutedRequest {
-    /// Combines the parsed request with the HTTP form in which it would be forwarded.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` if another coordinator forwarded the request without naming a partition.
+    /// Fails with `INVALID_ARGUMENT` if another coordinator forwarded the request without naming a partition.
     pub(crate) fn new(
         frontend: &Frontend,
         parts: &Parts,
@@ -135,9 +131,6 @@ fn add_caller_headers(headers: &mut HeaderMap, connection: &ConnectionInfo) {
 }
 
 /// Returns the cluster and partition that a forwarded request is meant for.
-///
-/// # Errors
-/// `INVALID_ARGUMENT` if the header is missing or malformed.
 fn parse_partition_header(headers: &HeaderMap) -> Result<StoreId, Problem> {
     let target = headers.get(PARTITION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
     let invalid = || Problem::new(Code::InvalidArgument, "Ratified-Partition: must be <clusterId>.<partition>:<loads>");

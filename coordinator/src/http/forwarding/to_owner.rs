@@ -54,10 +54,8 @@ pub(crate) fn reject_if_forwarded(headers: &HeaderMap) -> Option<Response> {
     headers.contains_key(&HOPS).then(|| routing_error(RoutingError::NotOwner))
 }
 
-/// Executes a request on the owner of `partition`. Routing failures are returned as error responses.
-///
-/// # Errors
-/// This coordinator is stopping.
+/// Executes a request on the owner of `partition`. Routing failures are returned as error responses. `Err` means that
+/// this coordinator is stopping.
 pub(super) async fn send_to_owner(
     frontend: &Frontend,
     partition: Partition,
@@ -127,10 +125,8 @@ pub(super) fn observed_location(observation: Option<&ClusterObservation>, partit
     observation.map_or(PartitionLocation::Unserved, |observation| observation.view.locate(partition, observation.node))
 }
 
-/// Waits for a new observation, a change of a local partition, or the deadline.
-///
-/// # Errors
-/// This node has lost contact with etcd. The caller should then try another coordinator, which may know the owner.
+/// Waits for a new observation, a change of a local partition, or the deadline. Fails if this node has lost contact
+/// with etcd. The caller should then try another coordinator, which may know the owner.
 async fn wait_for_change(
     frontend: &Frontend,
     deadline: Instant,
@@ -172,8 +168,7 @@ async fn execute_locally(frontend: &Frontend, partition: &ServingPartition, rout
     Some(response)
 }
 
-/// Forwards a request to `owner`. Waits for the response as long as that node owns the partition and is alive.
-///
+/// Forwards a request to `owner`, and waits for the response as long as that node owns the partition and is alive.
 /// After the failure `NoResponse`, the request may have been applied.
 async fn forward(
     frontend: &Frontend,

@@ -3,10 +3,6 @@
 //! The coordinator's data is divided into *partitions*; without a cluster, there is exactly one. Each has a *writer*,
 //! the thread that runs its state machine. A handler looks up the partition in the table, and puts the request in the
 //! writer's queue, its *inbox*.
-//!
-//! - `status.rs`: readiness and statistics.
-//! - `overview_sampler.rs`: the task that samples those statistics for `GET /v1/overview`.
-//! - `ownership_check.rs`: the task that checks the ownership of a PostgreSQL store while no requests arrive.
 
 pub(super) mod overview_sampler;
 #[cfg(feature = "postgres")]
@@ -91,7 +87,6 @@ struct Shared {
     metrics: Arc<Metrics>,
     config: ConfigResponse,
     overview: Overview,
-    /// See [`Frontend::next_rotation`].
     rotation: AtomicUsize,
 }
 
@@ -229,10 +224,7 @@ impl Frontend {
         self.0.backup_permit.clone().try_acquire_owned().ok()
     }
 
-    /// Returns the partition if this process serves it.
-    ///
-    /// # Errors
-    /// The error for the caller: the partition is closed, is still loading, or is not served by this process.
+    /// Returns the partition if this process serves it, and otherwise the error for the caller.
     pub(crate) fn serving_partition(&self, partition: Partition) -> Result<Arc<ServingPartition>, Problem> {
         match self.0.partition_table.route(partition) {
             PartitionRoute::Serving(serving) => Ok(serving),
@@ -263,7 +255,6 @@ impl Frontend {
         self.0.peer_names.get().map(Vec::as_slice).filter(|names| !names.is_empty())
     }
 
-    /// Returns `None` if no span collector is configured.
     pub(crate) fn spans(&self) -> Option<&SpanExporter> {
         self.0.spans.get()
     }

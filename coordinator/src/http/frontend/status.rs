@@ -29,14 +29,10 @@ impl Frontend {
 
     /// Checks that this process can serve requests: the store is available, the local partitions are loaded and not
     /// closed, and their writers respond. A cluster member must also have read the cluster's state at least once.
-    ///
-    /// # Errors
-    /// The error that a request would get.
     pub(crate) async fn check_ready(&self) -> Result<(), Problem> {
         // Not part of `is_responsive`: a watchdog restart would not end an outage of the store.
         if let Some(cause) = self.0.partition_table.outage().filter(|_| !self.is_closed()) {
-            // `/readyz` needs no credential, and the cause names internal addresses. So hide it if authentication is
-            // on.
+            // The cause names internal addresses and `/readyz` is public, so hide the cause if authentication is on.
             let store = if self.peer_client().is_some() { "etcd" } else { "the store" };
             let public_detail = format!("{store} is unavailable; `ratify status` shows the cause");
             let detail = if self.authenticator().is_enforced() { public_detail } else { cause };
@@ -74,9 +70,8 @@ impl Frontend {
         })
     }
 
-    /// Returns the sum of all local writers' statistics.
-    ///
-    /// Returns `None` if a writer does not respond. Outside a cluster, it also returns `None` while there is no writer.
+    /// Returns the sum of all local writers' statistics. Returns `None` if a writer does not respond or, outside a
+    /// cluster, while there is no writer.
     pub(crate) async fn writer_stats(&self) -> Option<WriterStats> {
         // Start from `final_stats`, the totals of the writers that have already stopped. Reading them before the probes
         // ensures that a writer that stops meanwhile is not counted twice. It may be missed instead, which is harmless:

@@ -11,8 +11,7 @@ use crate::http::request::RequestParams;
 
 /// `GET /v1/groups/{group}/checks`: polls for transactions whose outcome the group must report.
 pub(crate) fn checks(mut params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
-    // A group's name is parsed like a participant's, and the parameter `max` like a page size. `max_checks` is that
-    // maximum number of transactions to return.
+    // A group's name is parsed like a participant's, and the parameter `max` like a page size.
     Ok(Request::Checks { group: params.take_participant()?, max_checks: params.page.size, wait_ms: params.wait_ms })
 }
 

@@ -18,7 +18,6 @@ use crate::{
 const MAX_PAGE_SIZE: u64 = 1000;
 const DEFAULT_PAGE_SIZE: u64 = 50;
 
-/// A monitoring endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MonitoringView {
     Config,
@@ -52,7 +51,6 @@ impl From<RequestParams> for EventsQuery {
     }
 }
 
-/// Returns the health and totals of this process.
 pub(crate) async fn overview(frontend: &Frontend) -> OverviewResponse {
     let is_available = frontend.partition_table().outage().is_none();
     let stats = frontend.writer_stats().await;

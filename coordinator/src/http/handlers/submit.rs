@@ -25,10 +25,8 @@ use crate::{
     writer::{Sender, SubmitError},
 };
 
-/// A request that a partition serves.
 #[derive(Debug, Clone)]
 pub(crate) enum PartitionRequest {
-    /// A request for its state machine.
     StateMachine(Request),
     /// Its recent transaction state changes.
     Events(EventsQuery),
@@ -76,7 +74,6 @@ impl PartitionRequest {
 }
 
 /// Executes a request and returns its response. Once queued, the request is applied even if this future is dropped.
-///
 /// `queue_bytes` is the size that counts against `max_queue_bytes`.
 pub(crate) async fn execute(
     frontend: &Frontend,

@@ -26,8 +26,7 @@ pub(super) fn max_connections(configured: usize) -> usize {
     allowed
 }
 
-/// Caps `configured` by `limit`, the limit on open files, where `None` means unlimited. At most half of a small limit
-/// is reserved.
+/// Caps `configured` by the `limit` on open files (`None` is unlimited). At most half of a small limit is reserved.
 fn fit_to_file_limit(limit: Option<u64>, configured: usize) -> usize {
     let Some(limit) = limit else { return configured };
     let available = limit.saturating_sub(RESERVED_DESCRIPTORS).max(limit / 2).max(1);

@@ -1,8 +1,4 @@
 //! Accepts connections within the configured limits, and serves HTTP/1.1 on each.
-//!
-//! - `file_limit.rs`: how many connections the limit on open files allows.
-//! - `stream.rs`: the socket below HTTP, with write timeouts and a lingering close.
-//! - `raw_response.rs`: error responses for connections that have no parsed request.
 
 mod file_limit;
 mod raw_response;
@@ -44,7 +40,6 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The connection limit of `operator_listen`. These connections use descriptors that `file_limit.rs` reserves.
 const MAX_OPERATOR_CONNECTIONS: usize = 64;
 
-/// The limits of one listener.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConnectionLimits {
     max_connections: usize,
@@ -94,7 +89,6 @@ struct AcceptedConnection {
 }
 
 /// Accepts and serves connections until `stop` is set. Then waits until every running request has its response.
-///
 /// `forwarder` sends requests on to other coordinators, and is `Some` only in a cluster.
 pub(crate) async fn serve(
     listener: TcpListener,
@@ -287,7 +281,6 @@ fn reject_connection(tcp: TcpStream, frontend: &Frontend) {
     }
 }
 
-/// Limits a recurring warning to one per [`WARNING_INTERVAL`].
 #[derive(Debug, Default)]
 struct LogThrottle {
     last_logged: Option<Instant>,

@@ -127,9 +127,8 @@ impl IncomingBody {
         Ok(buffer.freeze())
     }
 
-    /// Discards the rest of the body, so that the next request on the connection can be parsed.
-    ///
-    /// Returns whether it reached the end. If not, the connection must be closed.
+    /// Discards the rest of the body, so that the next request on the connection can be parsed. Returns whether it
+    /// reached the end. If not, the connection must be closed.
     pub(crate) async fn drain(&mut self, frontend: &Frontend) -> bool {
         if self.has_ended {
             return true;

@@ -69,12 +69,10 @@ pub(crate) fn is_from_unlisted_peer(frontend: &Frontend, parts: &Parts) -> bool 
     claims_to_be_forwarded(frontend, parts) && !is_from_listed_peer(frontend, parts)
 }
 
-/// Returns whether this coordinator is in a cluster and the request has the hops header.
 fn claims_to_be_forwarded(frontend: &Frontend, parts: &Parts) -> bool {
     frontend.peer_client().is_some() && parts.headers.contains_key(&HOPS)
 }
 
-/// Returns whether a coordinator that is listed in `peers` forwarded the request.
 fn is_from_listed_peer(frontend: &Frontend, parts: &Parts) -> bool {
     frontend.peer_names().is_some() && is_forwarded(frontend, parts)
 }

@@ -18,9 +18,7 @@ thread_local! {
 }
 
 /// Returns the store that the caller expects; `None` if the header is absent.
-///
-/// # Errors
-/// `INVALID_ARGUMENT` if the header is repeated or malformed. Ignoring it would skip a check that the caller relies on.
+/// A repeated or malformed header is rejected, because ignoring it would skip a check that the caller relies on.
 pub(crate) fn parse(headers: &HeaderMap) -> Result<Option<KnownStore>, Problem> {
     let mut values = headers.get_all(&KNOWN).iter();
     let invalid = |problem: String| Problem::new(Code::InvalidArgument, format!("Ratified-Known: {problem}"));

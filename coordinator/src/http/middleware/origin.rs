@@ -32,7 +32,6 @@ impl Host {
     }
 }
 
-/// A parsed `host[:port]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Authority {
     host: Host,
@@ -89,9 +88,6 @@ fn check_fetch_site(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 /// Checks a request for a dashboard file. Any site may link to the dashboard, for example from an alert.
-///
-/// # Errors
-/// See [`check`].
 pub(crate) fn check_dashboard(
     uri: &Uri,
     headers: &HeaderMap,
@@ -104,9 +100,6 @@ pub(crate) fn check_dashboard(
 }
 
 /// Checks a health probe. Load balancers send any `Host` or none, so it is checked only if there is an `Origin`.
-///
-/// # Errors
-/// See [`check`].
 pub(crate) fn check_probe(
     uri: &Uri,
     headers: &HeaderMap,

@@ -76,10 +76,8 @@ impl RequiredPermission {
     }
 }
 
-/// The reason a request is rejected.
 #[derive(Debug)]
 pub(crate) enum Rejection {
-    /// Any error that is not about authentication or permissions.
     Problem(Problem),
     /// The credential is missing or invalid (401).
     Unauthenticated(AuthError),
@@ -132,10 +130,7 @@ impl Rejection {
     }
 }
 
-/// Identifies the caller.
-///
-/// # Errors
-/// The route needs a credential, and the request has no valid one.
+/// Identifies the caller. Fails if the route needs a credential, and the request has no valid one.
 pub(crate) fn authenticate(
     frontend: &Frontend,
     required: RequiredPermission,
@@ -165,10 +160,8 @@ fn now() -> WallTime {
     WallTime::from_unix_millis(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Checks the caller's permissions on the names in the path and query. For a list, also sets `params.visible`.
-///
-/// # Errors
-/// The missing permission. It depends only on the caller and the names, so it does not reveal whether a name exists.
+/// Checks the caller's permissions on the names in the path and query. For a list, also sets `params.visible`. The
+/// error depends only on the caller and the names, so it does not reveal whether a name exists.
 pub(crate) fn check_params(
     required: RequiredPermission,
     caller: &Caller,
@@ -219,9 +212,6 @@ pub(crate) fn check_params(
 
 /// Checks the caller's permissions on the names in the body. A forbidden batch item is replaced by its error, and the
 /// other items still run.
-///
-/// # Errors
-/// The missing permission, for a request that is not a batch.
 pub(crate) fn check_body(caller: &Caller, request: &mut Request) -> Result<(), MissingPermission> {
     let permissions = caller.permissions();
     match request {

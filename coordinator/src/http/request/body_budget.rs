@@ -52,10 +52,7 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Enlarges the reservation to cover a body of `bytes`.
-    ///
-    /// # Errors
-    /// `OVERLOADED` if either limit would be exceeded.
+    /// Enlarges the reservation to cover a body of `bytes`. Fails with `OVERLOADED` if either limit would be exceeded.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
         let units = bytes.saturating_sub(UNCOUNTED_BODY_BYTES).div_ceil(UNIT_BYTES);
         let extra_units = units.saturating_sub(self.units);

@@ -1,7 +1,4 @@
-//! The inputs of a request.
-//!
-//! - `params.rs`: its parsed path and query parameters.
-//! - `body_budget.rs`: the limit on memory for bodies that are being received.
+//! The inputs of a request: its parsed parameters, and the limit on memory for bodies that are being received.
 
 mod body_budget;
 mod params;

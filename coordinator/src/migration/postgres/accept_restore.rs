@@ -48,7 +48,6 @@ pub fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<'_>) -
     let owner = store.take_ownership(|previous| next_owner(require_owner(previous, &location)?, nonce))?;
     on_progress(Step::Read.started(0));
     let records: Records = store.read_records()?.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-    // The result has the store's new UUID, and counts the blocked clients and the dropped transactions.
     let mut accepted = Accepted { store: owner.store_id, clients: 0, dropped: 0 };
     if !records.is_empty() {
         accepted = restore_records(&mut store, &owner, &records)?;

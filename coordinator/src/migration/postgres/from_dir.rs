@@ -64,8 +64,7 @@ pub fn from_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Resu
 
     let total = contents.part.records.len() as u64;
     on_progress(Step::Write.started(total));
-    // The schema's log may still hold batches of an earlier copy. The new batches are numbered after those, and replace
-    // them.
+    // The schema's log may still hold batches of an earlier copy. The new batches follow and replace those.
     let last_batch = target.discard_log()?;
     // `done` includes the store's metadata records, which `total` does not.
     let mut on_written = |done: u64| on_progress(Progress { step: Step::Write, done: done.min(total), total });

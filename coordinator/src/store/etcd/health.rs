@@ -71,7 +71,6 @@ impl EtcdHealth {
         Self { gateway, url, lease_ttl, state: Mutex::default() }
     }
 
-    /// Records a successful poll of the cluster.
     pub(crate) fn record_success(&self) {
         let mut state = self.lock();
         state.last_contact = Some(Instant::now());

@@ -58,7 +58,6 @@ struct Session {
     is_expired: AtomicBool,
 }
 
-/// A successful response.
 pub(super) struct Reply {
     pub(super) cluster_id: Option<u64>,
     pub(super) body: Bytes,
@@ -70,7 +69,6 @@ impl Member {
         Self { endpoint, transport, login, login_count: AtomicU64::new(0), cluster_id: AtomicU64::new(0) }
     }
 
-    /// Returns the ID of the etcd cluster that this member belongs to, if it is known.
     pub(super) fn cluster_id(&self) -> Option<u64> {
         Some(self.cluster_id.load(Ordering::Relaxed)).filter(|id| *id != 0)
     }
@@ -90,8 +88,7 @@ impl Member {
         Some(response.json::<Versions>().await.ok()?.etcdserver)
     }
 
-    /// Sends a request. If etcd rejects the token, it has applied nothing, so the request is retried once after a new
-    /// login.
+    /// Sends a request. If etcd rejects the token, it has applied nothing, so this logs in and retries once.
     pub(super) async fn request(&self, path: &str, body: Bytes) -> Result<Reply, RequestError> {
         let Some(login) = &self.transport.options.login else {
             return self.request_without_login(path, body).await;

@@ -13,7 +13,6 @@ const MAX_QUOTED_CHARS: usize = 200;
 /// The gRPC status code for missing or invalid credentials.
 const UNAUTHENTICATED: u32 = 16;
 
-/// A failed request to one member.
 #[derive(Debug, Clone)]
 pub(super) struct RequestError {
     pub(super) cause: EtcdError,
@@ -46,13 +45,11 @@ impl RequestError {
         Self { cause: EtcdError::Error { code: UNAUTHENTICATED, message }, kind: RequestErrorKind::Setup }
     }
 
-    /// Creates an error for a response that cannot be parsed.
     pub(super) fn malformed(endpoint: &Endpoint, error: impl std::fmt::Display) -> Self {
         let problem = format!("{endpoint}: invalid response ({error}); check that this is an etcd client URL");
         Self::no_response(RequestErrorKind::Other, problem)
     }
 
-    /// Creates an error for a connection, TLS or timeout failure.
     pub(super) fn transport(endpoint: &Endpoint, error: reqwest::Error) -> Self {
         let is_timeout = error.is_timeout();
         let cause = error_chain(&error.without_url());

@@ -162,8 +162,7 @@ impl EtcdStore {
         let appended = self.drive("write", machine)?;
         log.finish_append(appended);
         self.start_compaction_if_due(log, token);
-        // The second argument is the space that the caller could free by compacting the log. It is 0, because this
-        // store compacts its log itself.
+        // The second argument, the space that the caller could free, is 0 because this store compacts its own log.
         self.status.set_log_bytes(log.uncompacted_bytes() as u64, 0);
         Ok(())
     }

@@ -33,8 +33,7 @@ impl Transport {
         self.lock().client.clone()
     }
 
-    /// Rebuilds the client if the TLS files have changed. Blocks while it reads them. After an error, the previous
-    /// client stays in use.
+    /// Rebuilds the client if the TLS files have changed, with blocking reads. After an error, the old one stays.
     pub(super) fn reload(&self) -> Result<(), GatewayError> {
         let on_disk = fingerprint(&self.options.tls);
         if on_disk != self.lock().fingerprint {

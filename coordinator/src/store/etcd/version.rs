@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct EtcdVersion([u32; 3]);
 
 impl EtcdVersion {
-    /// Returns whether this version is supported: 3.4 or later, except 3.5.0 to 3.5.2, which can lose data when a
-    /// member is killed.
+    /// Accepts 3.4 or later, except 3.5.0 to 3.5.2, which can lose data when a member is killed.
     pub(crate) fn is_supported(self) -> bool {
         let loses_data = (Self([3, 5, 0])..=Self([3, 5, 2])).contains(&self);
         self >= Self([3, 4, 0]) && !loses_data

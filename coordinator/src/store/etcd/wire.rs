@@ -3,8 +3,7 @@
 //! Keys and values are in base64, and 64-bit numbers are strings. A response omits fields that are `false`, 0 or empty.
 //! The names of the deserialized types appear in error messages, so renaming one changes the output.
 //!
-//! Types with `MachineResponse` in their name are responses. A `Txn`'s `then` and `otherwise` are etcd's `success` and
-//! `failure`.
+//! A `Txn`'s `then` and `otherwise` are etcd's `success` and `failure`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -14,7 +13,6 @@ use serde::{
     de::{Error, IgnoredAny},
 };
 
-/// Bytes that are encoded as a base64 string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Base64(pub(super) Bytes);
 
@@ -101,7 +99,6 @@ enum OpBody<'a> {
     },
 }
 
-/// Borrowed bytes that are serialized as a base64 string.
 struct Base64Ref<'a>(&'a [u8]);
 
 impl Serialize for Base64Ref<'_> {
@@ -142,10 +139,7 @@ fn range_end(keys: &KeyRange) -> Option<Base64Ref<'_>> {
     keys.to.as_ref().map(|to| Base64Ref(to))
 }
 
-/// Encodes the request body of a transaction.
-///
-/// # Errors
-/// None in practice, because the body consists only of strings and numbers.
+/// Encodes the request body of a transaction. It cannot fail, because the body has only strings and numbers.
 pub(super) fn encode(txn: &Txn) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&TxnBody {
         compare: txn.compares.iter().map(compare_body).collect(),
@@ -154,7 +148,6 @@ pub(super) fn encode(txn: &Txn) -> serde_json::Result<Vec<u8>> {
     })
 }
 
-/// The header of every response.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Header {
@@ -181,7 +174,6 @@ impl Envelope {
     }
 }
 
-/// The response to a transaction.
 #[derive(Deserialize)]
 struct ResponseBody {
     header: Header,
@@ -191,7 +183,6 @@ struct ResponseBody {
     responses: Vec<OpResponse>,
 }
 
-/// The response to one operation of a transaction.
 #[derive(Deserialize)]
 enum OpResponse {
     #[serde(rename = "response_put")]
@@ -219,10 +210,7 @@ struct Pair {
     value: Base64,
 }
 
-/// Decodes the response to `txn`.
-///
-/// # Errors
-/// The body is malformed, or does not match the transaction's operations. The transaction's result is then unknown.
+/// Decodes the response to `txn`. After an error, the transaction's result is unknown.
 pub(super) fn decode(txn: &Txn, body: &[u8]) -> Result<TxnResponse, String> {
     let body: ResponseBody =
         serde_json::from_slice(body).map_err(|error| format!("cannot parse the transaction response: {error}"))?;

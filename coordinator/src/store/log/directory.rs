@@ -79,10 +79,7 @@ pub(super) fn reject_foreign_files(dir: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Reads the store's identity and lists its segments.
-///
-/// # Errors
-/// A required file is missing or corrupt, or there is an unexpected one. The error names the file.
+/// Reads the store's identity and lists its segments. Fails if a file is missing, corrupt or unexpected.
 pub(super) fn inspect(dir: &Path) -> Result<DirContents, StoreError> {
     let identity_path = dir.join(STORE);
     let bytes = match files::read_small(&identity_path) {

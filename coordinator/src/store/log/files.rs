@@ -14,10 +14,8 @@ pub(super) const FILE_MODE: u32 = 0o600;
 /// The size limit for files other than segments. The store's own files are far smaller.
 const MAX_SMALL_BYTES: u64 = 64 << 10;
 
-/// Creates a directory and its parents, unless it exists.
-///
-/// # Errors
-/// If a file or a dangling link has that path, the error gives a remedy in place of the system's "File exists".
+/// Creates a directory and its parents, unless it exists. If a file or a dangling link has that path, the error gives a
+/// remedy in place of the system's "File exists".
 pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
@@ -27,15 +25,11 @@ pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
     })
 }
 
-/// Creates or truncates a file, and opens it for reading and writing.
 pub(super) fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(FILE_MODE).open(path)
 }
 
-/// Reads a whole file other than a segment.
-///
-/// # Errors
-/// The read failed, or the file is too large to have been written by the store.
+/// Reads a whole file other than a segment. Fails if it is too large to have been written by the store.
 pub(super) fn read_small(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_SMALL_BYTES + 1).read_to_end(&mut bytes)?;

@@ -137,7 +137,6 @@ pub fn decode_header(key: &Key, cluster_id: Uuid, block: &[u8]) -> Result<Segmen
     Ok(unverified.header)
 }
 
-/// A parsed header block whose fields have not been checked yet.
 struct UnverifiedHeader<'a> {
     version: u32,
     header: SegmentHeader,
@@ -213,7 +212,6 @@ fn encode(key: &Key, kind: Kind, position: &BatchPosition, changes: &[Change], o
         out.extend_from_slice(key);
         out.extend_from_slice(value.as_deref().unwrap_or_default());
     }
-    // Build the header in the order of the table above, and copy it into the reserved space.
     let mut header = Vec::with_capacity(BATCH_HEADER_BYTES);
     header.extend_from_slice(BATCH_MAGIC);
     header.extend_from_slice(&BATCH_VERSION.to_le_bytes());

@@ -23,7 +23,6 @@ pub(super) const FIRST_BATCH: u64 = 1;
 const MAGIC: &[u8; 4] = b"RSTO";
 const LENGTH: usize = 44;
 
-/// The contents of the `STORE` file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Identity {
     /// The store's UUID. Each segment of the log repeats it, which reveals a segment of another store.
@@ -34,7 +33,6 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// Generates the identity of a new store.
     pub(super) fn random() -> Self {
         Self { cluster_id: Uuid::new_v4(), key: Key::generate() }
     }
@@ -49,10 +47,7 @@ impl Identity {
         bytes
     }
 
-    /// Parses the contents of the file.
-    ///
-    /// # Errors
-    /// Returns a description of the problem. The caller must reject the directory.
+    /// Parses the contents of the file. After an error, the caller must reject the directory.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let damaged = || "the file is corrupt; restore a backup".to_owned();
         let (magic, rest) = bytes.split_first_chunk::<4>().ok_or_else(damaged)?;

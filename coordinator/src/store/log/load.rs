@@ -98,7 +98,6 @@ pub(super) fn read_only(dir: &Path, visit: &mut Visit<'_>) -> Result<(), StoreEr
     replayed.visit_records(visit)
 }
 
-/// A buffer for the contents of one segment file.
 struct SegmentBuffer {
     bytes: Vec<u8>,
     read_limit: u64,
@@ -172,7 +171,6 @@ fn check_mark(mark: Mark, stored: u64) -> Result<(), StoreError> {
     }
 }
 
-/// The state that the replay of the segments builds up.
 struct ReplayedLog {
     identity: Identity,
     position: Position,

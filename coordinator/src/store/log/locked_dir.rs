@@ -34,7 +34,6 @@ impl Dir {
         Ok(Self { file: File::open(path)?, path: path.to_owned() })
     }
 
-    /// Opens a subdirectory.
     pub(super) fn open_dir(&self, name: &str) -> io::Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let file = openat(&self.file, name, flags, Mode::empty())?.into();
@@ -46,7 +45,6 @@ impl Dir {
         self.path.join(name)
     }
 
-    /// Opens a file for reading and writing, and creates it if it is missing.
     pub(super) fn open_or_create(&self, name: &str) -> io::Result<File> {
         self.open_file(name, OFlags::empty())
     }
@@ -106,10 +104,7 @@ impl Drop for LockedDir {
 }
 
 impl LockedDir {
-    /// Locks a directory without waiting.
-    ///
-    /// # Errors
-    /// [`StoreError::Locked`] if another process holds the lock, or an I/O error.
+    /// Locks a directory without waiting. Fails with `StoreError::Locked` if another process holds the lock.
     pub(super) fn acquire(dir: &Path) -> Result<Self, StoreError> {
         let root = Dir::open(dir).map_err(file_error("open", dir))?;
         let path = root.path_of(LOCK);
@@ -127,9 +122,6 @@ impl LockedDir {
 
     /// Checks that the path still leads to the locked directory. Recovery reads files by path, so it could otherwise
     /// have read another directory than the one that it writes to.
-    ///
-    /// # Errors
-    /// [`StoreError::Rejected`] if another directory has taken the path, or an I/O error.
     pub(super) fn check_not_replaced(&self) -> Result<(), StoreError> {
         let path = &self.root.path;
         let at_path = std::fs::metadata(path).map_err(file_error("inspect", path))?;

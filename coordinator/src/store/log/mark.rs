@@ -14,7 +14,6 @@ const MAGIC: &[u8; 4] = b"RMK1";
 /// The size of the file: the magic number, the batch number (little-endian), and a CRC-32 of both.
 const LENGTH: usize = 16;
 
-/// The contents of the `MARK` file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mark {
     /// The file is missing or empty.
@@ -53,7 +52,6 @@ fn decode(bytes: &[u8]) -> Option<u64> {
     if is_intact { number.try_into().ok().map(u64::from_le_bytes) } else { None }
 }
 
-/// Writes the `MARK` file, with a minimum interval between writes.
 #[derive(Debug)]
 pub(super) struct MarkWriter {
     file: File,
@@ -77,7 +75,6 @@ impl MarkWriter {
         Ok(())
     }
 
-    /// Records that `batch` has been synced, regardless of the interval.
     pub(super) fn write_now(&mut self, batch: u64) -> io::Result<()> {
         self.file.seek(SeekFrom::Start(0))?;
         self.file.write_all(&encode(batch))

@@ -34,7 +34,6 @@ pub(super) const IMPORTING_UNFINISHED: &str = "IMPORTING.unfinished";
 const UNFINISHED_IMPORT: &str =
     "a move into this directory is unfinished; rerun `ratifyd move --to-dir`, or remove this directory";
 
-/// The contents of a `MOVED` or `IMPORTING` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MigrationNotice {
     /// The reason why the directory must not be served, and the remedy.
@@ -43,7 +42,6 @@ pub(crate) struct MigrationNotice {
     pub(crate) nonce: LoadNonce,
 }
 
-/// The contents of a migration's target directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TargetState {
     /// No store.
@@ -81,7 +79,6 @@ impl MigrationNotice {
     }
 }
 
-/// Rejects a directory that has either notice.
 pub(super) fn reject_moved_or_importing(dir: &Path) -> Result<(), StoreError> {
     reject_unfinished_import(dir)?;
     match MigrationNotice::read(&dir.join(MOVED))? {
@@ -90,7 +87,6 @@ pub(super) fn reject_moved_or_importing(dir: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Rejects a directory with an `IMPORTING` notice, whose store may be incomplete.
 pub(super) fn reject_unfinished_import(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join(IMPORTING);
     if path.try_exists().map_err(file_error("inspect", &path))? {
@@ -101,11 +97,8 @@ pub(super) fn reject_unfinished_import(dir: &Path) -> Result<(), StoreError> {
 
 /// The steps of a migration that concern the data directory.
 impl EmbeddedStore {
-    /// Locks a migration's source directory without modifying the store. Also returns its `MOVED` notice, if it has
-    /// one.
-    ///
-    /// # Errors
-    /// There is no store, a coordinator is using it, or a migration into the directory is unfinished.
+    /// Locks a migration's source directory without modifying the store, and returns its `MOVED` notice, if any. Fails
+    /// if there is no store, a coordinator is using it, or a migration into the directory is unfinished.
     pub(crate) fn open_for_export(dir: &Path) -> Result<(Self, Option<MigrationNotice>), StoreError> {
         legacy::ensure_migrated(dir)?;
         let path = dir.join(STORE);
@@ -122,36 +115,24 @@ impl EmbeddedStore {
     }
 
     /// Visits every record in key order, as a load does, but without modifying the directory.
-    ///
-    /// # Errors
-    /// Any error that would stop a coordinator from starting on this store.
     pub(crate) fn read(&self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         load::read_only(&self.options.data_dir, visit)
     }
 
-    /// Writes the `MOVED` notice, which permanently stops coordinators from serving this directory.
-    ///
-    /// # Errors
-    /// The notice may or may not have been written.
+    /// Writes the `MOVED` notice, which permanently stops coordinators from serving this directory. After an error, the
+    /// notice may or may not have been written.
     pub(crate) fn mark_moved(&self, notice: &MigrationNotice) -> Result<(), StoreError> {
         self.locked_dir.check_not_replaced()?;
         notice.write(&self.options.data_dir.join(MOVED))
     }
 
-    /// Locks a migration's target directory, and returns its contents.
-    ///
-    /// # Errors
-    /// The directory holds unrelated files, or a coordinator is using it.
+    /// Locks a migration's target directory. Fails if it holds unrelated files, or a coordinator is using it.
     pub(crate) fn open_for_import(options: EmbeddedOptions) -> Result<(Self, TargetState), StoreError> {
         let store = Self::lock(options)?;
         let target_state = store.target_state()?;
         Ok((store, target_state))
     }
 
-    /// Inspects the directory as the target of a migration.
-    ///
-    /// # Errors
-    /// A required file is missing or corrupt, or there is an unexpected one.
     pub(crate) fn target_state(&self) -> Result<TargetState, StoreError> {
         let dir = &self.options.data_dir;
         if let Some(notice) = MigrationNotice::read(&dir.join(IMPORTING))? {
@@ -166,9 +147,6 @@ impl EmbeddedStore {
 
     /// Writes the `IMPORTING` notice, and deletes the leftovers of an earlier attempt. A load then creates an empty
     /// store. The caller must have checked that the directory holds no complete store.
-    ///
-    /// # Errors
-    /// A file operation failed.
     pub(crate) fn begin_import(&self, nonce: LoadNonce) -> Result<(), StoreError> {
         let dir = &self.options.data_dir;
         MigrationNotice { text: UNFINISHED_IMPORT.to_owned(), nonce }.write(&dir.join(IMPORTING))?;
@@ -185,10 +163,7 @@ impl EmbeddedStore {
         }
     }
 
-    /// Removes the `IMPORTING` notice, so that coordinators can serve the imported store.
-    ///
-    /// # Errors
-    /// The notice may or may not have been removed.
+    /// Removes the `IMPORTING` notice, so that the store can be served. After an error, the notice may remain.
     pub(crate) fn finish_import(&self) -> Result<(), StoreError> {
         let root = self.locked_dir.root();
         let removed = root.remove(IMPORTING).and_then(|()| root.sync());

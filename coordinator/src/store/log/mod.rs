@@ -95,8 +95,7 @@ use super::{Batch, BatchLimits, Claim, Snapshot, Store, StoreError, StoreStatus,
 
 /// The format stores the number of changes in 32 bits. The byte limit is the largest configurable request body.
 const BATCH_LIMITS: BatchLimits = BatchLimits { changes: u32::MAX as usize, bytes: 1 << 30 };
-/// The size of a store's first segment. Each later one doubles, up to the configured size, so a small store stays
-/// small.
+/// The size of a store's first segment. Later ones double up to the configured size, so a small store stays small.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// Where and how the embedded store keeps its data.
@@ -131,7 +130,6 @@ pub struct EmbeddedStore {
     locked_dir: LockedDir,
 }
 
-/// A loaded log, which is open for appending.
 struct Log {
     /// The segment directory. It stays open, so that rolling a segment needs no new file descriptor.
     dir: Arc<Dir>,
@@ -152,7 +150,6 @@ struct Log {
     last_synced: Option<u64>,
     /// Whether `last_batch` is durable.
     is_synced: bool,
-    /// Reused to encode each batch.
     buffer: Vec<u8>,
 }
 
@@ -193,7 +190,6 @@ impl EmbeddedStore {
         Ok(Self { options, status: Arc::default(), log: None, locked_dir })
     }
 
-    /// Returns the log, or rejects `action` if the store has not been loaded.
     fn loaded_log(&mut self, action: &'static str) -> Result<&mut Log, StoreError> {
         self.log.as_mut().ok_or_else(|| StoreError::rejected(action, "the store was not loaded"))
     }

@@ -22,10 +22,7 @@ use super::{
 use crate::store::{StoreError, Visit};
 
 impl EmbeddedStore {
-    /// Visits every record in key order, without modifying the directory.
-    ///
-    /// # Errors
-    /// [`StoreError::Locked`] if a coordinator is using it, or any error that would stop a coordinator from starting.
+    /// Visits every record in key order, without modifying the directory. Fails if a coordinator is using it.
     pub(crate) fn read_copy(dir: &Path, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         // Reject a store that is still in the format of an earlier release.
         legacy::ensure_migrated(dir)?;
@@ -36,10 +33,8 @@ impl EmbeddedStore {
 
     /// Moves the store in `dir` into `parent`, which must have none, and removes `dir`. The store must not be in use.
     ///
-    /// `STORE` moves last, so after a crash `parent` holds either the whole store or none.
-    ///
-    /// # Errors
-    /// A file operation failed. The files left in `parent` must be removed before another attempt.
+    /// `STORE` moves last, so after a crash `parent` holds either the whole store or none. After an error, the files
+    /// left in `parent` must be removed before another attempt.
     pub(crate) fn move_to_parent(dir: &Path, parent: &Path) -> Result<(), StoreError> {
         let move_up = |name: &str| {
             let from = dir.join(name);

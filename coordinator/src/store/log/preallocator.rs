@@ -20,7 +20,6 @@ const LOG_TARGET: &str = "ratified_coordinator::store::log::ahead";
 
 /// The file name of the preallocated segment.
 pub(super) const NEXT: &str = "next";
-/// The pause after a failed allocation.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A zero-filled, synced file that can become the next segment.
@@ -42,7 +41,6 @@ struct State {
     is_stopping: bool,
 }
 
-/// The data that the log and the thread share.
 struct Shared {
     dir: Arc<Dir>,
     status: Arc<StoreStatus>,
@@ -72,10 +70,7 @@ impl Preallocator {
         self.shared.changed.notify_all();
     }
 
-    /// Takes the preallocated segment. Waits if its allocation is still in progress.
-    ///
-    /// # Errors
-    /// The allocation failed, so the log has no space left.
+    /// Takes the preallocated segment, and waits for it if necessary. An error means that the log has no space left.
     pub(super) fn take(&self) -> io::Result<PreallocatedSegment> {
         let is_pending = |state: &mut State| state.ready.is_none() && state.last_error.is_none();
         let guard = self.shared.changed.wait_while(self.shared.lock(), is_pending);

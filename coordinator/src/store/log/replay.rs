@@ -14,7 +14,6 @@ use super::{
     format::{self, BatchRead, HEADER_BLOCK, Kind, SECTOR},
 };
 
-/// The position in the log that a replay has reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Position {
     /// The last batch that was replayed.
@@ -36,7 +35,6 @@ pub(super) struct SegmentEnd {
     pub(super) is_torn: bool,
 }
 
-/// Corruption in a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Corruption {
     /// The byte offset in the segment.
@@ -45,9 +43,7 @@ pub(super) struct Corruption {
 }
 
 /// Passes each change in a segment to `apply`, in order, and advances `position`. A value of `None` is a deletion.
-///
-/// # Errors
-/// A valid batch is out of sequence, or follows an unreadable one.
+/// Fails if a valid batch is out of sequence, or follows an unreadable one.
 pub(super) fn replay<'a>(
     key: &Key,
     bytes: &'a [u8],

@@ -67,7 +67,6 @@ impl Borrow<[u8]> for MapEntry {
 
 type Shard = BTreeSet<MapEntry>;
 
-/// An ordered map from keys to values.
 #[derive(Debug, Default)]
 pub(super) struct ReplayMap {
     /// The keys for which `is_even` is true. `odd` has the others.
@@ -75,7 +74,6 @@ pub(super) struct ReplayMap {
     odd: Shard,
 }
 
-/// Collects changes into pages, and sends them to a shard's thread.
 struct ShardQueue<'a> {
     page: Vec<Change<'a>>,
     sender: mpsc::SyncSender<Vec<Change<'a>>>,

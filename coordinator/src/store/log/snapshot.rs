@@ -26,7 +26,6 @@ const READ_BYTES: usize = 1 << 20;
 /// A callback that receives a key and its new value, or `None` for a deletion.
 type VisitChange<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> Result<(), StoreError> + 'a;
 
-/// The segments of the log up to `last_batch`.
 #[derive(Debug)]
 pub(super) struct LogSnapshot {
     identity: Identity,

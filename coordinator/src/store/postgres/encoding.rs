@@ -36,7 +36,6 @@ pub(super) fn encode(changes: &[Change]) -> Result<Vec<u8>, StoreError> {
     Ok(encoded)
 }
 
-/// Decodes the changes of a batch. Returns `None` if the value is corrupt.
 pub(super) fn decode(mut encoded: &[u8]) -> Option<Vec<ChangeRef<'_>>> {
     let checksum = take_u32(&mut encoded)?;
     if checksum != crc32fast::hash(encoded) {

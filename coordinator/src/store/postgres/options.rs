@@ -7,7 +7,6 @@ use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 
 use crate::config::{Config, ConfigError};
 
-/// The default of [`PostgresOptions::slack_bytes`].
 const SLACK_BYTES: u64 = 16 << 20;
 
 /// The location, credentials and timeouts of a PostgreSQL store.

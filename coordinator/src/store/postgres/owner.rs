@@ -96,8 +96,7 @@ pub(super) struct LogEnd {
     pub(super) nonce: LoadNonce,
 }
 
-/// The owner row and the end of the log, as one statement read them from a primary. `None` means that the row is
-/// absent.
+/// The owner row and the end of the log, as one statement read them from a primary. An absent row is `None`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Observation {
     pub(super) owner: Option<Owner>,

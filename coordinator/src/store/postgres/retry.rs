@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use ratified_cluster::machine::retry_delay;
 use tokio::sync::watch;
 
-/// How long an operation is retried.
 #[derive(Debug, Clone)]
 pub(super) enum RetryPolicy {
     /// Retry once, which replaces a stale connection.
@@ -17,7 +16,6 @@ pub(super) enum RetryPolicy {
     UntilStopped(watch::Receiver<bool>, Duration),
 }
 
-/// The retry state of one operation.
 #[derive(Debug)]
 pub(super) struct Attempts<'a> {
     policy: &'a RetryPolicy,

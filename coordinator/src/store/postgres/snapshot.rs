@@ -14,8 +14,7 @@ pub(super) struct LogSnapshot {
     pub(super) tables: Tables,
     /// This coordinator's fencing token and the last batch of the log, as of the snapshot.
     pub(super) ownership: Ownership,
-    /// Never read. The store checks this `Arc`'s reference count, and deletes no batches while a snapshot holds a
-    /// clone.
+    /// Never read. The store checks the reference count, and deletes no batches while a snapshot holds a clone.
     pub(super) _pin: Arc<()>,
 }
 

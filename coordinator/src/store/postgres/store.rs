@@ -85,8 +85,7 @@ impl PostgresStore {
         Ok(observation.and_then(|observation| observation.owner))
     }
 
-    /// Replaces the owner row with the one that `next_owner` derives from it. Starts over if another process changes
-    /// the row first.
+    /// Replaces the owner row with the result of `next_owner`. Starts over if another process changes the row first.
     pub(crate) fn take_ownership<E: From<StoreError>>(
         &mut self,
         next_owner: impl Fn(Option<Owner>) -> Result<Owner, E>,

@@ -28,7 +28,6 @@ use super::{
 };
 use crate::store::{StoreError, StoreStatus};
 
-/// The order in which the log is read.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Order {
     OldestFirst,
@@ -139,15 +138,13 @@ impl Tables {
         Ok(observation)
     }
 
-    /// Checks that this process still owns the store and that no write is lost. Returns the end of the log, or `None`
-    /// if the log is empty.
+    /// Checks that this process still owns the store and that no write is lost. Returns the end of the log, if any.
     pub(super) fn check_ownership(&mut self, ownership: &Ownership) -> Result<Option<LogEnd>, AttemptError> {
         let observation = self.observe(ownership.last_batch())?.unwrap_or_default();
         ownership.check(&observation)?;
         Ok(observation.end)
     }
 
-    /// Creates the tables, and the schema if necessary.
     pub(super) fn create(&mut self) -> Result<(), AttemptError> {
         // `CREATE SCHEMA IF NOT EXISTS` needs the privilege even if the schema exists.
         let has_schema = !self.connection.query(HAS_SCHEMA, &[(&self.options.schema, Type::TEXT)])?.is_empty();
@@ -192,8 +189,7 @@ impl Tables {
         }
     }
 
-    /// Durably appends the batch `end`, which must follow the last batch of `ownership`. Also succeeds if an earlier
-    /// attempt has appended it.
+    /// Durably appends the batch `end`, which must follow the last batch of `ownership`. A retry also succeeds.
     pub(super) fn append(&mut self, ownership: &Ownership, end: &LogEnd, changes: &[u8]) -> Result<(), AttemptError> {
         let owner = OwnerColumns::of(&ownership.owner);
         let batch = end.batch.cast_signed();
@@ -235,6 +231,7 @@ impl Tables {
         visit: &mut VisitBatch<'_>,
     ) -> Result<(), StoreError> {
         let retry = RetryPolicy::For(self.options.retry_timeout);
+        // An empty log gives the empty range `1..=0`.
         let mut unread = ownership.end.map_or(1, |end| end.needs_from)..=ownership.last_batch();
         let mut missing_batch = None;
         while !unread.is_empty() && missing_batch.is_none() {
@@ -278,7 +275,6 @@ impl Tables {
 }
 
 impl Order {
-    /// Removes and returns the next batch number from the start or the end of `range`.
     fn take_next(self, range: &mut RangeInclusive<u64>) -> Option<u64> {
         match self {
             Self::OldestFirst => range.next(),
@@ -291,7 +287,6 @@ fn query_range(connection: &mut Connection, sql: &str, range: &RangeInclusive<u6
     connection.query(sql, &[(&range.start().cast_signed(), Type::INT8), (&range.end().cast_signed(), Type::INT8)])
 }
 
-/// An [`Owner`] converted to the SQL types of its columns.
 struct OwnerColumns {
     store_id: Uuid,
     state: &'static str,

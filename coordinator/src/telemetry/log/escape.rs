@@ -48,7 +48,6 @@ pub(super) fn quote(line: &mut String, text: &str) {
         line.push_str(text);
         line.push('"');
     } else {
-        // Writing to a string cannot fail.
         let _ = write!(line, "{text:?}");
     }
 }

@@ -21,7 +21,6 @@ const LOG_TARGET: &str = "ratified_coordinator::log::lines";
 /// waking the thread for each would cost more than the line itself.
 const LINGER: Duration = Duration::from_millis(5);
 
-/// The number of lines that this process has dropped.
 static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// Returns how many lines this process has dropped, because the queue was full or a write failed.
@@ -56,9 +55,6 @@ pub(super) struct LineQueue(Arc<Shared>);
 
 impl LineQueue {
     /// Creates a queue of at most `max_bytes`, and starts the log thread, which writes the queued lines to `out`.
-    ///
-    /// # Errors
-    /// Fails if the thread cannot be started.
     pub(super) fn start(out: impl Write + Send + 'static, max_bytes: usize, format: LogFormat) -> io::Result<Self> {
         let queue = Self(Arc::new(Shared { state: Mutex::default(), changed: Condvar::new(), max_bytes, format }));
         let thread_queue = queue.clone();

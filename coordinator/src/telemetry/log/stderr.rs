@@ -21,12 +21,10 @@ const LOG_TARGET: &str = "ratified_coordinator::log::output";
 
 /// The log level if [`FILTER_VARIABLE`] is unset, empty or invalid.
 const DEFAULT_LEVEL: LevelFilter = LevelFilter::INFO;
-/// The environment variable that holds the log filter.
 const FILTER_VARIABLE: &str = "RUST_LOG";
 /// How long an exiting process waits for queued lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The queue in front of stderr. It is set by [`log_to_stderr`].
 static STDERR_QUEUE: OnceLock<LineQueue> = OnceLock::new();
 
 /// Writes this process's log events and panics to stderr, from a dedicated thread. Only the first call has an effect.

@@ -23,7 +23,6 @@ use tracing::{
 
 use super::{escape, escape::LogFormat, queue::LineQueue};
 
-/// The name of the field in which `tracing` passes an event's message.
 const MESSAGE_FIELD: &str = "message";
 
 /// A subscriber that queues one line for every event. Filtering is left to a layer in front of it.

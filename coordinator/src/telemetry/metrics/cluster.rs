@@ -94,7 +94,6 @@ impl HealthMetrics {
 }
 
 impl ClusterMetrics {
-    /// Registers the cluster metrics with `recorder`, all at zero.
     pub(super) fn new(recorder: &Arc<PrometheusRecorder>) -> Self {
         metrics::with_local_recorder(&**recorder, || Self::register(recorder))
     }
@@ -160,12 +159,10 @@ impl ClusterMetrics {
         counter.increment(1);
     }
 
-    /// Counts a request that has to wait because its partition has no owner.
     pub(crate) fn record_wait_for_owner(&self) {
         self.waits_for_owner.increment(1);
     }
 
-    /// Counts a partition that this coordinator released unexpectedly.
     pub(crate) fn record_partition_failure(&self, failure: PartitionFailure) {
         let counter = match failure {
             PartitionFailure::LostOwnership => &self.lost_ownerships,
@@ -196,7 +193,6 @@ impl ClusterMetrics {
         log_sizes.insert(partition, (Arc::downgrade(store), log_size));
     }
 
-    /// Records the database size that etcd reported, and the configured quota.
     #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
     pub(crate) fn set_etcd_size(&self, size: &DbSize, quota: u64) {
         self.db_total.set(size.total as f64);

@@ -113,10 +113,8 @@ impl HttpMetrics {
         }
     }
 
-    /// Counts a response. `code` is its error code if the request was rejected.
-    ///
-    /// `route` is an index into the `paths` that `new` was given. `new` appends one entry for unknown paths, so their
-    /// index is the number of `paths`.
+    /// Counts a response. `code` is its error code if the request was rejected. `route` is an index into the `paths`
+    /// that `new` was given, and the index after the last one stands for an unknown path.
     pub(crate) fn record_response(&self, route: usize, method: &str, status: u16, code: Option<Code>) {
         let method_index = METHODS.iter().position(|known| *known == method).unwrap_or(METHODS.len() - 1);
         let status_index = STATUSES.iter().position(|(known, _)| *known == status).unwrap_or(STATUSES.len() - 1);
@@ -140,22 +138,18 @@ impl HttpMetrics {
         OpenConnection(self.connections.clone())
     }
 
-    /// Counts a connection that was closed at once, because its address has too many connections.
     pub(crate) fn record_rejected_connection(&self) {
         self.connections.rejected.increment(1);
     }
 
-    /// Counts a failure to accept a connection.
     pub(crate) fn record_accept_error(&self) {
         self.connections.accept_errors.increment(1);
     }
 
-    /// Counts a TLS handshake that failed or timed out.
     pub(crate) fn record_tls_failure(&self) {
         self.connections.tls_failures.increment(1);
     }
 
-    /// Records the latency of a request to the route with this index.
     pub(crate) fn record_latency(&self, route: usize, status: u16, duration: Duration) {
         if let Some(route) = self.routes.get(route) {
             route.latencies.record(status, duration);
@@ -164,7 +158,6 @@ impl HttpMetrics {
 
     /// Appends the latency histograms in the Prometheus text format.
     pub(super) fn render_latencies(&self, text: &mut String) {
-        // Writing to a string cannot fail.
         let _ = latency::render(self.routes.iter().map(|route| (route.path, &route.latencies)), text);
     }
 

@@ -28,7 +28,6 @@ const BUCKET_BOUNDS: [(u64, &str); 12] = [
 ];
 const STATUS_CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
 
-/// The histogram of one route and status class.
 #[derive(Default)]
 struct Series {
     /// The number of requests in each bucket, not cumulative. The last bucket is for latencies above all bounds.

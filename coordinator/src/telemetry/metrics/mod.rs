@@ -104,12 +104,10 @@ type CounterRow = (Counter, fn(&Stats) -> u64);
 /// A gauge, and the function that computes its value from the state machine's statistics.
 type GaugeRow = (Gauge, fn(&Stats, &Gauges) -> f64);
 
-/// The metrics of one coordinator.
 pub(crate) struct Metrics {
     handle: PrometheusHandle,
     recorder: Arc<PrometheusRecorder>,
     process: ProcessMetrics,
-    /// The HTTP server's requests and connections.
     pub(crate) http: HttpMetrics,
     /// Set only in an etcd cluster.
     cluster: OnceLock<ClusterMetrics>,
@@ -235,7 +233,6 @@ impl Metrics {
         }
     }
 
-    /// Registers the additional metrics of an etcd cluster.
     pub(crate) fn enable_cluster_metrics(&self) {
         self.cluster.get_or_init(|| ClusterMetrics::new(&self.recorder));
     }
@@ -251,14 +248,12 @@ impl Metrics {
         stores.iter().filter_map(Weak::upgrade).any(|store| store.is_low_on_space())
     }
 
-    /// Records the size of a batch that was submitted to the store.
     #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
     pub(crate) fn record_batch(&self, requests: usize, bytes: usize) {
         self.batch_requests.record(requests as f64);
         self.batch_bytes.record(bytes as f64);
     }
 
-    /// Records how long a batch took to be written and synced.
     pub(crate) fn record_sync(&self, duration: Duration) {
         self.sync_seconds.record(duration.as_secs_f64());
         self.run_upkeep_if_due();
@@ -298,7 +293,6 @@ impl Metrics {
         *self.final_stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records how long the store took to load.
     pub(crate) fn record_load(&self, duration: Duration) {
         self.load_seconds.set(duration.as_secs_f64());
     }
@@ -315,22 +309,18 @@ impl Metrics {
         }
     }
 
-    /// Records whether the last reload of the token and certificate files succeeded.
     pub(crate) fn record_reload(&self, is_success: bool) {
         self.reload_success.set(f64::from(is_success));
     }
 
-    /// Records whether the store can be reached.
     pub(crate) fn set_store_up(&self, is_up: bool) {
         self.store_up.set(f64::from(is_up));
     }
 
-    /// Records whether the coordinator listens on a non-loopback address with TLS or authentication disabled.
     pub(crate) fn set_insecure_listener(&self, is_exposed: bool) {
         self.insecure_listener.set(f64::from(is_exposed));
     }
 
-    /// Records when the server's TLS certificate expires.
     #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
     pub(crate) fn set_certificate_expiry(&self, unix_seconds: u64) {
         let help = "Expiry of the server certificate, in Unix time.";

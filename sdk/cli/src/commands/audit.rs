@@ -1,7 +1,6 @@
 //! `ratify audit`: prints the audit log, which has a record for each operator action, such as `ratify resolve`.
 //!
-//! In a record, `by` is the operator. `before` and `after` are the states of the
-//! action's subject, such as a transaction.
+//! In a record, `by` is the operator. `before` and `after` are the states of the subject, such as a transaction.
 
 use ratified_protocol::{AuditActor, AuditItem, Escaped, Subject};
 use ratified_runtime::{CoordinatorApi, spi::AuditStart};
@@ -15,7 +14,6 @@ use crate::{
     text::{Table, format_time, or_dash},
 };
 
-/// Prints one page of the log as a table.
 pub(crate) async fn run(
     api: &CoordinatorApi,
     printer: Printer,

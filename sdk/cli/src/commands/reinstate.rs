@@ -16,10 +16,8 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let request = ReinstateRequest { reason: Some(action.reason.clone()), actor: action.actor() };
     let dry_run_response = api.dry_run().reinstate(participant, &request).await?;
-    // The response's `dry_run` field is the coordinator's preview of the effect.
     let preview = dry_run_response.dry_run.as_deref();
-    // `confirm` shows the dry run's preview and has the operator type the given word. It returns `false` if there is
-    // nothing to send: with `--dry-run`, or if the action would change nothing.
+    // `confirm` prompts the operator. It returns `false` with `--dry-run`, or if the action would change nothing.
     if !action.confirm(printer, &dry_run_response, preview, participant.as_str(), "REINSTATE")? {
         return Ok(());
     }

@@ -38,8 +38,7 @@ async fn resolve_one(
     let dry_run_response = api.dry_run().resolve(client, txn_id, &request).await?;
     let preview = dry_run_response.dry_run.as_deref();
     let subject = format!("{client} {txn_id}");
-    // `confirm` shows the dry run's preview and has the operator type the given word. It returns `false` if there is
-    // nothing to send: with `--dry-run`, or if the action would change nothing.
+    // `confirm` prompts the operator. It returns `false` with `--dry-run`, or if the action would change nothing.
     if !args.action.confirm(printer, &dry_run_response, preview, &subject, args.outcome.confirmation_word())? {
         return Ok(());
     }
@@ -79,7 +78,6 @@ async fn resolve_matching(
     args: &ResolveArgs,
     mut request: ResolveRequest,
 ) -> Result<(), Failure> {
-    // Find the matching transactions among the stuck ones, and check their number.
     let expected = args.expect.unwrap_or_default();
     let older_than = args.older_than.unwrap_or_default();
     let is_prepared = |item: &StuckItem| item.txn.state == TxnState::Prepared;

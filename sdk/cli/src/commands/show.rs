@@ -39,7 +39,6 @@ async fn show_txn(api: &CoordinatorApi, printer: Printer, client: &ClientName, t
     printer.print(&txn, |txn| {
         let mut text = txn_details(txn).to_string();
         if let Some(item) = stuck_item {
-            // Writing to a string cannot fail.
             let _ = write!(text, "\n{}", stuck::format_next_steps(&[item]));
         }
         text
@@ -122,7 +121,6 @@ async fn show_client(api: &CoordinatorApi, printer: Printer, name: &ClientName) 
 
 fn format_client(view: &ClientView) -> String {
     let mut text = clients::table(view.client.as_slice()).to_string();
-    // Writing to a string cannot fail.
     let _ = match view.unfinished.items.as_slice() {
         [] => writeln!(text, "\nno unfinished transactions"),
         items => write!(text, "\nunfinished:\n{}", txns::table(items)),

@@ -26,7 +26,6 @@ pub(super) fn format_overview(overview: &OverviewResponse, url: &str) -> String 
     let uptime = format_duration(overview.serving_for_ms);
     // `Escaped` escapes control characters in text from the coordinator.
     let mut text = format!("{url}: {readiness}, version {}, up for {}\n", Escaped(&overview.version), uptime);
-    // Writing to a string cannot fail.
     for warning in &overview.warnings {
         let _ = writeln!(text, "warning: {}", Escaped(warning));
     }

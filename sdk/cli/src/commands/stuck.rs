@@ -96,8 +96,7 @@ fn format_waiting_for(item: &StuckItem) -> String {
             Some(sink) => format!("its job to settle it in {sink}"),
             None => "its job to commit".to_owned(),
         },
-        // As in RocketMQ's check-back, the coordinator requests the outcome from the group of processes that sent the
-        // transaction.
+        // As in RocketMQ's check-back, the coordinator requests the outcome from the transaction's producer group.
         Some(WaitsForKind::Check) => {
             let group = item.txn.check_back.as_ref().map_or("its group", |check_back| check_back.group.as_str());
             format!("a check result from {group}")
@@ -149,7 +148,6 @@ pub(super) fn format_next_steps(items: &[StuckItem]) -> String {
     let mut text = String::from("next steps, safest first:\n");
     for step in steps {
         let kind = step.choice.choice.to_string();
-        // Writing to a string cannot fail.
         let _ = writeln!(text, "  {kind:<9}  {}", Escaped(&step.choice.description));
         if let Some(command) = step.command() {
             let _ = writeln!(text, "             {command} --reason TEXT");

@@ -255,7 +255,6 @@ impl Permissions {
     }
 }
 
-/// Checks a permission that is not tied to a name.
 const fn check_flag(permission: Permission, is_granted: bool) -> Result<(), MissingPermission> {
     if is_granted { Ok(()) } else { Err(MissingPermission::any(permission)) }
 }

@@ -1,9 +1,4 @@
 //! Serde helpers for the protocol's JSON. They depend on none of the protocol's types.
-//!
-//! * `maybe_known.rs`: an enum value in a response, which a newer coordinator may have added.
-//! * `unique_keys.rs`: rejects an object with a duplicate key.
-//! * `bounded.rs`: stops parsing an array at its limit.
-//! * `from_str.rs`: parses a string without copying it.
 
 mod bounded;
 mod from_str;

@@ -119,7 +119,6 @@ impl Gateway {
         .await
     }
 
-    /// Returns the number of members in the etcd cluster.
     pub(crate) async fn member_count(&self) -> Result<usize, EtcdError> {
         #[derive(Deserialize)]
         struct List {

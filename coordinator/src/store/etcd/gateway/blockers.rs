@@ -10,14 +10,12 @@ use tokio::sync::watch;
 #[derive(Debug, Default)]
 pub(super) struct Blockers(watch::Sender<Vec<String>>);
 
-/// Removes its cause from the list when dropped.
 pub(super) struct BlockerGuard<'a> {
     list: &'a Blockers,
     cause: String,
 }
 
 impl Blockers {
-    /// Adds a cause, which stays in the list until the guard is dropped.
     pub(super) fn add(&self, cause: String) -> BlockerGuard<'_> {
         self.0.send_modify(|causes| causes.push(cause.clone()));
         BlockerGuard { list: self, cause }

@@ -103,10 +103,7 @@ impl Gateway {
     }
 
     /// Polls all endpoints until enough of them agree on a cluster for the store at `keys`, and pins that cluster.
-    /// Writes nothing.
-    ///
-    /// # Errors
-    /// A [`GatewayError`] is permanent. [`MachineError::TimedOut`] means that too few endpoints responded.
+    /// Writes nothing. A `GatewayError` is permanent. `MachineError::TimedOut` means that too few endpoints responded.
     pub(crate) async fn discover<E>(&self, keys: &Keys, timeout: Duration) -> Result<(), E>
     where
         E: From<GatewayError> + From<MachineError>,

@@ -57,7 +57,6 @@ pub struct GatewayOptions {
 }
 
 impl GatewayOptions {
-    /// Takes the connection settings from the configuration.
     pub(crate) fn from_config(config: &EtcdConfig) -> Self {
         let password_file = config.password_file.clone().filter(|_| !config.user.is_empty());
         Self {
@@ -259,10 +258,7 @@ impl Gateway {
         Self::from_parts(self.transport.clone(), self.members.clone(), self.pin.clone(), self.current_cursor())
     }
 
-    /// Reloads the CA, certificate and key files if they have changed. Blocks while it reads them.
-    ///
-    /// # Errors
-    /// A file is unusable. The previous certificates stay in use.
+    /// Reloads the TLS files if they have changed, with blocking reads. After an error, the old ones stay in use.
     pub(crate) fn reload_tls(&self) -> Result<(), String> {
         self.transport.reload().map_err(|error| format!("TLS files for etcd: {error}"))
     }
