@@ -46,7 +46,7 @@ pub enum FileStep<'a> {
     Rename {
         /// The name of the file.
         file: &'a str,
-        /// The number of files that this commit has already published.
+        /// The file's position among those of its transaction.
         index: usize,
     },
     /// An abort removes a staged file.

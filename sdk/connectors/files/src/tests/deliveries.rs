@@ -188,7 +188,7 @@ async fn a_file_that_was_set_aside_for_its_text_is_read_once_an_encoding_is_decl
 
 #[tokio::test]
 async fn broken_json_before_the_position_does_not_stop_a_preview() {
-    let text = "{\"a\":1}{\"a\":,}\n{\"a\":3}\n";
+    let text = "{\"a\":\"x\"}{\"a\":,}\n{\"a\":\"z\"}\n";
     let (_dir, path) = file(text);
     let end = FilePosition { offset: text.len() as u64, lines: 3, crc32: crc32fast::hash(text.as_bytes()) };
     let mut source = FileSource::from(JsonLinesSource::<Map>::new(&path));

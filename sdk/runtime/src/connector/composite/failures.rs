@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::names::MemberName;
-use crate::error::{Cause, Certainty, ErrorScope, SinkError};
+use crate::error::{Cause, Certainty, ErrorScope, MayBeStale, SharedTransaction, SinkError};
 
 #[derive(Debug, Default)]
 pub(super) struct Failures(Vec<(MemberName, SinkError)>);
@@ -76,14 +76,24 @@ pub(super) fn named<T>(member: &MemberName, result: Result<T, SinkError>) -> Res
         SinkError::Retry { after, certainty, .. } => {
             SinkError::Retry { after, certainty, cause: Cause::new(describe(member, &error)) }
         }
+        _ if error.is_lost() => reworded(&error, Cause::lost(describe(member, &error))),
         SinkError::Rejected(_) => reworded(&error, Cause::new(describe(member, &error))),
     })
 }
 
-/// A permanent error with another message, and the same scope and record.
+/// A permanent error with another message. It keeps all that decides how a job handles it.
 fn reworded(error: &SinkError, cause: Cause) -> SinkError {
-    let reworded = SinkError::Rejected(cause).with_scope(error.scope());
-    error.record_index().into_iter().fold(reworded, SinkError::at_record)
+    let mut reworded = SinkError::Rejected(cause).with_scope(error.scope());
+    if let Some(index) = error.record_index() {
+        reworded = reworded.at_record(index);
+    }
+    if error.attached::<SharedTransaction>().is_some() {
+        reworded = reworded.attach(SharedTransaction);
+    }
+    if error.attached::<MayBeStale>().is_some() {
+        reworded = reworded.may_be_stale();
+    }
+    reworded
 }
 
 fn certainty_of(error: &SinkError) -> Option<Certainty> {
@@ -149,6 +159,15 @@ mod tests {
         assert!(is_lost(busy(1)));
         assert!(is_lost(SinkError::lost("gone too")));
         assert!(!is_lost(SinkError::unusable("denied")));
+    }
+
+    #[test]
+    fn the_error_of_one_member_keeps_what_a_job_acts_on() {
+        let of_member = |error| named::<()>(&"m".parse().unwrap(), Err(error)).unwrap_err();
+        assert!(of_member(SinkError::lost("gone")).is_lost());
+        assert!(of_member(SinkError::shared_transaction("role")).attached::<SharedTransaction>().is_some());
+        let stale = of([SinkError::invalid_record("old").may_be_stale()]).before_decision().unwrap_err();
+        assert!(stale.attached::<MayBeStale>().is_some());
     }
 
     #[test]

@@ -91,7 +91,7 @@ async fn an_unwritable_directory_is_rejected_before_anything_is_staged() {
         let program = fixture.dir.path().join("program");
         fs::copy(std::env::current_exe().unwrap(), &program).unwrap();
         let mut child = std::process::Command::new(&program);
-        child.args(["files::sink::tests::directories::child_of_another_user", "--exact", "--ignored"]);
+        child.args(["sink::tests::directories::child_of_another_user", "--exact", "--ignored"]);
         if let Some(user) = user {
             user.run(&mut child);
         }

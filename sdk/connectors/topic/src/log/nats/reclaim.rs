@@ -84,7 +84,10 @@ impl NatsLog {
             // `base` is the lane's last frame before the cut. The purge removes the frames before it.
             let Some(base) = self.last_frame(name, Some(cut.min(head.next()))).await? else { continue };
             self.write_note(&Note::Base { at: base.at, fence: lane.state.fence() }).await?;
-            self.api.call_stream("PURGE", &json!({"filter": base.subject, "seq": base.at})).await?;
+            // With a `seq` of 1, NATS would purge the whole lane.
+            if base.at.as_u64() > 1 {
+                self.api.call_stream("PURGE", &json!({"filter": base.subject, "seq": base.at})).await?;
+            }
         }
         // Also purge superseded values from the lanes that hold the jobs' key-value records (`claims.rs`).
         for claims in ClaimLane::list_all(self).await? {

@@ -201,6 +201,23 @@ async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn freeing_space_keeps_the_unread_messages_of_the_lane_that_starts_the_stream() {
+    let nats = start_with_limits(1, "max_file: 1MB");
+    let topic = connect(&nats).await;
+    // This lane has the stream's first frame, and no other before the cut.
+    topic.sink().committer().await.unwrap().fence(&client(), Epoch::FIRST).await.unwrap();
+    let cut = topic.log().bounds().await.unwrap().next;
+    assert_eq!(cut.as_u64(), 2);
+    let handle = stage(&topic, &txn(1), &["unread"]).await;
+    commit(&topic, &txn(1), &handle).await;
+
+    topic.log().reclaim(Some(cut)).await.unwrap();
+    let mut reader = topic.reader().until_end();
+    reader.seek(None).await.unwrap();
+    assert_eq!(read(&mut reader).await, ["unread"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_limits_are_checked_at_connect_and_respected() {
     let nats = start_with_limits(1, "max_file: 10MB, max_bytes_required: true");
     // A stream of 1 GiB exceeds the account's quota, but one of 2 MiB fits.
