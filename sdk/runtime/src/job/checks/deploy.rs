@@ -63,7 +63,8 @@ async fn check_takeover(
         }
         checked => checked?,
     };
-    // The heartbeat may be that of a dead copy, so the check must then reject nothing that could run.
+    // `None` means that no claim was found. A heartbeat alone may be that of a dead copy, so the check must then
+    // reject nothing that could run, and only a state that cannot be loaded counts.
     let checks_only_state = beside_claim.is_none();
     let inspector = match beside_claim {
         Some(inspector) => inspector,

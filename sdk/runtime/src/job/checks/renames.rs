@@ -79,6 +79,7 @@ async fn in_state_directory(
             let inspector = boxed(Inspector::new(&job.sink_builder(None))).await?;
             let found = inspector.inspect(&other.client).await?;
             let is_lost = found.problem.as_ref().is_some_and(RuntimeError::is_loss);
+            // The other name's output is gone and the destination is empty, so loading again duplicates nothing.
             let is_new = is_lost && own.last.is_none() && job.rows().await == Rows::None;
             return Ok((!is_new).then_some(OtherName { found, ..other }));
         }

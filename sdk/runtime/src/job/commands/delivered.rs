@@ -64,6 +64,8 @@ impl Memory {
             .encode(description))
     }
 
+    /// An entry proves a delivery only if no replay has followed it. A missing entry proves that the letter is new only
+    /// if the set has no gaps, and the job has not read the letter's input again.
     pub(super) fn classify(self, delivered: &Delivered, letter: &DeadLetter, is_outdated: bool) -> Verdict {
         let (key, content) = identity(letter);
         // It may have been sent from a copy without its id.

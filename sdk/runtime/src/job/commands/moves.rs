@@ -41,7 +41,8 @@ pub(super) struct Move {
     pub(super) repair: Option<Repair>,
     /// Whether committed input is read again although the destination may have its output.
     repeats: bool,
-    /// `Some` if the input of the commits after this one is read again, which outdates their dead letters.
+    /// `Some` if the input of the commits after this one is read again, which outdates their dead letters. `Some(None)`
+    /// means all commits.
     pub(super) replays_after: Option<Option<TxnId>>,
     /// Whether the old position accounts for input that may be gone. The new one need not.
     forgets_input: bool,
@@ -89,6 +90,8 @@ enum Applied {
     UntilLostCommit(ClientName),
 }
 
+/// `discards_pending` drops the decided commits that are unpublished, because their input is read again. `adopts` is
+/// the destination's commit that the job continues from.
 pub(super) fn repair(part: &Part, discards_pending: bool, adopts: Option<Published>) -> Option<Repair> {
     Some(Repair::of(&part.found, discards_pending, adopts))
 }
@@ -285,6 +288,7 @@ impl Operator {
         planned.notes.into_iter().for_each(|other| notes.adopt(*other));
         notes.failing_input = None;
         notes.sample = part.source.as_mut().and_then(|source| source.line_sample().cloned());
+        // Once the output may have rows whose input is gone, no later move clears that mark.
         notes.has_other_input = notes.has_other_input.max(Some(planned.forgets_input));
         let newest = part.found.last_txn().max(part.found.newest_record).max(part.found.newest_visible);
         planned.replays_after.zip(newest).into_iter().for_each(|(after, through)| notes.replay(after, through));
@@ -337,7 +341,8 @@ impl Operator {
         Ok(planned.or_else(|| (part.found.pending > 0).then(finishing)))
     }
 
-    /// Encodes a source's move, together with the state that belongs to the new position.
+    /// Encodes a source's move, together with the state that belongs to the new position. `starts_over` drops the
+    /// stored state, as `seek --to start` does.
     pub(super) async fn plan_move(
         &mut self,
         part: &mut Part,

@@ -235,6 +235,8 @@ impl Operator {
             part.resolved = None;
             part.is_lead = false;
             part.found = inspector.inspect(&part.client).await?;
+            // `other_job` is set if the stored position belongs to other tables or topics than this sink's. Only
+            // `accept --force` may carry it over, and only to a sink that passes its start checks.
             let is_move = *command == Command::Accept && self.request.options.is_forced;
             if let Some(reason) = part.found.other_job.clone().filter(|_| !is_move) {
                 return Err(JobError::Command(format!("nothing was changed: {}", advice::other_targets(&reason))));
@@ -267,6 +269,7 @@ impl Operator {
         }
         let has_state = |part: &Part| part.found.item.is_some() || part.other_sink.is_some();
         parts.retain(|part| part.source.is_some() || has_state(part) || part.found.problem.is_some());
+        // `reset` removes all positions, so it needs none of them resolved.
         self.resolve_shared(parts).or_else(|error| if *command == Command::Reset { Ok(()) } else { Err(error) })
     }
 

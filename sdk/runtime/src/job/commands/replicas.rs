@@ -201,6 +201,8 @@ impl Operator {
                 return Ok(Owner::Running);
             }
             if alive.is_empty() || Instant::now() >= deadline {
+                // A heartbeat that is stored unchanged shows silence once it has timed out, or once a live owner would
+                // have renewed it. If `LONGEST_WAIT` has cut the wait short, the owner counts as running.
                 let is_unchanged = copies.replicas.beats().iter().any(|beat| before.contains(beat));
                 return Ok(match (alive.is_empty(), is_unchanged) {
                     (true, false) if before.is_empty() => Owner::Absent,

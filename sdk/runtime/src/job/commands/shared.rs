@@ -106,7 +106,9 @@ impl<Src: Source> SharedPositions<Position> for Erased<Src> {
 /// What a return to the destination's last commits does about commits that it has lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Gaps {
+    /// `seek --to destination` reads their input again.
     Filled,
+    /// `accept` gives their output up.
     Kept,
 }
 
@@ -155,6 +157,7 @@ impl Operator {
             let opened = Unchanged::since(&part.found).fence(&builder, &part.client).await?;
             let mut prepared =
                 opened.unfinished.iter().filter(|txn| txn.state == MaybeKnown::Known(TxnState::Prepared));
+            // A prepared transaction that the inspection did not see could still move the position.
             if prepared.any(|txn| Some(txn.txn_id) != part.found.undecided) {
                 return Err(changed(&part.client));
             }

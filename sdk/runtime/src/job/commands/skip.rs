@@ -187,6 +187,7 @@ impl Operator {
                     permissions.passes_temporary = error.is_temporary();
                 }
                 Some(input) => permissions.inputs.push(input),
+                // No search names an input inside a source transaction, so one rehearsal ignores the boundaries.
                 None if !can_repeat.in_parts() && !was_searching && scope_of(&error).is_some() => {
                     ignores_boundaries = true
                 }

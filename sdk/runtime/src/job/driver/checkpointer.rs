@@ -27,8 +27,9 @@ const MAX_NOTE_BYTES: usize = 500;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Connection {
     Open,
-    /// A failed commit has already waited out its outage.
+    /// `settle` has reopened the sink after a failed commit. The next `wait_out` gets the same error, and skips that.
     Reopened,
+    /// A reopening is in progress, or has failed.
     Closed,
 }
 
@@ -80,6 +81,8 @@ impl Checkpoints for Checkpointer<'_> {
             self.runtime.notes().failing_input = None;
         }
         let checkpoint = Checkpoint { position: &encoded, recent, state: &state }.encode(&description);
+        // `Some` is a decided commit, whose output may not be visible yet. After an error, `settle` succeeds only if
+        // the commit took effect, and its reopening has then published it.
         let is_decided = match self.runtime.commit(&checkpoint).await {
             Ok(Some(txn_id)) => {
                 self.unacknowledged.push_back((Some(txn_id), position));
@@ -106,6 +109,7 @@ impl Checkpoints for Checkpointer<'_> {
             self.reporter.end_outage();
         }
         if let Some(saved) = saved {
+            // If the sink stores the position itself, even a commit without records reaches the destination.
             if is_decided {
                 self.state.track(&saved, totals.commits > 0 || self.runtime.tracks_position, self.runtime.unfinished());
             }
@@ -253,6 +257,7 @@ impl<'d> Checkpointer<'d> {
     /// The newest commit whose output has become visible since the last call.
     pub(super) fn take_visible(&mut self) -> Option<(Option<TxnId>, Position)> {
         let finished = self.runtime.finished();
+        // Commits become visible in the order of their ids. `None` sorts first, so an entry without an id counts.
         let visible = self.unacknowledged.partition_point(|(txn_id, _)| *txn_id <= finished);
         self.unacknowledged.drain(..visible).next_back()
     }

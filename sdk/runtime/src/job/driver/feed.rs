@@ -64,6 +64,7 @@ impl Producer for Transformer {
             return Ok(None);
         }
         let Some((mut read, records)) = self.reader.next().await? else { return Ok(None) };
+        // `Feed::pause` takes this lock to keep the transform idle during a search.
         let _gate = self.gate.lock().await;
         let started = Instant::now();
         if !self.stop.is_stopped() {

@@ -135,7 +135,8 @@ impl Allowance {
         self.permissions.failures_from.is_some_and(|first| first <= ordinal)
     }
 
-    /// The letter that replaces this input, if it is listed.
+    /// The letter that replaces this input, if it is listed. An input that is listed only for its rejected outputs gets
+    /// none, because it must still reach the state.
     pub(super) fn bypass(&self, ordinal: u64, letter: &DeadLetter) -> Option<DeadLetter> {
         let listed = self.permissions.inputs.iter().find(|input| input.is(ordinal, letter))?;
         if listed.is_output {
@@ -167,6 +168,8 @@ impl Allowance {
         is_wanted && !self.ignores_boundaries()
     }
 
+    /// Whether the rejected outputs of this input, or of a timer's call (ordinal `TIMER`), may be passed. An input that
+    /// no rehearsal has listed qualifies only in the real run, and only as the first thing that this run passes.
     pub(super) fn may_pass_outputs(&self, ordinal: u64) -> bool {
         let passed = &self.progress().passed;
         match passed.get(&ordinal) {
@@ -188,6 +191,7 @@ impl Allowance {
         }
     }
 
+    /// Whether the real run may pass this input after the sink has rejected it. A rehearsal must report it instead.
     pub(super) fn may_pass_rejected(&self, ordinal: u64) -> bool {
         self.rehearsal.is_none() && self.may_fail(ordinal) && !self.progress().passed.contains_key(&ordinal)
     }
@@ -201,6 +205,7 @@ impl Allowance {
         self.progress().passed.values().flat_map(|passed| passed.letters.clone()).collect()
     }
 
+    /// Whether the run has passed something, including as many listed inputs as `permissions` has.
     pub(in crate::job) fn has_passed(&self) -> bool {
         let passed = &self.progress().passed;
         let listed = self.permissions.inputs.len();

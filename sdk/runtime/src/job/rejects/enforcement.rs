@@ -34,6 +34,7 @@ impl Rejects {
         timing: Timing,
     ) -> Result<Option<RecentRejections>, JobError> {
         let load = self.load(timing);
+        // A search has postponed this first load, and `first_load` is the size at which to try again.
         if load == Load::First && timing.ended.is_none() && self.first_load > Some(open.records_in) {
             return Ok(None);
         }
@@ -56,6 +57,8 @@ impl Rejects {
         Topics::of(&self.runs, inputs, by_sink.keys().chain(diverted).copied())
     }
 
+    /// Returns the counts to store with the commit, `None` to postpone it, or the error that stops the job. `by_sink`
+    /// has the inputs that the sink has rejected.
     pub(super) fn enforce(
         &self,
         recent: RecentRejections,

@@ -59,6 +59,7 @@ pub(in crate::job) struct Inputs {
     copied_bytes: usize,
     /// Where the last reread ended, so that many rejections in one batch do not each read all of it.
     cursor: Option<(usize, Position)>,
+    /// A reread has moved the source, so `release` must seek back to the reader's position.
     has_rewound: bool,
     /// The inputs that this attempt has read before input 0.
     base: u64,
@@ -158,6 +159,7 @@ impl Inputs {
         self.copied_bytes
     }
 
+    /// Registers the next batch. Without `keeps_copies`, its copies are not kept, and a fetch that needs them fails.
     pub(in crate::job) fn push(&mut self, read: &mut ReadInfo, keeps_copies: bool) {
         let first = self.count();
         let inputs = first..first + read.count;
@@ -298,6 +300,7 @@ impl Inputs {
         if records.len() == inputs.len() { Ok((records, position)) } else { Err(differs()) }
     }
 
+    /// Seeks to `from` and reads `inputs` again. The first reread of a batch continues to its end, to verify that.
     async fn reread(&mut self, batch: &Span, inputs: Range<usize>, from: &Position) -> Result<Fetched, Cause> {
         if !self.can_repeat.in_parts() {
             return Err(Cause::new("it has boundaries, and does not implement copy_record"));

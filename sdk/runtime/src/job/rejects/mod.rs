@@ -327,6 +327,7 @@ impl Rejects {
         self.note(sink, sealed).await
     }
 
+    /// Keeps an error that a search can resolve or locate, and discards the transaction. Returns any other error.
     async fn note(&mut self, sink: &mut DynJobSink, staged: Result<(), RuntimeError>) -> Result<(), JobError> {
         let Err(error) = staged else { return Ok(()) };
         // Even an error of the sink gets one more attempt if that is safe for the transform: a new writer sees a

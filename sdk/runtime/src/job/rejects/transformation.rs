@@ -213,6 +213,7 @@ impl Transformation {
             letters.push(self.letter_for(&rejection)?);
         }
         let indexes: Vec<_> = rejected.keys().copied().collect();
+        // With state, an input's other outputs may belong to earlier inputs, so the letter is added to them.
         let keeps_outputs = self.traits().output_type.is_some();
         let emitted =
             if keeps_outputs { emitted.extend(&indexes, letters) } else { emitted.replace(&indexes, letters) };

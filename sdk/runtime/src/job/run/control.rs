@@ -40,6 +40,7 @@ struct View {
     has_read_flags: bool,
     /// When this copy learned of the last stop. Only later progress resolves it.
     stop_seen_at: Option<Instant>,
+    /// This copy has changed `flags.stop` and not stored it yet, so the stored one must not replace it.
     is_stop_unsaved: bool,
     /// This copy's stops since the job last made progress.
     stops: u32,

@@ -111,6 +111,7 @@ impl SplitPositions {
     pub async fn recover<P: DeserializeOwned>(&self, seen: &StoredPosition<P>) -> Result<StoredPosition<P>, JobError> {
         let epoch = self.0.recover(&seen.client, seen.revision.epoch).await?;
         let stored = self.read(&seen.client).await?;
+        // Another process has opened the client since, so the position may not be final.
         if stored.revision.epoch != Some(epoch) {
             return Err(RuntimeError::Contended { client: stored.client }.into());
         }
@@ -152,6 +153,7 @@ impl SplitPositions {
         // The commits of a running client move between the reads of an inspection.
         let second = self.0.inspect(client).await?;
         let is_running = revision(&first) != revision(&second) || second.is_held_by_owner();
+        // Opening the client either resolves the difference or fails with the job's own error.
         if is_suspect(&second) && (second.has_other_store || !is_running) {
             self.0.recover(client, revision(&second).epoch).await?;
         }

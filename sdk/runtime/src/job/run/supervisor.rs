@@ -105,8 +105,8 @@ impl Supervisor {
         let stop = self.driver.stop.clone();
         // An alert on an increase needs the series to exist before its first event.
         restarts_counter(client.as_str()).increment(0);
-        // `outage` is the failure that the next `open` recovers from. Commits may be unpublished until it has.
         let mut restarts = 0;
+        // The failure that the next `open` recovers from. A stop returns it, because commits may still be unpublished.
         let mut outage = None;
         loop {
             let started = Instant::now();
@@ -176,6 +176,7 @@ impl Supervisor {
         let follows_outage = self.driver.reporter.restarts > 0;
         let client = self.driver.client.clone();
         let attempt = self.driver.open().await?;
+        // A command writes its flags before it fences. So after `open`, this copy either sees them or gets fenced.
         if let Some(permit) = &self.permit {
             match permit.is_valid().await {
                 Ok(true) => {}

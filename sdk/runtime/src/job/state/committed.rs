@@ -153,6 +153,7 @@ impl CommittedState {
             states.into_iter().for_each(|state| state.reset());
             return Ok(());
         };
+        // A large snapshot is in memory only from `load` to the first restore. Later restores fetch it again.
         let snapshot = match last.reference {
             Some(reference) if last.snapshot.is_empty() => self.fetch(reference).await?,
             _ if last.snapshot.len() > MAX_KEPT_BYTES => std::mem::take(&mut last.snapshot),

@@ -30,6 +30,7 @@ impl<C: Checkpoints> Search<'_, C> {
             self.slots.put([group.portion()], vec![outputs]);
         }
         let stop = JobError::Rejected(rejection);
+        // If the piece cannot end there, it is not committed, so `skip` has passed none of this checkpoint.
         if self.shorten(end).await.is_err() {
             self.rejects.rewind_allowance();
             return Err(stop);

@@ -239,6 +239,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         while let Err(error) = self.stage_piece().await {
             self.blame(error).await?;
         }
+        // The rules of a first load apply only to a piece that is the whole checkpoint.
         let load = if self.piece.inputs.len() == self.groups.len() { load } else { Load::Established };
         let Some(recent) = self.check_budget(self.piece.inputs.end, load)? else {
             self.checkpoints.sink().discard().await?;
@@ -286,6 +287,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         }
     }
 
+    /// Runs a pass. `None` means that it is staged, and `Some` that the sink has given up the transaction.
     async fn probe(&mut self, inputs: Range<usize>) -> Result<Option<Failure>, Interrupt> {
         let may_omit = self.piece.is_provisional(inputs.end);
         let rejected = if may_omit { self.piece.known_rejections() } else { self.piece.bisected.clone() };
@@ -299,6 +301,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         }
     }
 
+    /// Reacts to a lost transaction: shortens the piece, or finds and rejects the input that has caused it.
     async fn narrow(&mut self, failure: Failure) -> Result<(), Interrupt> {
         let start = self.piece.inputs.start;
         self.piece.sent.get_or_insert(0);
@@ -356,6 +359,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
             return Err(Interrupt::Unhandled(input, error));
         }
         let previous = self.piece.bisected.range(..input).next_back().map(|(previous, _)| previous + 1);
+        // A second rejection is that of the input's dead letter, which nothing can replace.
         if self.piece.bisected.insert(input, error.clone()).is_some() {
             return Err(JobError::Rejected(self.rejection(input, error).await?).into());
         }

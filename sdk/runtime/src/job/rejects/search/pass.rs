@@ -148,7 +148,7 @@ impl<C: Checkpoints> Search<'_, C> {
         Err(Interrupt::Failed(Failure { error, end: self.reached, suspect: Some(end) }))
     }
 
-    /// Makes a dead letter stand for the input from now on.
+    /// Makes a dead letter stand for the input from now on. If that letter is rejected too, the job stops.
     async fn reject(&mut self, input: usize, error: RuntimeError) -> Result<(), Interrupt> {
         if !self.rejects.traits.has_letter_sink {
             return Err(Interrupt::Unhandled(input, error));
@@ -185,6 +185,7 @@ impl<C: Checkpoints> Search<'_, C> {
         self.reached = chunk.iter().fold(self.reached, |reached, input| reached.max(input + 1));
         let mut portions = Vec::with_capacity(chunk.len());
         let mut ends = Vec::with_capacity(chunk.len());
+        // The number of leading records that have passed `check_record`. `try_stage` advances it.
         let mut checked = 0;
         let mut sent = 0;
         for &input in chunk {
@@ -219,6 +220,7 @@ impl<C: Checkpoints> Search<'_, C> {
             group.is_checked |= end <= checked;
             group.is_present &= is_kept;
         }
+        // An inner error leaves the transaction usable. An outer one ends it.
         match staged {
             Ok(Ok(())) => {
                 written.records_out -= sifted.len() as u64;

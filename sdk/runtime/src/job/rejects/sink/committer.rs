@@ -1,4 +1,4 @@
-//! Applies a decision to both sinks.
+//! Applies a decision to both sinks, the output first. A handle has `letters` only if its transaction staged some.
 
 use std::sync::Arc;
 
@@ -23,6 +23,8 @@ pub(super) struct Committer {
 
 #[async_trait]
 impl DynCommitter for Committer {
+    /// For inspections that ask how far the output has come. Dead letters may survive a restore or a removal of the
+    /// output, so they must not count there.
     fn without_letters(&self) -> Option<Arc<dyn DynCommitter>> {
         self.letters.is_some().then(|| Arc::new(Self { output: self.output.clone(), letters: None }) as _)
     }
@@ -37,9 +39,12 @@ impl DynCommitter for Committer {
         let Some(part) = &handle.letters else { return Ok(output) };
         let missing = || SinkError::unusable("a pending transaction has dead letters; add the dead-letter sink again");
         let letters = self.letters.as_ref().ok_or_else(missing)?.commit(txn, part).await?;
+        // The commit counts as a replay (`Already`) only if neither sink had anything left to publish.
         Ok(if letters == Committed::Now { letters } else { output })
     }
 
+    /// An inspection repeats a commit to learn whether the output has it. It uses `without_letters`, whose `commit`
+    /// would fail for a handle with dead letters.
     async fn commit_output(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError> {
         self.output.commit(txn, &handle.typed::<JobHandle>().output).await
     }
@@ -52,6 +57,8 @@ impl DynCommitter for Committer {
         output.and(letters.abort(txn, handle.and_then(|handle| handle.letters.as_ref())).await)
     }
 
+    /// In a direct commit, the output's own transaction is the decision. Dead letters are always staged and follow that
+    /// decision, so their sink knows no outcome.
     async fn settle(&self, txn: &TxnContext, handle: &Handle) -> Result<Option<Outcome>, SinkError> {
         let handle: &JobHandle = handle.typed();
         self.output.settle(txn, &handle.output).await
@@ -67,6 +74,9 @@ impl DynCommitter for Committer {
         Ok(staged)
     }
 
+    /// A listed transaction is at least partly published. If only one sink can list, its ids are still returned, and a
+    /// missing id proves nothing. An empty list of that kind becomes `None` (unknown), because it would claim that
+    /// nothing is published.
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
         let output = self.output.list_visible(client).await?;
         let Some(letters) = &self.letters else { return Ok(output) };
@@ -90,6 +100,8 @@ impl DynCommitter for Committer {
         letters.fence(client, epoch).await
     }
 
+    /// The runtime writes its claim and commit records to *guarded* stores, and stops if they go missing. Users delete
+    /// dead letters freely, so that sink's stores are not guarded. They only learn of takeovers and restores.
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
         let letters = self.letters.iter().flat_map(|letters| letters.claims(client));
         let letters = letters.map(|claims| Claims { is_guarded: false, ..claims });

@@ -65,6 +65,7 @@ impl JobSinks {
         }
     }
 
+    /// Gives a job's previous sink the dead-letter sink of the present one.
     pub(in crate::job) fn with_letters_of(self, other: &Self) -> Self {
         Self { letters: other.letters.clone(), job: other.job.clone(), ..self }
     }
@@ -83,7 +84,8 @@ impl JobSinks {
 
     async fn letter_writer(&self) -> Result<Option<CompositeWriter<DeadLetter>>, SinkError> {
         let mut letters = OptionFuture::from(self.letters.as_ref().map(|sink| sink.writer())).await.transpose()?;
-        // A mismatched table must stop the job now, not at the first dead letter.
+        // A mismatched table must stop the job now, not at the first dead letter. An error of any other scope may
+        // concern only this sample.
         let mut sample = DeadLetter::new("line 1", "sample", "sample").with_line(1);
         sample.details.job.clone_from(&self.job);
         match letters.as_mut().map(|writer| writer.check_record(&sample)) {
@@ -107,7 +109,7 @@ impl DynSink for JobSinks {
         both.targets = output.targets;
         both.services.take_probes(&output.services);
         both.services.system_ids = output.services.system_ids;
-        // Users delete dead letters freely.
+        // Users delete dead letters freely, so the job's state must not be stored beside them.
         both.services.state_store = output.services.state_store;
         both
     }

@@ -44,8 +44,9 @@ fn of_letters(error: SinkError) -> SinkError {
     if error.scope() == ErrorScope::Capacity { error } else { error.with_scope(ErrorScope::Sink) }
 }
 
-/// The runtime would repeat `pre_commit` after a determinate error, but a failed write cannot be repeated. An index
-/// would be one among the letters.
+/// For a failed write of held letters inside `pre_commit`. The runtime repeats `pre_commit` after a determinate error,
+/// but that write cannot be repeated, so the error becomes indeterminate and ends the transaction. A record index is
+/// removed, because it counts letters and not inputs.
 fn ends_transaction(error: SinkError) -> SinkError {
     match error {
         SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },
@@ -79,6 +80,7 @@ fn locate(batch: &Parts, error: SinkError) -> SinkError {
 
 enum Call<'a> {
     Write,
+    /// With a list, the output sink may leave out rejected records and add them to it.
     Try(Option<&'a mut Rejected>),
 }
 
@@ -91,6 +93,7 @@ pub(super) struct Writer {
     /// In a direct commit, which the output's own transaction decides, letters wait here for `pre_commit`. Their sink
     /// may have to wait for a connection to the same database, and only a flushed transaction gives way to that.
     held: Option<Held>,
+    /// The open transaction has dead letters, held or written.
     has_letters: bool,
     is_output_flushed: bool,
 }
@@ -152,7 +155,8 @@ impl Writer {
         staged
     }
 
-    /// Stages the split batch. Dead letters go last, since they cannot be undone.
+    /// Stages the split batch. Dead letters go last, since they cannot be undone. The inner error rejects the batch and
+    /// leaves the transaction usable. The outer one ends the transaction.
     async fn stage(
         &mut self,
         txn: &TxnContext,

@@ -253,6 +253,7 @@ impl Lifecycle {
         (State::Candidate(obstacle), Action::Announce(self.scan()).into())
     }
 
+    /// Whether the copy may take the job. A single copy takes its first turn from any owner, but not from a command.
     fn is_free(&self, peers: &Peers) -> bool {
         if self.rules.is_standby {
             return peers.is_free;
@@ -291,6 +292,7 @@ impl Lifecycle {
         let retry_read =
             |state, error: JobError| (state, Step::with(Notice::Unreachable(error.to_string()), Action::Sleep));
         match state {
+            // A read that was to judge an earlier error has failed too, so that earlier error counts.
             State::Fenced(first) | State::StartFailed { error: first, has_waited: false } => exit(first),
             State::StartFailed { error: first, has_waited: true } => self.park(ParkingCause::Error(first)),
             State::Active if !self.rules.can_repeat_input => exit(error),
@@ -315,6 +317,7 @@ impl Lifecycle {
         if is_by_command { stand_down(Notice::Replaced) } else { exit(error) }
     }
 
+    /// Exits if another copy works, which halts the rollout. Otherwise this copy has nobody to protect, and parks.
     fn check_deploy(&mut self, error: JobError, has_waited: bool, peers: &Peers, flags: &Flags) -> Transition {
         // A copy that has ended can leave its claim, so only a commit shows that its holder is alive.
         if peers.has_only_claim() && !has_waited {
