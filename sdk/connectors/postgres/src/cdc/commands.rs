@@ -107,6 +107,7 @@ async fn is_own(settings: &Settings, control: &Control, slot: &Slot, committed: 
     if committed.slot != settings.slot || !slot.is_suitable {
         return Ok(false);
     }
+    // Before its first snapshot, a job commits a slot's name only if that slot is unused or `accept` has taken it over.
     if committed.lsn == Lsn::default() {
         return Ok(true);
     }

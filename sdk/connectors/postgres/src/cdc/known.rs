@@ -212,6 +212,7 @@ impl Known {
         for table in &catalog.tables {
             let now = KnownTable::of(table);
             let known = self.tables.entry(table.oid).or_insert_with(|| KnownTable::joined(table));
+            // The review has dealt with a replaced column. Forgetting the numbers keeps it from being found again.
             if known.replacement(&now).is_some() {
                 known.numbers = None;
                 known.columns.iter_mut().for_each(|column| column.number = None);
@@ -222,8 +223,9 @@ impl Known {
         }
     }
 
-    /// Notes a truncation of a published table by transaction `xid`, and returns whether that explains any file. A
-    /// truncation in a subtransaction has another id, which only a lenient caller overlooks.
+    /// Notes a truncation of a published table by transaction `xid`, and returns whether that explains any file. With
+    /// `is_strict`, only the files that `xid` wrote are explained. Otherwise all are if none matches, because a
+    /// truncation in a subtransaction has another id. A job is strict if it can copy a table instead of stopping.
     pub(super) fn explain_files(&mut self, oid: u32, xid: Option<u32>, catalog: &Catalog, is_strict: bool) -> bool {
         let needs_match = is_strict || catalog.storage_of(oid).any(|table| Some(table.version) == xid);
         let mut has_explained = false;

@@ -61,6 +61,7 @@ impl Memory {
         let Some(notes) = notes else { return Ok(()) };
         if let Some(tables) = notes.missed(position).await? {
             let reason = "the job ended before it had applied a migration";
+            // The doubt with OID 0 forces a span, even if the migration replaced no rows.
             self.doubts.extend(tables.into_iter().chain([0]).map(|oid| (oid, reason.to_owned())));
             self.is_history_behind = true;
         }
@@ -123,6 +124,7 @@ impl Memory {
         let is_awaited =
             inbox.borrow().iter().any(|request| request.is_verification() && hold.requests.contains(&request.id));
         let is_late = is_committed && hold.committed_at.get_or_insert_with(Instant::now).elapsed() >= HOLD;
+        // A verification removes its request once it has imported the snapshot.
         if let Some(hold) = self.hold.take_if(|_| is_late || !is_awaited) {
             hold.snapshot.release().await?;
         }

@@ -106,6 +106,7 @@ impl Repair {
         let mut control = Control::open(&self.settings.publication).await?.for_mirror(self.settings.feeds_mirror());
         for request in &mut self.requests {
             let is_gone = |pid| format!("NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid})");
+            // A request becomes a doubt. That of a verification has OID 0, and is withdrawn if its process is gone.
             match request.requester {
                 Some(pid) if control.is_true(&is_gone(pid)).await? => request.withdraw(),
                 _ => drop(self.doubts.insert(request.table, request.reason.clone())),
@@ -131,6 +132,7 @@ impl Repair {
         }
     }
 
+    /// Ends the span at a new snapshot. Returns `None` if DDL came in between, so that the caller must try again.
     async fn with_snapshot(&self, control: &mut Control) -> Result<Option<(Span, Option<Box<Snapshot>>)>, Cause> {
         control.require_slots(1).await?;
         let Some(mut frozen) = Frozen::begin(&self.settings, control, self.max_wait).await? else { return Ok(None) };
@@ -152,6 +154,7 @@ impl Repair {
         Ok(Some((span, Some(snapshot))))
     }
 
+    /// Reviews a catalog, and builds the span without its migration. `frozen` is the reading of its snapshot, if any.
     async fn examine(
         &self,
         control: &Control,

@@ -161,6 +161,7 @@ impl Review<'_> {
         self.catalog.containers(table).filter_map(|rows| attachment.proof(table.oid, &rows)).collect()
     }
 
+    /// A finding if the membership of the table or an ancestor has changed, so that the stream may lack some changes.
     fn moved(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
         let is_mirror = self.baseline.history.is_some();
         // A row filter takes effect when the table's schema leaves the publication.
@@ -179,6 +180,8 @@ impl Review<'_> {
         Some(Finding::gap(table.oid, text, digest(&cause.membership)))
     }
 
+    /// A finding if the table has a new file, unless the stream or another check accounts for that. Without `can_copy`,
+    /// a finding can stop the job, so weaker evidence is accepted than for a job that only has to copy the table.
     fn rewritten(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
         let has_altered_columns = old.versions != KnownTable::versions_of(table);
         if old.file == table.file || (old.file == EXPLAINED && !(self.can_copy && has_altered_columns)) {

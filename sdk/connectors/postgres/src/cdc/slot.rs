@@ -137,7 +137,8 @@ pub(super) async fn connect(settings: &Settings, control: &Control) -> Result<Co
     })
 }
 
-/// Creates a slot and returns its consistent point. The server first waits for all open writers in the cluster.
+/// Creates a slot and returns its consistent point. The server first waits for all open writers in the cluster. With
+/// `max_wait`, it fails with `Postponed` if it is blocked after that time.
 pub(super) async fn create(
     connection: &mut Connection,
     control: &Control,
@@ -187,7 +188,8 @@ pub(super) async fn create(
     }
 }
 
-/// Creates the job's slot, unless a snapshot that did not finish has left it.
+/// Creates the job's slot, unless a snapshot that did not finish has left it. A named job has checked in `seek` that an
+/// existing slot is its own. After a gap, the old slot is of no use and is replaced.
 pub(super) async fn ensure(settings: &Settings, control: &Control, connection: &mut Connection) -> Result<(), Cause> {
     let name = &settings.slot;
     let mut existing = Slot::released(&control.session, settings).await?;

@@ -80,6 +80,7 @@ impl Frozen {
         let is_copied = |table: &&Table| copied.iter().any(|copied| copied.oid == table.published_as);
         let is_unaltered = now.types == self.catalog.types
             && now.tables.iter().filter(is_copied).eq(self.catalog.tables.iter().filter(is_copied));
+        // DDL may be the reason why locking failed, so that error counts only if nothing was altered.
         if is_unaltered { locked.map(|_| true) } else { Ok(false) }
     }
 
@@ -130,6 +131,7 @@ impl Snapshot {
         // Fails for too many tables, before a slot exists that would retain WAL.
         Known::of(&catalog).encode()?;
         takeover::label(&settings, &control, &mut connection).await?;
+        // The job's slot is older than the snapshot, so it has every change after the snapshot.
         slot::ensure(&settings, &control, &mut connection).await?;
         for _ in 0..ATTEMPTS {
             let Some(mut frozen) = Frozen::begin(&settings, &control, None).await? else { continue };
@@ -208,6 +210,7 @@ impl Snapshot {
         );
         let facts = connection.query_one(&sql).await?;
         connection.allow_backpressure().await?;
+        // `truncates` is off for a mirror, whose migration discards the old rows.
         let mut snapshot = Box::new(Self {
             connection,
             tables,

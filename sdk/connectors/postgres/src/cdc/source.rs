@@ -125,6 +125,7 @@ pub struct CdcSource {
     phase: Phase,
     monitor: Option<Monitor>,
     memory: Memory,
+    /// The position at the last boundary that the job has received.
     position: CdcPosition,
     acknowledged: Lsn,
     bytes_read: u64,
@@ -338,6 +339,7 @@ impl CdcSource {
             return Err(error);
         }
         let can_retry = redo.is_some() || (error.is_temporary() && stream.can_reconnect(self.position.lsn));
+        // A new stream starts at the last boundary, and would repeat the records that the job has received since.
         if stream.is_inside || !can_retry {
             return Err(error);
         }
@@ -385,6 +387,7 @@ impl Source for CdcSource {
         self.memory.restart(self.settings.mirror.get(), self.position.lsn).await?;
         let needs_snapshot = self.position.lsn == Lsn::default();
         self.phase = if needs_snapshot && self.settings.job_key.is_some() {
+            // A committed position with the slot's name proves that the slot is this job's. See `Phase::Claiming`.
             if self.position.slot == self.settings.slot {
                 let control = Box::pin(Control::open(&self.settings.publication)).await?;
                 takeover::evict(&self.settings, &control, None).await?;

@@ -84,6 +84,7 @@ pub(super) struct Stream {
     pub(super) is_spent: bool,
     /// The last read was part of a span. Its records may still be in the batch after its end.
     pub(super) has_read_span: bool,
+    /// The job's position when this connection was opened.
     start: Lsn,
     opened_at: Instant,
     overlap: Option<Overlap>,
@@ -91,6 +92,7 @@ pub(super) struct Stream {
     /// A message to decode again.
     held: Option<Bytes>,
     is_in_transaction: bool,
+    /// The last transaction that was decoded. `position` gets it at the next boundary.
     last_commit: (Lsn, Option<i64>),
     acknowledged: Lsn,
     draining_since: Option<Instant>,
@@ -98,6 +100,7 @@ pub(super) struct Stream {
     span: Option<Span>,
     /// The copy that follows the span's transactions.
     last_copy: Option<Box<Snapshot>>,
+    /// A finished copy whose transaction stays open, so that a verification can import its snapshot.
     exported: Option<Box<Snapshot>>,
     /// The server cannot decode any further. The job stops once it has committed the earlier transactions.
     gap: Option<Cause>,
@@ -311,6 +314,7 @@ impl Stream {
                 break;
             }
         }
+        // `acknowledge` confirms nothing during the overlap, which may have ended in this call.
         if had_overlap {
             self.acknowledge(self.acknowledged).await;
         }
@@ -415,6 +419,7 @@ impl Stream {
                 self.position.lsn = self.position.lsn.max(horizon);
                 return Ok(Some(Need::Reading { is_at_horizon: true }));
             }
+            // This commit was flushed but not yet visible at the last reading, which may have missed its DDL.
             Event::Begin(commit) if !self.tracker.covers(commit) && !span.is_some_and(|span| span.is_exact) => {
                 return Ok(Some(Need::Reading { is_at_horizon: false }));
             }
@@ -438,6 +443,7 @@ impl Stream {
                     None => self.mark_boundary(end)?,
                     // A mirror commits a span as a whole.
                     Some(span) if span.is_for_mirror() => {}
+                    // The position keeps the publication's earlier state, so that a restart repeats the span.
                     Some(_) => self.mark_transaction(end),
                 }
             }
@@ -457,8 +463,9 @@ impl Stream {
         self.tracker.store(&mut self.position)
     }
 
-    /// Whether the job has committed all earlier transactions. A job that stops at a schema change then leaves its
-    /// target exactly where the same ALTER TABLE applies. The wait is bounded, because checkpoints may be far apart.
+    /// Whether the wait for the job to commit all earlier transactions is over. A job that stops at a schema change
+    /// then leaves its target exactly where the same ALTER TABLE applies. The wait is bounded, because checkpoints may
+    /// be far apart. There is none if the change `is_allowed`, or inside a transaction, where the job cannot commit.
     fn is_drained(&mut self, is_allowed: bool) -> bool {
         let since = *self.draining_since.get_or_insert_with(Instant::now);
         let (lsn, time) = self.position.last_commit;

@@ -77,6 +77,8 @@ impl Tracker {
         let history = memory.history.as_deref();
         let known = Known::decode(&position.tables)?.without_control_tables(&catalog);
         let is_mirror = settings.feeds_mirror();
+        // A mirror's history may be ahead of the position, so it keeps only the definitions that match `known`. If the
+        // target has missed a migration, the next span must start from the older history instead.
         let restored = match &memory.history {
             Some(history) if memory.is_history_behind => Some(history.clone()),
             _ => is_mirror.then(|| Arc::new(known.definitions(history, &catalog))),
@@ -180,7 +182,8 @@ impl Tracker {
         Ok(())
     }
 
-    /// Moves the horizon to a reading, unless that needs a span or an operator.
+    /// Moves the horizon to a reading. If that needs a span, it sets `needs_span` and leaves the horizon where it is.
+    /// If it needs an operator, it fails.
     async fn review(&mut self, read: Checked) -> Result<(), Cause> {
         if self.baseline.mark.as_ref().is_none_or(|mark| mark.fingerprint != read.reading.fingerprint) {
             if self.is_mirror() {
@@ -218,6 +221,7 @@ impl Tracker {
                     Ok(Some(xid)) => drop(self.first_writers.insert(table.oid, xid)),
                     Ok(None) => self.explain(table.oid),
                     Err(error) if error.is_temporary() => return Err(error),
+                    // The role may lack SELECT here. If no query works, the file stays unexplained.
                     Err(_) => continue,
                 }
                 break;
@@ -282,7 +286,7 @@ impl Tracker {
         self.latest.reading.oldest.wrapping_sub(xid).cast_signed() > 0
     }
 
-    /// Takes a new reading within a span, for a transaction that was not visible yet.
+    /// Takes a new reading within a span, for a transaction that was not visible yet. The span keeps its end.
     pub(super) async fn extend(&mut self) -> Result<(), Cause> {
         let reading = self.read().await?.reading;
         if reading.fingerprint != self.latest.reading.fingerprint {
@@ -301,6 +305,7 @@ impl Tracker {
         Ok(())
     }
 
+    /// Checks the changes that no row has revealed. The stream has passed every transaction that `reached` saw.
     fn compare_definitions(&mut self, reached: &Catalog) -> Result<(), Cause> {
         // The stream may already have part of a later change, so such a table waits for the next round.
         let latest = self.latest.catalog.clone();
@@ -317,6 +322,7 @@ impl Tracker {
         Ok(())
     }
 
+    /// Fails for an unexplained file: with a `Redo` if the job can copy the table, or else until it is accepted.
     fn require_explained(&self, tables: &[&Table]) -> Result<(), Cause> {
         if self.settings.is_rehearsal && self.can_copy() {
             return Ok(());

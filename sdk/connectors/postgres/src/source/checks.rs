@@ -33,7 +33,8 @@ impl Scope<'_> {
         Ok(())
     }
 
-    /// Rejects replaced tables. Returns `false` while that is undecidable, because they have no row up to the position.
+    /// Rejects replaced tables. Returns `true` if the position's row is unchanged, or if the same tables have kept
+    /// their older rows. Returns `false` while that is undecidable, because they have no row up to the position.
     pub(super) async fn check_tables(&self, position: &PostgresPosition, key: &Key) -> Result<bool, Trouble> {
         let hashed = position.evidence.as_ref().map_or(self.width, |evidence| evidence.columns.min(self.width));
         let has_row = self.query.has_row(key, hashed, position.row);

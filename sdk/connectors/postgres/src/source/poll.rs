@@ -88,6 +88,7 @@ impl Connection {
         let scope = Scope { session: &self.session, query, options, tables, columns, width: self.types.len() };
         let state = &mut self.state;
         if limit == 0 {
+            // A seek may move back, to rows below the watermark that must be read again.
             state.watermark.is_drained = false;
         }
         let after = state.validate(&scope, &mut position).await?;
@@ -169,6 +170,7 @@ impl State {
             self.has_backlog = false;
         }
         let has_new_files = position.origin.files != files;
+        // If `check_tables` cannot decide yet, the position keeps its old files, and the next read checks again.
         if !scope.must_check(position) || (has_new_files && scope.check_tables(position, &key).await?) {
             scope.adopt(position, false);
         }

@@ -136,6 +136,7 @@ impl Buffers {
             Response::Missing => return Err(loading(partition)),
             Response::Forbidden => return Err(denied(partition)),
         };
+        // A buffer that was reloaded meanwhile may not have known the transaction yet, which would read as a commit.
         if self.buffer(partition).await?.is_none_or(|after| after.recover_start_time != before.recover_start_time) {
             return Err(loading(partition));
         }

@@ -65,6 +65,7 @@ impl Commits<'_> {
         let Some(entry) = self.decide(transaction, marker.previous, marker.value, None).await? else {
             return Ok(false);
         };
+        // Usually the marker arrives at once and every partition has committed. Otherwise `settle` repairs the commit.
         if self.log.read_marker(entry).await? && self.find_incomplete(None).await?.is_none() {
             self.clean_up().await?;
         } else if self.settle().await?.as_deref() != Some(marker.value) {
@@ -85,6 +86,7 @@ impl Commits<'_> {
                 return Ok(self.log.history.value.clone());
             };
             let txn = incomplete.attempt.txn;
+            // The coordinator may still deliver the commit, so the parts are checked again once it has forgotten it.
             if forgotten == Some(txn) {
                 Box::pin(self.repair(&incomplete)).await?;
             } else {
@@ -95,7 +97,8 @@ impl Commits<'_> {
         Err(Error::Unavailable("the last commit has not reached all its partitions yet".to_owned()))
     }
 
-    /// Commits at the coordinator and returns the marker's entry, or aborts after a conflict.
+    /// Commits at the coordinator and returns the marker's entry. `repaired` is the commit that this one completes. It
+    /// aborts and returns `None` if the marker is not `previous`, or if the missing parts are not those of `repaired`.
     async fn decide(
         &mut self,
         mut transaction: PulsarTransaction,
@@ -139,10 +142,12 @@ impl Commits<'_> {
                 continue;
             }
             let statuses = self.session.buffers.statuses(&attempt, known.is_some()).await?;
+            // Nothing proves that this attempt has committed (rule 2), so there is nothing to complete.
             if known.is_none() && !statuses.contains(&Status::Committed) {
                 continue;
             }
             let mut missing = Vec::from_iter(attempt.manifest.rows.iter().copied().zip(statuses));
+            // An `Unknown` part may have been delivered, so writing it again could duplicate rows.
             missing.retain(|(_, status)| matches!(status, Status::Open | Status::Aborted));
             if !attempt.has_marker || !missing.is_empty() {
                 return Ok(Some(Incomplete { attempt, missing }));

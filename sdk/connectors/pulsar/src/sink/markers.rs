@@ -150,6 +150,7 @@ pub(super) struct MarkerLog {
     pub(super) topic: Topic,
     producer: Producer,
     reader: Consumer,
+    /// Holds the subscription that retains the last marker. It reads nothing.
     holder: Consumer,
     pub(super) history: History,
     pub(super) orphans: Orphans,
@@ -290,8 +291,10 @@ impl MarkerLog {
                     ));
                 }
                 Err(_) if may_block => self.abort_before(aborted_before, own).await?,
+                // The reader is held back. An orphan has ended already, so discarding it harms no live writer.
                 Err(_) if Instant::now() < stalls_at => self.discard_orphans(own).await?,
                 Err(_) => {
+                    // After `STALL`, every other writer counts as dead, including those with a later intent.
                     self.abort_before(EntryId::LATEST, own).await?;
                     for txn in self.announced_by_others(own) {
                         self.coordinators.finish(txn).await?;

@@ -22,8 +22,9 @@ const PROGRESS_ENTRIES: usize = 10_000;
 
 enum Origin {
     Memory(SentBatches),
+    /// The broker still has the first entry. The repair fails unless it can read all entries back.
     Broker,
-    /// The entries that the broker still returns, if any.
+    /// The entries that the broker still returns, if any. The loss of the others is accepted.
     Remainder,
 }
 

@@ -80,7 +80,7 @@ pub(super) async fn entry(client: &Client, partition: &Topic, id: EntryId) -> Re
     Ok(response)
 }
 
-/// The entries in this range that a partition still has.
+/// The entries in this range that a partition still has. It is also empty without access to the admin API.
 pub(super) async fn ids(client: &Client, partition: &Topic, first: EntryId, last: EntryId) -> Result<Vec<EntryId>> {
     let Some(stats) = client.admin.statistics(partition, "internalStats").await? else { return Ok(Vec::new()) };
     match serde_json::from_value::<Option<Log>>(stats).map_err(Error::protocol)? {

@@ -86,6 +86,7 @@ impl PulsarTransaction {
     }
 
     pub(super) async fn commit(mut self) -> Result<()> {
+        // From here on, an error or a cancellation leaves the outcome unknown, so `Drop` must not record an abort.
         self.registration.stage = Stage::Committing;
         self.registration.session.coordinators.commit(self.id()).await?;
         self.registration.stage = Stage::Committed;

@@ -68,6 +68,8 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         match self.fill(&mut records, max_records).await {
             Err(error) if records.is_empty() => return Err(error.into()),
             Ok(Err(cause)) if records.is_empty() => return Err(cause),
+            // The cursors have passed these records, so an error waits for the next read. An unreadable message stays
+            // pending, and that read finds it again.
             filled => self.failure = filled.err(),
         }
         Ok(if records.is_empty() { Read::Idle } else { Read::Records(records) })

@@ -112,7 +112,7 @@ pub struct PulsarSource<T> {
     has_warned: bool,
     /// Set under `Job::named`, whose commands can take a subscription over.
     guards_subscription: bool,
-    /// The last `seek` chose or changed the position.
+    /// The last `seek` chose or changed the position, which the job must then commit before it reads.
     has_moved: bool,
     bytes_read: u64,
     /// The error of the next read, after the records that preceded it were returned.
@@ -306,6 +306,7 @@ impl<T> PulsarSource<T> {
     async fn places_at(&mut self, position: Option<&PulsarPosition>) -> Result<Vec<Place>> {
         let mut places = self.places().await?;
         let Client { admin, pulsar, .. } = &*self.client;
+        // A job that has used the admin API waits for it, because it would otherwise skip the checks for lost messages.
         admin.set_optional(pulsar.trusts_settings || position.is_none_or(|position| position.lacks_admin));
         let expiry = admin.expiry(&self.topic).await?;
         if expiry.is_none() && !pulsar.trusts_settings && !std::mem::replace(&mut self.has_warned, true) {

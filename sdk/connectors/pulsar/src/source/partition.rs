@@ -43,11 +43,13 @@ impl Place {
         let mut standing = self.verify(cursor.retained(), None).await?;
         let mut consumer = self.subscribe().await?;
         let mut bounds = consumer.bounds().await?;
+        // The subscription has moved since the check, or the admin API did not show it.
         if Some(bounds.acknowledged) > standing.acknowledged {
             standing = self.verify(cursor.retained(), Some(bounds.acknowledged)).await?;
         }
         let is_new = cursor.state == State::New;
         let is_at_start = is_new && cursor.entry == EntryId::EARLIEST;
+        // The entry to which the subscription must be moved, if it is not in the right place.
         let first = match () {
             () if is_at_start => Some(cursor.entry),
             () if is_new => (bounds.acknowledged != cursor.entry).then_some(cursor.entry.next()),
@@ -82,6 +84,8 @@ impl Place {
             proved: 0,
             has_transactions: false,
         };
+        // Only the messages after `cursor` were checked. If the last commit is earlier, a new seal could hide from the
+        // next start that the messages in between are gone.
         if is_committed || is_new {
             partition.seal(acknowledged);
             // A broker handles requests in order, so it has the seal before this position is committed.

@@ -137,6 +137,7 @@ impl Place {
         let mut standing = Standing { acknowledged, next: None };
         let lost =
             |why| Error::Lost(format!("unread messages of {} after {} may be gone: {why}", self.topic, cursor.entry));
+        // A subscription without the seal, or before the cursor, may be that of a rebuilt cluster.
         let may_be_new = match &internal {
             Some(internal) => !internal.is_null() && self.property_in(internal, SEAL).is_none(),
             None => known.is_some_and(|at| at < cursor.read_through()),
@@ -146,6 +147,7 @@ impl Place {
         }
         // A subscription before a message that was read may belong to a restored topic.
         let is_in_place = |at| at == cursor.read_through() || (at < cursor.entry && !cursor.is_anchored());
+        // Without the admin API, the position is unknown. `open` then checks again with that of its consumer.
         if acknowledged.map_or(internal.is_none(), is_in_place) {
             return Ok(standing);
         }

@@ -126,6 +126,7 @@ impl Schema<'_> {
         let mut has_moved = false;
         for writer in writers {
             let is_ahead = |other: &Writer| other.rows() == writer.rows() && other.last > writer.last;
+            // The job already runs in the target. Its older state from the source would make it repeat commits.
             if present.iter().any(is_ahead) {
                 has_moved = true;
             } else if let Some(table) = self.unpublished_table(&writer, catalog).await? {

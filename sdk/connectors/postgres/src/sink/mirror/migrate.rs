@@ -160,6 +160,7 @@ impl Migrator {
         let verdict = |step: &&Step| self.mirrored.policy.verdict(step.need, migration);
         let (separate, steps): (Vec<_>, Vec<_>) =
             changes.steps.iter().filter(|step| verdict(step) == Verdict::Run).partition(|step| step.is_separate);
+        // Separate steps commit first, on another connection, and stay if the job's transaction fails.
         if !separate.is_empty() {
             if *is_altered {
                 let reason = "a type changed twice within one commit; the job resumes with both changes";

@@ -225,6 +225,7 @@ impl Notes {
         Ok(session.end(DOING, "COMMIT").await?)
     }
 
+    /// Stores the history under the nil id, and removes every pending migration, which that history supersedes.
     async fn write_history(&self, session: &Session, catalog: &Catalog) -> Result<(), Failure> {
         for (id, _) in self.read(session, PENDING).await? {
             self.remove(session, id).await?;

@@ -31,7 +31,7 @@ pub(super) struct Plan {
     /// The columns that identify a row: the key, or else all under a full identity. Empty without a replica identity.
     key: Vec<usize>,
     pub(super) statements: Statements,
-    /// Some partitions were copied, and the changes of their rows match nothing.
+    /// Some partitions were copied. The statements skip the changes of their rows, so missing rows are no error.
     is_partial: bool,
     /// A buffered change lacks its key.
     is_incomplete: bool,
@@ -105,6 +105,7 @@ impl Plan {
         let layout = Layout { table: &table, own_rows: &own_rows, filled, key, extra, outside_copy: &outside_copy };
         let (statements, key) = match Index::of_key(&indexes, &table) {
             Ok(index) => (layout.by_key(index, indexes.len() == 1), table.key_indexes()),
+            // Without a usable index, a full identity matches whole rows. A table with no identity only takes inserts.
             Err(_) if version.has_full_identity => (layout.by_whole_row(), (0..version.columns.len()).collect()),
             Err(_) if table.key.is_empty() => (layout.by_whole_row(), Vec::new()),
             Err(error) => return Err(error),

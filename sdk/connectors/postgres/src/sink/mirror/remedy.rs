@@ -81,6 +81,7 @@ impl Migrator {
             let is_duplicate = failure.is(&SqlState::UNIQUE_VIOLATION);
             // The backlog of a migration may need something that the source no longer has.
             let may_be_outdated = version.migration.is_some() && (is_duplicate || error.constraint().is_none());
+            // A copy replaces the backlog, and so may cure the error. A second copy helps only if a type has changed.
             match self.relaxation(version, error).await? {
                 Some(sql) if is_copied(version) || !may_be_outdated => {
                     let hint = format!("If something else has written to the table, {COPY_COMMAND}. ");
@@ -159,6 +160,7 @@ impl Migrator {
         let reason = format!(
             "the target has only {found} of {expected} rows of table {version} that the source updated or deleted"
         );
+        // During a migration, DDL in the source may explain the missing rows, and a copy repairs that.
         if version.migration.is_some() {
             return self.copy_and_retry(&BTreeMap::from([(version.oid, reason)])).await;
         }

@@ -91,6 +91,7 @@ struct Reconciler<'a> {
     original: &'a Model,
     model: Model,
     changes: Changes,
+    /// The source OIDs of the tables whose rows `empty` has already deleted.
     emptied: BTreeSet<u32>,
     /// The obstacles of the next step.
     obstacles: Vec<String>,
@@ -248,6 +249,8 @@ impl<'a> Reconciler<'a> {
         if let Some(condition) = scope.condition(table, "") {
             return self.push(Need::Nothing, format!("{delete} WHERE {condition}"), String::new());
         }
+        // The target's rows are the mirror's own if the table had this name before, was renamed to it, or is missing
+        // from the history. Deleting those needs no guard, unless they include removed partitions that must be kept.
         let is_moved = self.old(table).is_some_and(|old| {
             self.model.find(old.key()).is_none_or(|other| other == id) || self.current_names.contains(&old.key())
         });

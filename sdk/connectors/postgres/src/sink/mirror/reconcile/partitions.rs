@@ -58,6 +58,7 @@ impl Reconciler<'_> {
             let is_attached = |table: &Table| {
                 current.table(table.oid).is_some_and(|now| (now.parent, &now.bound) == (table.parent, &table.bound))
             };
+            // Only the highest partition that has left is detached. Those below it go with it.
             let is_top = previous.ancestry(old).skip(1).all(|above| above.parent == 0 || is_attached(above));
             let is_kept = self.migration.keeps_removed && current.table(old.oid).is_none();
             if is_attached(old) || !is_top || is_kept || current.table(old.parent).is_none() {
@@ -207,6 +208,7 @@ impl Reconciler<'_> {
         let mut name = table.name.clone();
         let reason = format!("the target has no partition {table}");
         let has_root = self.original.tables.contains_key(&self.model.partition_root(parent));
+        // Without the partition, an existing table fails only when a row needs it. A new table gets all its partitions.
         let need = if has_root { Need::Optional } else { Need::FollowSchema };
         match self.model.find(table.key()) {
             Some(id) if self.model.get(id).is_partition => name = format!("partition_{}", table.oid),

@@ -126,6 +126,7 @@ impl<'a> Reconciler<'a> {
             let (ids, reasons): (Vec<_>, Vec<_>) = tables.into_iter().unzip();
             let names = list(ids.iter().map(|id| self.model.get(*id).quoted()));
             self.push(need, format!("DROP TABLE IF EXISTS {names}"), reasons.join("; "));
+            // A `Removal` step may be skipped, so its tables stay in the model.
             self.model.tables.retain(|id, _| need != Need::FollowSchema || !ids.contains(id));
         }
     }
