@@ -66,6 +66,8 @@ pub(crate) struct Tables {
     pub(crate) schema: String,
     pub(crate) markers: String,
     pub(crate) state: String,
+    /// The sink changes a session setting, so that nothing commits after a handler's own `ROLLBACK`: the read-only
+    /// default in PostgreSQL without a pooler, or `autocommit` in MySQL if it is on.
     pub(crate) guards_session: bool,
 }
 
@@ -334,6 +336,7 @@ impl<D: Driver> Control<D> {
         Ok(!self.run(&format!("SELECT 'row' FROM {table} LIMIT 1")).await?.0.is_empty())
     }
 
+    /// Ends the sessions of earlier owners. That only frees their locks: the marker's compare-and-set fences them.
     pub(crate) async fn evict(&self, lock: i64) -> Result<(), SinkError> {
         // No handler has run without the control tables.
         let Some(Tables { schema, .. }) = self.existing_tables().await? else { return Ok(()) };

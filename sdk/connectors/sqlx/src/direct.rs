@@ -50,7 +50,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         Ok(open.insert(Open::begin(self.control.clone(), scope, checks, turn, None).await?))
     }
 
-    /// `decides` is `false` for a spooled transaction. That is already committed, so it cannot be divided.
+    /// `decides` is `false` for a spooled transaction. Its commit is already decided, so the job cannot divide it, and
+    /// the flush does not check whether its records have affected each other.
     async fn checks(&self, decides: bool) -> Result<Checks, SinkError> {
         let may_share = if is_postgres::<D>() { !self.has_chosen_sharing } else { self.separates_by_default() };
         Ok(Checks { survey: self.survey.current(&self.control).await?, isolates_records: decides && may_share })
@@ -242,6 +243,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         if !notifications.is_empty() && self.handler.invalidation.is_due() {
             // The last record may have been undone, and `after_commit` must not find it in the program's cache.
             let open = self.open(&mut transaction).await?;
+            // This empty call only runs the `on_invalidate` callbacks, and catches their panics.
             if let Err(failure) = self.handler.caller(self.timeout).run::<D>(async { Ok(()) }).await {
                 open.guard_again().await?;
                 return Err(open.fail(failure).await);
@@ -299,6 +301,8 @@ impl<D: Driver, R: Send + Sync + 'static> DirectHooks for SqlSink<D, R> {
         Ok(SqlTransaction { attachments, ..self.begin(key).await? })
     }
 
+    /// `None` is always safe: the runtime then reads the marker and the table's id itself, and calls `begin_deciding`.
+    /// So every error is dropped here. `turn` has a value only if this sink's last transaction has committed.
     async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<SqlTransaction<D>> {
         let turn = self.turn.clone().try_lock_owned().ok()?;
         let role = turn.as_ref()?.role.clone();

@@ -285,6 +285,8 @@ impl<D: Driver> Control<D> {
             let namesakes = self.catalog(&D::Dialect::namesakes(&self.table)).await?;
             let is_taken = valid(&plain).is_some_and(|old| namesakes.iter().any(|other| other.id == old.table_id));
             let name = if is_taken || stored(&scoped).is_some() { &scoped } else { &plain };
+            // The token survives a restore, which changes the control table's id too. In MySQL it also survives a new
+            // id of a table with rows, which ALTER TABLE causes. The next round reads what won the write.
             let token = match stored(name).and_then(Token::parse) {
                 Some(restored) if restored.control_id != control => restored.token.to_owned(),
                 Some(altered) if !D::Dialect::HAS_STABLE_IDS && !self.is_known_empty().await? => {

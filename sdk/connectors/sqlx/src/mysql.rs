@@ -217,6 +217,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         (format!("{}; COMMIT; {}", fail_unless(&condition), Self::begin(scope)), false)
     }
 
+    /// `guards_session` means that the session had `autocommit` on, so it is the value to restore.
     fn commit(scope: &Scope, change: &str) -> String {
         let Scope { markers, escaped, .. } = scope;
         format!(

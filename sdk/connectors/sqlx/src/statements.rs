@@ -200,7 +200,7 @@ pub trait Statements: 'static {
     fn begin(scope: &Scope) -> String;
     /// Returns the value `escaped` if that row exists, or `locked` if another transaction is in the way.
     fn guard(scope: &Scope) -> String;
-    /// Like `begin`, but fails unless everything is as expected. The flag says whether it includes the guard.
+    /// Like `begin`, but fails unless everything is as expected. The flag says whether it includes what `guard` does.
     fn begin_if(scope: &Scope, expected: &Expected) -> (String, bool);
     /// Runs deferred checks, still under the handler's role. It may return [`NOT_UNDONE`].
     const FLUSH: &'static str;

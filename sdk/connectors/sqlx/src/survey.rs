@@ -22,6 +22,7 @@ const TIME_DIVISOR: u32 = 100;
 
 #[derive(Debug)]
 pub(crate) struct Survey {
+    /// The database has deferrable constraints, or that is unknown. The flush then needs a request of its own.
     pub(crate) may_defer: bool,
     /// The settings that can change a result, with their values outside a handler. `None` if they are unreadable.
     pub(crate) settings: Option<Vec<[String; 2]>>,
@@ -50,6 +51,7 @@ impl LastSurvey {
         if let Some(search) = D::Dialect::survey() {
             match control.run(&search).await {
                 Ok(found) => settings = Some(found.rows::<2>()),
+                // An unreadable catalog must not stop the job. `may_defer` is then true, which is the safe choice.
                 Err(SinkError::Rejected(_)) => {}
                 Err(outage) => return Err(outage),
             }

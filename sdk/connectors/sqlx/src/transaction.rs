@@ -54,6 +54,7 @@ const NOT_TRANSACTIONAL: &str = "the handler has written a table that cannot rol
 pub(crate) struct Prologue {
     /// Set if the transaction continues the job's input.
     pub(crate) position: Option<CommittedPosition>,
+    /// The cache's token was replaced, and the `on_begin` functions were called.
     pub(crate) has_run: bool,
 }
 
@@ -98,16 +99,18 @@ pub(crate) struct Open<D: Driver> {
     is_flushed: bool,
     /// The handler is not called again. Unlike `is_flushed`, this stays set.
     has_all_records: bool,
+    /// Whether `ratified_start` is used. If not, the guard's cursor proves that this is still the same transaction.
     has_savepoint: bool,
     checks: Checks,
     /// In MySQL, the result of [`COUNT_READS`] at the start. A higher one at the flush shows that the handler has read.
     pub(crate) reads: Option<u64>,
     acquired_at: Instant,
+    /// Excludes the sink's other transactions. Only a commit sets its value, which `begin_if_unchanged` needs.
     turn: OwnedMutexGuard<Option<LastCommit>>,
 }
 
 impl<D: Driver> Open<D> {
-    /// Fails if there is an expectation, and it is wrong.
+    /// `expected` is the marker, table and role that the last commit has left. The call fails if one has changed.
     pub(crate) async fn begin(
         control: Arc<Control<D>>,
         scope: Scope,
@@ -116,10 +119,13 @@ impl<D: Driver> Open<D> {
         expected: Option<Expected>,
     ) -> Result<Self, SinkError> {
         *turn = None;
+        // `is_guarded` means that `sql` includes the dialect's guard, as only PostgreSQL's `begin_if` does. Otherwise a
+        // second request below sets the guard and the savepoint.
         let (mut sql, is_guarded) = match &expected {
             Some(expected) => D::Dialect::begin_if(&scope, expected),
             None => (D::Dialect::begin(&scope), false),
         };
+        // With `guards_session`, the session is read-only outside this transaction, so no write can escape.
         let has_savepoint = !(is_guarded && scope.guards_session);
         if is_guarded && has_savepoint {
             sql += "; SAVEPOINT ratified_start";
@@ -188,9 +194,11 @@ impl<D: Driver> Open<D> {
             Ok(reply) if reply.has(LOCK_TIMEOUT) => {}
             Ok(reply) => return Ok(Some(reply)),
             Err(found) => match found.kind {
-                // If the handler has committed instead, the guard of the next transaction finds that.
+                // These two arms confirm a conflict that the handler has reported only as text, so the job retries. If
+                // the handler has committed instead, the guard of the next transaction finds that.
                 Kind::Ended if may_be_conflict && D::Dialect::RECORDS_ESCAPES => {}
                 Kind::Swallowed if may_be_conflict => {}
+                // PostgreSQL has aborted the transaction, so it is still the sink's, and the handler's error stands.
                 Kind::Swallowed => return Ok(Some(Reply(Vec::new()))),
                 // This is the response to a COPY that the handler has dropped. sqlx is one response behind from now on.
                 Kind::CopyDropped | Kind::Record => {
@@ -289,6 +297,7 @@ impl<D: Driver> Open<D> {
             Kind::CommitPrevented => SinkError::unusable(ENDED),
             Kind::Ended => match self.has_escaped().await {
                 Ok(false) => SinkError::unusable(ENDED),
+                // If the check fails, rows may have escaped, so the job must not simply repeat them.
                 Ok(true) | Err(_) => escaped(&self.scope),
             },
             // If the handler has committed instead, the guard of the next transaction finds that.
@@ -308,6 +317,8 @@ impl<D: Driver> Open<D> {
     /// Whether statements may have committed without the position. A row then keeps every restart from repeating them.
     async fn has_escaped(&mut self) -> Result<bool, SinkError> {
         let Scope { markers, escaped, guards_session, .. } = &self.scope;
+        // MySQL's guard leaves the row behind by itself, and a guarded session cannot write. In any other
+        // session, nothing shows whether the handler has written since, so the row is added to be safe.
         if !D::Dialect::RECORDS_ESCAPES && !guards_session {
             self.control.run(&D::Dialect::insert_if_absent(markers, &format!("{escaped}, ''"))).await?;
         }
@@ -375,6 +386,7 @@ impl<D: Driver> Open<D> {
         Ok(())
     }
 
+    /// `change` is the marker's compare-and-set. If it matches no row, the request fails before its `COMMIT`.
     pub(crate) async fn commit(
         mut self,
         objects: &[Object],

@@ -58,7 +58,8 @@ impl ClaimRows {
         self.oldest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All keys, except those of transactions before this one.
+    /// All keys, except those of transactions before this one. Keys sort by their bytes, so it reads three ranges: what
+    /// precedes `commit_`, the commits from `txn` on, and everything from the `done_` key of `txn` on.
     async fn list_from(&self, txn: &str) -> Result<Vec<String>, SinkError> {
         let keys = format!("SELECT client FROM {} WHERE sink = $1 AND client", self.table);
         let sql = format!("{keys} < '{COMMIT}' UNION ALL {keys} >= $2 AND client < '{DONE}' UNION ALL {keys} >= $3");

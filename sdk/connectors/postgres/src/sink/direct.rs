@@ -78,7 +78,7 @@ pub(super) async fn confirm(session: &Session, settings: &Settings, txn: &TxnCon
     if is_there { Ok(Committed::Already) } else { Err(markers::missing_commit(settings, txn)) }
 }
 
-/// Ends the transaction if it is still open, and returns its outcome.
+/// Ends the transaction if it is still open, and returns its outcome. `written_in` is the `origin` in its handle.
 pub(super) async fn settle(
     connected: &Connected,
     settings: &Settings,

@@ -4,6 +4,8 @@
 //! the OIDs but keeps the rows, so a record counts only in the cluster, database and control table that it was written
 //! in.
 //!
+//! A record is a note with JSON in `parts`: that place as `origin`, and the `schema`, `name` and `oid` of `tables`.
+//!
 //! A job that starts on a restored dump records the new OIDs. A partitioned table always counts as having rows.
 
 use std::collections::BTreeSet;
@@ -79,7 +81,8 @@ impl FilledTables {
 pub(super) async fn renew(connected: &Connected, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
     let table = settings.own("staged");
     let origin = origin(connected, settings);
-    // The role may lack UPDATE.
+    // Deletes the records of another origin, and inserts them with the OIDs that their names have here. The role may
+    // lack UPDATE. CASE keeps the cast to JSON away from other kinds of notes.
     let sql = format!(
         "WITH outdated AS (DELETE FROM {table} WHERE sink = $1 AND client = '' AND CASE WHEN sink = $1 THEN \
          parts::jsonb ->> 'origin' <> {origin} END RETURNING txn_id, parts::jsonb AS note) INSERT INTO {table} (sink, \
@@ -160,7 +163,8 @@ pub(super) async fn displaced_since(
     settings: &Settings,
     txn: &TxnContext,
 ) -> Result<Vec<Displaced>, Failure> {
-    // The subquery looks each table up by index, however many the database has.
+    // `present` looks each recorded OID up by index. A table is returned if that OID no longer has its name, or if the
+    // program names it without a schema ($3) and the search path finds another. The columns are those of `Displaced`.
     let sql = format!(
         "WITH stored AS MATERIALIZED (SELECT parts::jsonb AS note {}) SELECT t.schema, t.name, nspname::text, \
          relname::text, (SELECT n.nspname::text FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \

@@ -66,6 +66,7 @@ impl Lines {
     /// wrapping sink may hide from it that this is necessary.
     pub(super) async fn await_commit(&self, line: &Line, txn: &TxnContext) -> Result<(), SinkError> {
         let settings = &self.settings;
+        // A direct commit is visible once `decide` has returned.
         let last = match self.last_staged {
             Some(last) if !settings.is_direct => TxnContext::new(txn.client.clone(), last, txn.epoch),
             _ => return Ok(()),
@@ -86,6 +87,8 @@ impl Lines {
 
     /// The error of a transaction that could not begin. A temporary one lets the caller repeat its call.
     pub(super) fn not_begun(&mut self, txn: &TxnContext, error: SinkError) -> SinkError {
+        // No `COMMIT` was sent, and the caller drops the connection, so nothing of the transaction can commit. A
+        // temporary error is thus determinate. The next `take` frees a commit record that is still locked.
         match error {
             SinkError::Retry { certainty, .. } if txn.record.is_some() => {
                 self.may_have_stray |= certainty == Certainty::Indeterminate;

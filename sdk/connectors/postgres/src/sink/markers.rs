@@ -1,4 +1,7 @@
 //! Markers: the rows that prove a commit. Each is written in the same database transaction as the commit's rows.
+//!
+//! Transaction ids sort by time. Pruning records the newest id that it has removed in a note: a row of the table
+//! `staged` whose `sink` column holds `pruned:<sink>:<client>`, and whose `client` column is empty.
 
 use std::time::Duration;
 
@@ -39,6 +42,8 @@ pub(super) async fn try_write(session: &Session, settings: &Settings, txn: &TxnC
 
 async fn insert(session: &Session, settings: &Settings, txn: &TxnContext, conflict: &str) -> Result<bool, Failure> {
     let table = settings.own("marker");
+    // The insert may be pipelined behind a `BEGIN` that is cancelled, and would then commit a marker without its rows.
+    // `IN_OWNERS_TRANSACTION` holds only after that `BEGIN`, so the insert then writes nothing.
     let insert = format!(
         "INSERT INTO {table} (sink, client, txn_id, checkpoint) SELECT $1, $2, $3, $4::text::numeric \
          WHERE {IN_OWNERS_TRANSACTION}{conflict} RETURNING 1"
@@ -70,7 +75,8 @@ pub(super) async fn may_be_pruned(session: &Session, settings: &Settings, txn: &
     Ok(session.query_opt("find the pruned markers", &query, &[&note, &txn.txn_id.as_uuid()]).await?.is_some())
 }
 
-/// Returns the marker that proves this commit. A newer one is proof too, because only it allows this one to be pruned.
+/// Returns the marker that proves a commit of a client that commits in the order of ids. Any newer marker is proof too,
+/// because it was committed later. This one may have been pruned since.
 pub(super) async fn verify(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<TxnId, SinkError> {
     let table = settings.own("marker");
     let query =
@@ -78,8 +84,8 @@ pub(super) async fn verify(session: &Session, settings: &Settings, txn: &TxnCont
     id_of(&proof(session, settings, txn, &query).await?, FIND_COMMIT, &table)
 }
 
-/// Like [`verify`], for a marker that was seen. A newer one may have been committed earlier, so it is proof only if
-/// pruning has passed this one.
+/// Checks that a marker which this process has seen is not lost. It also serves half messages, which commit in any
+/// order, so a newer marker alone proves nothing. The marker must exist, or be older than all that pruning has left.
 pub(super) async fn verify_seen(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
     let markers = format!("FROM {} WHERE sink = $1 AND client = $2", settings.own("marker"));
     let query = format!(
@@ -146,6 +152,7 @@ impl Pruner {
         if !is_due {
             return;
         }
+        // A concurrent commit can add a marker below the last removed one, so its client is searched from the start.
         let after = match self.removed.take() {
             Some((client, newest)) if client == txn.client && txn.commit_order != CommitOrder::Concurrent => newest,
             _ => Uuid::nil(),
@@ -175,6 +182,7 @@ async fn prune(session: &Session, settings: &Settings, txn: &TxnContext, after: 
         let stamp = format!("UPDATE {table} SET seen_at = now() WHERE sink = $1 AND client = $2 AND seen_at IS NULL");
         session.execute(doing, &stamp, &[&sink, &client]).await?;
     }
+    // Without stamps, any age will do. `$3` is then 0, and `$3 = 0` is a true condition that still uses the parameter.
     let is_old = if needs_stamps { "seen_at <= now() - $3 * interval '1 second'" } else { "$3 = 0" };
     // Concurrent commits land in any order of id, so a marker with an old id may be among the most recent.
     let (age, kept) = match txn.commit_order {
@@ -183,6 +191,10 @@ async fn prune(session: &Session, settings: &Settings, txn: &TxnContext, after: 
     };
     let notes = settings.own("staged");
     let note = Kind::Pruned.of(settings, &txn.client);
+    // 1. `removed` deletes up to $5 markers of sink $1 and client $2, with ids above $7, that are $3 seconds old. It
+    //    spares the `kept` newest by `age`: the one at offset $4, and all that are not older than it.
+    // 2. `newest` is the highest id that was removed, and the statement's result. It has no row if none was.
+    // 3. `outdated` and `noted` replace the client's note, whose `sink` is $6, with one for that id.
     let remove = format!(
         "WITH removed AS (DELETE FROM {table} WHERE sink = $1 AND client = $2 AND txn_id IN (SELECT txn_id FROM \
          {table} WHERE sink = $1 AND client = $2 AND txn_id > $7 AND {is_old} AND {age} < (SELECT {age} FROM {table} \

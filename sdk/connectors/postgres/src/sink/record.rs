@@ -35,6 +35,8 @@ pub(super) async fn hold(
         settings.own("marker"),
         direct::origin_sql(connected, settings)
     );
+    // $1 selects the client's claims, whose keys are in the column `client`. $2 is this owner's key, $3 to $6 are the
+    // ranges of the keys of commits, and $7 to $9 identify the previous commit's marker.
     let claims = Kind::Claims.of(settings, &txn.client);
     let [commits, dones] = record.key_ranges();
     let values: TypedValues<'_> = &[

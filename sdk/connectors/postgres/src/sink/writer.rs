@@ -39,11 +39,14 @@ type Open = Option<Box<Transaction>>;
 pub struct PostgresWriter<R> {
     settings: Arc<Settings>,
     targets: Arc<Targets>,
+    /// The tables that have rows. Each commit records their OIDs, so that a replaced table is noticed.
     filled: FilledTables,
     lines: Lines,
+    /// Holds the row count after `pre_commit`. While a call has taken it out, the transaction counts as failed.
     current: Current<Open, u64>,
     /// Cleared once the server has rejected the statements of a small checkpoint.
     writes_small: bool,
+    /// What the last small checkpoint has checked, which the next one can skip if nothing has changed.
     checked: Option<Checked>,
     staged_bytes: u64,
     is_full: bool,
@@ -160,6 +163,7 @@ impl<R: Send + 'static> WriterRecordHooks for PostgresWriter<R> {
         records: &mut Vec<R>,
     ) -> Result<(), SinkError> {
         let open = self.current.take_open(txn)?;
+        // A small checkpoint skips `pre_commit`'s check for other writers' deletes, which `awaited` tables need.
         let is_small = txn.is_single_batch && self.writes_small && self.targets.awaited().is_empty();
         if open.is_none() && is_small && self.write_small(txn, handle, records).await? {
             return Ok(());
@@ -304,6 +308,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
         let line = self.lines.take(txn).await?;
         let misses_deletes = self.targets.misses_deletes(line.session(), &self.settings).await;
         let mut is_outdated = misses_deletes.map_err(Failure::into_determinate)?;
+        // With a commit record, this also renews the fingerprint after a small checkpoint has declined a changed table.
         if self.settings.depends_on_types() || self.settings.maps_by_name() || txn.record.is_some() {
             let fingerprint = Fingerprint::read(line.session(), &self.settings).await;
             is_outdated |= fingerprint.map_err(Failure::into_determinate)? != self.targets.fingerprint;
@@ -313,6 +318,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
                 Encoder::open(line.session(), &self.settings, self.encoder.mapping.clone()).await?;
             self.writes_small = true;
         }
+        // Keyed rows, and rows that are checked against earlier ones, must see the previous commit.
         if self.settings.is_keyed()
             || (txn.commit_order == CommitOrder::Sequential && self.capabilities().reads_earlier_commits)
         {

@@ -123,6 +123,7 @@ impl<'a> Deleted<'a> {
         let has_deletes = settings.has_deletes || table.mode == Mode::Delete;
         // A writer without deletes can do without the table. An error would end the transaction that adds this target.
         let ignored = if has_deletes { "duplicate_table" } else { "duplicate_table OR insufficient_privilege" };
+        // The lock on the table's name waits for the transactions that have passed `any_exists_at_commit` without it.
         let create = format!(
             "BEGIN IF to_regclass({0}) IS NULL THEN PERFORM pg_advisory_xact_lock({DDL_LOCK}); CREATE TABLE {name} AS \
              SELECT {typed}, now() AS {EXPIRY} FROM {target} WITH NO DATA; PERFORM \
@@ -174,6 +175,8 @@ impl<'a> Deleted<'a> {
             order = format!(", c{at} DESC");
             condition = format!("(d.{version} > excluded.{version}) IS NOT TRUE");
         }
+        // `expired` removes up to twice as many keys as the batch can add, so the table does not grow without bound.
+        // The insert locks the keys in sorted order. `ON CONFLICT` locks an existing row even if `condition` is false.
         format!(
             "WITH expired AS (DELETE FROM {name} WHERE ctid = ANY (ARRAY(SELECT ctid FROM {name} WHERE {EXPIRY} < \
              now() ORDER BY {EXPIRY} LIMIT 2 * (SELECT count(*) FROM {rows}) FOR UPDATE SKIP LOCKED))) INSERT INTO \

@@ -34,6 +34,7 @@ pub(in crate::sink) async fn name_blockers(settings: &Settings, table: &str, fai
 }
 
 const ANNOUNCE: &str = "SELECT pg_advisory_xact_lock_shared(hashtext($1), t::int) FROM unnest($2::oid[]) t";
+/// Finds one of the tables $2 that another sink has announced under the key $1. Each sink has its own session name.
 const ANNOUNCED: &str = "SELECT objid::regclass::text FROM pg_locks JOIN pg_stat_activity USING (pid) \
      WHERE locktype = 'advisory' AND classid = hashtext($1)::oid AND objid = ANY($2) AND datname = current_database() \
      AND application_name <> current_setting('application_name') LIMIT 1";

@@ -139,6 +139,7 @@ impl Transaction {
         self.trial.get_or_insert_default();
         let rows = self.rows;
         let sifted = self.sift(encoder, records, table, index).await;
+        // `send` has counted the rows, but a trial counts its accepted rows only when it ends.
         self.rows = rows;
         self.buffers.take();
         self.buffered_bytes = 0;

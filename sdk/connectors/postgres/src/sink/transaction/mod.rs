@@ -247,6 +247,8 @@ impl Transaction {
         })
     }
 
+    /// Writes a direct commit's marker. With `checks_tables`, it also records the tables' OIDs and checks that none was
+    /// replaced. Only a small checkpoint omits that, if its predecessor has found the same tables.
     async fn mark(&self, txn: &TxnContext, checks_tables: bool) -> Result<(), Fault> {
         let Self { line: Line { connected, .. }, settings, filled, .. } = self;
         let classify = |failure| Fault::of(failure, &self.targets.tables);
@@ -284,6 +286,7 @@ impl Transaction {
         self.filled.record(&self.line.connected, &self.settings, txn).await?;
         self.settings.step(PostgresStep::Prepare);
         session.end("commit the staged rows", "COMMIT").await?;
+        // If the transaction had failed, `COMMIT` has rolled it back without an error.
         if ledger::is_staged(session, &self.settings, txn).await? {
             return Ok(());
         }
@@ -293,7 +296,8 @@ impl Transaction {
 
     /// Inserts the staged rows into their targets and rolls that back, to find violations before the decision.
     ///
-    /// Outside a job, the rows may depend on a transaction that is still staged. Only a duplicate key is certain then.
+    /// Unless commits are sequential, as in a job, the rows may depend on a transaction that is still staged. Only a
+    /// duplicate key is certain then, and any other failure is ignored.
     async fn rehearse(&self, txn: &TxnContext, id: i64, moves: &[(&Target, Part)]) -> Result<(), Fault> {
         let is_exact = txn.commit_order == CommitOrder::Sequential;
         let may_fail = |(target, _): &(&Target, Part)| {

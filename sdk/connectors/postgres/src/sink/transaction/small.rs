@@ -20,6 +20,7 @@ const MAX_BYTES: usize = 256 * 1024;
 /// The statements are not prepared, so each adds planning time.
 const MAX_STATEMENTS: usize = 64;
 
+/// After `NotBegun`, the writer drops the connection, and the job may repeat its call.
 pub(in crate::sink) enum Attempt {
     /// The transaction is open and has its marker.
     Written {
@@ -129,6 +130,7 @@ impl Transaction {
             let ((begun, announced, turn), responses, fingerprint, marked) =
                 join4(start, rows, definitions, self.mark(txn, checks_tables)).await;
 
+            // One failure aborts the statements behind it, so the results are read in the order of sending.
             let method = match (begun, announced.and(turn.transpose())) {
                 (Ok(method), Ok(_)) => method,
                 (Err(error), _) => return Ok(Attempt::NotBegun(error)),
@@ -138,6 +140,7 @@ impl Transaction {
             for (index, response) in responses.into_iter().enumerate() {
                 match response {
                     Ok(count) => counts.push(count),
+                    // A temporary failure, such as a deadlock, fails the transaction as on the ordinary path.
                     Err(failure) if failure.certainty().is_some() => {
                         return Err(self
                             .blame(failure, statements.target(index), |failure, _, _| failure.into())

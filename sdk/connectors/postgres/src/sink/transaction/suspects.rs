@@ -96,6 +96,7 @@ async fn was_proven_earlier(
     table: &str,
     column: &str,
 ) -> Result<bool, Failure> {
+    // The row in `pg_attribute` must be older than the newest marker, by the age of the transactions that wrote them.
     let doing = format!("check column {column:?} of table {table}");
     let query = format!(
         "SELECT has_column_privilege(attrelid, attnum, 'SELECT') FROM pg_attribute a, \
@@ -113,5 +114,6 @@ async fn was_proven_earlier(
          NULL LIMIT 1",
         identifier(column)
     );
+    // If the role may not read the column, the commit alone counts as proof.
     Ok(!may_read || session.query_opt(&doing, &query, &[&table, &column]).await?.is_some())
 }

@@ -121,7 +121,8 @@ impl Transaction {
             }
             Err(fault) if fault.error.scope() != ErrorScope::Sink => {
                 trial.doubts.extend(fault.doubted_tables.iter().map(|table| (*table, fault.error.clone())));
-                // A job would retry a missing reference after later inputs, and so overwrite their changes.
+                // A job retries a missing reference after later inputs. A keyed row would then overwrite their changes,
+                // so its error gets the final scope `Record`.
                 let is_final = self.settings.is_keyed();
                 Ok(Tried::Rejected(if is_final { fault.error.with_scope(ErrorScope::Record) } else { fault.error }))
             }
@@ -344,6 +345,8 @@ impl Transaction {
         })
     }
 
+    /// Releases the savepoints. A ledger and a screen have not stored their accepted rows in the right place, so they
+    /// roll the whole trial back and send those rows again.
     pub(super) fn end_trial(&mut self) -> BoxFuture<'_, Result<(), Fault>> {
         Box::pin(async move {
             let Some(mut trial) = self.trial.take() else { return Ok(()) };
@@ -368,8 +371,9 @@ impl Transaction {
                 }
                 self.finish_copy().await
             };
-            // A ledger's targets accept these rows, for example once a trigger has completed them. A screen can miss a
-            // constraint that was added since, and the job then tries again with a new writer.
+            // If a staging table rejects a row that its target has accepted, for example after a trigger completed it,
+            // no record is to blame. A screen can miss a new constraint, so that error keeps its scope, and the job
+            // tries again with a new writer.
             staged
                 .await
                 .map_err(|fault| if is_ledger { fault.error.with_scope(ErrorScope::Sink).into() } else { fault })
