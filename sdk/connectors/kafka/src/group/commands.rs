@@ -67,6 +67,7 @@ impl<S: Source<Position = KafkaPosition>> Parts<S> {
         self.parts.push(((self.wrap)(source), Split::new(client, StopHandle::default())));
     }
 
+    /// Runs the command on the parts in their order, so predecessors must come first. Returns whether it changed any.
     async fn operate(self, job: &Runner<S>) -> Result<bool, JobError> {
         job.operate_shared(self.parts, Arc::new(Partitions(self.partitions))).await
     }
@@ -223,7 +224,7 @@ async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Comma
     Ok(shared)
 }
 
-/// Only some commands can be right while the position is with the other kind of source.
+/// Rejects a command that would use this kind's outdated position during a takeover. `stop` gives the message.
 fn check_takeover<S>(job: &Runner<S>, command: &Command, stop: impl FnOnce() -> String) -> Result<(), JobError> {
     match command {
         Command::Reset | Command::Seek(SeekTarget::Start) => Ok(()),

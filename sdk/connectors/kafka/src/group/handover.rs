@@ -66,7 +66,7 @@ impl Handover {
         })
     }
 
-    /// A position that has moved to a group is valid again only together with that group's progress.
+    /// Fails if the position has moved to another group than this command covers, whose progress it would lack.
     pub(crate) fn check_return(&self, moved: &KafkaPosition) -> Result<(), Cause> {
         match &moved.moved_to {
             Some(group) if *group != self.shared.group => Err(Cause::new(format!(

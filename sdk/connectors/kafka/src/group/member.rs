@@ -140,7 +140,8 @@ impl ConsumerContext for Context {
                 Ok(()) => self.send(Event::Assigned(partitions)),
                 Err(conflict) => self.send(Event::Failed(conflict)),
             }
-            // librdkafka keeps using the offsets of its own list.
+            // The member fetches nothing, so its partitions are assigned at their end and paused. That needs a copy of
+            // the list, because librdkafka keeps using the offsets of its own.
             let mut list = list.clone();
             list.set_all_offsets(Offset::End)
                 .and_then(|()| consumer.incremental_assign(&list))

@@ -29,6 +29,7 @@ const MAX_PINNED_PARTITIONS: usize = 3000;
 /// A job with fixed splits that the group continues.
 struct Predecessor {
     store: PositionStore,
+    /// Its last position, marked as moved so that it cannot run again. `has_moved` is whether that is stored already.
     moved: KafkaPosition,
     has_moved: bool,
 }
@@ -60,6 +61,7 @@ async fn attempt(
     let (plans, absent) = load(api, positions, settings).await?;
     let roster = Roster::load(api, &settings.group).await.map_err(RuntimeError::from)?;
     let roster = roster.with_sources(positions).await?;
+    // A source with newer commits stops the group, unless this first start takes its position through `migrate_from`.
     let is_migrating = |client: &ClientName| {
         !absent.is_empty() && predecessors.contains(client) && !roster.has_positions(&settings.topics)
     };
@@ -75,7 +77,7 @@ async fn attempt(
         }
         created => created,
     };
-    // A check can also fail because another worker has started in the meantime.
+    // `create` also fails if another copy has started in the meantime. Its error counts only if a plan is still absent.
     let (plans, absent) = load(api, positions, settings).await?;
     if absent.is_empty() { Ok(plans) } else { created.map(|()| plans) }
 }

@@ -65,6 +65,7 @@ fn published_end<'a>(
 ) -> End<'a> {
     let newest = published.last();
     let published_by = |turn: u64| published.iter().rfind(|record| record.turn <= turn).map_or(0, |record| record.next);
+    // A doubtful record is lost if it goes beyond all that the destination has from its turn and earlier ones.
     let Some(lost) = doubtful.iter().find(|record| record.next > published_by(record.turn)) else {
         // Nothing is lost. The destination can still be ahead of the coordinator.
         let own = committed.map(|own| (own.turn(), own.offset(number).unwrap_or(0)));
@@ -131,6 +132,8 @@ impl SharedPositions<KafkaPosition> for Partitions {
             return Ok(None);
         }
         let published = by_partition(splits.iter().filter_map(|split| split.published.as_ref()));
+        // A client has *diverged* if the destination is ahead of the coordinator or behind it. It is still *complete*
+        // if none of its commits must be written again.
         let diverged = splits.iter().filter(|split| split.has_diverged && !split.is_complete);
         let doubtful = by_partition(diverged.filter_map(|split| split.committed.as_ref()));
         let stored: Vec<_> = splits.iter().map(|split| (split.client.clone(), split.committed.clone())).collect();

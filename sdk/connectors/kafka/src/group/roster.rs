@@ -138,6 +138,7 @@ impl Roster {
     pub(crate) fn newer_sources(&self, topics: &[Arc<str>]) -> Vec<ClientName> {
         let plan = self.newest_plan();
         let partitions = self.partitions(topics).filter_map(|(_, _, last)| last.at).max();
+        // After a reset, only a prepared transaction counts. A moved source counts until a plan is committed after it.
         let is_newer = |last: &LastCommit| {
             if !last.stores_position {
                 return last.is_unsettled;

@@ -142,7 +142,8 @@ impl Clients {
                 stored = self.read(partition.clone()).await?;
                 continue;
             }
-            // The turn ended before this follower joined it, unless the lead's client has lost its commits.
+            // The turn ended before this follower joined it, so the follower's own offset is true. But a lead that has
+            // not reached this turn may have lost its commits, so it is first opened with the sink, as a job is.
             if seen.position.as_ref().is_none_or(|lead| lead.turn() < position.turn()) {
                 self.positions.recover(&seen).await?;
             }
@@ -151,6 +152,7 @@ impl Clients {
         Ok(stored)
     }
 
+    /// Finishes the client's transactions, and stores its position as alone. `lead` may hold its newer offset.
     async fn store_alone(
         &self,
         partition: Partition,

@@ -53,7 +53,8 @@ impl MarkerClaims {
         .await
     }
 
-    /// The Kafka records that remove a claim. Call [`removed`](Self::removed) once they are acknowledged.
+    /// The Kafka records that remove a claim. Call [`removed`](Self::removed) once they are acknowledged. The claim is
+    /// in a slot of this process, in an earlier writer's slot that only the log shows, or under its own key.
     pub(super) async fn tombstones(&self, key: &str) -> Result<Vec<RecordChange>, SinkError> {
         let settings = self.committer.settings.clone();
         let owner = self.owner.clone();

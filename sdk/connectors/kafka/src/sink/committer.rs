@@ -167,10 +167,12 @@ impl SinkCommitter for KafkaCommitter {
         } else if !direct.is_some_and(|marker| link.has_passed(marker))
             && !link.is_ready(&ProducerLimits::minimal(self.settings.transaction_timeout))
         {
-            // The Kafka transaction may still be open, and this link has not fenced yet. Fencing ends it.
+            // Reading has not passed a direct marker of this transaction, and the link has no producer that has fenced.
+            // The Kafka transaction may therefore still be open. Fencing ends it.
             let limits = self.idle_limits(&link.owner);
             link = self.renew(link, limits).await?;
         }
+        // This decides only whether a sweep of the staging topic is scheduled.
         let may_have_rows = link.log.state.open_ids().contains(&txn.txn_id)
             || self.settings.begun_here.contains(&link.owner, txn.txn_id)
             || (direct.is_none() && self.settings.has_staging_topic.load(Ordering::Relaxed));
@@ -225,6 +227,7 @@ impl SinkCommitter for KafkaCommitter {
 
     /// Checks that the marker topic still proves the commit, and that no output topic has lost its rows.
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&KafkaHandle>) -> Result<(), SinkError> {
+        // The trait requires success if the program names another destination than the handle.
         if handle.is_some_and(|handle| handle.sink != *self.settings.name) {
             return Ok(());
         }
@@ -382,7 +385,7 @@ impl KafkaCommitter {
         if let Ok(Reached::HiddenMarker(offset)) = published {
             link = self.write_receipt(link, offset).await.map_err(indeterminate)?;
         }
-        // Without this entry, a retry checks the output for rows that this attempt has left open.
+        // `begun_here` marks a first attempt. Any later one checks the output for rows that this one has left open.
         self.settings.begun_here.ended(&link.owner, txn.txn_id);
         if published.is_ok() {
             self.settings.step(KafkaStep::Shown);
@@ -406,6 +409,7 @@ impl KafkaCommitter {
         if was_listed { Ok(()) } else { Err(lost(&format!("{txn_id} of {}", txn.client))) }
     }
 
+    /// Locks the client's link. The lock excludes other calls of this committer; only fencing excludes other processes.
     pub(super) async fn link(&self, client: &ClientName) -> LockedLink {
         let link = {
             let mut links = self.links.lock();

@@ -67,19 +67,26 @@ type StepHook = Arc<dyn Fn(KafkaStep) + Send + Sync>;
 
 pub(super) struct Settings {
     pub(super) brokers: Brokers,
+    /// The output topics.
     pub(super) topics: Vec<String>,
     /// `None` unless the program has called [`KafkaSinkBuilder::staging`](crate::KafkaSinkBuilder::staging).
     pub(super) staging: Option<Staging>,
+    /// The sink's name, which is part of each owner.
     pub(super) name: Arc<str>,
     pub(super) prefix: Arc<str>,
     pub(super) max_transaction_bytes: u64,
     pub(super) transaction_timeout: Duration,
+    /// The retention that the staging topic must have.
     pub(super) min_retention: Duration,
+    /// The measured speed of publishing staged rows.
     pub(super) throughput: Throughput,
+    /// The staged transactions that this process has begun, and has neither tried to publish nor aborted.
     pub(super) begun_here: BegunHere,
+    /// The commits whose rows this process has read back from the output topics.
     pub(super) read_back: ReadBack,
     /// The known end offsets of the staging topic.
     pub(super) ends: Ends,
+    /// The shortest interval between two deletions of finished rows from one staging partition.
     pub(super) sweep_every: Duration,
     pub(super) strict_timestamps: bool,
     pub(super) replication_warning: Once,
@@ -87,12 +94,16 @@ pub(super) struct Settings {
     pub(super) has_marker_topic: AtomicBool,
     /// Whether the last check of the cluster has included the staging topic.
     pub(super) has_staging_topic: AtomicBool,
+    /// The claims that were read from each marker partition.
     pub(super) claim_logs: ClaimLogs,
+    /// The reusable keys of the marker topic that hold each owner's commit records.
     pub(super) slots: AllSlots,
+    /// The markers that were read ahead from a long or slow partition. New committers continue from them.
     pub(super) backlogs: Backlogs,
     pub(super) readers: Arc<Readers>,
-    /// Users may recreate a topic of dead letters, so that is no loss.
+    /// Whether the sink takes a job's dead letters. Users may recreate such a topic, so that is no loss.
     pub(super) is_dead_letters: bool,
+    /// The output topics and the brokers' limit, as of the last check of the cluster. `None` before the first.
     pub(crate) layout: Mutex<Option<Arc<Layout>>>,
     pub(crate) step_hook: Option<StepHook>,
 }

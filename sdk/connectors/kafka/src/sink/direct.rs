@@ -104,6 +104,7 @@ impl DirectWriter {
         if txn.record.as_ref().is_none_or(|record| record.changes().len() == 1) {
             notes.push(owner.receipt_for(offset));
         }
+        // The commit is durable, so a failure here must not fail it. It only delays blocked readers, and pruning.
         if let Err(error) = committer.write_records(&owner, &notes).await {
             tracing::debug!(client = %txn.client, %error, "cannot write the receipt of a commit");
         }
@@ -177,7 +178,8 @@ impl DirectWriter {
         result
     }
 
-    /// A broker rejects a checked record if its topic has changed. With fresh settings, one pass finds all of those.
+    /// An error without a scope means that a broker has rejected some record of a batch, so its topic has changed. This
+    /// fetches the new settings, with which the sink's own checks find all such records in one pass.
     async fn refresh_if_rejected<T>(&mut self, result: Result<T, SinkError>) -> Result<T, SinkError> {
         if result.as_ref().is_err_and(|error| error.scope() == ErrorScope::Unknown && !error.is_lost()) {
             for target in &self.committer.current_layout().targets {

@@ -92,7 +92,8 @@ impl Link {
         Ok(())
     }
 
-    /// Reads the markers, up to a barrier that was written after others were fenced, or to a commit.
+    /// Reads the markers up to `until`. The producer is withheld meanwhile, and is usable again only after a read that
+    /// returns `Reached::End`. Any other read may have missed a commit.
     pub(super) fn read_markers(&mut self, settings: &Settings, until: Until) -> Result<Reached, SinkError> {
         self.unproven = self.unproven.take().or(self.producer.take());
         let read = self.with_reader(settings, |log, reader| log.read(settings, reader, until));

@@ -29,7 +29,7 @@ const WAITS: RetryDelays = RetryDelays { first: Duration::from_millis(500), long
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Until {
-    /// To this offset.
+    /// To the offset of a *barrier*: a record that the reader has written after fencing, so that it knows the end.
     Barrier(i64),
     /// To the marker of a commit that the brokers have acknowledged.
     Committed { txn_id: TxnId, offset: Option<i64> },
@@ -42,7 +42,7 @@ pub(super) enum Reached {
     End,
     /// A neighbour's open transaction hides the marker at this offset, so it needs a receipt.
     HiddenMarker(i64),
-    /// A read to the end has met a marker whose Kafka transaction may still be open.
+    /// A read to the end has met a staged commit's marker whose Kafka transaction may still be open.
     Unfinished,
     /// A read has stopped before the marker of a direct commit whose Kafka transaction may still be open.
     Undecided,
@@ -202,7 +202,8 @@ fn take_tail(state: &mut OwnerState, owner: &Owner, tail: &[Record], end: i64) -
     let is_direct = |(.., value): &Record| {
         serde_json::from_slice::<Marker>(value.as_deref().unwrap_or_default()).is_ok_and(|marker| marker.is_direct)
     };
-    // The tombstones in a staged commit's Kafka transaction look like those outside it.
+    // A staged commit also writes tombstones, which may be aborted with its marker. They look like those outside its
+    // Kafka transaction, so no record can be applied yet.
     if tail.iter().any(|record| is_unconfirmed(record) && !is_direct(record)) {
         return Ok(Reached::Unfinished);
     }
@@ -210,7 +211,8 @@ fn take_tail(state: &mut OwnerState, owner: &Owner, tail: &[Record], end: i64) -
         if !is_unconfirmed(record) {
             state.apply(owner, *offset, Some(key), value.as_deref())?;
         } else if confirmed.last().is_none_or(|last| last < offset) {
-            // A later commit would have ended this transaction, and would list it if it had committed.
+            // No confirmed marker follows, so this transaction may be open. Otherwise it has ended and can be skipped:
+            // the later marker lists it if it has committed.
             state.passed(*offset);
             return Ok(Reached::Undecided);
         }

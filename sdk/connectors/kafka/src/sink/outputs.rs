@@ -85,7 +85,8 @@ impl Outputs {
         for (partition, offsets) in runs {
             let is_first = seen.insert(partition);
             if let Some(end) = output.ends.get_mut(&partition) {
-                // Without a control record in between, the earlier rows are part of the same Kafka transaction.
+                // A control record takes the offset `end`. Without that gap, the earlier rows are still open in the
+                // same Kafka transaction, so their start is kept.
                 if is_first && offsets.start > *end {
                     output.starts.insert(partition, offsets.start);
                 }

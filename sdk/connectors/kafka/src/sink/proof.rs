@@ -19,12 +19,13 @@ const KEPT_BESIDE_SLOTS: usize = 4;
 /// A begin note is removed only by a commit or an abort, and an abort leaves a record. So a transaction within the
 /// range `lowest..=highest_unlisted` that has neither a note nor an abort record was committed.
 ///
-/// Release 35a2bae writes no abort records, and drops the range when it rewrites the marker.
+/// Release 35a2bae (0.1.0) writes no abort records, and drops the range when it rewrites the marker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Marker {
-    /// Version 2 means that commit records are in slots. Earlier releases would miss those, and reject it.
+    /// Version 2 means that the runtime's commit records are under reused keys, the *slots*. Earlier releases would
+    /// miss those records, and so reject this version.
     version: VersionUpTo<2>,
-    /// Oldest first.
+    /// The list of recent commits, oldest first. Commits leave it in that order, and raise `highest_unlisted`.
     pub(super) committed: VecDeque<TxnId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     lowest: Option<TxnId>,
@@ -33,6 +34,7 @@ pub(super) struct Marker {
     /// Abort records up to this id were deleted, so the range proves nothing there.
     #[serde(skip_serializing_if = "Option::is_none")]
     aborts_pruned_to: Option<TxnId>,
+    /// The offsets of the committed rows in each output partition, by which lost output is noticed.
     #[serde(default, skip_serializing_if = "Outputs::is_empty")]
     pub(super) outputs: Outputs,
     /// A direct commit has written it. Its Kafka transaction may stay open for long, so readers do not wait for it.
@@ -41,6 +43,7 @@ pub(super) struct Marker {
 }
 
 impl Marker {
+    /// The marker that commits `txn_id`. It is that of a staged commit, unless the caller adds `direct`.
     pub(super) fn with(&self, txn_id: TxnId) -> Self {
         let mut next = Self { is_direct: false, ..self.clone() };
         next.committed.push_back(txn_id);
@@ -64,15 +67,17 @@ impl Marker {
         Self { is_direct: true, ..self }
     }
 
-    /// Whether the transaction is so new that the list would name it if it had committed.
+    /// Whether the transaction is so new that the list would name it if it had committed. Ids ascend with time.
     pub(super) fn would_list(&self, txn_id: TxnId) -> bool {
         match self.highest_unlisted {
             Some(highest) => txn_id > highest,
-            // Release 35a2bae may have dropped the range, so a full list is complete only after one of its own ids.
+            // Without a range, a short list has dropped no commit. A full one may have, if release 35a2bae wrote it. It
+            // is then complete only for ids after the lowest that it names.
             None => self.committed.len() < KEPT_COMMITS || self.committed.iter().any(|listed| *listed < txn_id),
         }
     }
 
+    /// Notes that the abort records of these transactions are deleted with this commit, or after it.
     pub(super) fn pruning(mut self, aborts: &[TxnId]) -> Self {
         self.aborts_pruned_to = self.aborts_pruned_to.max(aborts.iter().max().copied());
         self

@@ -91,8 +91,9 @@ impl<'a> Publication<'a> {
         let partition = owner.partition();
         let note_key = owner.note_key(self.txn.txn_id);
         let (mut marker, pruned) = state.marker_with(self.txn.txn_id);
-        // Kafka can miss an abort, and this commit would then publish those rows too. Only an earlier attempt to
-        // publish can have left any, or a direct commit in a job that sets `earlier`.
+        // Kafka can miss an abort, and this commit would then publish those rows too. Such rows can come from an
+        // earlier attempt to publish, which removes its transaction from `begun_here`. In a job that sets `earlier`,
+        // they can also come from a direct commit.
         let is_first_attempt = |txn_id: &_| self.settings.begun_here.contains(owner, *txn_id);
         let is_checked = earlier.is_some() || !state.open_ids().iter().chain([&self.txn.txn_id]).all(is_first_attempt);
         if is_checked {
@@ -116,7 +117,8 @@ impl<'a> Publication<'a> {
         producer.check_coordinator().map_err(|error| Stop::Uncertain(error.to_string()))
     }
 
-    /// Sends and flushes the rows, until no partition can have open rows of an aborted transaction.
+    /// Sends and flushes the rows, until no partition can have open rows of an aborted transaction. `committed` has the
+    /// offsets of the last commit, and `guarded` those whose loss stops the job.
     fn send_checked_rows(
         &mut self,
         producer: &mut Transactional,

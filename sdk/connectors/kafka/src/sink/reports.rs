@@ -33,7 +33,7 @@ const STALE_SAMPLES: u64 = 2;
 pub(super) struct Reports {
     pub(super) markers: Arc<str>,
     debug_log: Arc<DebugLog>,
-    /// Whether the incidents come from statistics instead of the log.
+    /// Whether the *incidents*, the failures that librdkafka hides by retrying, come from statistics or from its log.
     pub(super) uses_counters: bool,
     /// Held while an event is handled, so that two threads keep the order of events.
     polling: Mutex<()>,
@@ -47,8 +47,9 @@ pub(super) struct Reports {
 pub(super) struct Delivered {
     /// Whether a broker has acknowledged any record of the transaction.
     pub(super) has_records: bool,
-    /// With its topic.
+    /// The transaction's first failed delivery, and its topic.
     pub(super) first_failure: Option<(DriverError, String)>,
+    /// The offset of the transaction's first record in the marker topic. Callers send the commit marker first.
     pub(super) marker_offset: Option<i64>,
     pub(super) rows: Offsets,
 }

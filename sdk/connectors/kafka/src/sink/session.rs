@@ -64,6 +64,7 @@ pub(super) struct Session {
     link: Arc<AsyncMutex<Link>>,
     /// `Link::lease` refers to this until the link fences again. Only until then may `drop` give the producer back.
     lease: Arc<()>,
+    /// The producer and the last commit's marker. `None` only during `drop`.
     chain: Option<Chain>,
     reader: Arc<Reader>,
     /// The abort records that the next commit makes obsolete.
@@ -94,6 +95,8 @@ impl Session {
         checked.map(|()| session)
     }
 
+    /// Takes the producer of the link that has fenced last: the *spare* that a dropped session has left there, or else
+    /// its own. Only if neither has the right limits does this open a new one, which fences.
     async fn fence(committer: &KafkaCommitter, txn: &TxnContext) -> Result<Self, SinkError> {
         let client = &txn.client;
         let needs_outputs = txn.record.as_ref().is_some_and(|record| record.predecessor().is_some());
@@ -158,6 +161,7 @@ impl Session {
         });
         let is_full = copy.bytes() >= repair::MAX_COPY_BYTES;
         copied.map_err(|error| self.failure(error))?;
+        // A full copy is checked and dropped early, unless an earlier repair has failed for lack of a copy.
         if is_full && !self.owners.needs_whole_copy(&self.owner) {
             self.flush_and_repair().inspect_err(|_| self.has_failed = true)?;
         }
@@ -218,7 +222,8 @@ impl Session {
     fn try_add_marker(&mut self, txn: &TxnContext) -> Result<i64, SinkError> {
         self.flush_and_repair()?;
         let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
-        // Without a commit record, the runtime checks for lost output itself, through `verify_committed`.
+        // A commit record makes the writer responsible for noticing lost output. Without one, the runtime checks for
+        // that through `verify_committed`, so the losses found below are no errors here.
         let is_checking = txn.record.is_some();
         let rows = chain.producer.take_row_offsets();
         if is_checking && (chain.checked_at.elapsed() >= CHECK_EVERY || !chain.marker.outputs.is_continued_by(&rows)) {
@@ -333,6 +338,7 @@ impl Drop for Session {
         let is_open = self.open.is_some();
         // `abort` waits for this lock. If it cannot be taken, `abort` ends the transaction by fencing.
         let link = self.link.clone().try_lock_owned().ok();
+        // The producer is handed on as the spare only if it has not failed, and its link has not fenced it since.
         let is_reusable =
             !self.has_failed && link.as_ref().is_some_and(|link| link.lease.ptr_eq(&Arc::downgrade(&self.lease)));
         let roll_back = move || {

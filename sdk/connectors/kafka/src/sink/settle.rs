@@ -29,6 +29,7 @@ impl KafkaCommitter {
         let link = self.read_rest(link).await?;
         let state = &link.log.state;
         let txn_id = txn.txn_id;
+        // If reading has still not passed the marker's offset, the topic was truncated and proves nothing.
         match state.direct_outcome(txn_id).filter(|_| marker.offset.is_none() || link.has_passed(marker)) {
             Some(Outcome::Aborted) if !state.is_aborted(txn_id) => {
                 // Later, the marker's range would count the transaction as committed.
@@ -92,6 +93,7 @@ impl KafkaCommitter {
         .await
     }
 
+    /// Succeeds if the marker topic proves a direct commit, and otherwise reports a loss.
     pub(super) async fn confirm(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<Committed, SinkError> {
         match self.find_commit(txn, marker).await? {
             (_, true) => Ok(Committed::Already),
@@ -110,6 +112,7 @@ impl KafkaCommitter {
             let settings = self.settings.clone();
             let owner = link.owner.clone();
             let end = blocking(move || settings.claim_logs.of(&owner).end(&settings)).await?;
+            // The earlier read holds unless the partition is gone, or has become shorter than what was read.
             if end >= Some(link.log.state.read_to()) {
                 return Ok((link, true));
             }
@@ -126,11 +129,13 @@ impl KafkaCommitter {
             let link = self.catch_up(&txn.client).await?;
             let is_late = began.elapsed() > SHORT_WAIT;
             if is_committed(&link) {
-                // A receipt can precede the moment at which consumers see the rows.
+                // A receipt can precede the moment at which consumers see the rows. So wait briefly while the marker is
+                // still the first offset that they cannot see.
                 if is_late || marker.offset != Some(link.log.first_open) {
                     return Ok((link, true));
                 }
             } else if !link.log.is_undecided || link.has_passed(marker) {
+                // No open transaction hides the marker. Compaction may have moved the proof past the last read.
                 let link = self.read_rest(link).await?;
                 let found = is_committed(&link);
                 return Ok((link, found));

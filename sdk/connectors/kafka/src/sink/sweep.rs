@@ -35,6 +35,7 @@ pub(super) struct Sweeper {
     settings: Arc<Settings>,
     plain: Arc<SharedPlain>,
     schedules: Mutex<BTreeMap<i32, Schedule>>,
+    /// The begin notes that each partition's last sweep has read, and when. A sweep holds this lock until it ends.
     unfinished: Mutex<BTreeMap<i32, (Instant, Unfinished)>>,
 }
 
@@ -104,6 +105,7 @@ impl Sweeper {
         let began = Instant::now();
         // Transactions that end from now on schedule the next sweep.
         self.schedules.lock().insert(partition, Schedule { due: began + settings.sweep_every, is_scheduled: false });
+        // After a long pause, compaction may have removed the unread tombstone of a note, so the read starts over.
         let recent = all.remove(&partition).filter(|(read_at, _)| read_at.elapsed() < MAX_PAUSE);
         let mut unfinished = recent.map(|(_, unfinished)| unfinished).unwrap_or_default();
         let brokers = settings.brokers.clone().timeout(STEP_TIMEOUT).map_err(SinkError::unusable)?;

@@ -137,8 +137,8 @@ impl Transactional {
         self.reports().incidents.lock().coordinator_moves
     }
 
-    /// Fails if a commit might miss some rows. A new coordinator can admit a partition by an unreplicated record, which
-    /// its own successor then lacks.
+    /// Fails if the coordinator has moved twice, since a commit might then miss some rows. The second coordinator may
+    /// have added a partition to the transaction without replicating that, so the third would not commit there.
     pub(super) fn check_coordinator(&self) -> Result<(), SinkError> {
         self.update_incidents()?;
         if self.coordinator_moves() < 2 {
@@ -290,7 +290,8 @@ impl Transactional {
         self.check()
     }
 
-    /// Commits the transaction. After any error, its outcome is unknown.
+    /// Commits the transaction. After any error, its outcome is unknown. A failed barrier is no error, because the
+    /// commit has succeeded by then.
     pub(super) fn end(&mut self, owner: &Owner) -> Result<(), DriverError> {
         self.commit()?;
         if self.coordinator_moves() > 0
@@ -309,7 +310,8 @@ impl Transactional {
         Ok(())
     }
 
-    /// Finds out whether the `EndTxn` that has just succeeded was a retry.
+    /// Sets `needs_new_epoch` if the `EndTxn` that has just succeeded was a retry, or may have been. The first request
+    /// could otherwise still arrive, and end the next transaction.
     fn check_end(&self) {
         let reports = self.reports();
         // librdkafka may skip the request if no record has reached a broker.

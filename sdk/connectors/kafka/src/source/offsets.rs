@@ -29,8 +29,8 @@ impl GroupOffset {
         self.stamp.split(' ').next() != Some(STAMP)
     }
 
-    /// Whether anyone but a `KafkaSource` (with `is_source`) or a `KafkaGroup` (without) has written this offset. The
-    /// two kinds have separate positions.
+    /// Whether the writer is another program, or the other kind of job, which has separate positions. The caller is a
+    /// `KafkaSource` if `is_source`, and otherwise a `KafkaGroup`.
     pub(crate) fn is_of_other_than(&self, is_source: bool) -> bool {
         let is_of_other_kind = if is_source { self.writer().is_some() } else { self.stamp == STAMP };
         self.is_foreign() || is_of_other_kind

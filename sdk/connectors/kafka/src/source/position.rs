@@ -74,7 +74,7 @@ pub(crate) struct Origin {
 /// The next offset of each partition, with the identity of the cluster, the topic and the last record read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KafkaPosition {
-    /// Absent in positions of 35a2bae. Unknown fields are ignored.
+    /// 2 for a lead or a follower (see `sharing`). Absent in positions of release 35a2bae. Unknown fields are ignored.
     #[serde(default)]
     pub(super) version: VersionUpTo<2>,
     pub(crate) origin: Origin,
@@ -253,7 +253,8 @@ impl KafkaPosition {
         }
     }
 
-    /// Takes another job's offsets. If those are not from the `present` log, the next start reports that.
+    /// Takes another job's offsets. It also takes their origin if they replace all of its own, or are not from the
+    /// `present` cluster and topic. The next start then finds that mismatch, and reports it.
     pub(crate) fn adopt(&mut self, other: &Self, present: &Origin) {
         let is_replaced = self.offsets().all(|(partition, _)| other.offset(partition).is_some());
         if is_replaced || !other.origin.is_same_log(present) {

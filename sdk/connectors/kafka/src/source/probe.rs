@@ -124,7 +124,7 @@ impl Probe {
         }
     }
 
-    /// The anchor must still be the last record before `next`.
+    /// Returns whether the anchor is still the last record before `next`, or was removed only by compaction.
     fn compare(&self, partition: i32, anchor: Anchor, next: i64) -> KafkaResult<bool> {
         match self.first(partition, anchor.offset)? {
             Some(found) if found.is_same_record(anchor) && anchor.offset + 1 == next => return Ok(true),

@@ -157,10 +157,10 @@ impl Source for KafkaSource {
     /// Removes the group's offsets.
     async fn release(&mut self, _: Option<&KafkaPosition>) -> Result<(), Cause> {
         let mut settings = self.settings.clone();
+        // In a group, the one source that clears a topic's plan also releases the offsets of all its partitions.
         if self.handover.clear_plan().await? {
             settings.split = Split::default();
         } else if settings.group_offsets.is_some() {
-            // One partition does this for the whole topic.
             return Ok(());
         }
         for topic in &settings.topics {

@@ -171,8 +171,8 @@ async fn past_loss(
     Ok(Some(Moved { position, effect, repeats }))
 }
 
-/// The start of a truncated partition has committed records. It therefore stays at its offset, or moves to its end if
-/// that is earlier. Returns those partitions and offsets.
+/// `to` restarts a truncated partition at its oldest record, which would repeat committed output. This keeps the
+/// partition at its offset instead, or at its end if that is earlier. Returns those partitions and offsets.
 fn keep_truncated(from: &KafkaPosition, to: &mut KafkaPosition, info: &TopicInfo) -> BTreeMap<i32, i64> {
     let is_same_topic = from.origin.is_same_log(&info.origin)
         && from.offsets().all(|(partition, _)| info.ends.contains_key(&partition));
@@ -233,7 +233,7 @@ fn seek(from: Option<KafkaPosition>, info: &TopicInfo, offsets: &BTreeMap<i32, i
     Ok(Moved { position, effect, repeats })
 }
 
-/// A group has checked that the partition exists.
+/// Whether another split reads the partition. In a consumer group, the command has already checked that it exists.
 fn is_of_other_split(info: &TopicInfo, partition: i32) -> bool {
     let split = info.origin.split;
     !split.contains(partition) && (split.is_one_partition() || (0..info.count.unwrap_or(0)).contains(&partition))

@@ -45,7 +45,7 @@ pub(super) struct TopicReader {
     open: Option<Open>,
     /// The start of a partition without a stored position: a group's plan, or the start setting once it is resolved.
     pub(super) pinned: Option<KafkaPosition>,
-    /// Whether the last seek chose a position that a later one might not choose again.
+    /// Whether the job must commit before it reads, because a later seek might not choose the same position.
     pub(super) commits_start: bool,
     pub(super) bytes_read: u64,
     /// Whether the topic had several partitions at the last seek.
@@ -140,6 +140,7 @@ impl TopicReader {
             position.caught_up = CaughtUp::ACCEPTED;
         }
         CaughtUp::start(&mut position);
+        // A resumed job objects only to offsets that others have moved beyond it, and a new job to any other start.
         let ahead = foreign_ahead(&offsets, &position);
         let contradicting = if stored.is_some() { ahead.clone() } else { other_start(&offsets, &position) };
         // The caller either stops now or may ignore these offsets, so they must not stop the job later.
@@ -258,6 +259,7 @@ impl TopicReader {
     }
 
     pub(super) async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
+        // A new job's first commit overwrites the group's offsets unchecked, because `seek` has dealt with those.
         if mem::replace(&mut self.owns_offsets, true) {
             self.check_offsets(position).await?;
         }
@@ -427,6 +429,8 @@ impl TopicReader {
                     }
                     let is_first = self.progress.take(partition, message.offset())
                         && batch.push(KafkaMessage::read(&message, &self.topic, &mut self.arena), epoch);
+                    // librdkafka notices a truncation only after a partition's first record. If that record's leader
+                    // epoch is not the anchor's, `probe::truncated` below compares the anchor with the log.
                     if is_first
                         && started.insert(partition)
                         && let Some(anchor) = self.progress.position().anchors.get(&partition)

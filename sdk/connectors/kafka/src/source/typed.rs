@@ -87,7 +87,7 @@ pub struct KafkaTyped<T, S = KafkaSource> {
     pub(crate) decoder: Arc<Decoder<T>>,
     /// The position before a record that cannot be decoded for now, and the error of the next read.
     blocked: Option<(KafkaPosition, Cause)>,
-    /// The place of a record that `skip` passes.
+    /// The record, such as `orders-3@120`, that `skip` has named. It becomes a dead letter instead of stopping the job.
     passed: Option<String>,
     /// Tells the source whether the job's sink takes JSON text.
     job: OwnFiles,
