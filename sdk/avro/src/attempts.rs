@@ -51,6 +51,7 @@ pub fn read_datum_with<T: DeserializeOwned>(
     options: ReadOptions,
 ) -> Result<(T, NodeSet), Problem> {
     let reading = match read_with(schema, datum, options, Fallbacks::default()) {
+        // A `doubtful` field is a hidden `Json` field whose value several types accept, possibly with another meaning.
         Ok(plain) if plain.found.doubtful == 0 && !may_fit_earlier_variant(&plain) => plain,
         Err(problem) if is_too_large(&problem) => return Err(problem.shortened()),
         plain => {
@@ -80,6 +81,7 @@ fn search<T>(plain: Result<Reading<T>, Problem>, read: Read<'_, T>) -> Result<Re
     let (base, reading) =
         plain.map(|reading| (none, reading)).or_else(|problem| (0..8).find_map(retry).ok_or(problem))?;
     let reading = settle_documents(base, reading, read)?;
+    // An earlier variant may need Kafka Connect's numbers as stored. That reading wins if it discards fewer errors.
     let stored = Fallbacks { stored_values: true, ..base };
     if may_fit_earlier_variant(&reading)
         && let Ok(other) = read(stored).and_then(|other| settle_documents(stored, other, read))
@@ -129,8 +131,9 @@ fn meets_only_strings<T>(field: Documents, base: Fallbacks, read: Read<'_, T>) -
     read(base.with(field, Form::Bytes)).is_ok_and(|reading| reading.errors.of_bytes == 0)
 }
 
-/// A string and a `Value` both accept a document's text, and both accept the content of a string. Each accepts one form
-/// that the other rejects.
+/// Chooses the form of one hidden field. A string and a `Value` both accept text, so two test forms distinguish them: a
+/// string rejects `Probe`, which is an option, and a `Value` rejects `Bytes`. `errors` returns `None` if the whole
+/// reading fails, and otherwise counts the errors that the type has discarded.
 fn form_of<T>(field: Documents, base: Fallbacks, current: &Reading<T>, read: Read<'_, T>) -> Result<Form, Problem> {
     let errors = |form| match base.with(field, form) {
         fallbacks if fallbacks == base => Some(current.errors),

@@ -169,6 +169,8 @@ impl<'a, 'de> Datum<'a, 'de> {
         visit_json(json, if form == Form::Wrapped { Hint::Wrapped } else { hint }, visitor)
     }
 
+    /// The form in which this `Json` field goes to a type that serde buffers. Several types accept a string, a `null`
+    /// or a changed form, so such a field is noted as doubtful, and `attempts.rs` then tests which form it needs.
     fn hidden_form(&mut self, text: &str) -> Form {
         let all = self.schema.nodes.iter().filter(|node| matches!(node, Node::String(Text::Json)));
         let field: Documents = 1 << all.take_while(|node| !std::ptr::eq(*node, self.node)).take(127).count();
@@ -223,7 +225,7 @@ impl<'a, 'de> Datum<'a, 'de> {
                 visitor.visit_enum(symbol.into_deserializer())
             }
             (_, Some(name)) => visitor.visit_enum(Variant(name, self)),
-            // Only a symbol of the schema says something about other records.
+            // An unknown string concerns only this record, unlike an unknown symbol of the schema.
             (Node::String(_), _) => {
                 visitor.visit_enum(self.input.text()?.into_deserializer()).map_err(|why: Problem| Problem::invalid(why))
             }
@@ -304,7 +306,8 @@ impl Wanted {
                 let mut names = [&field.name].into_iter().chain(&field.aliases).map(String::as_str);
                 names.find(|name| wanted.contains(name)).or((*source == Source::Datum).then_some(&field.name))
             }
-            // A struct with flattened fields may still want it. `__Visitor` is the name of a derived visitor.
+            // A map or a `Value` gets neither a removed field nor a transient column's default. A struct with flattened
+            // fields may want them. `__Visitor` is the name of a derived visitor.
             (Self::Unknown(visitor), source)
                 if *source == Source::Removed || (field.is_transient && *source != Source::Datum) =>
             {

@@ -27,7 +27,7 @@ pub fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &mut Vec
         _ => {}
     }
     match (Encoder { schema, out, depth: 0 }).write(&tree, schema.root).map_err(Problem::shortened) {
-        // The next map may have other fields.
+        // The next map may have other fields, so a map's mismatch concerns only this record.
         Err(Problem::Mismatch(why)) if matches!(tree, Tree::Fields(_)) => Err(Problem::Invalid(why)),
         written => written.map(|()| true),
     }
@@ -260,6 +260,7 @@ impl Encoder<'_> {
         let mut chosen = None;
         let mut first = None;
         for (rank, number, index) in &ranked {
+            // After one type has fit, the others of its rank are still tried, to detect an ambiguous value.
             if chosen.is_some_and(|best| is_number || best < *rank) {
                 break;
             }

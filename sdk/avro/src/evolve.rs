@@ -42,6 +42,7 @@ impl Schema {
         }
     }
 
+    /// Adds to the node `own` what the node `newer` has beyond it. `seen` ends the recursion of a recursive record.
     fn merge(&mut self, own: usize, newer: usize, seen: &mut HashSet<(usize, usize)>) {
         let Some((mut node, added)) = self.nodes.get(own).cloned().zip(self.nodes.get(newer).cloned()) else { return };
         if own == newer || !seen.insert((own, newer)) {
@@ -66,6 +67,7 @@ impl Schema {
                 children.extend(self.branch_for(node, &branches).map(|branch| (own, branch)))
             }
             (Node::Record(name, fields), Node::Record(_, added)) => {
+                // A Connect column that only one version has is transient: a `Value` gets no default for it.
                 let pairs = pair(&added, fields);
                 for (index, field) in fields.iter_mut().enumerate() {
                     field.is_transient |= name.is_connect && !pairs.contains(&Some(index));

@@ -72,15 +72,18 @@ pub(crate) struct DecodedFile {
     encoding: Option<&'static Encoding>,
     /// The text has one line for each element of a JSON array.
     pub(crate) is_array: bool,
+    /// The file's metadata when it was opened. `stamp` has that of the last verification.
     opened: Stamp,
     /// A truncated file is waited for.
     follow: bool,
     pub(crate) is_truncated: bool,
     stamp: Stamp,
+    /// The text that has been decoded to its end without an error. `read` returns nothing beyond it.
     verified: Prefix,
     next_check: Instant,
     /// The mutex is never locked. It keeps the sources `Sync` and unwind safe.
     decoder: Mutex<Decoder>,
+    /// The offset in the text that `decoder` has reached.
     decoded: u64,
     spool: Option<Spool>,
 }
@@ -162,7 +165,7 @@ impl DecodedFile {
         let started = Instant::now();
         let mut text = Prefix::default();
         let mut decoder = self.new_decoder()?;
-        // Data that ends before the verified length belongs to another file.
+        // A decoding error here leaves `text` too short, and so counts as a change. Only an I/O error is returned.
         if let Err(error) = self.measure((&mut decoder).take(self.verified.length), &mut text)
             && error.raw_os_error().is_some()
         {

@@ -126,6 +126,7 @@ pub(crate) struct WatchedFile {
     quick_check_from: Prefix,
     /// Becomes `quick_check_from` once [`TAIL_BYTES`] follow this prefix.
     next_quick_check_from: Prefix,
+    /// The file has changed since the last full check, or was so recent that another write may keep its timestamp.
     needs_full_check: bool,
     next_full_check: Instant,
     allowance: Allowance,

@@ -281,6 +281,7 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
         }
         let Some(number) = with_point(text, self.decimal_comma) else { return visitor.visit_str(text) };
         let Ok(float) = number.parse::<f64>() else { return visitor.visit_str(text) };
+        // If the type rejects a row, `Inferred` reads it again, and `next_is_text` then lets such cells be numbers.
         let stays_text = match long_numbers {
             Some(long_numbers) => is_changed_as_number(&number, float) && long_numbers.next_is_text(),
             None => is_changed_as_number(&number, float),

@@ -60,8 +60,8 @@ pub(super) fn header_index(rows: &[Candidate]) -> usize {
     rows.iter().enumerate().find(is_below_title).map_or_else(first, |(index, _)| index)
 }
 
-/// The header of a table that follows the first rows and does not fit them, as in a bank statement. With `is_wary`, it
-/// may have as many fields as they do.
+/// The header of a table that follows the first rows and does not fit them, as in a bank statement. With `is_wary`,
+/// which is the source's `infer_header`, it may have as many fields as they do.
 pub(super) fn line_below_preamble(rows: &[Candidate], is_wary: bool) -> Option<u64> {
     let first = rows.first()?;
     let is_value = |row: &Candidate, column: usize| row.cells.get(column).is_some_and(|cell| kind(cell).is_some());

@@ -78,6 +78,7 @@ impl Records {
         }
         let line = input.position().lines + 1;
         let Limits { bytes, lines, .. } = self.limits;
+        // The `skip` command has chosen this line, so it is one bad row even if it opens a quote.
         if input.tail.passed_line == Some(line) {
             return self.bad_line(input, line, RowFault::OpenQuote { bytes, lines: 1 });
         }

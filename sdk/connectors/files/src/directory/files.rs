@@ -127,7 +127,8 @@ impl<T: Send + 'static> Files<T> {
 
     /// A fresh file is opened with `follow`, so that a last line without a line end is left for a later visit.
     pub(crate) fn input(&self, name: &str, is_fresh: bool) -> Result<Input> {
-        // A job that is given one binary file must not end as if it had loaded it.
+        // If the path names one binary file and the job does not follow it, an incomplete file must be an error. As a
+        // fresh file it would be left for later, and the job would end as if it had loaded it.
         let is_due = || self.settings.tail.rows.is_some() && !self.settings.tail.follow && self.settings.path.is_file();
         let is_fresh = is_fresh && !is_due();
         let tail = Tail { follow: is_fresh, settle: Duration::ZERO, is_revisited: true, ..self.settings.tail };
@@ -145,8 +146,8 @@ impl<T: Send + 'static> Files<T> {
         (self.format)(self.input(name, is_fresh)?)
     }
 
-    /// The first records of the newest file that was read before this position. If that lacks a column, a newer file
-    /// may show that the input has changed.
+    /// The first records of the newest file that was read before this position. If they cannot be read, the input may
+    /// have changed since. The preview then fails only if the newest listed file fails too, and is otherwise empty.
     pub(crate) fn preview(&self, position: &DirectoryPosition, max: usize) -> Result<Vec<FileRecord<T>>> {
         let finished = position.finished.files.iter().map(|entry| (entry.name, entry.end));
         let current = position.current.iter().map(|current| (hash(&current.name), current.at));
@@ -164,7 +165,8 @@ impl<T: Send + 'static> Files<T> {
         Demand::rows(1).fill(&mut decoder, start).map(|_| Vec::new())
     }
 
-    /// Whether a file starts with the bytes before a position.
+    /// Whether a file starts with the bytes before a position. A last line that was continued since (`Grown`) still
+    /// matches. An unreadable file does not match.
     pub(super) fn holds(&self, file: &Found, end: &FilePosition) -> Result<bool> {
         match self.input(&file.name, file.is_fresh).and_then(|mut input| input.seek(end)) {
             Ok(()) | Err(FileSourceError::Grown { .. }) => Ok(true),

@@ -211,7 +211,8 @@ impl Settings {
         FileThread::default().run(load).await.is_ok()
     }
 
-    /// `reader` is the position of the open reader. Its next seek fetches any other pages again.
+    /// Makes the new pages durable, which must precede the commit of a position that refers to them. `reader` is the
+    /// open reader's position. Pages that it does not lead to may leave memory, and the next seek fetches them again.
     pub(crate) async fn save_pages(&self, reader: Option<&DirectoryPosition>) -> Result<(), Cause> {
         let Some(pages) = &self.pages else { return Ok(()) };
         pages.save(reader.and_then(|position| position.finished.previous)).await

@@ -26,7 +26,7 @@ pub(super) fn unread(file: &Found, finished: &Finished) -> Current {
 }
 
 impl<T: Send + 'static> Files<T> {
-    /// Starts to read a listed file. `None` if it may have been rotated since.
+    /// Starts to read a listed file. `None` if it may have been rotated since, and the caller must then list again.
     pub(super) fn begin(&self, listed: &Found, finished: &Finished) -> Result<Option<(Visit, Decoder<T>)>> {
         if let Some(objects) = &self.objects {
             return self.begin_object(objects, listed, finished);
@@ -156,7 +156,10 @@ impl<T: Send + 'static> Files<T> {
         {
             return Ok(Some(decoder));
         }
+        // The name still has the same file, but `reopen` has just found other content in it.
         let is_truncated = holder.as_ref().is_some_and(is_same);
+        // These tests only propose candidates, which `reopen` verifies by their checksums. Every file matches at offset
+        // 0, so a copy is a candidate only once something was read.
         let is_successor = |file: &Found| {
             let is_related = rotated::uncompressed(&file.name) == Some(&*current.name)
                 || file.kinship(hash(&current.name)) < Kinship::Unrelated;

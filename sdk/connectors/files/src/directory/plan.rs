@@ -122,6 +122,7 @@ impl Planner {
         }
         let is_moving = has_successor_moved(files, &unexplained, first_listing.iter().chain(&diff.changed))?;
         for old in unexplained {
+            // If files are still moving, or only one listing has shown this departure, the next listing decides.
             if is_moving || !before.contains(&old.entry.name) {
                 draft.held.extend(old.holder.map(|file| &*file.name));
                 draft.plan.is_stale = true;
@@ -166,10 +167,10 @@ impl Planner {
         departed
     }
 
-    /// Holds back the files that repeat a log or a file that is being compressed. They continue it once it is gone. A
-    /// file whose comparison was disturbed waits for the next listing.
+    /// Holds back the new files that repeat a log or a file that is being compressed. Such a copy becomes the successor
+    /// once its original is gone. A file that changes during the comparison waits for the next listing.
     ///
-    /// Returns false if an original has been truncated or has moved since the listing.
+    /// Returns `false` if an original has been truncated or has moved since the listing, which is then stale.
     fn hold_copies<'a, T: Send + 'static>(
         &mut self,
         draft: &mut Draft<'a, T>,
@@ -187,6 +188,7 @@ impl Planner {
             let mut is_disturbed = false;
             let infixed = rotated::infixed_logs(&file.name);
             let infixed = infixed.iter().map(|(log, kinship)| (log.as_str(), *kinship == Kinship::Named));
+            // An origin is a name that this file may have had. With `is_named`, the name alone is evidence of that.
             for (origin, is_named) in rotated::origins(&file.name).map(|origin| (origin, true)).chain(infixed) {
                 let entry = draft.finished.get(origin);
                 if is_copy || !(entry.is_some() || (is_named && files.selection.selects(origin, false))) {
@@ -294,6 +296,8 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
                 continue;
             };
             let is_truncated = old.is_overwritten || !is_compressed(file);
+            // The backup of an edited file looks like a rotated copy. Following it would read the edited file again in
+            // full, so an edit stays unexplained, and the `OnRewrite` rule decides.
             let may_be_backup = is_truncated || file.kinship(old.entry.name) != Kinship::Named;
             if let Some(path) = old.holder.filter(|_| may_be_backup).map(|log| self.files.path(&log.name)) {
                 if self.files.settings.tail.is_edit(&path, &self.files.path(&file.name)) {
@@ -406,7 +410,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
             self.plan.wait_for(file);
             return false;
         }
-        // The earlier file may turn up under another name.
+        // Keep the entry of this name's earlier file under another key, because that file may turn up again.
         if let Some(gone) = gone.filter(|gone| gone.end.offset > 0 && identity(gone.stamp) != identity(file.stamp)) {
             self.plan.entries.push(Entry { name: former_name(gone.name, gone.stamp), state: State::Gone, ..gone });
         }

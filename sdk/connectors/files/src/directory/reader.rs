@@ -105,7 +105,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
         })
     }
 
-    /// Returns false if the position lies outside the journal.
+    /// Moves to a position. Returns `false` if it lies outside the journal, and the caller must then open a new reader.
     pub(crate) fn rewind(&mut self, to: &DirectoryPosition) -> bool {
         let is_same_file = to.visits == self.position.visits;
         let at = to.current.as_ref().filter(|_| is_same_file).map(|current| current.at);
@@ -233,6 +233,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
                 self.files.failed_visit(&file, &self.finished, &error)
             }
             Err(error) if !error.is_moved() => return Err(error),
+            // The file has moved or changed since the listing. No visit has begun, so the next listing can decide.
             moved => {
                 if matches!(moved, Err(FileSourceError::Changed { .. })) {
                     self.planner.overwritten.insert(file.name);
@@ -280,6 +281,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
         }
     }
 
+    /// Returns the visit's next records, and moves `current` past them. An empty result ends the visit.
     fn read_file(&mut self, current: &mut Current, max: usize) -> Result<Vec<FileRecord<T>>> {
         let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };
         // Size 0 marks a visit restored from a position. If it is at its end, the next listing handles any change.
@@ -306,7 +308,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         Ok(records)
     }
 
-    /// Fails if records were lost with the content of the current file.
+    /// Called when no file has the visit's content. Fails if records are lost, and otherwise lets the visit end.
+    /// `has_returned_more` means that records after `current` were returned before a seek, and cannot be repeated.
     fn check_gone(&self, current: &Current, has_returned_more: bool) -> Result<()> {
         let path = self.files.path(&current.name);
         let lines = current.at.lines;
@@ -332,8 +335,10 @@ impl<T: Send + 'static> DirectoryReader<T> {
     fn finish(&mut self, current: Current) -> Result<Vec<FileRecord<T>>> {
         let is_whole = self.decoder.take().is_none_or(|mut decoder| decoder.input().is_exhausted());
         let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };
+        // A visit that is repeated after a seek keeps its first outcome.
         let entry = *visit.outcome.get_or_insert_with(|| {
-            // Without records, the header of a fresh file has not been validated yet.
+            // A fresh file needs another visit once it has settled if its last record is incomplete. So does one
+            // without records, because its header has not been validated.
             let is_final = !visit.is_fresh || (is_whole && current.at.offset > 0) || visit.failure.is_some();
             let stamp = if is_final { visit.stamp } else { incomplete(visit.stamp) };
             let state = if is_whole { State::Read } else { State::Incomplete };

@@ -197,6 +197,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
     /// continued after it had been read is passed instead.
     fn set_aside(&mut self, file: &Current, is_lost: bool, error: Option<&FileSourceError>) -> Result<()> {
         self.apply_entries()?;
+        // A lost file, or one with a continued line, keeps this stamp. It matches no file, and so forces another visit.
         let mut stamp = file.identity.map_or(0, removed);
         let mut traits = file.traits;
         let line_end = self.files.end_of_grown_line(&file.name, &file.at);

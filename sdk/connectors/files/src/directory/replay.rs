@@ -21,6 +21,7 @@ pub(crate) fn can_replay<T: Send + 'static>(
     let index = Index::of(&files.settings, &files.selection);
     let path = files.settings.path.display();
     let before = entries(&index, from)?;
+    // Without the index pages of `to`, the files that were read are unknown, so any of them may be gone.
     let Ok(after) = entries(&index, to) else {
         return Ok(Replay::Gone(format!("any file of {path} that was removed after it had been read")));
     };

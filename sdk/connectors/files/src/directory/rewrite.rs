@@ -38,6 +38,7 @@ pub enum OnRewrite {
 /// The present content under a name.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Content {
+    /// It starts with all the bytes that were read under this name.
     pub(super) starts_as_read: bool,
     pub(super) length: u64,
     /// A hash of the first record, or 0 if there is none yet.

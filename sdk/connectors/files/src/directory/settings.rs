@@ -50,7 +50,8 @@ impl Settings {
         self.bucket.is_some() && self.index_dir.is_none()
     }
 
-    /// Set if the index may have to be in the job's state store.
+    /// Set if the index may have to be in the job's state store. `own.index` is set for a job that keeps its state in
+    /// the destination. Any other job has `own.earlier_index`, which applies to a bucket without an index directory.
     pub(crate) fn index_storage(&self) -> Option<&IndexStorage> {
         match &self.own.index {
             None if self.lacks_index_dir() => self.own.earlier_index.as_ref(),

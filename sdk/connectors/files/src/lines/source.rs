@@ -291,6 +291,7 @@ fn next_text(reader: &mut LineReader, skip_blank: bool) -> Result<Option<NextTex
     while let Some(taken) = reader.input.take_line(limit.max(MAX_BAD_BYTES))? {
         let path = reader.input.path();
         let line = reader.position().lines;
+        // Broken JSON is an error, unless the `skip` command passes this line or the job has passed it before.
         let is_passed = reader.input.is_rereading || reader.input.tail.passed_line == Some(line);
         match taken.kind {
             TakenKind::LongDocument => return Err(FileSourceError::DocumentTooLong { path: path.into(), line, limit }),

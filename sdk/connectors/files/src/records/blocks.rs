@@ -36,7 +36,7 @@ const MIN_PREFETCHED_ROWS: usize = 1024;
 pub(crate) struct Block<'a> {
     file: &'a Arc<FileFacts>,
     text: Arc<str>,
-    /// The offset of `text` in the run.
+    /// The offset of `text` in the *run*, the buffered bytes that one read divides into blocks.
     offset: usize,
     spans: &'a [LineSpan],
     first_line: u64,

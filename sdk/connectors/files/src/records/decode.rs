@@ -102,6 +102,7 @@ pub(crate) trait Decode<T>: Reader {
             at = end;
         }
         self.input().end_at(limit);
+        // The input has noted where the half line ended, and would otherwise cut the completed line there again.
         self.input().forget_early_ends();
         match unreadable {
             Some(line_start) if at.offset == to.offset => self.input().seek(&line_start),

@@ -101,6 +101,7 @@ fn decode<T: Send + 'static>(
         let why = "it is missing, or not the one that the record had; restore the file".to_owned();
         return Err(FileSourceError::Header { path: origin.to_owned(), line: 1, why });
     }
+    // No proof is needed if the format has no header, or if the letter has stored the header or its checksum.
     let present = decoder.input().facts().header_checksum().filter(|_| header.is_none());
     let is_proven = match (present, proof) {
         (None, _) => true,

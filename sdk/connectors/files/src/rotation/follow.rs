@@ -36,7 +36,8 @@ const ROTATION_WAIT: Duration = Duration::from_secs(5);
 /// Of the files with unrelated names, only the newest are searched for a position.
 const MAX_UNRELATED: usize = 32;
 
-/// How far the first file was read before its rotation. Offset 0 fits any file, so a rewind finds it by this.
+/// How far the first file was read, once it has been rotated. A position before the first record can fit any file, so a
+/// rewind to there finds the first file by this position instead.
 pub(crate) type FirstFile = Arc<Mutex<Option<FilePosition>>>;
 
 pub(crate) struct Log<T> {
@@ -139,6 +140,7 @@ impl<T: Send + 'static> Log<T> {
             return Err(error);
         };
         let rotated = found.file.input().facts().path.clone();
+        // The match may be the backup of an edited file. Continuing from there would read the edited file in full.
         if self.tail.is_edit(&self.path, &rotated) {
             return Err(error);
         }

@@ -128,7 +128,9 @@ pub(crate) fn compare(
     Ok(Comparison { replacement, lines, end: Some(lines), is_earlier: true })
 }
 
-/// `found` has each sampled line's number in the old file and in the new one. `had_more`: the old one had unread lines.
+/// The new file is `Shortened` if it is only a start of the old one, and `Overlapping` if it shares other lines.
+/// Otherwise it is `New`, or `Premature` if the old one had unread lines (`had_more`). `found` has each sampled line's
+/// number in the old file and in the new one.
 fn classify(found: &[(u64, Option<u64>)], last_line: u64, lines_read: u64, had_more: bool) -> Comparison {
     // Deliveries may share a fixed first line and a fixed last one.
     let is_frame = |index: usize, old: u64, new: u64| {

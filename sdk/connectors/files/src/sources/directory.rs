@@ -286,6 +286,7 @@ impl<T: Send + 'static> DirectorySource<T> {
         self.survey.check()?;
         let (read, mut reader) = read.map_err(with_skip)?;
         reader.block_format = None;
+        // The index pages must be durable before the job can commit a position that refers to them.
         self.settings.save_pages(Some(&reader.position)).await?;
         self.position = self.reader.insert(reader).position.clone();
         Ok(read)

@@ -163,6 +163,7 @@ impl<T: Send + 'static> FileSource<T> {
             Ok(read) => read,
         };
         if let Read::Records(records) = &read {
+            // `is_unread` marks the sample that an operator's move took of a new file. The records read replace it.
             if self.sample.is_unread {
                 self.sample.leave();
             }
@@ -204,6 +205,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
 
     async fn seek(&mut self, position: Option<&FilePosition>) -> Result<(), Cause> {
         self.text_columns.resolve().await?;
+        // A job that resumes must keep the CSV delimiter that it inferred, even if later rows suggest another.
         self.cursor.tail.known_columns = position.and(self.sample.header);
         let path = self.cursor.path.clone();
         let tail = self.cursor.tail;
@@ -222,6 +224,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
         if let Err(error) = self.cursor.seek_with(to, move || log.open(to), |decoder, to| decoder.resume(to)).await {
             return Err(self.examine(error, at).await);
         }
+        // If the seek went back to a half-written line, the job must treat that line's dead letter as outdated.
         self.sample.repeats_letter = self.cursor.is_before(&at);
         if !self.sample.is_unread {
             self.sample.truncate(at.lines);

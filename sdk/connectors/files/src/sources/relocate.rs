@@ -165,7 +165,7 @@ impl<T: Send + 'static> FileView<T> {
         Log { path: self.path.clone(), tail: self.tail, format: self.format.clone(), first_file: FirstFile::default() }
     }
 
-    /// `None` if reading can continue at this position, in the file or in a rotated one.
+    /// Compares the file with the one that was read up to `at`. `None` if reading can continue, even in a rotated file.
     fn replaced(&self, at: &FilePosition) -> Result<Option<Comparison>, FileSourceError> {
         match self.log().open(Some(*at)) {
             Err(FileSourceError::Changed { .. }) => self.compare(at).map(Some),

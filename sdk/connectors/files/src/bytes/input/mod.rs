@@ -84,6 +84,7 @@ pub(crate) struct Input {
     start: usize,
     /// Stays set until [`Self::poll`], so that one batch sees one end of the file.
     is_at_end: bool,
+    /// The length and checksum of the consumed text. `ends` counts its line ends.
     taken: Prefix,
     ends: LineEnds,
     /// The length of the byte order mark, if there is one.
@@ -186,7 +187,7 @@ impl Input {
         self.file.is_truncated()
     }
 
-    /// Whether a file that has just been opened looks like JSON. The dead letter of a CSV row opens with its header.
+    /// Whether a file that has just been opened looks like JSON. One with a preset header is a CSV row's dead letter.
     pub(crate) fn is_json(&self) -> bool {
         let name = self.path().file_name().unwrap_or_default().to_string_lossy().to_lowercase();
         let is_named = name.split('.').skip(1).any(|part| ["json", "jsonl", "ndjson"].contains(&part));

@@ -62,7 +62,8 @@ impl Input {
         self.start_line().map(drop)
     }
 
-    /// Moves back only if the target's checksum, continued over the bytes in between, gives the current one.
+    /// Moves back if the target's checksum, continued over the bytes in between, gives the current one. Otherwise it
+    /// stays, and the caller reports the file as changed.
     fn rewind(&mut self, target: Prefix) -> std::io::Result<()> {
         let mut last = None;
         self.file.scan(target.length.saturating_sub(1)..target.length, |byte| last = byte.last().copied())?;

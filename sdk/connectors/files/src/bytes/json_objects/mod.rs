@@ -29,6 +29,7 @@ pub(crate) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Optio
     if input.position().lines == 0 {
         check_preamble(input)?;
     }
+    // An earlier read took this line as invalid before more text had arrived, and a replay must do the same.
     if input.early_bad_lines.contains(input.position().offset) {
         return input.take_plain_line(kept);
     }
@@ -126,7 +127,8 @@ fn last_frame(input: &mut Input) -> Result<Frame, FileSourceError> {
     })
 }
 
-/// Consumes an object or a line above the limit. Only one line among others is not a [`TakenKind::LongDocument`].
+/// Consumes an object or a line above the limit. A whole line among other lines is one unreadable record. Anything else
+/// may hold many records, so it is a `LongDocument`, which makes the file a bad file.
 fn take_oversized(input: &mut Input, spans_lines: bool, kept: usize) -> Result<Option<Taken>, FileSourceError> {
     let start = input.position();
     let follows_object = input.follows_object();

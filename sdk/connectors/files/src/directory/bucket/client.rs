@@ -21,7 +21,7 @@ pub(crate) struct Client {
     pub(super) tables_above: Arc<Tables>,
 }
 
-/// The tables that contain the listed folder. They are looked up once, when it first has an object.
+/// The Delta Lake and Iceberg tables that contain the listed folder. They are looked up when it first has an object.
 pub(crate) type Tables = OnceCell<BTreeSet<String>>;
 
 pub(crate) struct Listing {

@@ -85,10 +85,12 @@ async fn list(
     if folder.is_empty() {
         separate_twins(&mut objects);
     }
+    // A URL without wildcards that has no keys below it may name one object instead of a folder.
     let may_be_object = keys == 0 && !folder.is_empty() && settings.path.as_os_str() == selection.root.as_os_str();
     if may_be_object && let Some(object) = bucket.find(folder).await? {
         objects.push(Found::of_object(folder.to_owned(), &object));
     }
+    // Reject the data files of Delta Lake and Iceberg tables, because they include deleted rows.
     if settings.tail.rows.is_some() && !objects.is_empty() {
         tables.extend(above.get_or_try_init(|| tables::above(&*bucket, folder)).await?.iter().cloned());
         tables::check(&tables, objects.iter().map(|object| object.name.as_str()))?;
