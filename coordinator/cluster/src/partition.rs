@@ -122,7 +122,6 @@ impl From<Partitions> for u16 {
     }
 }
 
-/// Strips one trailing `.<digits>` from a name, if it has one.
 fn without_slot(name: &[u8]) -> &[u8] {
     let digits = name.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
     if digits == 0 {

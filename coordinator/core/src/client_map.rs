@@ -81,7 +81,6 @@ impl<T> ClientMap<T> {
         self.find_and_cache(name).map(|(name, _)| name)
     }
 
-    /// Returns the map's copy of `name` and its index in `values`, and makes it the last used name.
     fn find_and_cache(&mut self, name: &ClientName) -> Option<(&ClientName, usize)> {
         let is_last_used = self.last_used.as_ref().is_some_and(|(last_name, _)| last_name == name);
         if !is_last_used {
@@ -115,12 +114,10 @@ impl<T> ClientMap<T> {
         }
     }
 
-    /// Inserts a value, and returns the value that it replaces.
     pub(crate) fn insert(&mut self, name: ClientName, value: T) -> Option<Box<T>> {
         let index = match self.indexes.entry(name) {
             btree_map::Entry::Occupied(existing) => *existing.get(),
             btree_map::Entry::Vacant(vacant) => {
-                // A new name reuses the index of a removed value, or else extends `values`.
                 let unused_index = self.free_indexes.pop().unwrap_or(self.values.len());
                 *vacant.insert(unused_index)
             }
@@ -142,12 +139,10 @@ impl<T> ClientMap<T> {
         self.values.get_mut(index)?.take()
     }
 
-    /// Iterates over the entries in name order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClientName, &T)> {
         self.indexes.iter().filter_map(|(name, index)| Some((name, self.values.get(*index)?.as_deref()?)))
     }
 
-    /// Iterates over the names in order.
     pub(crate) fn names(&self) -> impl Iterator<Item = &ClientName> {
         self.indexes.keys()
     }

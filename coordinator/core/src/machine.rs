@@ -1,11 +1,8 @@
 //! [`StateMachine`], the crate's entry point. Every change to the coordinator's state passes through its `step`.
 //!
-//! A *step* processes one input in memory: a request, or a *sweep*, which is a periodic cleanup. The handlers in
-//! `requests/` append responses and log events to a list of *effects*, which the caller carries out. Each step that
-//! changes stored data gets the next sequence number, called a *revision*.
-//!
-//! After a series of steps, the caller *seals* the batch. This returns the writes of all those steps, to be stored
-//! atomically.
+//! A *step* processes one input in memory: a request, or a *sweep*, which is a periodic cleanup. It appends responses
+//! and log events to a list of *effects*, which the caller carries out. Each step that changes stored data gets the
+//! next sequence number, called a *revision*.
 
 use crate::{
     requests::Step,

@@ -48,7 +48,6 @@ pub(crate) fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::E
     move |source| StoreError::File { action, path, source }
 }
 
-/// Syncs a file or a directory to disk.
 pub(crate) fn sync(path: &Path) -> Result<(), StoreError> {
     File::open(path).and_then(|file| file.sync_all()).map_err(file_error("sync", path))
 }
@@ -58,7 +57,6 @@ pub(crate) fn create_dir(dir: &Path) -> Result<(), StoreError> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(file_error("create", dir))
 }
 
-/// Removes a directory with its contents, if it exists.
 pub(crate) fn remove_dir(dir: &Path) -> Result<(), StoreError> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

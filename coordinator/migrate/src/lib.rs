@@ -95,7 +95,6 @@ pub fn migrate(dir: &Path, progress: &mut dyn FnMut(Step)) -> Result<Outcome, Mi
 
 /// One run of the migration, which holds the lock on the data directory.
 struct Migration<'a> {
-    /// The data directory.
     dir: &'a Path,
     /// Holds the copy of the old store and the unfinished new store.
     work_dir: PathBuf,

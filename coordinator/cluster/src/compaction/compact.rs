@@ -1,16 +1,12 @@
 //! Runs one log compaction of a partition in etcd.
 //!
-//! The coordinator's state consists of *records*: keys with values, such as one for each transaction. Changes to
-//! records are appended to the partition's log in atomic *batches*. Compaction copies the latest value of each changed
-//! record to a separate range of etcd keys, the *map*, and then deletes the log entries that it has copied.
+//! Changes to records are appended to the log in atomic *batches*. Compaction copies the latest value of each changed
+//! record to the map, and then deletes the log entries that it has copied.
 //!
 //! The copying can take many etcd transactions, so a crash can leave the map partly updated. That is harmless, because
 //! the log is truncated last. The next owner replays the log over the map, which sets every changed record to its
 //! latest value again. For the same reason, only batches that etcd has acknowledged are compacted: the map must never
 //! hold a change that the log might lack.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -99,7 +95,6 @@ impl CompactLog {
         keep_from: Seq,
         last_batch: u64,
     ) -> Self {
-        // Group the changes by map key. The records of one cell share a key, so their changes are collected together.
         let mut pending = BTreeMap::new();
         for (record_key, value) in changes {
             let key = map_key(layout, &record_key);
@@ -188,13 +183,11 @@ impl CompactLog {
         (self.ready.len(), false)
     }
 
-    /// Returns the keys of the cells at the front of `pending`, up to one page of them.
     fn next_cell_keys(&self) -> Vec<Bytes> {
         let cells = self.pending.iter().take_while(|(_, change)| matches!(change, MapChange::Cell(_)));
         cells.map(|(key, _)| key.clone()).take(self.cell_page.key_count()).collect()
     }
 
-    /// Returns the operation that sets a map key, or deletes it if `value` is `None`.
     fn write_op(&self, key: &[u8], value: Option<Bytes>) -> Op {
         let etcd_key = self.token.keys().record(self.token.partition(), key);
         match value {
@@ -218,14 +211,12 @@ impl CompactLog {
                     };
                 }
             }
-            // A cell without records is deleted.
             let value = (!cell.0.is_empty()).then(|| cell.encode());
             self.ready.push_back(self.write_op(&key, value));
         }
         Ok(())
     }
 
-    /// Returns the compaction state that the current write stores.
     fn next_state(&self) -> CompactionState {
         // `log_from` is the first position of the log, and only the truncation moves it. `done` counts the writes.
         let log_from = if self.stage == Stage::Truncate { self.keep_from } else { self.state.log_from };
@@ -241,8 +232,7 @@ impl CompactLog {
         } else if !self.token.is_same_claim(claim) {
             Err(self.token.fenced_error(claim, WriteApplied::Unknown))
         } else if stored_state == Some(&self.next_state().encode()) {
-            // The counter already has the value that this write stores. An earlier attempt was therefore applied, and
-            // its response was lost.
+            // The counter has the value that this write stores, so an earlier attempt succeeded and lost its response.
             Ok(())
         } else {
             // The counter has neither the old value nor the new one. The claim is unchanged, so no other node can have
@@ -283,7 +273,6 @@ impl Machine for CompactLog {
     fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
         if let Stage::ReadCells(cell_keys) = &mut self.stage {
             let cell_keys = std::mem::take(cell_keys);
-            // Size the next read from the size of these cells.
             self.cell_page.adapt((0..cell_keys.len()).flat_map(|index| response.key_values(index)));
             self.merge_cells(cell_keys, &response)?;
             self.plan_next_stage();
@@ -296,7 +285,6 @@ impl Machine for CompactLog {
             self.plan_next_stage();
             return Ok(Progress::Continue);
         }
-        // The write was the truncation, which is the last step.
         Ok(Progress::Done(FinishedCompaction { state: self.state, last_batch: self.last_batch }))
     }
 

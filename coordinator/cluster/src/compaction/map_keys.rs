@@ -1,5 +1,4 @@
-//! Tracks which keys exist in a partition's *map*: the etcd key range to which log compaction copies the latest value
-//! of each record. A *record* is one key and value of the coordinator's state, such as a transaction.
+//! Tracks which keys exist in a partition's *map*, to which compaction copies the latest value of each record.
 //!
 //! Most transactions begin and end between two compactions, so their records never reach the map. Sending a delete for
 //! each of them would take more writes than the rest of the compaction. This set lets compaction skip those deletes.
@@ -19,7 +18,6 @@ pub(crate) struct MapKeys {
 }
 
 impl MapKeys {
-    /// Creates the set for an empty map.
     pub(crate) const fn new(layout: Layout) -> Self {
         Self { layout, keys: BTreeSet::new() }
     }
@@ -29,7 +27,6 @@ impl MapKeys {
         self.layout
     }
 
-    /// Adds a record that is stored in the map under its own key.
     pub(crate) fn insert(&mut self, record_key: &[u8]) {
         self.keys.insert(record_key.into());
     }
@@ -51,7 +48,6 @@ impl MapKeys {
         self.is_in_cell(record_key) || self.keys.contains(record_key)
     }
 
-    /// Returns whether this record is stored in its client's cell instead of under its own key.
     fn is_in_cell(&self, record_key: &[u8]) -> bool {
         matches!(self.layout.placement(record_key), Placement::Cell(_))
     }

@@ -10,8 +10,8 @@
 //!
 //! If the partition's owner crashes before step 3, the log is still whole, and the next owner replays it over the map.
 //!
-//! This is separate from etcd's own compaction of old revisions. In etcd keys and in settings, log compaction has the
-//! name `fold`.
+//! This is separate from etcd's own compaction of old revisions. Keys and settings call log compaction `fold`. The
+//! operation does no I/O: `command` returns the next etcd transaction, and `handle_response` takes the response.
 
 mod compact;
 mod map_keys;

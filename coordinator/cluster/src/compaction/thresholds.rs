@@ -1,7 +1,4 @@
 //! The sizes at which a log is compacted, and at which appends wait for compaction.
-//!
-//! Each partition has a log of changes in etcd. Compaction copies the latest value of each changed key out of the log,
-//! and then truncates the log. The settings call it `fold`.
 
 /// The sizes at which a partition's log is compacted. Reaching either one starts a compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -25,7 +25,6 @@ pub enum Choice {
     Conflict,
 }
 
-/// The combined observations of one etcd cluster.
 #[derive(Default)]
 struct Candidate {
     /// The number of endpoints that belong to the cluster.
@@ -45,7 +44,6 @@ pub fn choose(observations: &[EndpointObservation], endpoints: usize) -> Choice 
         candidate.votes += 1;
         candidate.has_store |= observation.has_store;
     }
-    // Count the clusters that have a store.
     let store_count = candidates.values().filter(|candidate| candidate.has_store).count();
     let qualifies = |candidate: &Candidate| match (candidate.has_store, store_count) {
         // This is the only cluster with a store.

@@ -9,7 +9,6 @@ use crate::limits::PAGE_BYTES;
 /// An adaptive limit for paged reads. It starts at `max_keys`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct PageSize {
-    /// The limit for the next page.
     key_count: usize,
     max_keys: usize,
 }
@@ -23,7 +22,6 @@ impl PageSize {
         self.key_count
     }
 
-    /// Returns the key count as the `limit` of a range read.
     pub(crate) fn limit(self) -> u32 {
         u32::try_from(self.key_count).unwrap_or(u32::MAX)
     }

@@ -9,9 +9,6 @@
 //! 3. The previous entry exists. Log compaction deletes old entries, which frees their positions again. A delayed
 //!    duplicate of an old append would then pass condition 2. It fails this one, because compaction deletes from the
 //!    front of the log, and so has deleted the previous entry too.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
 
 use std::collections::VecDeque;
 
@@ -36,9 +33,7 @@ pub struct AppendBatch {
     token: FencingToken,
     /// The batch being written, and the position of its first entry.
     logged: LoggedBatch,
-    /// The position of the next entry to write.
     seq: Seq,
-    /// The encoded entries that remain to be written.
     entries: VecDeque<Bytes>,
 }
 

@@ -1,12 +1,8 @@
 //! Loads a partition from etcd after a coordinator process, or *node*, has become its owner.
 //!
-//! The partition's state consists of *records*: keys with values, such as one for each transaction. Recent changes to
-//! them are in the partition's log. Log compaction has moved older values to a range of etcd keys called the *map*. A
-//! load reads the map, and then replays the log over it. Both are read in pages, all at one etcd revision. For most
-//! partitions, the first transaction returns everything.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
+//! Recent changes to the partition's records are in its log. Log compaction has moved older values to a range of etcd
+//! keys called the *map*. A load reads the map, and then replays the log over it. Both are read in pages, all at one
+//! etcd revision. For most partitions, the first transaction returns everything.
 
 use std::collections::BTreeMap;
 
@@ -43,17 +39,14 @@ pub struct LoadPartition {
     map_keys: MapKeys,
     /// Validates the log entries, and groups them into atomic batches of changes.
     replay: Replay,
-    /// How many keys of the map to read at once.
     map_page: PageSize,
-    /// How many log entries to read at once.
     log_page: PageSize,
 }
 
 /// The next read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Stage {
-    /// Read the claim, the compaction state (which says where the log starts), and the first pages of the map and the
-    /// log.
+    /// Read the claim, the compaction state (which says where the log starts), and the first map and log pages.
     Begin,
     /// Read the next page of this range of the map, at the revision of the first read.
     Map(KeyRange, Revision),
@@ -98,7 +91,6 @@ impl LoadPartition {
 
     /// Handles the response to [`Stage::Begin`]. Returns the next stage, or `None` if everything has been read.
     fn handle_first_response(&mut self, response: &TxnResponse) -> Result<Option<Stage>, MachineError> {
-        // Stop if another node has already replaced the claim.
         let claim = response.value(CLAIM_READ);
         if !self.token.is_same_claim(claim) {
             return Err(self.token.fenced_error(claim, WriteApplied::No));
@@ -112,8 +104,7 @@ impl LoadPartition {
             .value(COMPACTION_STATE_READ)
             .ok_or_else(|| CorruptRecord::at_key(&state_key, "the record is missing"))?;
 
-        // If etcd discarded the revision that an earlier attempt was reading, the load is starting over (see the method
-        // `compacted`). Drop anything that the earlier attempt read.
+        // The load may be starting over (see `compacted`), so drop anything that an earlier attempt read.
         self.replay = Replay::new(partition, CompactionState::decode(&state_key, state_bytes)?);
         self.records.clear();
         self.map_keys = MapKeys::new(self.layout);
@@ -187,7 +178,6 @@ impl LoadPartition {
         Ok(())
     }
 
-    /// Moves the loaded data out of the machine.
     fn finish(&mut self) -> Result<Loaded, CorruptRecord> {
         let partition = self.token.partition();
         let log_prefix = self.token.keys().log(partition).from;

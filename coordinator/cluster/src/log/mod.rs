@@ -1,7 +1,8 @@
 //! A partition's write-ahead log in etcd.
 //!
 //! The log holds changes to *records*, the keys and values of the coordinator's state. The changes are grouped into
-//! *batches*, which take effect atomically. Only the coordinator that owns the partition writes to the log.
+//! *batches*, which take effect atomically. Only the coordinator that owns the partition writes to the log. Operations
+//! do no I/O: `command` returns the next etcd transaction to send, and `handle_response` takes the response.
 //!
 //! 1. Load. A new owner reads the compacted records and the log at one etcd revision (`load.rs`).
 //! 2. Replay. It validates the log entries, and applies each complete batch to those records (`replay.rs`).

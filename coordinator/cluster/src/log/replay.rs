@@ -23,7 +23,6 @@ use crate::{
     schema::{Batch, Change, CompactionState, CorruptRecord, Entry, Part, Seq},
 };
 
-/// The state of a replay in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Replay {
     partition: Partition,
@@ -83,7 +82,6 @@ impl Replay {
         Ok(self.batches.back().map_or(&[], |logged| &logged.batch.changes))
     }
 
-    /// Checks that an entry with this header may follow the entries replayed so far.
     fn check_order(&self, part: Part) -> Result<(), &'static str> {
         let previous_part = self.incomplete.as_ref().map(|(part, _)| *part);
         // A part other than the first must directly follow the previous part of its batch, from the same owner.
@@ -100,8 +98,7 @@ impl Replay {
         if previous_part.is_some_and(|previous| previous.load_count >= part.load_count) {
             return Err("the previous batch is incomplete");
         }
-        // Compared with the newest complete batch, the epoch must not decrease, and the batch number must be the next
-        // one.
+        // Relative to the newest complete batch, the epoch must not decrease, and the batch number must be the next.
         match self.newest_complete {
             Some((load_count, _)) if load_count > part.load_count => Err("the entry was written by a fenced owner"),
             Some((_, batch)) if batch + 1 != part.batch => Err("the batch number is out of sequence"),

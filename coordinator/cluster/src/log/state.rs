@@ -1,8 +1,5 @@
 //! The owner's in-memory state of a partition's log. Every append and every compaction starts and ends here.
 //!
-//! The log holds changes to *records*: the keys and values of the coordinator's state, such as its transactions.
-//! Changes are appended in atomic *batches*, each of which takes one or more log entries.
-//!
 //! Compaction copies the latest value of each record from the log to the partition's *map* in etcd. The owner keeps the
 //! uncompacted batches in memory, so compaction never has to read the log.
 //!
@@ -28,13 +25,11 @@ pub struct Log {
     compaction_state: CompactionState,
     /// The complete, durable batches that are not yet compacted, oldest first.
     batches: VecDeque<LoggedBatch>,
-    /// The total size of the keys and values in `batches`.
     uncompacted_bytes: usize,
     /// The keys that exist in the map, so that compaction deletes only those.
     map_keys: MapKeys,
 }
 
-/// A batch and the log position of its first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct LoggedBatch {
     pub(crate) first_seq: Seq,
@@ -111,7 +106,6 @@ impl Log {
             .into_iter()
             .filter(|(key, value)| value.is_some() || self.map_keys.may_contain(key))
             .map(|(key, value)| (key.clone(), value.cloned()));
-        // The compaction covers the batches up to `newest`, and deletes the log entries before that batch.
         Some(CompactLog::new(
             token,
             self.map_keys.layout(),

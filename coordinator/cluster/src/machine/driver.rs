@@ -1,8 +1,5 @@
 //! Handles retries, backoff and the detection of a restored etcd for any [`Machine`].
 //!
-//! A *machine* is one operation on etcd, written as a state machine without I/O. Its current transaction is its
-//! *command*, and its method `handle_response` takes the response.
-//!
 //! The caller loops: it gets a transaction from [`Driver::command`], sends it to etcd, passes the result to
 //! [`Driver::handle_response`], and follows the returned [`NextAction`].
 //!
@@ -99,13 +96,11 @@ impl<M: Machine> Driver<M> {
                 self.first_sent_at = None;
                 self.failures = 0;
                 match self.machine.handle_response(response)? {
-                    // The machine has a further transaction, which the caller sends at once (`Send`).
                     Progress::Continue => Ok(NextAction::Send),
                     Progress::Done(output) => Ok(NextAction::Done(output)),
                 }
             }
-            // The response to a read was too large, so the machine reads fewer keys (`shrink`). That is a new command,
-            // so its timeout starts over.
+            // The machine reads fewer keys. That is a new command, so its timeout starts over.
             Err(error) if error.is_too_large() && self.machine.command().is_read_only() => {
                 self.first_sent_at = None;
                 if self.machine.shrink() {
@@ -139,7 +134,6 @@ impl<M: Machine> Driver<M> {
     fn handle_error(&mut self, now: Duration, error: EtcdError) -> Result<NextAction<M::Done>, MachineError> {
         let class = error.classify();
         match class {
-            // etcd rejected the request for good.
             ErrorClass::Rejected => return Err(MachineError::Rejected(error.to_string())),
             // The command reads a revision that etcd reports as a future one, although etcd returned it earlier.
             ErrorClass::Restored => return self.handle_old_revision(),
@@ -149,7 +143,6 @@ impl<M: Machine> Driver<M> {
                 self.machine.compacted()?;
                 return Ok(NextAction::Send);
             }
-            // The error is transient, or the auth token must be renewed.
             ErrorClass::Retry | ErrorClass::Login => {}
         }
         let backoff = retry_delay(self.failures);
@@ -158,7 +151,6 @@ impl<M: Machine> Driver<M> {
         if now.saturating_sub(first_sent_at) >= self.timeout {
             return Err(MachineError::TimedOut { timeout: self.timeout, last: error });
         }
-        // Retry on the next endpoint (`SendToNextEndpoint`), after a new login if the auth token was the cause.
         Ok(if class == ErrorClass::Login {
             NextAction::Login(backoff)
         } else {

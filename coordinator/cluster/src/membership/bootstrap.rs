@@ -2,9 +2,6 @@
 //!
 //! The metadata is one etcd value with the cluster's id, partition count and state. Error messages call the cluster's
 //! data the *store*.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it.
 
 use crate::{
     etcd::{Compare, Op, Txn, TxnResponse},

@@ -5,7 +5,8 @@
 //! 3. Register under an etcd lease (`register.rs`). The node is a *member* until that lease expires.
 //! 4. Poll the metadata, the members and the owner of each partition. Each poll returns a [`View`] (`view.rs`).
 //!
-//! A node that finds etcd restored from a snapshot halts the cluster (`set_state.rs`).
+//! A node that finds etcd restored from a snapshot halts the cluster (`set_state.rs`). These operations do no I/O:
+//! `command` returns the next etcd transaction to send, and `handle_response` takes the response.
 
 mod bootstrap;
 mod probe;

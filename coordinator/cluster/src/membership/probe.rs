@@ -1,10 +1,6 @@
 //! Checks at startup that etcd evaluates compares. Fencing depends on them.
 //!
-//! A compare is a condition of an etcd transaction. Each write to a partition has one that fails if the partition has a
-//! new owner. That is what *fences* the previous owner.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it.
+//! A compare is a condition of an etcd transaction. Each write to a partition has one that fences a previous owner.
 
 use crate::{
     etcd::{Compare, Op, Txn, TxnResponse},
@@ -30,7 +26,6 @@ impl Machine for ProbeCompares {
     }
 
     fn handle_response(&mut self, response: TxnResponse) -> Result<Progress<()>, MachineError> {
-        // Success means that the impossible condition was ignored.
         if response.succeeded {
             return Err(MachineError::Rejected(
                 "transaction compares are ignored; connect to etcd without the proxy".to_owned(),

@@ -1,9 +1,6 @@
 //! Registers a node as a member of the cluster, by writing its [`Member`] record under its etcd lease.
 //!
-//! A *node* is one coordinator process. The other nodes read the registrations to learn which nodes are alive.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it.
+//! The other nodes read the registrations to learn which nodes are alive.
 
 use bytes::Bytes;
 

@@ -1,9 +1,6 @@
 //! Changes the cluster's state, for example to halt it after etcd was restored from a snapshot.
 //!
 //! The state is a field of the cluster's metadata, and determines whether coordinators may serve requests.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
 
 use crate::{
     etcd::{Compare, Op, Txn, TxnResponse},

@@ -1,11 +1,6 @@
 //! Reads a consistent snapshot of the cluster, called a *view*: its metadata, live nodes and partition owners.
 //!
 //! Each node polls a view about ten times per lease TTL, and uses it to assign partitions and to route requests.
-//!
-//! A *node* is one coordinator process, and a *member* is a node whose etcd lease is alive.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it.
 
 use std::collections::BTreeMap;
 

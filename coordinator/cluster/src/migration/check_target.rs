@@ -38,10 +38,9 @@ pub enum Occupied {
 /// See [`Occupied`].
 pub fn check_vacant(view: &View, cluster_id: Uuid, load_count: u64) -> Result<(), Occupied> {
     let Meta { cluster_id: existing_id, state, .. } = view.meta.record;
-    // Find the highest epoch under the prefix. Each partition's claim has the epoch of its last owner.
+    // Each partition's claim has the epoch of its last owner.
     let existing_loads = view.claims.values().map(|claim| claim.record.load_count).max().unwrap_or_default();
     match state {
-        // The data of a different store must stay.
         ClusterState::Importing | ClusterState::Moved if existing_id != cluster_id => Err(Occupied::Other(existing_id)),
         // For example, the store was exported at epoch 9, and the copy to import is a backup from epoch 5.
         ClusterState::Moved if existing_loads > load_count => Err(Occupied::Newer),

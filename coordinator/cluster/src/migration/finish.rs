@@ -4,9 +4,6 @@
 //! The step is only correct if nobody else has changed the data during the copy. The migration therefore began by
 //! writing each partition's *claim*, the etcd value that names its owner, and kept a copy in a `FencingToken`. Any
 //! other writer must replace a claim first. If all claims are unchanged, so is the data.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it.
 
 use ratified_protocol::LoadNonce;
 
@@ -19,8 +16,7 @@ use crate::{
     schema::{ClusterState, Keys, Meta, Record, Stored},
 };
 
-// If a condition (*compare*) fails, etcd runs two reads instead: the metadata, and the claim of partition 0. These are
-// their indexes in the response.
+// If a condition (*compare*) fails, etcd runs two reads instead. These are their indexes in the response.
 const META_READ: usize = 0;
 const FIRST_CLAIM_READ: usize = 1;
 

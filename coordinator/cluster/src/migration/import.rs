@@ -42,7 +42,6 @@ pub fn import_records(
     layout: Layout,
     records: &BTreeMap<Bytes, Bytes>,
 ) -> Result<CompactLog, OutcomesTooLarge> {
-    // Separate the records that get their own key from those that share a cell.
     let mut map = BTreeMap::new();
     let mut cells = BTreeMap::<_, Cell>::new();
     for (record_key, value) in records {
@@ -53,7 +52,6 @@ pub fn import_records(
             map.insert(key, value.clone());
         }
     }
-    // Encode each cell as one value of the map.
     for (key, cell) in cells {
         let bytes = cell.encode();
         if bytes.len() > MAX_ENTRY_BYTES {

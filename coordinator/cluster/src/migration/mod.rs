@@ -11,7 +11,8 @@
 //!
 //! An export claims and reads every partition, and then marks the cluster as moved, on the same condition.
 //!
-//! This module has only the individual steps. The coordinator's own `migration` module runs them in order.
+//! This module has only the individual steps. The coordinator's own `migration` module runs them in order. They do no
+//! I/O: `command` returns the next etcd transaction to send, and `handle_response` takes the response.
 
 mod check_target;
 mod finish;

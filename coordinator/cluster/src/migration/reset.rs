@@ -4,9 +4,6 @@
 //! 1. Replace the cluster's metadata, and delete each partition's *claim*: the etcd value that names its owner. This
 //!    fences the earlier migration, because its writes to a partition are conditional on its claim.
 //! 2. Delete the logs, compacted records and compaction states of all partitions.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it. `Progress::Continue` means that another transaction follows.
 
 use bytes::Bytes;
 
@@ -18,8 +15,7 @@ use crate::{
     schema::{Keys, Meta, Record, Stored},
 };
 
-// If a condition (*compare*) fails, etcd runs two reads instead: the metadata, and the claim of partition 0. These are
-// their indexes in the response.
+// If a condition (*compare*) fails, etcd runs two reads instead. These are their indexes in the response.
 const META_READ: usize = 0;
 const FIRST_CLAIM_READ: usize = 1;
 

@@ -1,7 +1,4 @@
-//! Decides which partitions a coordinator process, or *node*, takes or gives up.
-//!
-//! A node is a *member* of the cluster while its etcd lease is alive. It takes a partition by writing the partition's
-//! *claim*, the etcd value that names the owner.
+//! Decides which partitions a node takes or gives up. A *member* is a node whose etcd lease is alive.
 //!
 //! The cluster has no leader. Each node polls etcd for a [`View`], a snapshot of the members and the claims, and
 //! applies the same two rules to it:
@@ -63,10 +60,9 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
         |partition: &Partition| owner_of(view, *partition) == Some(local.node) && !local.busy.contains(partition);
     let mut changes: Vec<_> = view.claims.keys().copied().filter(is_abandoned).map(OwnershipChange::Release).collect();
 
-    // If every partition has an owner, only a rebalance can be due.
     let distribution = Distribution::new(view);
     if distribution.free.is_empty() {
-        // `is_stable` means that the membership is stable. Waiting for that avoids needless moves while nodes restart.
+        // Waiting for a stable membership avoids needless moves while nodes restart.
         if local.is_stable
             && let Some(partition) = distribution.partition_to_rebalance(view, local.node)
         {
@@ -75,8 +71,7 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
         return changes;
     }
 
-    // Otherwise compute the assignment for all members, and claim this node's share. Each claim is followed by a load
-    // of the partition's data, so only a few may run at once.
+    // Claim this node's share. Each claim is followed by a load of the partition, so only a few may run at once.
     let max_new_claims = MAX_LOADS_AT_ONCE.saturating_sub(local.loading);
     let claims = distribution
         .assign_free_partitions(view)
@@ -97,7 +92,6 @@ pub fn owner_of(view: &View, partition: Partition) -> Option<NodeId> {
     is_owned.then_some(claim.node)
 }
 
-/// How the partitions are distributed over the members.
 struct Distribution {
     /// The number of partitions that each member owns. Members that are leaving are omitted.
     owned_counts: BTreeMap<NodeId, usize>,

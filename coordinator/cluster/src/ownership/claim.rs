@@ -1,12 +1,7 @@
-//! Takes ownership of a partition with a compare-and-swap on its *claim*, the etcd value that names its owner.
-//!
-//! Every write to the partition is conditional on the claim, so replacing it fences the previous owner.
+//! Takes ownership of a partition with a compare-and-swap on its claim, which fences the previous owner.
 //!
 //! A coordinator process, or *node*, is a *member* of the cluster while its etcd lease is alive. It decides to claim a
 //! partition from its latest *view*: a snapshot of the members and the claims.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it.
 
 use ratified_protocol::LoadNonce;
 
@@ -54,7 +49,6 @@ impl ClaimPartition {
         // does not start over in a restored etcd. `if_unchanged` also raises it above the previous claim's epoch.
         // `state` stays `Held` until the owner releases the partition.
         let claim = Claim { load_count: view.revision.0, node, url, state: ClaimState::Held, nonce };
-        // Require that this node is still a member.
         let mut compares = vec![Compare::Present(keys.member(node))];
         // If the previous claim was never released and names another node, require that node's lease to have expired.
         if let Some(previous) = view.claims.get(&partition)

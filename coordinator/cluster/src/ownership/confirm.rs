@@ -1,12 +1,8 @@
 //! Confirms that this coordinator process, or *node*, still owns a partition, before it responds from memory.
 //!
-//! Another node can take the partition without this node knowing, and this node's state is then stale. To do so, the
-//! other node replaces the partition's *claim*, the etcd value that names the owner. The owner therefore computes its
-//! responses, holds them back, and compares the claim in etcd with the copy in its `FencingToken`. A replaced claim
-//! never returns, so a match proves that the node was still the owner when it computed them.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it.
+//! Another node can take the partition by replacing its claim without this node knowing, and this node's state is then
+//! stale. The owner therefore computes its responses, holds them back, and compares the claim in etcd with its own. A
+//! replaced claim never returns, so a match proves that the node was still the owner when it computed them.
 
 use super::FencingToken;
 use crate::{

@@ -1,7 +1,4 @@
 //! The fencing token that a partition's owner attaches to every write.
-//!
-//! The token holds the owner's *claim*, the unique value that it wrote to etcd to take the partition. Each write
-//! requires the stored claim to equal it, so etcd rejects the write once the claim has been replaced.
 
 use bytes::Bytes;
 
@@ -44,7 +41,6 @@ impl FencingToken {
         self.keys.claim(self.partition)
     }
 
-    /// Returns the encoded claim.
     pub(crate) fn claim_bytes(&self) -> Bytes {
         self.claim.bytes.clone()
     }
@@ -63,7 +59,6 @@ impl FencingToken {
     pub(crate) fn fenced_error(&self, found: Option<&Bytes>, applied: WriteApplied) -> MachineError {
         // A claim that cannot be decoded was written by a newer release. It fences this node all the same.
         let found = found.and_then(|bytes| Claim::decode(&self.claim_key(), bytes).ok()).map(Box::new);
-        // `Lost` means that the partition was lost to another owner. `landed` is whether etcd applied the write.
         MachineError::Lost { found, landed: applied }
     }
 }

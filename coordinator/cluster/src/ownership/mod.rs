@@ -1,6 +1,7 @@
 //! Which coordinator process, or *node*, owns each partition, and how an earlier owner is fenced.
 //!
-//! A partition's *claim* is the etcd value that names its owner. No two claims are equal.
+//! A partition's *claim* is the etcd value that names its owner. No two claims are equal. The operations here do no
+//! I/O: `command` returns the next etcd transaction to send, and `handle_response` takes the response.
 //!
 //! 1. Assign. From its snapshot of the cluster, each node computes which partitions to claim or release
 //!    (`assignment.rs`).

@@ -1,10 +1,4 @@
-//! Releases a partition by marking its *claim*, the etcd value that names its owner, as free.
-//!
-//! Another coordinator process, or *node*, can then take the partition at once, instead of waiting for this node's etcd
-//! lease to expire.
-//!
-//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and
-//! `handle_response` handles etcd's response to it.
+//! Releases a partition by marking its claim as free. Other nodes then need not wait for this node's lease to expire.
 
 use bytes::Bytes;
 use ratified_protocol::LoadNonce;

@@ -23,8 +23,7 @@ pub fn merge_participant_responses(
         merged.retired |= response.retired;
         merged.reason = merged.reason.or(response.reason);
         if let (Some(merged_preview), Some(preview)) = (&mut merged.dry_run, response.dry_run) {
-            // Sum the affected transactions over all partitions. Take the rest of the preview from a partition in which
-            // the action would change the participant's state (`changes()`).
+            // Sum the affected transactions. Take the rest from a preview in which the participant's state changes.
             let affected = merged_preview.affected + preview.affected;
             if preview.changes() && !merged_preview.changes() {
                 *merged_preview = preview;
@@ -79,7 +78,6 @@ fn merge_oldest(merged: &mut Oldest, other: &Oldest) {
     merged.ending_ms = merged.ending_ms.max(other.ending_ms);
 }
 
-/// Sums two time series point by point, aligned at their newest points.
 fn merge_series(left: Vec<Point>, right: Vec<Point>) -> Vec<Point> {
     let (mut longer, shorter) = if left.len() < right.len() { (right, left) } else { (left, right) };
     for (merged, other) in longer.iter_mut().rev().zip(shorter.iter().rev()) {

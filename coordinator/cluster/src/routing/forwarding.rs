@@ -87,7 +87,6 @@ pub enum RoutingError {
 pub struct RequestRouter {
     /// Whether another node forwarded the request to this one.
     was_forwarded: bool,
-    /// How many times the request was forwarded to a node that was not the owner.
     not_owner_responses: u8,
     /// How many times this node had polled etcd when it last forwarded the request. `None` if it has not forwarded it.
     forwarded_at_poll: Option<u64>,
@@ -106,8 +105,7 @@ impl RequestRouter {
     pub fn next(&mut self, location: &PartitionLocation, poll_count: u64, is_past_deadline: bool) -> RoutingStep {
         match location {
             PartitionLocation::Local => RoutingStep::Serve,
-            // Another node forwarded the request, but this node is not the owner. Reject it, so that the sender
-            // retries.
+            // Reject the request instead of forwarding it again, so that the sender retries.
             PartitionLocation::Remote(_) | PartitionLocation::Unserved if self.was_forwarded => {
                 RoutingStep::Reject(RoutingError::NotOwner)
             }
@@ -129,7 +127,6 @@ impl RequestRouter {
     /// continues with [`next`](Self::next).
     pub fn on_forward_failure(&mut self, failure: ForwardFailure) -> Option<RoutingError> {
         match failure {
-            // The connection failed before anything was sent, so a retry is safe.
             ForwardFailure::NotSent => None,
             // The request was sent and its response was lost, so only the caller can decide to retry.
             ForwardFailure::NoResponse => Some(RoutingError::Unknown),

@@ -123,11 +123,9 @@ pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List
     let page_ends = tokens.map(str::parse::<ListPosition>).collect::<Result<Vec<_>, _>>()?;
     // `None` if every partition has reached the end of its list.
     let scanned_up_to = page_ends.into_iter().min();
-    // A partition sets `visible` to warn that the caller's permissions may have hidden some items. Its value is the
-    // name patterns that the caller may read. Keep that warning if any page has it.
+    // `visible` warns that permissions may have hidden items, and lists the name patterns that the caller may read.
     let visible = pages.iter().find_map(|page| page.visible.clone());
 
-    // Pair each item with its position (`mark`), and keep those that every partition has scanned past or up to.
     let mut items: Vec<_> = pages
         .into_iter()
         .flat_map(|page| page.items)
@@ -154,7 +152,6 @@ pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List
     }
 
     let mut items: Vec<T> = items.into_iter().map(|(_, item)| item).collect();
-    // The items share one budget for payloads. `fit` drops each payload that exceeds what is left of it.
     let mut remaining_bytes = MAX_RESPONSE_PAYLOAD_BYTES;
     for item in &mut items {
         item.fit(&mut remaining_bytes);

@@ -97,7 +97,6 @@ pub fn allocate_page<P: Paged>(mut pages: BTreeMap<Partition, P>, size: usize) -
     for partition in merge_order(&items).into_iter().take(size) {
         *shares.entry(partition).or_default() += 1;
     }
-    // Keep the pages that fit completely. Any other partition with a share needs a second request.
     pages.retain(|partition, page| shares.get(partition) == Some(&page.items().len()));
     shares.retain(|partition, share| *share > 0 && !pages.contains_key(partition));
     PageAllocation { complete: pages, partial: shares }

@@ -1,5 +1,4 @@
-//! Packs several records of one client into one etcd value, called a *cell*. A *record* is one key and value of the
-//! coordinator's state. A *client* is a named writer, like a `transactional.id` in Kafka.
+//! Packs several records of one client (a named writer, like Kafka's `transactional.id`) into one etcd value, a *cell*.
 //!
 //! Log compaction writes the latest value of each record to a range of etcd keys called the *map*, normally under one
 //! key each. A client's own record and its transaction outcomes are small and change together, and an etcd key costs
@@ -52,7 +51,6 @@ pub(crate) fn map_key(layout: Layout, record: &Bytes) -> Bytes {
 }
 
 impl Cell {
-    /// Returns whether this map key holds a cell.
     pub(crate) fn is_cell_key(key: &[u8]) -> bool {
         key.first() == Some(&CELL_TAG)
     }

@@ -77,7 +77,6 @@ impl<T: PostcardRecord> Record for T {
     }
 }
 
-/// Checks the version byte, and returns the bytes after it.
 pub(super) fn strip_version<'a>(key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], CorruptRecord> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(rest),
@@ -88,7 +87,6 @@ pub(super) fn strip_version<'a>(key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8],
     }
 }
 
-/// Appends `value` to `bytes` in postcard format.
 pub(super) fn encode_into<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, value: &T) {
     let buffer = std::mem::take(bytes);
     // Serializing numbers, strings and lists of them into memory cannot fail.

@@ -1,7 +1,6 @@
 //! The value of `fold/<partition>`, which records the progress of the partition's [log compaction](crate::compaction).
 //!
-//! Compaction copies the latest value of each record (a key and value of the coordinator's state) out of the log, and
-//! then deletes the log's old entries. `fold` is the stored name for compaction.
+//! Compaction, called `fold` in keys, copies the latest value of each record out of the log and then truncates the log.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,6 @@
 //! Builds and parses the etcd keys of a cluster. The [parent module](super) lists the keys and their values.
 //!
 //! Numbers in keys are padded with zeros, so that etcd's byte order is also their numeric order.
-//!
-//! Each partition has a log of changes to *records*, the keys and values of the coordinator's state. Log compaction
-//! copies the latest value of each record to a key range called the *map*. The keys use the name `fold` for compaction.
 
 use std::{fmt, str::FromStr};
 
@@ -194,7 +191,6 @@ impl Keys {
     /// Returns the position in a log entry's key, or `None` if the key is not in this partition's log.
     pub fn parse_entry(&self, partition: Partition, key: &[u8]) -> Option<Seq> {
         let seq = str::from_utf8(strip_range_prefix(key, &self.log(partition))?).ok()?;
-        // Only the canonical spelling, padded to 20 digits, is accepted.
         seq.parse().ok().filter(|parsed| format!("{parsed:020}") == seq).map(Seq)
     }
 

@@ -1,6 +1,4 @@
-//! The value of `members/<node>`, which announces a live coordinator to the other nodes.
-//!
-//! A *node* is one coordinator process. It *claims* a partition to become its owner.
+//! The value of `members/<node>`, which announces a live coordinator process, or *node*, to the other nodes.
 
 use std::collections::BTreeSet;
 

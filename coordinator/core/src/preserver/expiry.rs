@@ -23,7 +23,6 @@ pub(crate) struct RemovedOutcome {
 }
 
 impl TransactionMetadataPreserver {
-    /// Removes the next outcome that is due for expiry, if there is one.
     pub(crate) fn expire_next(&mut self, now: Uptime) -> Option<RemovedOutcome> {
         // The first index entry names the ring whose oldest outcome ended earliest. `outcome` is the ring's kind.
         let (ended, client, outcome) = self.expiry_index.first()?.clone();
@@ -33,7 +32,6 @@ impl TransactionMetadataPreserver {
         self.remove_oldest(&client, outcome)
     }
 
-    /// Removes the next outcome that is due for eviction, if there is one.
     pub(crate) fn evict_next(&mut self, now: Uptime) -> Option<RemovedOutcome> {
         let (ended, client, outcome) = self.eviction_index.first()?.clone();
         if now.millis_since(ended) < self.limits.gc_retention_ms {
@@ -52,7 +50,6 @@ impl TransactionMetadataPreserver {
         removed
     }
 
-    /// Returns the clients that need trimming.
     pub(crate) fn clients_over_limit(&self) -> Vec<ClientName> {
         let limit = self.max_outcomes();
         let is_over_limit = |outcomes: &ClientOutcomes| outcomes.committed.len().max(outcomes.aborted.len()) > limit;
@@ -107,7 +104,6 @@ impl TransactionMetadataPreserver {
             self.bytes -= (outcomes.committed.bytes() + outcomes.aborted.bytes()) as u64;
             self.clients.remove(client);
         }
-        // If the outcome is still waiting to be written to the store, cancel that write.
         if let Some(ids) = self.unflushed.get_mut(client) {
             ids.remove(&id);
             if ids.is_empty() {

@@ -31,7 +31,6 @@ use crate::{
     types::{Limits, Now, OutcomeRecord, Revision, Uptime},
 };
 
-/// The outcome of one decided transaction.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OutcomeEntry {
     pub(crate) outcome: Outcome,
@@ -87,7 +86,6 @@ impl ClientOutcomes {
         pending.or_else(|| self.committed.get(id)).or_else(|| self.aborted.get(id))
     }
 
-    /// Returns the smallest id in the range that has an outcome.
     fn first_id(&self, ids: (Bound<TxnId>, Bound<TxnId>)) -> Option<TxnId> {
         let pending = self.pending.range(ids).next().map(|(id, _)| *id);
         [pending, self.committed.first_id(ids), self.aborted.first_id(ids)].into_iter().flatten().min()
@@ -97,7 +95,6 @@ impl ClientOutcomes {
 /// Rings, ordered by the end time of their oldest outcome. The client and the kind of outcome identify a ring.
 type ExpiryIndex = BTreeSet<(Uptime, ClientName, Outcome)>;
 
-/// The outcomes of every client.
 #[derive(Debug, Clone)]
 pub(crate) struct TransactionMetadataPreserver {
     limits: Limits,
@@ -110,7 +107,6 @@ pub(crate) struct TransactionMetadataPreserver {
     unflushed: BTreeMap<ClientName, BTreeSet<TxnId>>,
     /// The sequence number of the next transaction to finish. It is stored, so that rings keep their order on restart.
     next_termination: u64,
-    /// The number of outcomes in all rings.
     totals: OutcomeCounts,
     /// The memory that all rings have allocated.
     bytes: u64,
@@ -206,7 +202,6 @@ impl TransactionMetadataPreserver {
         self.update_ring(client, outcome, |ring| ring.load(records));
     }
 
-    /// Returns the clients that have outcomes to write.
     pub(crate) fn unflushed_clients(&self) -> Vec<ClientName> {
         self.unflushed.keys().cloned().collect()
     }
@@ -240,7 +235,6 @@ impl TransactionMetadataPreserver {
         [self.totals.committed, self.totals.aborted]
     }
 
-    /// Returns the memory that the terminal outcomes occupy.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -259,7 +253,6 @@ impl TransactionMetadataPreserver {
         let result = change(ring);
         let after = RingSummary::of(ring);
 
-        // Replace the ring's old share of the totals with its new one.
         self.bytes = self.bytes - before.bytes + after.bytes;
         let total = self.totals.get_mut(outcome);
         *total = *total - before.len as u64 + after.len as u64;
@@ -274,7 +267,6 @@ impl TransactionMetadataPreserver {
     }
 }
 
-/// The properties of a ring on which the totals and the indexes depend.
 struct RingSummary {
     bytes: u64,
     len: usize,

@@ -72,14 +72,12 @@ const _: () = assert!(BYTES_PER_OUTCOME * 5 / 4 <= 100, "an outcome must take at
 
 #[derive(Debug, Clone)]
 pub(super) struct OutcomeRing {
-    /// The kind of every outcome in this ring.
     outcome: Outcome,
     /// The outcomes, oldest first. They have consecutive, wrapping sequence numbers, starting at `first_sequence`.
     entries: VecDeque<PackedEntry>,
     /// The entries' sequence numbers, sorted by transaction id. Unlike positions, they survive removal of the oldest.
     by_id: VecDeque<u32>,
     first_sequence: u32,
-    /// Whether expiry and eviction skip this ring.
     is_expiry_paused: bool,
 }
 
@@ -169,7 +167,6 @@ impl OutcomeRing {
         }
     }
 
-    /// Returns the smallest id in the range.
     pub(super) fn first_id(&self, (from, to): (Bound<TxnId>, Bound<TxnId>)) -> Option<TxnId> {
         let index = match from {
             Bound::Unbounded => 0,
@@ -209,7 +206,6 @@ impl OutcomeRing {
             stride = stride.saturating_mul(2);
         };
 
-        // Finish with a binary search of that range.
         while begin < end {
             let middle = begin + (end - begin) / 2;
             match compare(middle) {
@@ -221,12 +217,10 @@ impl OutcomeRing {
         Err(begin)
     }
 
-    /// Converts a sequence number to a position in `entries`.
     fn position(&self, sequence: u32) -> usize {
         sequence.wrapping_sub(self.first_sequence) as usize
     }
 
-    /// Returns the entry that `by_id[index]` refers to.
     fn nth_by_id(&self, index: usize) -> Option<&PackedEntry> {
         let sequence = *self.by_id.get(index)?;
         self.entries.get(self.position(sequence))

@@ -40,7 +40,6 @@ pub struct RecoveryError {
     pub problem: String,
 }
 
-/// Builds the error for one of a transaction's records. `kind` names the type of record, such as "outcome".
 fn invalid_record(kind: &str, client: &ClientName, id: TxnId, problem: impl Into<String>) -> RecoveryError {
     RecoveryError { place: format!("{kind} {client}/{id}"), problem: problem.into() }
 }
@@ -129,7 +128,6 @@ impl Recovery {
         }
     }
 
-    /// Adds an outcome. Returns false if the client already has one with this id.
     fn add_outcome(&mut self, name: &ClientName, id: TxnId, record: OutcomeRecord) -> bool {
         // When records arrive in key order, the client is usually the map's last entry, which saves a search.
         if let Some(mut last) = self.outcomes.last_entry().filter(|last| last.key() == name) {
@@ -191,8 +189,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// Checks a client's outcomes: each must agree with the client, and its transaction must not be stored as
-    /// unfinished.
+    /// Checks that each outcome agrees with its client, and that its transaction is not also stored as unfinished.
     fn check_outcomes(
         &self,
         client: Option<&Client>,
@@ -222,7 +219,6 @@ impl Recovery {
         let mut neighbours = numbers.iter().zip(numbers.iter().skip(1));
         let Some((duplicate, _)) = neighbours.find(|(a, b)| a == b) else { return Ok(()) };
 
-        // Report the last outcome, in key order, that has this number.
         for (name, outcomes) in self.outcomes.iter().rev() {
             if let Some((id, _)) = outcomes.iter().rfind(|(_, record)| record.termination == *duplicate) {
                 return Err(invalid_record("outcome", name, *id, "duplicate termination sequence number"));

@@ -33,9 +33,7 @@ pub struct LoadHistory {
     cluster_id: Uuid,
     /// The number of the current load.
     load_count: u64,
-    /// The nonce of the current load.
     nonce: LoadNonce,
-    /// The recent loads, including the current one.
     remembered: BTreeSet<(u64, LoadNonce)>,
     /// The earlier stores from whose backups this store was restored.
     lineage: Lineage,
@@ -176,8 +174,7 @@ impl LoadHistory {
             (Some(theirs), Some(ours)) => theirs != ours,
             _ => false,
         };
-        // `parts` yields a load number for each partition that the id names. An unpartitioned id has the partition
-        // `None`.
+        // `parts` yields each partition that the id names, with its load number. An unpartitioned id yields `None`.
         if known.store.parts().all(|(partition, _)| is_other_partition(partition)) {
             return Ok(());
         }

@@ -58,7 +58,6 @@ impl StorePart {
                 }
             }
         }
-        // Number each partition's audit records from 1, in their original order.
         for (partition, audit_log) in partitions.iter_mut().zip(audit_logs) {
             for (number, action) in (1..).zip(audit_log.into_values()) {
                 partition.records.push(Record::Audit(number, action));
@@ -85,7 +84,6 @@ impl StorePart {
     }
 }
 
-/// Returns the client that a record belongs to, or that an audit record concerns.
 fn client_of(record: &Record) -> Option<&ClientName> {
     match record {
         Record::Client(client, _)
@@ -101,7 +99,6 @@ fn client_of(record: &Record) -> Option<&ClientName> {
     }
 }
 
-/// Collects the records of the partitions that are being joined.
 #[derive(Default)]
 struct Joiner {
     /// All records except those of participants, which are merged by name.
@@ -115,7 +112,6 @@ struct Joiner {
 impl Joiner {
     /// Adds the records of a partition whose clock is `clock_lag_ms` behind that of the joined store.
     fn add_partition(&mut self, records: Vec<Record>, clock_lag_ms: u64) {
-        // Collect the records of each numbered sequence, so that `finish` can renumber them.
         let mut outcomes = Vec::new();
         let mut decisions = Vec::new();
         let mut audit_log = Vec::new();
@@ -152,7 +148,6 @@ impl Joiner {
         self.audit_log.add_partition(audit_log);
     }
 
-    /// Renumbers the three sequences, and returns the records of the joined store.
     fn finish(self) -> Vec<Record> {
         let mut records = self.records;
         self.outcomes.renumber(&mut records);
@@ -163,7 +158,6 @@ impl Joiner {
     }
 }
 
-/// A record with a sequence number. These sort by that number.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct NumberedRecord {
     /// The sequence number in the record's own partition.
@@ -192,7 +186,6 @@ impl MergedSequence {
         }
     }
 
-    /// Numbers this sequence's records from 1, in merged order.
     fn renumber(mut self, records: &mut [Record]) {
         // The sort must be stable, so that records with equal times stay in their partition's order.
         self.entries.sort_by_key(|(time, _)| *time);
@@ -211,7 +204,6 @@ impl MergedSequence {
     }
 }
 
-/// Adds `millis` to every uptime in a record.
 fn shift_uptimes(record: &mut Record, millis: u64) {
     let shift = |time: &mut Uptime| *time = time.plus_millis(millis);
     match record {

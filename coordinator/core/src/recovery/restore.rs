@@ -42,9 +42,7 @@ pub struct LineageFull;
 /// One restore of a backup. Pass each record of the backup through [`Self::restore`].
 #[derive(Debug, Clone)]
 pub struct Restoration {
-    /// The store that was backed up.
     from: StoreId,
-    /// The restored store's ancestors, which end with `from`.
     lineage: Lineage,
     now: WallTime,
     /// The greatest transaction id that any of those stores may have accepted.
@@ -151,7 +149,6 @@ impl Restoration {
         let newest = client.newest_txn_id.max(client.evicted_through);
         let client_bound = newest.map(|newest| newest.plus_millis(CLOCK_SKEW_MARGIN_MS));
         client.evicted_through = client_bound.max(Some(self.used_through));
-        // This makes the client read-only until an operator accepts it.
         client.origin = Origin::Restored;
         client
     }

@@ -12,7 +12,6 @@ use crate::{
     types::{ClientRecord, OutcomeRecord, TransactionRecord},
 };
 
-/// The error describes the contradiction.
 type CheckResult = Result<(), &'static str>;
 
 fn reject_if(is_invalid: bool, problem: &'static str) -> CheckResult {
@@ -39,7 +38,6 @@ pub(super) fn check_client(record: &ClientRecord) -> CheckResult {
     reject_if(can_reuse_id, "a forgotten client's evictedThrough is below its newest transaction id")
 }
 
-/// Checks the outcome of a finished transaction against its client.
 pub(super) fn check_outcome(client: &Client, id: TxnId, record: &OutcomeRecord) -> CheckResult {
     // `None` sorts before every id, so `last < Some(id)` also holds if the client has no last commit.
     let last = client.record().last_committed.map(|last| last.txn_id);
@@ -52,7 +50,6 @@ pub(super) fn check_outcome(client: &Client, id: TxnId, record: &OutcomeRecord) 
     reject_if(!is_commit && last == Some(id), "an aborted transaction is recorded as its client's last commit")
 }
 
-/// Checks an unfinished transaction for internal consistency and against its client.
 pub(super) fn check_transaction(client: &Client, txn: &StoredTxn<'_>) -> CheckResult {
     let StoredTxn { id, record, .. } = *txn;
     let is_open = record.state == TxnState::Open;
@@ -87,7 +84,6 @@ pub(super) fn check_transaction(client: &Client, txn: &StoredTxn<'_>) -> CheckRe
     check_participants(txn)
 }
 
-/// Checks that the participants are sorted and distinct, and that every acknowledgement comes from one of them.
 fn check_participants(txn: &StoredTxn<'_>) -> CheckResult {
     let entries = &txn.record.participants;
     let is_sorted = entries.iter().zip(entries.iter().skip(1)).all(|(a, b)| a.name < b.name);

@@ -3,9 +3,6 @@
 //!
 //! A batch is not atomic. Each item succeeds or fails on its own, and sees the effects of the items before it. The
 //! items share a `PayloadBudget`, which limits the total size of the payloads in the response.
-//!
-//! Each function also returns a [`Revision`]: the sequence number of the latest change that must be durable before the
-//! response is sent.
 
 use ratified_protocol::{BatchItem, BatchOp, BatchResponse, BatchResult, ClientName, ManyItem, ManyResponse, Problem};
 
@@ -60,7 +57,6 @@ impl Step<'_> {
         (ManyResponse::new(results), revision)
     }
 
-    /// Runs one item through the same handler as a single request.
     fn batch_item(
         &mut self,
         name: &ClientName,

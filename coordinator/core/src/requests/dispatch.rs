@@ -1,9 +1,8 @@
 //! Passes each request to its handler, and turns the handler's result into a response.
 //!
-//! A response is held until the changes that it reports are durable. Changes are numbered by *revision*. There are
-//! three kinds of handler:
+//! There are three kinds of handler:
 //!
-//! - Some take the [`Ticket`], which is the request's id, and send their own response, possibly in a later step.
+//! - Some take the [`Ticket`] and send their own response, possibly in a later step.
 //! - Some return a result together with the revision that it must wait for.
 //! - The others return only a result, which waits for the latest revision.
 
@@ -15,8 +14,7 @@ impl Step<'_> {
     pub(crate) fn dispatch(&mut self, ticket: Ticket, request: Request) {
         match request {
             Request::Open { client, body, by } => self.open(ticket, client, body, by),
-            // This store was restored from a backup, and the caller last used the original store. `by` describes the
-            // caller's credential and address.
+            // This store was restored from a backup, and the caller last used the original store.
             Request::OpenRestored { client, body, by } => match self.check_reopen_accepted(&client) {
                 Ok(()) => self.open(ticket, client, body, by),
                 Err(rejection) => self.reply(ticket, Err(rejection)),
@@ -41,7 +39,6 @@ impl Step<'_> {
             Request::Checks { group, max_checks, wait_ms } => {
                 self.poll_checks(ticket, group, max_checks, wait_ms);
             }
-            // An operator action, such as forcing a transaction's outcome.
             Request::Operator(request) => self.dispatch_operator_action(ticket, &request),
             // In each listing, `visible` holds the names that the caller has permission to see.
             Request::Stuck { filter, visible, page } => {
@@ -56,8 +53,7 @@ impl Step<'_> {
                 let result = self.list_audit(&from, &visible, size);
                 self.reply_result_at_latest_revision(ticket, result.map(MachineResponse::Audit));
             }
-            // The preserver is the table of recent outcomes. `Preserver` lists a client's, and `PreserverLookup`
-            // returns one.
+            // The preserver is the table of recent outcomes.
             Request::Preserver { client } => self.list_outcomes(ticket, client),
             Request::PreserverLookup { client, txn_id } => {
                 let result = self.get_outcome(&client, txn_id);

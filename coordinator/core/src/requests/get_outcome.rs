@@ -7,8 +7,6 @@ use super::context::{Rejection, Step};
 use crate::types::Revision;
 
 impl Step<'_> {
-    /// Returns the outcome, and the revision (the number of a change) that must be durable before the response is sent.
-    ///
     /// As in Pulsar's PIP-255, COMMITTING counts as COMMITTED, and ABORTING as ABORTED.
     pub(crate) fn get_outcome(
         &mut self,

@@ -27,8 +27,7 @@ impl Step<'_> {
         let wants_to_wait = wait_ms > 0 && (is_commit_or_abort || matches!(call, TxnCall::Get));
         match result {
             Ok(response) if wants_to_wait && !response.txn.state.is_terminal() && self.can_park() => {
-                // `replayed` marks the response to a retry. Keep it for the response that is built when the request
-                // wakes.
+                // `replayed` marks the response to a retry. Keep it for the response that is built on waking.
                 let replayed = response.txn.replayed;
                 let wait_for = WaitFor::Terminal { client: name.clone(), txn_id: id, replayed, is_commit_or_abort };
                 self.park(ticket, wait_ms, wait_for);
@@ -37,10 +36,8 @@ impl Step<'_> {
         }
     }
 
-    /// Responds to a parked request with the current state.
     pub(crate) fn wake_parked(&mut self, ticket: Ticket, wait_for: &WaitFor) {
         match wait_for {
-            // The request waited for a transaction to finish.
             WaitFor::Terminal { client, txn_id, replayed, is_commit_or_abort } => {
                 let mut result = if *is_commit_or_abort {
                     self.decision_response(client, *txn_id)

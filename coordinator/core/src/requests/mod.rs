@@ -8,7 +8,9 @@
 //! 4. It responds (`context/response.rs`). The coordinator holds the response until the changes that it reports are
 //!    durable.
 //!
-//! A request may instead wait for an event (`long_polling.rs`) or continue in later steps (`paging.rs`).
+//! A request may instead be *parked* until an event or its deadline (`long_polling.rs`), or continue in later steps
+//! (`paging.rs`). Its *ticket* is the id by which its response is routed. A *revision* is the sequence number of a
+//! change to stored data. Each response names the revision that must be durable before it is sent.
 
 //   open.rs         Give a client a new epoch, like Kafka's InitProducerId
 //   txn/            Calls about one transaction: begin, prepare, commit, abort and others

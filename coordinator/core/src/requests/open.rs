@@ -23,8 +23,7 @@ use crate::{
 const MAX_UNFINISHED: usize = 1000;
 
 impl Step<'_> {
-    /// Handles `open`. `ticket` is the request's id. `opened_by` describes the caller's credential and address, for
-    /// operators.
+    /// `ticket` is the request's id. `opened_by` describes the caller's credential and address, for operators.
     pub(super) fn open(
         &mut self,
         ticket: Ticket,
@@ -122,7 +121,6 @@ impl Step<'_> {
         Err(self.reject_fenced_open(name, request, detail))
     }
 
-    /// Checks that the store has the space, the memory and the quota for one more client.
     fn check_client_capacity(&self, name: &ClientName) -> Result<(), Rejection> {
         self.check_store_space(name)?;
         if !self.state().has_memory_for_client() {
@@ -159,7 +157,6 @@ impl Step<'_> {
         self.reject_fenced(name, detail, event)
     }
 
-    /// Increments the client's epoch and records its new owner. Creates the client if necessary.
     fn start_next_epoch(
         &mut self,
         name: &ClientName,
@@ -216,7 +213,6 @@ impl Step<'_> {
         }
     }
 
-    /// Returns the response, and the revision that must be durable before it is sent.
     fn open_response(&self, name: &ClientName) -> (OpenResponse, Revision) {
         let unopened = self.state().unopened_client();
         let client = self.client(name).unwrap_or(&unopened);

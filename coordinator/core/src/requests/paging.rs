@@ -4,8 +4,7 @@
 //! Between pages, the request waits in a queue (`waiting/paged.rs`). Each page's changes are written like those of any
 //! step, and the response follows the last page.
 //!
-//! A request's *ticket* is the id by which its response is routed. A request without a ticket has no caller waiting,
-//! and runs in the background. That is how work that a restart interrupted continues.
+//! A request without a ticket runs in the background. That is how work that a restart interrupted continues.
 
 use std::ops::Bound;
 
@@ -15,7 +14,6 @@ use super::context::Step;
 use crate::{types::MachineResponse, waiting::PagedRequest};
 
 impl Step<'_> {
-    /// Runs one page of a request, and queues the request again if it has work left.
     pub(crate) fn run_paged(&mut self, request: PagedRequest) {
         let Some(remainder) = self.run_one_page(request) else { return };
         match remainder.ticket() {
@@ -38,7 +36,6 @@ impl Step<'_> {
         }
     }
 
-    /// Runs one page of the request at the front of the queue.
     pub(crate) fn run_next_paged(&mut self) {
         if let Some(request) = self.pop_paged() {
             self.run_paged(request);

@@ -2,9 +2,6 @@
 //!
 //! A check-back asks a group of producers for the outcome of a transaction that one of them prepared but has not
 //! decided, for example because it crashed. Any member of the group may poll here, and respond through `txn/check.rs`.
-//!
-//! A poll with nothing to deliver is *parked*: it waits for the next check-back or its own deadline. Its *ticket* is
-//! the id by which the response is routed.
 
 use ratified_protocol::{Check, ChecksResponse, ClientName, ParticipantName, TxnId};
 
@@ -19,7 +16,6 @@ const DEFAULT_CHECKS_PER_RESPONSE: u64 = 100;
 const MAX_CHECKS_PER_RESPONSE: u64 = 1000;
 
 impl Step<'_> {
-    /// Responds with the group's due check-backs, the most overdue first. Waits up to `wait_ms` if there are none.
     pub(crate) fn poll_checks(
         &mut self,
         ticket: Ticket,
@@ -73,7 +69,6 @@ impl Step<'_> {
                 checks.push(check);
             }
         }
-        // This metric counts the delivered check-backs.
         self.stats_mut().checks_delivered += checks.len() as u64;
         checks
     }

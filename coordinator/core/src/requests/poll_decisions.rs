@@ -5,9 +5,6 @@
 //!
 //! Decisions have sequence numbers. A cursor is `<load number>.<decision number>`, where the load number counts the
 //! coordinator's starts.
-//!
-//! A poll with nothing to deliver is *parked*: it waits for a decision or its deadline. Its *ticket* is the id by which
-//! the response is routed.
 
 use ratified_protocol::{
     Code, Decision, DecisionsResponse, MAX_RESPONSE_PAYLOAD_BYTES, ParticipantName, Payload, Problem,
@@ -56,7 +53,6 @@ impl Step<'_> {
         Some(if load_number == self.state().load_number() { decision_number } else { 0 })
     }
 
-    /// Builds a response with the participant's unacknowledged decisions whose numbers are greater than `after`.
     pub(crate) fn pending_decisions(&self, participant: &ParticipantName, after: u64) -> DecisionsResponse {
         let mut decisions = Vec::new();
         let mut last = after;

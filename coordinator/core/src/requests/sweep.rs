@@ -10,7 +10,6 @@ use crate::types::Sweep;
 const MAX_ENTRIES_PER_SWEEP: usize = 256;
 
 impl Step<'_> {
-    /// Runs one bounded step of a sweep, and schedules another if the step reached its limit.
     pub(crate) fn sweep(&mut self, sweep: Sweep) {
         let max_entries = match sweep {
             Sweep::Compaction => self.entries_per_step(),
@@ -27,9 +26,8 @@ impl Step<'_> {
                 Sweep::IdleClients => self.update(|state| state.forget_next_idle_client()),
                 // Log compaction: writes the records again, so that the store can delete its older files.
                 Sweep::Compaction => self.update(|state| state.compact_next()),
-                // `Calls` is not a cleanup. It continues a *paged request*: one that needs several steps, such as an
-                // `open` that aborts many transactions. Such a request limits its own work, and schedules its own next
-                // step.
+                // Not a cleanup: this continues a request that needs several steps, such as an `open` that aborts many
+                // transactions. Such a request limits its own work and schedules its next step.
                 Sweep::Calls => return self.run_next_paged(),
             };
             if !found_work {
@@ -45,8 +43,7 @@ impl Step<'_> {
         if let Some(deadline) = self.state().first_passed_deadline() {
             let (_, name, id) = &deadline;
             if !self.abort_if_stale(name, *id) {
-                // The index has a deadline without a timed-out transaction, which only a bug can cause. Drop the entry,
-                // so that it cannot block the entries after it.
+                // Only a bug leaves such an index entry. Drop it, so that it cannot block the entries after it.
                 self.update(|state| state.drop_stray_deadline(&deadline));
             }
             return true;

@@ -1,7 +1,6 @@
 //! The audit log: one record for each operator action, numbered consecutively from 1.
 //!
-//! Records are removed oldest first, when the log is full or they pass their retention, but never before they are a day
-//! old.
+//! Records are removed oldest first, when the log is full or they pass their retention, but never in their first day.
 
 use std::collections::VecDeque;
 
@@ -11,17 +10,14 @@ use crate::types::{AuditRecord, Key, Limits, Uptime};
 /// The minimum age at which a record is removed. A caller cannot erase a recent action by flooding the log with others.
 const MIN_RETENTION_MS: u64 = 24 * 3_600_000;
 
-/// The retained audit records, oldest first.
 #[derive(Debug, Clone, Default)]
 pub(super) struct AuditLog {
-    /// The number of the oldest record.
     first_number: u64,
     records: VecDeque<AuditRecord>,
 }
 
 impl AuditLog {
-    /// Builds the log from stored records in ascending order. If the numbers have a gap, the error is the first missing
-    /// number.
+    /// Builds the log from records in ascending order. If the numbers have a gap, the error is the first missing one.
     pub(super) fn load(records: impl IntoIterator<Item = (u64, AuditRecord)>) -> Result<Self, u64> {
         let mut log = Self::default();
         for (number, record) in records {
@@ -36,7 +32,6 @@ impl AuditLog {
         Ok(log)
     }
 
-    /// Returns the number that the next record gets.
     fn next_number(&self) -> u64 {
         if self.records.is_empty() { self.first_number.max(1) } else { self.first_number + self.records.len() as u64 }
     }
@@ -46,13 +41,11 @@ impl AuditLog {
         self.records.get(usize::try_from(offset).ok()?)
     }
 
-    /// Returns the records numbered `number` and above, each with its number.
     pub(super) fn iter_from(&self, number: u64) -> impl Iterator<Item = (u64, &AuditRecord)> {
         let skipped = usize::try_from(number.saturating_sub(self.first_number)).unwrap_or(usize::MAX);
         (self.first_number..).zip(&self.records).skip(skipped)
     }
 
-    /// Returns the age of the oldest record, or `None` if the log is empty.
     fn oldest_age_ms(&self, now: Uptime) -> Option<u64> {
         self.records.front().map(|record| now.millis_since(record.at))
     }
@@ -65,7 +58,6 @@ impl AuditLog {
         self.first_number..self.first_number + self.records.len() as u64
     }
 
-    /// Returns the time of each record, oldest first.
     pub(super) fn times(&self) -> impl Iterator<Item = Uptime> {
         self.records.iter().map(|record| record.at)
     }
@@ -120,7 +112,6 @@ impl State {
         }
     }
 
-    /// Returns the records numbered `number` and above, oldest first, each with its number.
     pub(crate) fn audit_records_from(&self, number: u64) -> impl Iterator<Item = (u64, &AuditRecord)> {
         self.audit_log.iter_from(number)
     }
@@ -129,7 +120,6 @@ impl State {
         self.audit_log.get(number)
     }
 
-    /// Returns the numbers of the retained records.
     pub(crate) fn audit_numbers(&self) -> std::ops::Range<u64> {
         self.audit_log.numbers()
     }

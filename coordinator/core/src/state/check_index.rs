@@ -44,12 +44,10 @@ impl CheckIndex {
         self.by_group.get(group)?.first()
     }
 
-    /// Returns the number of scheduled check-backs in all groups.
     pub(super) const fn len(&self) -> u64 {
         self.count
     }
 
-    /// Returns every check-back with its group, for the invariant checks.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&ParticipantName, &TimedTxn)> {
         self.by_group.iter().flat_map(|(group, checks)| checks.iter().map(move |check| (group, check)))
     }

@@ -24,7 +24,6 @@ use crate::types::{ClientRecord, LastCommittedRecord, Lineage, Origin, Revision,
 /// How many incarnations a client remembers. A delayed duplicate of one of these `open`s cannot fence a newer owner.
 pub(crate) const MAX_INCARNATIONS: usize = 16;
 
-/// A client's stored record, with its unfinished transactions and the data derived from them.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     pub(super) record: ClientRecord,
@@ -111,17 +110,14 @@ impl Client {
         &self.unfinished
     }
 
-    /// Returns the payload of the last commit.
     pub(crate) const fn last_payload(&self) -> Option<&Bytes> {
         self.last_payload.as_ref()
     }
 
-    /// Returns the number of transactions that are OPEN, PREPARED, COMMITTING and ABORTING.
     pub(crate) const fn unfinished_counts(&self) -> [u64; 4] {
         self.unfinished_counts
     }
 
-    /// Returns the estimated memory of the unfinished transactions, with their payloads.
     pub(crate) const fn unfinished_bytes(&self) -> u64 {
         self.unfinished_bytes
     }
@@ -130,7 +126,6 @@ impl Client {
         self.unfinished_counts[0]
     }
 
-    /// Returns whether an older epoch left OPEN transactions that have yet to be aborted.
     pub(crate) const fn is_being_fenced(&self) -> bool {
         self.superseded_open_count > 0
     }
@@ -140,7 +135,6 @@ impl Client {
         self.record.origin == Origin::Restored
     }
 
-    /// Returns the number of the newest step that changed the client, its transactions or its outcomes.
     pub(crate) const fn revision(&self) -> Revision {
         self.revision
     }
@@ -209,7 +203,6 @@ impl Client {
         self.last_payload = None;
     }
 
-    /// Returns the greatest id of a committed transaction.
     pub(super) fn last_committed_id(&self) -> Option<TxnId> {
         self.record.last_committed.map(|last| last.txn_id)
     }
@@ -257,7 +250,6 @@ impl Client {
         self.record.owner.clone().map(String::from)
     }
 
-    /// Adds `change` to the number of transactions in `state`.
     pub(super) fn adjust_count(&mut self, state: TxnState, change: i64) {
         if let Some(count) = unfinished_index(state).and_then(|i| self.unfinished_counts.get_mut(i)) {
             *count = count.saturating_add_signed(change);

@@ -1,5 +1,4 @@
-//! Every change to the record of a client (a named writer, like Kafka's transactional id) goes through this file. The
-//! main changes are:
+//! Every change to a client's record goes through this file. The main changes are:
 //!
 //! - A new owner opens the client, and gets a new epoch.
 //! - A transaction becomes the *last commit*: the client's committed transaction with the greatest id.
@@ -28,7 +27,6 @@ impl State {
         let result = change(client);
 
         client.record.written = self.uptime;
-        // Replace the client's old share of the totals with its new one.
         self.payload_bytes -= old_payload_bytes.unwrap_or(0);
         self.payload_bytes += client.unshared_payload_bytes().unwrap_or(0);
         if was_forgotten {
@@ -37,14 +35,12 @@ impl State {
         if client.record.forgotten {
             self.tombstone_count += 1;
         }
-        // Find out whether the change has replaced the last commit.
         let replaced_commit = old_last_commit.filter(|old| client.last_committed_id() != Some(*old));
         // A replaced commit that is still unfinished keeps its records until it finishes.
         let commit_to_clean_up = replaced_commit.filter(|old| !client.unfinished.contains_key(old));
         self.mark_dirty(Key::Client(name.clone()), true);
         self.mark_client_changed(name);
-        // The replaced commit is now an ordinary entry in the *preserver*, the table of recent outcomes, unless it has
-        // already expired there. Delete its payload.
+        // The replaced commit is an ordinary entry in the preserver, unless it has expired. Delete its payload.
         if let Some(id) = commit_to_clean_up {
             if old_payload_bytes.is_some() {
                 self.mark_dirty(Key::Payload(name.clone(), id), true);

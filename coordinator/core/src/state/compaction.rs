@@ -16,20 +16,16 @@ use crate::types::Key;
 /// A round visits the first four kinds for each client in turn, then all participants, then the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum CompactionCursor {
-    /// A client's own record.
     Client(ClientName),
     /// An unfinished transaction, with its payload and acknowledgements.
     Transaction(ClientName, TxnId),
-    /// The outcome of a transaction.
     Outcome(ClientName, TxnId),
     /// The payload of a client's *last commit*, which is its committed transaction with the greatest id.
     ///
     /// This must come after the client's transactions. One of them may commit and finish before the round reaches it.
     /// Its payload, which was last written by `prepare`, is then found only here.
     LastPayload(ClientName),
-    /// A participant's record.
     Participant(ParticipantName),
-    /// An audit record.
     Audit(u64),
 }
 
@@ -81,7 +77,6 @@ impl State {
 
     fn outcome_after(&self, name: &ClientName, previous: Option<TxnId>) -> Option<CompactionCursor> {
         let start = previous.map_or(Unbounded, Excluded);
-        // The preserver is the table of recently decided transactions' outcomes.
         if let Some(id) = self.preserver.first_id(name, (start, Unbounded)) {
             return Some(CompactionCursor::Outcome(name.clone(), id));
         }

@@ -6,7 +6,6 @@ use ratified_protocol::{ClientName, TxnId};
 
 use crate::types::Key;
 
-/// A set of changed keys.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DirtyKeys {
     /// Each key, with whether the store may hold its record from an earlier batch. If not, a removal needs no delete.
@@ -30,7 +29,6 @@ impl DirtyKeys {
         self.keys.entry(key).or_insert(may_be_stored);
     }
 
-    /// Removes the key of an outcome, if it is present.
     pub(super) fn remove_outcome(&mut self, client: &ClientName, id: TxnId) {
         if self.has_outcomes {
             self.recent = [None, None];

@@ -1,5 +1,4 @@
-//! Finds clients that have been idle for `client_retention_hours`, and *forgets* them. A client is a named writer, like
-//! Kafka's transactional id.
+//! Finds clients that have been idle for `client_retention_hours`, and *forgets* them.
 //!
 //! A forgotten client remains as a tombstone. It keeps only enough to prevent the reuse of an epoch or transaction id.
 
@@ -18,8 +17,7 @@ impl State {
         if self.is_idle(&name) {
             self.forget_client(&name);
         } else {
-            // The index lists a client that is not idle, which only a bug can cause. Remove the entry, so that it
-            // cannot block the entries after it.
+            // Only a bug leaves such an index entry. Remove it, so that it cannot block the entries after it.
             self.stats.stray_index_entries += 1;
             self.timers.set_idle(Some(since), None, &name);
         }
@@ -27,7 +25,6 @@ impl State {
     }
 
     /// Returns whether a client has no transactions, outcomes or last commit, so that forgetting it loses none of them.
-    /// Its outcomes would be in the *preserver*, the table of recent outcomes.
     ///
     /// A tombstone is not idle. Neither is a client that was restored from a backup and awaits an operator's `accept`.
     pub(super) fn is_idle(&self, name: &ClientName) -> bool {
@@ -40,7 +37,6 @@ impl State {
         })
     }
 
-    /// Builds the index of idle clients at startup.
     pub(super) fn reindex_all_idle(&mut self) {
         // A client with a last commit is never idle, so skip those early.
         let candidates = self.clients.iter().filter(|(_, client)| client.last_committed_id().is_none());

@@ -1,8 +1,6 @@
 //! Fills the state from stored records at startup. `recovery/load.rs` validates the records and calls these methods.
 //!
-//! A transaction is stored in full while it is *unfinished*: until it is decided and every participant has
-//! acknowledged. After that only its outcome is stored. In memory, the outcomes are in a table called the *preserver*,
-//! where retried requests find them.
+//! An unfinished transaction is stored in full. Of a finished one, only the outcome is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +15,6 @@ use crate::{
 };
 
 impl State {
-    /// Adds a stored participant.
     pub(crate) fn load_participant(&mut self, name: ParticipantName, record: ParticipantRecord) {
         self.participants.set_record(name, record);
     }
@@ -28,11 +25,8 @@ impl State {
         Ok(())
     }
 
-    /// Adds a stored client with the payload of its last commit, which is its committed transaction with the greatest
-    /// id.
-    ///
-    /// `is_payload_shared` is true if that commit is unfinished. The payload's size is then counted with its
-    /// transaction.
+    /// Adds a stored client with the payload of its last commit (its committed transaction with the greatest id). If
+    /// that commit is unfinished, `is_payload_shared` is true, and the payload's size is counted with its transaction.
     pub(crate) fn load_client(
         &mut self,
         name: ClientName,
@@ -64,7 +58,6 @@ impl State {
         // The preserver takes commits and aborts separately, each in the order in which they finished. `termination` is
         // the sequence number of that order.
         let is_commit = |record: &OutcomeRecord| record.outcome == Outcome::Committed;
-        // `false` sorts before `true`, so the commits come first.
         outcomes.sort_unstable_by_key(|(_, record)| (!is_commit(record), record.termination));
         let commit_count = outcomes.partition_point(|(_, record)| is_commit(record));
         let (committed, aborted) = outcomes.split_at(commit_count);
@@ -76,10 +69,8 @@ impl State {
         }
     }
 
-    /// Adds a stored unfinished transaction of a loaded client.
-    ///
-    /// If the transaction is decided, this also adds its outcome to the preserver, where retried requests find it. An
-    /// outcome has no stored record of its own until its transaction finishes.
+    /// Adds a stored unfinished transaction of a loaded client. If it is decided, this also adds its outcome to the
+    /// preserver, because an outcome has no stored record of its own until its transaction finishes.
     pub(crate) fn load_transaction(
         &mut self,
         name: &ClientName,

@@ -31,13 +31,11 @@ pub(crate) fn estimate_txn<'a>(labels: &Labels, participants: impl Iterator<Item
     TRANSACTION_BYTES + labels.sum::<u64>() + participants.map(estimate_participant).sum::<u64>()
 }
 
-/// Estimates the memory that a participant adds to a transaction.
 pub(crate) fn estimate_participant(name: &ParticipantName) -> u64 {
     ENTRY_BYTES + name.as_str().len() as u64
 }
 
 impl Transaction {
-    /// Estimates the transaction's memory without its payload.
     pub(super) fn estimated_bytes(&self) -> u64 {
         estimate_txn(&self.record.labels, self.record.participants.iter().map(|entry| &entry.name))
     }

@@ -1,7 +1,8 @@
 //! The coordinator's state in memory: clients, their unfinished transactions, outcomes, participants and the audit log.
 //!
-//! A transaction is *unfinished* from `begin` until it is decided and every participant has acknowledged. After that,
-//! only its outcome is kept, so that a retried commit or abort still gets the right response.
+//! A *client* is a named writer, like Kafka's transactional id. Its transaction is *unfinished* from `begin` until it
+//! is decided and every participant has acknowledged. From the decision on, the outcome is in a table, the *preserver*,
+//! where it outlives the transaction. A retried commit or abort therefore still gets the right response.
 //!
 //! The state machine handles one input at a time, such as a request. That is a *step*. It does no I/O: its caller
 //! stores the changes of several steps in one atomic write, a *batch*.
@@ -59,20 +60,17 @@ use crate::{
     types::{Key, Limits, Lineage, Now, ParticipantRecord, Revision, Stats, Transition, Uptime},
 };
 
-/// The lower and upper bound of a range of client or participant names.
 pub(crate) type NameRange<'a> = (Bound<&'a str>, Bound<&'a str>);
 
 /// A result of an update that the request handlers must log, or that wakes a waiting long poll.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StateEvent {
-    /// A transaction changed its state.
     Transition(Transition),
     /// A transaction became COMMITTED or ABORTED, and only its outcome remains.
     Finished(ClientName, TxnId),
     /// This participant has a new decision to acknowledge.
     DecisionPending(ParticipantName),
-    /// This producer group's next check-back (a request for the outcome of a PREPARED transaction) is due earlier than
-    /// before.
+    /// This producer group's next check-back (a request for a PREPARED transaction's outcome) has moved earlier.
     CheckDueEarlier(ParticipantName),
 }
 
@@ -168,7 +166,6 @@ impl State {
         interned
     }
 
-    /// Removes and returns the oldest queued event.
     pub(crate) fn pop_event(&mut self) -> Option<StateEvent> {
         self.events.pop_front()
     }
@@ -197,7 +194,6 @@ impl State {
         self.reindex_idle(name);
     }
 
-    /// Stores whether a participant is retired.
     pub(crate) fn set_participant(&mut self, name: &ParticipantName, record: ParticipantRecord) {
         let may_be_stored = self.participants.record(name).is_some();
         self.participants.set_record(name.clone(), record);
@@ -208,7 +204,6 @@ impl State {
         &self.stats
     }
 
-    /// Returns the counters, for the request handlers to increment.
     pub(crate) const fn stats_mut(&mut self) -> &mut Stats {
         &mut self.stats
     }

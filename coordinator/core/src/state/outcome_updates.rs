@@ -1,7 +1,6 @@
 //! Retains and removes the outcomes of finished transactions.
 //!
-//! The outcomes are in a table called the *preserver*, where retried requests find them. The preserver chooses which
-//! outcome to remove (`preserver/expiry.rs`), for one of three reasons:
+//! The preserver chooses which outcome to remove (`preserver/expiry.rs`), for one of three reasons:
 //!
 //! - *Expiry*: the outcome is too old.
 //! - *Eviction*: its client has enough newer outcomes, and a grace period has passed.
@@ -19,6 +18,7 @@ use crate::{
 
 impl State {
     /// Starts the retention of an outcome whose transaction has just finished. The current batch writes the outcome.
+    /// Its end time is `self.uptime`, which never decreases, so outcomes stay in order of end time.
     pub(super) fn mark_outcome_terminal(&mut self, name: &ClientName, id: TxnId) {
         let now = Now { uptime: self.uptime, wall: self.now.wall };
         let trimmed = self.preserver.mark_terminal(name, id, now, self.revision);
@@ -36,7 +36,6 @@ impl State {
         }
     }
 
-    /// Counts and deletes outcomes that the preserver removed because of `max_outcomes_per_client`.
     fn delete_trimmed_outcomes(&mut self, trimmed: &[RemovedOutcome]) {
         self.stats.evicted_by_limit += trimmed.len() as u64;
         for removed in trimmed {
@@ -61,7 +60,6 @@ impl State {
         true
     }
 
-    /// Updates the store and the client after the preserver has removed an outcome.
     fn delete_outcome(&mut self, removed: &RemovedOutcome) {
         // Schedule the delete. It is needed only if the outcome was flushed (written to the store).
         self.mark_dirty(Key::Outcome(removed.client.clone(), removed.txn_id), removed.flushed);

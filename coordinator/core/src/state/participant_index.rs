@@ -53,13 +53,10 @@ impl LastPolls {
     }
 }
 
-/// A summary of one participant, for listings.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ParticipantStatus<'a> {
     pub(crate) record: Option<&'a ParticipantRecord>,
-    /// The number of unfinished transactions that include the participant.
     pub(crate) transactions: usize,
-    /// The number of decisions that the participant has yet to acknowledge.
     pub(crate) pending_acks: usize,
     /// The transaction with the oldest of those decisions.
     pub(crate) oldest_pending: Option<&'a TxnKey>,
@@ -116,12 +113,10 @@ impl ParticipantIndex {
         self.records.get(name).is_some_and(|record| record.retired)
     }
 
-    /// Records that an unfinished transaction includes this participant.
     pub(super) fn join(&mut self, name: &ParticipantName, client: &ClientName, id: TxnId) {
         self.members.entry(name.clone()).or_default().insert((client.clone(), id));
     }
 
-    /// Reverses [`Self::join`].
     pub(super) fn leave(&mut self, name: &ParticipantName, client: &ClientName, id: TxnId) {
         if let Some(txns) = self.members.get_mut(name) {
             txns.remove(&(client.clone(), id));
@@ -131,7 +126,6 @@ impl ParticipantIndex {
         }
     }
 
-    /// Returns the number of unfinished transactions that include this participant.
     pub(super) fn membership_count(&self, name: &ParticipantName) -> usize {
         self.members.get(name).map_or(0, BTreeSet::len)
     }
@@ -141,14 +135,12 @@ impl ParticipantIndex {
         self.members.get(name)?.first().cloned()
     }
 
-    /// Records that this participant must acknowledge the decision with the number `decision`.
     pub(super) fn expect_ack(&mut self, name: &ParticipantName, decision: u64, client: &ClientName, id: TxnId) {
         let previous = self.pending.entry(name.clone()).or_default().insert(decision, (client.clone(), id));
         debug_assert!(previous.is_none(), "duplicate decision number");
         self.pending_acks += 1;
     }
 
-    /// Reverses [`Self::expect_ack`].
     pub(super) fn remove_expected_ack(&mut self, name: &ParticipantName, decision: u64) {
         if let Some(decisions) = self.pending.get_mut(name) {
             if decisions.remove(&decision).is_some() {
@@ -160,8 +152,7 @@ impl ParticipantIndex {
         }
     }
 
-    /// Returns the decisions numbered above `after` that a participant has yet to acknowledge, oldest first. Each item
-    /// is the decision's number and its transaction.
+    /// Returns a participant's unacknowledged decisions numbered above `after`, oldest first, each with its number.
     pub(super) fn unacked_decisions(&self, name: &ParticipantName, after: u64) -> impl Iterator<Item = (u64, &TxnKey)> {
         let numbers = (Excluded(after), Unbounded);
         let decisions = self.pending.get(name).map(|decisions| decisions.range(numbers)).unwrap_or_default();
@@ -172,14 +163,12 @@ impl ParticipantIndex {
         self.pending_acks
     }
 
-    /// Returns every missing acknowledgement as participant, decision number and transaction, for the invariant checks.
     pub(super) fn all_pending(&self) -> impl Iterator<Item = (&ParticipantName, u64, &TxnKey)> {
         self.pending
             .iter()
             .flat_map(|(name, decisions)| decisions.iter().map(move |(number, key)| (name, *number, key)))
     }
 
-    /// Returns every pair of a participant and one of its transactions, for the invariant checks.
     pub(super) fn all_members(&self) -> impl Iterator<Item = (&ParticipantName, &TxnKey)> {
         self.members.iter().flat_map(|(name, keys)| keys.iter().map(move |key| (name, key)))
     }

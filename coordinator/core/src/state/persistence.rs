@@ -1,8 +1,7 @@
 //! Converts the state in memory into records for the store.
 //!
-//! The coordinator groups the changes of several requests into one atomic write, a *batch*. An update only marks its
-//! keys as dirty. When the batch ends, `seal` reads the current value of each dirty key. A record is therefore written
-//! once per batch, however many requests changed it.
+//! An update only marks its keys as dirty. When the batch ends, `seal` reads the current value of each dirty key. A
+//! record is therefore written once per batch, however many requests changed it.
 //!
 //! The outcomes of finished transactions take another route. The *preserver*, which keeps them for retried requests,
 //! has its own list of those that are not written yet. Taking a client's outcomes from that list is a *flush*.
@@ -20,9 +19,7 @@ impl State {
         self.write_dirty_keys(effects);
     }
 
-    /// Appends a put for each outcome that is not written yet.
-    ///
-    /// As in Pulsar's PIP-255, one flush covers all the new outcomes of one client.
+    /// Appends a put for each unwritten outcome. As in Pulsar's PIP-255, one flush covers all of a client's.
     fn write_new_outcomes(&mut self, effects: &mut Vec<Effect>) {
         for client in self.preserver.unflushed_clients() {
             let records = self.preserver.flush(&client);
@@ -70,7 +67,6 @@ impl State {
         keys.iter().filter_map(|key| self.record_at(key)).collect()
     }
 
-    /// Returns the keys that the current batch has changed so far.
     pub(crate) fn dirty_keys(&self) -> impl Iterator<Item = &Key> {
         self.dirty.keys()
     }

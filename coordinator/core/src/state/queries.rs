@@ -1,10 +1,6 @@
 //! Read-only access to the state, for request handlers and metrics.
 //!
-//! A transaction is *unfinished* until it is decided and every participant has acknowledged. From the decision on, its
-//! outcome is in a table called the *preserver*, where it outlives the transaction.
-//!
-//! The state machine runs in *steps*, each of which handles one request or one bounded piece of background work. It
-//! measures time as `Uptime`, a clock that does not advance while the coordinator is down.
+//! Times are `Uptime`, a clock that does not advance while the coordinator is down.
 
 use std::ops::Bound;
 
@@ -86,7 +82,6 @@ impl State {
         self.preserver.terminal_count(name, outcome) as u64
     }
 
-    /// Converts an outcome to the form that `/v1/preserver` returns.
     pub(crate) fn preserved_outcome(&self, id: TxnId, entry: OutcomeEntry) -> PreservedOutcome {
         self.preserver.preserved_outcome(id, entry, self.now.uptime)
     }
@@ -102,17 +97,14 @@ impl State {
         self.clients.range::<str, _>(names).map(|(name, _)| name)
     }
 
-    /// Returns the first client in the range that has an unfinished transaction.
     pub(crate) fn first_client_with_unfinished(&self, names: NameRange<'_>) -> Option<&ClientName> {
         self.clients_with_unfinished.range::<str, _>(names).next()
     }
 
-    /// Returns the first client in the range that has an outcome in the preserver.
     pub(crate) fn first_client_with_outcomes(&self, names: NameRange<'_>) -> Option<&ClientName> {
         self.preserver.first_client(names)
     }
 
-    /// Returns the first id in the range for which the client has an outcome in the preserver.
     pub(crate) fn first_outcome_id(&self, name: &ClientName, ids: (Bound<TxnId>, Bound<TxnId>)) -> Option<TxnId> {
         self.preserver.first_id(name, ids)
     }
@@ -139,7 +131,6 @@ impl State {
         self.unfinished_txn(name, *id)?.awaiting_acks_since
     }
 
-    /// Returns the number of unfinished transactions that include this participant.
     pub(crate) fn membership_count(&self, name: &ParticipantName) -> usize {
         self.participants.membership_count(name)
     }
@@ -160,8 +151,7 @@ impl State {
         self.checks.first(group).map(|(due, ..)| *due)
     }
 
-    /// Returns the decisions numbered above `after` that a participant has yet to acknowledge, oldest first. Each item
-    /// is the decision's number and its transaction.
+    /// Returns a participant's unacknowledged decisions numbered above `after`, oldest first, each with its number.
     pub(crate) fn unacked_decisions(
         &self,
         name: &ParticipantName,
@@ -191,17 +181,14 @@ impl State {
         }
     }
 
-    /// Returns the earliest deadline of any transaction.
     pub(crate) fn next_deadline(&self) -> Option<Uptime> {
         self.timers.next_deadline()
     }
 
-    /// Returns the earliest deadline and its transaction, if that deadline has passed.
     pub(crate) fn first_passed_deadline(&self) -> Option<Deadline> {
         self.timers.first_passed_deadline(self.now.uptime)
     }
 
-    /// Returns a group's earliest check-back, if it is due.
     pub(crate) fn first_due_check(&self, group: &ParticipantName) -> Option<TimedTxn> {
         self.checks.first(group).filter(|(due, ..)| *due <= self.now.uptime).cloned()
     }

@@ -81,7 +81,6 @@ impl Timers {
         self.replace(name, id, times, TxnTimes::default());
     }
 
-    /// Moves a transaction's entries from the times in `before` to those in `after`.
     pub(super) fn replace(&mut self, name: &ClientName, id: TxnId, before: TxnTimes, after: TxnTimes) {
         let indexes = [
             (&mut self.deadlines, before.deadline, after.deadline),
@@ -91,7 +90,6 @@ impl Timers {
             (&mut self.stalled_since, before.stalled_since, after.stalled_since),
         ];
         for (index, before, after) in indexes {
-            // Most updates leave most of the times unchanged.
             if before == after {
                 continue;
             }
@@ -127,12 +125,10 @@ impl Timers {
         indexes.into_iter().filter_map(|index| index.range::<TimedTxn, _>(range).next()).min()
     }
 
-    /// Returns the earliest deadline, if it has passed.
     pub(super) fn first_passed_deadline(&self, now: Uptime) -> Option<Deadline> {
         self.deadlines.first().filter(|(deadline, _, _)| *deadline <= now).cloned()
     }
 
-    /// Returns the client that has been idle the longest, and the time at which it became idle.
     pub(super) fn first_idle(&self) -> Option<(Uptime, ClientName)> {
         self.idle_since.first().cloned()
     }

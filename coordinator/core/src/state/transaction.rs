@@ -21,7 +21,6 @@ use crate::types::{CheckBackRecord, DecisionRecord, Now, ParticipantEntry, Revis
 #[derive(Debug, Clone)]
 pub(crate) struct Transaction {
     pub(super) record: TransactionRecord,
-    /// The participants that have acknowledged the decision.
     pub(super) acks: BTreeSet<ParticipantName>,
     /// Opaque bytes from `prepare` or `commit`, such as a job's source position.
     pub(super) payload: Option<Bytes>,
@@ -46,7 +45,6 @@ pub(super) struct PendingWrites {
 }
 
 impl Transaction {
-    /// Creates an OPEN transaction.
     pub(super) fn begin(request: &BeginRequest, epoch: Epoch, now: Now) -> Self {
         let new_entry =
             |name: &ParticipantName| ParticipantEntry { name: name.clone(), at_begin: true, retired: false };
@@ -125,7 +123,6 @@ impl Transaction {
         self.set_payload(request.payload.as_ref());
     }
 
-    /// Sets the checkpoint id and payload of a commit that skips `prepare`.
     pub(crate) fn set_commit_data(&mut self, checkpoint_id: Option<CheckpointId>, payload: Option<&Payload>) {
         self.record.checkpoint_id = checkpoint_id;
         self.pending_writes.record = true;
@@ -202,7 +199,6 @@ impl Transaction {
         self.pending_writes.record = true;
     }
 
-    /// Records that a participant has applied the decision.
     pub(crate) fn acknowledge(&mut self, participant: &ParticipantName) {
         self.acks.insert(participant.clone());
         self.pending_writes.acks.push(participant.clone());
@@ -220,7 +216,6 @@ impl Transaction {
         self.payload.as_ref()
     }
 
-    /// Returns the sequence number of the newest change to the transaction's stored records.
     pub(crate) const fn revision(&self) -> Revision {
         self.revision
     }
@@ -239,7 +234,6 @@ impl Transaction {
             && at_begin.eq(request.participants.as_set().iter())
     }
 
-    /// Returns whether `request` repeats the original `prepare`.
     pub(crate) fn was_prepared_with(&self, request: &PrepareRequest) -> bool {
         self.record.checkpoint_id == request.checkpoint_id
             && self.record.prepared_timeout_ms == request.prepared_timeout_ms
@@ -271,7 +265,6 @@ impl Transaction {
         Some(now.plus_millis(check_back.after_ms.as_millis()))
     }
 
-    /// Returns the group and the due time of the next check-back.
     pub(super) fn next_check(&self) -> Option<NextCheck> {
         let check_back = self.record.check_back.as_ref()?;
         Some((check_back.group.clone(), self.next_check?))

@@ -2,11 +2,9 @@
 //!
 //! 1. `begin` inserts an OPEN transaction.
 //! 2. `update_txn` applies a change, such as a prepare or an acknowledgement.
-//! 3. `decide` records the commit or abort. It adds the outcome to a table, the *preserver*, where retried requests
-//!    find it.
+//! 3. `decide` records the commit or abort, and adds the outcome to the preserver.
 //! 4. `finish` removes the transaction once every participant has acknowledged. Only its outcome remains.
 //!
-//! These methods change only memory. The changes of several requests are stored later in one atomic write, a *batch*.
 //! `mark_dirty(key, may_be_stored)` adds a record to the current batch: as a put if the record is still in memory when
 //! the batch ends, and otherwise as a delete. `may_be_stored` is false for a new record.
 
@@ -114,8 +112,7 @@ impl State {
             self.advance_last_committed(name, id, checkpoint_id, reason);
         }
 
-        // Add the outcome to the preserver (`append` in Pulsar's PIP-255). This writes nothing to the store, but from
-        // here on a lookup finds the outcome.
+        // This writes nothing to the store, but from here on a lookup finds the outcome.
         let entry = OutcomeEntry {
             outcome,
             end_reason: reason,
@@ -131,7 +128,6 @@ impl State {
             self.stats.preserver_appends += 1;
         }
 
-        // Wake the participants that are polling for decisions.
         if let Some(txn) = self.unfinished_txn(name, id) {
             let participants: Vec<_> = txn.missing_acks().cloned().collect();
             self.events.extend(participants.into_iter().map(StateEvent::DecisionPending));
@@ -139,7 +135,6 @@ impl State {
         self.finish_if_acked(name, id);
     }
 
-    /// Applies `change` to an unfinished transaction, marks the changed records for writing, and adjusts the indexes.
     fn update_and_reindex<R>(
         &mut self,
         name: &ClientName,
@@ -149,15 +144,13 @@ impl State {
         let client = self.clients.get_mut(name)?;
         let epoch = client.record.epoch;
         let txn = client.unfinished.get_mut(&id)?;
-        // Note the values that the indexes and counts depend on. An OPEN transaction is superseded once its client has
-        // a newer epoch, and the client counts those transactions.
+        // An OPEN transaction is superseded once its client has a newer epoch. The client counts those transactions.
         let was_superseded = txn.is_superseded_by(epoch);
         let times_before = TxnTimes::of(txn);
         let before = IndexedValues::of(txn);
 
         let result = change(txn);
 
-        // Bring the timers, counts, scheduled writes and other indexes in line with the new values.
         self.timers.replace(name, id, times_before, TxnTimes::of(txn));
         let after = IndexedValues::of(txn);
         let writes = txn.take_pending_writes();
@@ -174,7 +167,6 @@ impl State {
         Some(result)
     }
 
-    /// Adjusts the indexes and counts whose values differ between `before` and `after`.
     fn reindex_txn(&mut self, name: &ClientName, id: TxnId, before: &IndexedValues, after: &IndexedValues) {
         if before.participants != after.participants || before.awaited != after.awaited {
             self.unindex_participants(name, id, before);
@@ -215,7 +207,6 @@ impl State {
         }
     }
 
-    /// Marks the records that an update changed, so that the current batch writes them.
     fn mark_txn_dirty(&mut self, name: &ClientName, id: TxnId, writes: PendingWrites) {
         if writes == PendingWrites::default() {
             return;
@@ -232,8 +223,7 @@ impl State {
         self.mark_txn_changed(name, id);
     }
 
-    /// Stamps the transaction with the sequence number of the current change, its `revision`. Responses about the
-    /// transaction wait until that change is durable.
+    /// Stamps the transaction with the current revision. Responses about it wait until that revision is durable.
     fn mark_txn_changed(&mut self, name: &ClientName, id: TxnId) {
         let revision = self.revision;
         if let Some(txn) = self.clients.get_mut(name).and_then(|client| client.unfinished.get_mut(&id)) {
@@ -249,7 +239,6 @@ impl State {
         self.events.push_back(StateEvent::Transition(transition));
     }
 
-    /// Finishes the transaction if it is decided and no acknowledgement is missing.
     pub(super) fn finish_if_acked(&mut self, name: &ClientName, id: TxnId) {
         let Some(txn) = self.unfinished_txn(name, id) else { return };
         if txn.record.state.outcome().is_some() && txn.missing_acks().next().is_none() {
@@ -316,7 +305,6 @@ impl State {
         self.reschedule_check(name, id, None, indexed.next_check.as_ref());
     }
 
-    /// Removes a transaction from its client and from all indexes.
     fn remove_txn(&mut self, name: &ClientName, id: TxnId) -> Option<Transaction> {
         let client = self.clients.get_mut(name)?;
         let txn = client.unfinished.remove(&id)?;
@@ -339,7 +327,6 @@ impl State {
         Some(txn)
     }
 
-    /// Adds `change` to the client's and the global number of transactions in `state`.
     fn adjust_counts(&mut self, name: &ClientName, state: TxnState, change: i64) {
         if let Some(client) = self.clients.get_mut(name) {
             client.adjust_count(state, change);

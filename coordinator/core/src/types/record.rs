@@ -208,12 +208,10 @@ impl CheckBackRecord {
         settings
     }
 
-    /// Returns the check-back as it appears in a response.
     pub(crate) fn view(&self) -> CheckBackState {
         CheckBackState::new(&self.settings(), self.unknown_verdicts)
     }
 
-    /// Returns whether the UNKNOWN responses have reached `max_checks`.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.max_checks.is_some_and(|max| self.unknown_verdicts >= max.as_u64())
     }

@@ -220,7 +220,8 @@ pub struct TxnFilter {
 /// Selects the unfinished transactions that `GET /v1/stuck` lists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StuckFilter {
-    /// The minimum time that the transaction has spent in its state, in milliseconds.
+    /// The minimum time that the transaction has been stuck, in milliseconds. It counts from the start of the current
+    /// state, but an abort or an operator's decision does not restart it.
     pub older_than_ms: u64,
     /// A prefix of the client's name.
     pub client_prefix: String,

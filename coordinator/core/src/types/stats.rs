@@ -66,7 +66,6 @@ impl Stats {
         }
     }
 
-    /// Increments the counter in `decided` for this outcome and reason.
     pub(crate) fn count_decision(&mut self, outcome: Outcome, reason: EndReason) {
         let Some(row) = Outcome::ALL.iter().position(|candidate| *candidate == outcome) else { return };
         let Some(column) = EndReason::ALL.iter().position(|candidate| *candidate == reason) else { return };
@@ -135,7 +134,6 @@ impl Gauges {
     }
 }
 
-/// Adds each of `counts` to the total at the same position.
 fn add_counts(totals: &mut [u64], counts: &[u64]) {
     for (total, count) in totals.iter_mut().zip(counts) {
         *total += count;

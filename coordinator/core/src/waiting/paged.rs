@@ -16,7 +16,6 @@ pub(crate) type Cursor = Bound<TxnId>;
 /// The outcomes that a listing has collected so far, each with its sort key: the order in which they finished.
 pub(crate) type CollectedOutcomes = Vec<(u64, PreservedOutcome)>;
 
-/// A paged request and its progress.
 #[derive(Debug, Clone)]
 pub(crate) enum PagedRequest {
     /// `open`: aborts the transactions that older epochs left OPEN, in id order. The client already has its new
@@ -39,7 +38,6 @@ impl PagedRequest {
         }
     }
 
-    /// Returns whether both requests apply the same operation to the same client or participant.
     fn does_same_work_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Open { client, .. }, Self::Open { client: other, .. }) => client == other,
@@ -54,9 +52,8 @@ impl PagedRequest {
 
     /// Converts the request into a background request. Returns `None` for a listing, which is useless without a caller.
     ///
-    /// An `open` restarts its scan from the first id. The reason is that [`PagedQueue::push`] may replace another
-    /// background `open` with this one. If that other one had made less progress, its remaining ids must still be
-    /// scanned.
+    /// An `open` restarts its scan from the first id, because [`PagedQueue::push`] may put it in the place of another
+    /// background `open` that has made less progress.
     pub(crate) fn detach(self) -> Option<Self> {
         match self {
             Self::Open { client, epoch, .. } => {
@@ -94,7 +91,6 @@ impl PagedQueue {
         Self(requests.collect())
     }
 
-    /// Removes the request whose turn is next.
     pub(crate) fn pop(&mut self) -> Option<PagedRequest> {
         self.0.pop_front()
     }

@@ -20,7 +20,6 @@ use crate::types::{Ticket, Uptime};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CheckPoll {
     pub(crate) group: ParticipantName,
-    /// The maximum number of check-backs in the response.
     pub(crate) max_checks: usize,
     /// The end of the poll's `waitMs`. It then gets an empty response if no check-back has become due.
     pub(crate) deadline: Uptime,
@@ -82,7 +81,6 @@ impl ParkedRequests {
         self.by_ticket.insert(ticket, (wake_at, wait_for));
     }
 
-    /// Returns the earliest wake-up time.
     pub(crate) fn next_deadline(&self) -> Option<Uptime> {
         self.by_wake_time.first().map(|(wake_at, _)| *wake_at)
     }
@@ -105,7 +103,6 @@ impl ParkedRequests {
         self.take_watchers(&WatchKey::Group(group.clone()))
     }
 
-    /// Iterates over each request's wake-up time and the event that it waits for.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(Uptime, WaitFor)> {
         self.by_ticket.values()
     }

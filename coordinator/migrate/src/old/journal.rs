@@ -69,7 +69,6 @@ fn is_tail_damaged(journal: &[u8], tail_offset: usize, last_sequence: Option<u64
     !is_torn
 }
 
-/// Lists the journals, oldest first.
 fn list_journals(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let mut journals = Vec::new();
     for entry in fs::read_dir(dir).map_err(file_error("list", dir))? {

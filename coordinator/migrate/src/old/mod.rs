@@ -33,7 +33,6 @@ use crate::{
     files::{self, file_error},
 };
 
-/// The keys and values of a store.
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Verifies and reads all records of the data directory `source`. The working copy is created at the path `copy`.
@@ -61,7 +60,6 @@ pub(crate) fn read_records(source: &Path, copy: &Path, progress: &mut dyn FnMut(
     Ok(records)
 }
 
-/// Opens the database and reads the keyspace that holds all of the coordinator's records.
 fn scan(engine: &Path) -> fjall::Result<Records> {
     let database = Database::builder(engine).worker_threads(2).open()?;
     let keyspace = database.keyspace("ratified", KeyspaceCreateOptions::default)?;

@@ -17,7 +17,6 @@ const MAX_PAGE_SIZE: u64 = 1000;
 /// The maximum number of entries that one request scans. A page may therefore be short or empty and still have a token.
 pub(crate) const MAX_SCANNED: usize = 5000;
 
-/// Applies the default and the limits to a requested `pageSize`.
 pub(crate) fn page_size(requested: Option<u64>) -> usize {
     requested.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE) as usize
 }
@@ -56,7 +55,6 @@ pub(crate) fn visible_names<'a, N: Borrow<str> + 'a, I: Iterator<Item = &'a N>>(
     from: Bound<&str>,
     names_in: impl Fn(NameRange<'_>) -> I,
 ) -> impl Iterator<Item = &'a N> {
-    // `seek` returns `None` after the last visible range, which ends the iteration.
     let seek = move |from: Bound<&str>| visible.seek(from).map(|from| names_in((from, Bound::Unbounded)));
     let mut names = seek(from);
     std::iter::from_fn(move || {

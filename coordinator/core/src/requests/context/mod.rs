@@ -76,7 +76,6 @@ impl<'a> Step<'a> {
         self.state.cache_client(name)
     }
 
-    /// Applies `change` to the state, then handles the events that the change raised.
     pub(crate) fn update<R>(&mut self, change: impl FnOnce(&mut State) -> R) -> R {
         let result = change(self.state);
         self.dispatch_events();
@@ -105,13 +104,11 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Logs an operator action. `number` is its sequence number in the audit log.
     pub(crate) fn log_operator_action(&mut self, number: u64, record: AuditRecord) {
         self.effects.push(Effect::Audit(number, Box::new(record)));
     }
 
-    /// Logs a producer's response to a check-back, in which the coordinator asked for the outcome of a PREPARED
-    /// transaction.
+    /// Logs a producer's response to a check-back: a request for the outcome of a PREPARED transaction.
     pub(crate) fn log_check(&mut self, event: CheckBackEvent) {
         self.effects.push(Effect::CheckBack(Box::new(event)));
     }
@@ -157,18 +154,15 @@ impl<'a> Step<'a> {
         self.parked.park(ticket, deadline, wait_for);
     }
 
-    /// Removes and returns one parked request whose deadline has passed.
     pub(crate) fn take_expired_parked(&mut self, now: Uptime) -> Option<(Ticket, WaitFor)> {
         self.parked.take_expired(now)
     }
 
-    /// Queues a paged request that has work left, and schedules a step to continue it.
     pub(crate) fn push_paged(&mut self, request: PagedRequest) {
         self.paged.push(request);
         self.schedule_paged();
     }
 
-    /// Removes the paged request whose turn is next.
     pub(crate) fn pop_paged(&mut self) -> Option<PagedRequest> {
         self.paged.pop()
     }

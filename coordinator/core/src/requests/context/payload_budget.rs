@@ -19,7 +19,6 @@ impl PayloadBudget {
         self.remaining_bytes = self.remaining_bytes.saturating_sub(bytes);
     }
 
-    /// Accounts for the transaction's payload if it fits. Otherwise removes it and sets `payload_omitted`.
     pub(crate) fn spend_or_omit(&mut self, txn: &mut Txn) {
         let Some(payload) = &txn.payload else { return };
         if payload.len() <= self.remaining_bytes {

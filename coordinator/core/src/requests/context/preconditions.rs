@@ -9,7 +9,6 @@ use super::{Step, response::Rejection};
 use crate::{state::Client, types::OwnershipEvent};
 
 impl Step<'_> {
-    /// Returns the client, or rejects the request if the client was never opened in this store.
     pub(crate) fn require_client(&self, name: &ClientName) -> Result<&Client, Rejection> {
         self.client(name).ok_or_else(|| {
             let detail = format!(
@@ -25,7 +24,6 @@ impl Step<'_> {
         if self.client(name).is_some_and(Client::is_awaiting_accept) { Err(self.reject_restored(name)) } else { Ok(()) }
     }
 
-    /// Builds the rejection for a client whose latest transactions may be missing from this restored store.
     pub(crate) fn reject_restored(&self, name: &ClientName) -> Rejection {
         let detail = format!(
             "this store was restored from a backup and lacks later transactions of {name}; nothing was changed. \
@@ -62,7 +60,6 @@ impl Step<'_> {
         Err(self.reject(name, Code::Overloaded, detail))
     }
 
-    /// Rejects a payload that does not fit in memory. A request without one always passes.
     pub(crate) fn check_payload_fits(&self, name: &ClientName, payload: Option<&Payload>) -> Result<(), Rejection> {
         payload.map_or(Ok(()), |payload| self.check_memory(name, payload.as_bytes().len() as u64))
     }

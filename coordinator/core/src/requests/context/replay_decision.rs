@@ -33,12 +33,10 @@ impl Step<'_> {
         self.stats_mut().lookup_hits += 1;
         if outcome == requested {
             txn.replayed = true;
-            // The status is 202 (Accepted) while acknowledgements are missing.
             let success = if txn.state.is_terminal() { Success::Ok } else { Success::Accepted };
             return Ok(Some(TxnResponse { success, txn, depends_on: revision }));
         }
 
-        // The transaction has the opposite outcome, so reject the request.
         let code = match outcome {
             Outcome::Committed => Code::OutcomeCommitted,
             Outcome::Aborted => Code::OutcomeAborted,

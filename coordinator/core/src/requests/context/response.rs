@@ -1,8 +1,7 @@
 //! Builds responses and rejections, and emits them as effects for the coordinator to send.
 //!
 //! Memory is ahead of the disk, so a response may report a change that a crash would undo. Each response therefore
-//! carries a [`Revision`], the sequence number of the latest change that it depends on. The coordinator holds the
-//! response until that revision is durable. A [`Ticket`] identifies the request that it belongs to.
+//! carries a [`Revision`], the number of the latest change that it depends on, and is held until that is durable.
 
 use ratified_protocol::{ClientName, Code, Problem, Txn, TxnId};
 
@@ -12,7 +11,6 @@ use crate::{
     types::{Effect, MachineResponse, Revision, Success, Ticket},
 };
 
-/// A successful response to a request about one transaction.
 #[derive(Debug)]
 pub(crate) struct TxnResponse {
     /// The HTTP status: 200, 201 or 202.
@@ -31,7 +29,6 @@ pub(crate) struct Rejection {
 pub(crate) type TxnResult = Result<TxnResponse, Rejection>;
 
 impl Step<'_> {
-    /// Emits a response or a rejection.
     pub(crate) fn reply(&mut self, ticket: Ticket, result: Result<(MachineResponse, Revision), Rejection>) {
         let (response, after) = match result {
             Ok(response) => response,
@@ -40,7 +37,6 @@ impl Step<'_> {
         self.effects.push(Effect::Reply { ticket, after, response });
     }
 
-    /// Emits a response that waits until every change so far is durable.
     pub(crate) fn reply_at_latest_revision(&mut self, ticket: Ticket, response: MachineResponse) {
         self.effects.push(Effect::Reply { ticket, after: self.latest_revision(), response });
     }
@@ -63,7 +59,6 @@ impl Step<'_> {
         self.reply(ticket, result);
     }
 
-    /// Builds a response with the transaction's current state.
     pub(crate) fn txn_response(&mut self, name: &ClientName, id: TxnId, success: Success) -> TxnResult {
         let Some((txn, revision)) = self.find_txn(name, id) else { return Err(self.reject_missing(name, id)) };
         Ok(TxnResponse { success, txn, depends_on: revision })
@@ -86,12 +81,10 @@ impl Step<'_> {
         Ok(response)
     }
 
-    /// Returns the revision of the latest change to any stored data.
     pub(crate) const fn latest_revision(&self) -> Revision {
         self.state().revision()
     }
 
-    /// Returns the revision of the latest change to this client or its transactions.
     pub(crate) fn client_revision(&self, name: &ClientName) -> Revision {
         self.client(name).map_or(Revision::default(), Client::revision)
     }
@@ -101,7 +94,6 @@ impl Step<'_> {
         Rejection { problem: Problem::new(code, detail), depends_on: self.client_revision(name) }
     }
 
-    /// Builds a rejection that includes the transaction, if it is unfinished.
     pub(crate) fn reject_with_txn(&self, name: &ClientName, id: TxnId, code: Code, detail: &str) -> Rejection {
         let mut rejection = self.reject(name, code, detail);
         if let Some(txn) = self.unfinished_txn(name, id) {

@@ -11,14 +11,12 @@ use super::Step;
 use crate::waiting::Cursor;
 
 impl Step<'_> {
-    /// Aborts the transaction if it is stale, and returns whether it did.
     pub(crate) fn abort_if_stale(&mut self, name: &ClientName, id: TxnId) -> bool {
         let Some(reason) = self.stale_reason(name, id) else { return false };
         self.update(|state| state.decide(name, id, Outcome::Aborted, reason));
         true
     }
 
-    /// Returns why the transaction must be aborted, or `None` if it is not stale.
     fn stale_reason(&self, name: &ClientName, id: TxnId) -> Option<EndReason> {
         let client = self.client(name)?;
         let txn = client.unfinished().get(&id)?;

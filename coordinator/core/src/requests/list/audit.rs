@@ -55,8 +55,7 @@ impl Step<'_> {
             }
         }
         let mut feed = Feed::new(items, cursor.to_string(), has_gap);
-        // Report the caller's name patterns if they may have hidden some records. The empty prefix stands for all
-        // names.
+        // Report the caller's name patterns if they may have hidden records. The empty prefix means all names.
         feed.visible = visible.visible_patterns("");
         feed
     }
@@ -103,7 +102,6 @@ fn is_visible(subject: &SubjectRecord, visible: &NameSet) -> bool {
     }
 }
 
-/// Converts a stored audit record to its wire form.
 fn audit_item(number: u64, record: &AuditRecord) -> AuditItem {
     let mut item = AuditItem::new(number, record.time, record.action, record.before, record.after);
     item.subject = audit_subject(&record.subject);
@@ -127,7 +125,6 @@ fn audit_subject(record: &SubjectRecord) -> Subject {
     subject
 }
 
-/// Converts the stored identity of the operator (`ActorRecord`: who the action was requested *by*) to its wire form.
 fn audit_actor(record: &ActorRecord) -> AuditActor {
     let to_string = |text: &Option<ShortText>| text.clone().map(String::from);
     let mut actor = AuditActor::default();

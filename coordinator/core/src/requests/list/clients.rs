@@ -13,7 +13,6 @@ use crate::{
 };
 
 impl ClientNames {
-    /// Returns the prefix that all matching names share.
     fn prefix(&self) -> Cow<'_, str> {
         match self {
             Self::All => Cow::Borrowed(""),
@@ -66,7 +65,7 @@ impl Step<'_> {
     pub(crate) fn client_item(&self, name: &ClientName) -> ClientItem {
         let unopened = self.state().unopened_client();
         let client = self.client(name).unwrap_or(&unopened);
-        // Count the client's transactions by state. `unfinished_counts` returns its counts in this order.
+        // `unfinished_counts` returns its counts in this order.
         let unfinished_states = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
         let mut counts: BTreeMap<_, _> = unfinished_states.into_iter().zip(client.unfinished_counts()).collect();
         for outcome in Outcome::ALL {

@@ -45,8 +45,7 @@ impl Step<'_> {
         None
     }
 
-    /// Returns the collected outcomes, newest first, and the revision (the number of a change) that must be durable
-    /// before they are sent.
+    /// Returns the collected outcomes, newest first, and the number of the change that must be durable first.
     pub(crate) fn outcomes_response(
         &self,
         name: &ClientName,

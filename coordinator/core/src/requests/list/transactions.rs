@@ -19,7 +19,6 @@ use crate::{
     types::{Page, TxnFilter, Uptime},
 };
 
-/// Decodes a page token. Returns `None` if it is malformed.
 fn decode_position(token: &str) -> Option<(ClientName, TxnId)> {
     let (client, id) = token.split_once(',')?;
     Some((client.parse().ok()?, id.parse().ok()?))
@@ -31,7 +30,6 @@ impl TxnFilter {
             && self.client_prefix.as_deref().is_none_or(|prefix| client.as_str().starts_with(prefix))
     }
 
-    /// Returns whether the filter selects COMMITTED or ABORTED transactions, which only the preserver has.
     fn selects_finished(&self) -> bool {
         self.state.is_some_and(TxnState::is_terminal)
     }
@@ -46,7 +44,6 @@ impl TxnFilter {
 }
 
 impl Step<'_> {
-    /// Returns one page of the transactions that match `filter`.
     pub(crate) fn list_txns(
         &mut self,
         filter: &TxnFilter,
@@ -95,17 +92,14 @@ impl Step<'_> {
             return Some((client.clone(), next));
         }
 
-        // Otherwise move on to the first transaction of the next client.
         let previous_client = position.map(|(client, _)| client);
         let client = self.next_client(filter, visible, previous_client)?;
         let id = self.next_id(filter, &client, None)?;
         Some((client, id))
     }
 
-    /// Returns the first client after `previous` that matches the filter and that the caller may see.
     fn next_client(&self, filter: &TxnFilter, visible: &NameSet, previous: Option<&ClientName>) -> Option<ClientName> {
         if let Some(only_client) = &filter.client {
-            // The filter names one client, so there is no next client after it.
             if previous.is_some() || !filter.matches_client(only_client) || !visible.covers(only_client.as_str()) {
                 return None;
             }

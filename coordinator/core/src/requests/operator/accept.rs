@@ -31,7 +31,6 @@ impl Step<'_> {
         !self.state().lineage().stores().is_empty()
     }
 
-    /// Describes the action's effect, for a dry run and for the audit log.
     fn plan_accept(&self, name: &ClientName) -> ActionPlan {
         let client = self.client(name);
         let affected = client.map_or(0, |client| client.unfinished().len() as u64);

@@ -22,7 +22,6 @@ impl Step<'_> {
             affected: 0,
             consequence: String::new(),
         };
-        // The audit record is the only change.
         self.apply_or_preview(request, plan, |_| {})?;
         let newest = self.state().audit_numbers().end.saturating_sub(1);
         let has_gap = false;

@@ -39,7 +39,6 @@ pub(super) fn resolve(
     }
 }
 
-/// Describes forcing the outcome of a direct commit.
 pub(super) fn force_direct_commit(outcome: Outcome, sink: &str) -> String {
     let contradiction = if outcome == Outcome::Committed { "has not committed" } else { "has committed" };
     format!(
@@ -61,7 +60,6 @@ pub(super) fn start_job_for_direct_commit(state: TxnState, sink: &str) -> String
     }
 }
 
-/// Describes retiring participants that a direct commit waits for.
 pub(super) fn retire_from_direct_commit(names: &[ParticipantName], sink: &str) -> String {
     format!(
         "the transaction stops waiting for {}. This neither commits nor undoes it in {sink}. Possible data loss: data \
@@ -71,12 +69,10 @@ pub(super) fn retire_from_direct_commit(names: &[ParticipantName], sink: &str) -
     )
 }
 
-/// Describes aborting a half message.
 pub(super) fn discard_half_message(group: &ParticipantName) -> String {
     format!("the message is discarded even if the local transaction of {group} committed; check that transaction first")
 }
 
-/// Describes starting a producer that can respond to a half message's check-back.
 pub(super) fn start_check_back_group(group: &ParticipantName) -> String {
     format!("start any instance of {group}: it checks the local transaction and reports the outcome")
 }
@@ -104,7 +100,6 @@ pub(super) fn retire(names: &[ParticipantName], transactions: Option<u64>) -> St
     )
 }
 
-/// Describes reinstating a retired participant.
 pub(super) const REINSTATE: &str = "new transactions can use the participant again; it does not rejoin earlier ones";
 
 /// Describes deleting the history of a client that has this many retained outcomes.
@@ -115,11 +110,9 @@ pub(super) fn forget(outcomes: u64) -> String {
     )
 }
 
-/// Describes accepting a client that was restored from a backup.
 pub(super) const ACCEPT: &str = "the job resumes from its position in the backup, so output written since the \
      backup may be duplicated; check the sink's contents first";
 
-/// Describes an action that has already taken effect.
 pub(super) const NO_CHANGE: &str = "no change: already in that state";
 
 /// Formats names as "a, b, c and 2 more".

@@ -28,7 +28,6 @@ impl Step<'_> {
         }
     }
 
-    /// Deletes the client's history, or previews the deletion in a dry run.
     pub(crate) fn finish_forget(
         &mut self,
         name: &ClientName,

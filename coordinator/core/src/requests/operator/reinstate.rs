@@ -18,8 +18,7 @@ impl Step<'_> {
     ) -> Result<ParticipantResponse, Rejection> {
         let record = ParticipantRecord { retired: false, reason: request.reason.clone() };
         let plan = self.plan_participant_action(name, OperatorActionKind::Reinstate);
-        // A dry run only returns the plan as a preview. Otherwise this stores the record, audits the action and returns
-        // `None`.
+        // A dry run only returns a preview. Otherwise this stores the record, audits the action and returns `None`.
         let preview = self.apply_or_preview(request, plan, |state| state.set_participant(name, record))?;
         let mut response = self.participant_response(name);
         response.dry_run = preview;

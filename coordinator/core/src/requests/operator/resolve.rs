@@ -29,7 +29,6 @@ impl Step<'_> {
     ) -> TxnResult {
         // If the transaction already has this outcome, return it. If it has the opposite or is unknown, `?` rejects.
         if let Some(mut response) = self.replay_decision(name, id, outcome)? {
-            // A dry run of a repeated decision previews that nothing would change.
             if request.is_dry_run {
                 response.success = Success::Ok;
                 response.txn.dry_run = response.txn.state.known().map(|state| no_change_plan(state).into_preview());
@@ -41,7 +40,6 @@ impl Step<'_> {
         let plan = self.plan_resolve(name, id, outcome, if_state)?;
         let decide = |state: &mut State| state.decide(name, id, outcome, EndReason::Operator);
         let Some(preview) = self.apply_or_preview(request, plan, decide)? else {
-            // This is not a dry run, so the decision has been applied.
             return self.decision_response(name, id);
         };
         let mut response = self.txn_response(name, id, Success::Ok)?;
@@ -49,7 +47,6 @@ impl Step<'_> {
         Ok(response)
     }
 
-    /// Checks that the undecided transaction may get this outcome, and describes the effect.
     fn plan_resolve(
         &self,
         name: &ClientName,
@@ -85,7 +82,6 @@ impl Step<'_> {
     }
 }
 
-/// Describes to the operator how forcing this outcome affects the transaction's job.
 pub(super) fn decision_consequence(txn: &Transaction, outcome: Outcome, participants: &[ParticipantName]) -> String {
     // A transaction with a check-back group is a *half message*: it is published only if its producer's local
     // transaction commits.
@@ -110,7 +106,6 @@ pub(super) fn deciding_sink_name(txn: &Transaction) -> Option<&str> {
     (0..=max_len).rev().find_map(|len| name.get(..len))
 }
 
-/// Returns the plan for a transaction that already has the requested outcome.
 fn no_change_plan(state: TxnState) -> ActionPlan {
     ActionPlan {
         kind: OperatorActionKind::Resolve,

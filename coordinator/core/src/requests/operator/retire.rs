@@ -1,7 +1,6 @@
 //! `retire`: an operator declares that a participant, such as a sink, is permanently gone.
 //!
-//! 1. The participant is marked as retired, so that no new transaction can use it. The action `reinstate` reverses
-//!    this.
+//! 1. The participant is marked as retired, so that no new transaction can use it. `reinstate` reverses this.
 //! 2. It is removed from its unfinished transactions, which stop waiting for its acknowledgement. Each step of the
 //!    state machine handles a bounded number of them, called a *page* (`requests/paging.rs`). The response follows the
 //!    last page.
@@ -21,7 +20,6 @@ impl Step<'_> {
         let record = ParticipantRecord { retired: true, reason: request.reason.clone() };
         let plan = self.plan_participant_action(name, OperatorActionKind::Retire);
         match self.apply_or_preview(request, plan, |state| state.set_participant(name, record)) {
-            // This is a dry run, so nothing has changed.
             Ok(Some(preview)) => {
                 let mut response = self.participant_response(name);
                 response.dry_run = Some(preview);
@@ -33,7 +31,6 @@ impl Step<'_> {
         }
     }
 
-    /// Describes the effect of retiring or reinstating a participant.
     pub(super) fn plan_participant_action(&self, name: &ParticipantName, kind: OperatorActionKind) -> ActionPlan {
         let is_retiring = kind == OperatorActionKind::Retire;
         let before = if self.state().is_retired(name) { SubjectState::Retired } else { SubjectState::Active };
@@ -72,7 +69,6 @@ impl Step<'_> {
         }
     }
 
-    /// Builds the response to `retire` or `reinstate` from the participant's current record.
     pub(crate) fn participant_response(&self, name: &ParticipantName) -> ParticipantResponse {
         let record = self.state().participant(name);
         let is_retired = record.is_some_and(|record| record.retired);

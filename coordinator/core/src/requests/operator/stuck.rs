@@ -74,8 +74,7 @@ impl Step<'_> {
         } else {
             (waits_for(txn, &missing_acks), choices(txn, &missing_acks))
         };
-        // This is set for a *direct commit*, whose outcome one sink's own commit decides. The coordinator only records
-        // it.
+        // This is set for a *direct commit*: one sink's own commit decides the outcome, and the coordinator records it.
         waits_for.deciding_sink = deciding_sink_name(txn).map(str::to_owned);
         let mut item = StuckItem::new(view, now.millis_since(since), waits_for, choices);
         item.owner = client.owner();
@@ -85,7 +84,6 @@ impl Step<'_> {
     }
 }
 
-/// Returns what the transaction needs in order to make progress.
 fn waits_for(txn: &Transaction, missing_acks: &[ParticipantName]) -> WaitsFor {
     match txn.state() {
         TxnState::Open => WaitsFor::new(WaitsForKind::Job, Vec::new()),
@@ -117,7 +115,6 @@ fn choices(txn: &Transaction, missing_acks: &[ParticipantName]) -> Vec<Choice> {
     }
 }
 
-/// Describes what happens to the transaction when the process that it waits for starts again.
 fn start_consequence(txn: &Transaction, missing_acks: &[ParticipantName]) -> String {
     if txn.state() == TxnState::Prepared
         && let Some(check_back) = &txn.record().check_back
@@ -157,7 +154,6 @@ fn encode_position(position: &Bound<TimedTxn>) -> Option<String> {
     }
 }
 
-/// Reverses [`encode_position`]. Returns `None` if the token is malformed.
 fn decode_position(token: &str) -> Option<Bound<TimedTxn>> {
     let (since, rest) = token.split_once(',')?;
     let since = Uptime::from_millis(since.parse().ok()?);

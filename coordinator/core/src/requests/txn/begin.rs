@@ -20,7 +20,6 @@ impl Step<'_> {
             return Err(self.reject(name, Code::ClientNotFound, detail));
         }
         let Some(txn_state) = self.unfinished_txn(name, id).map(Transaction::state) else {
-            // The transaction has either finished already, or it is new.
             if let Some((mut txn, revision)) = self.find_txn(name, id) {
                 self.stats_mut().lookup_hits += 1;
                 txn.replayed = true;

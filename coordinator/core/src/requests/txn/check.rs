@@ -1,8 +1,7 @@
 //! `check`: a producer responds to a check-back (Pulsar's PIP-31) with COMMIT, ABORT or UNKNOWN.
 //!
-//! A check-back asks a group of producers for the outcome of a transaction that one of them prepared. The group
-//! receives it through `requests/poll_checks.rs`. COMMIT and ABORT decide the transaction. After UNKNOWN, the
-//! coordinator repeats the check-back later, with the next number.
+//! A check-back asks a group of producers for the outcome of a PREPARED transaction (`requests/poll_checks.rs`). COMMIT
+//! and ABORT decide it. After UNKNOWN, the coordinator repeats the check-back later, with the next number.
 
 use ratified_protocol::{
     CheckRequest, ClientName, Code, EndReason, Outcome, ParticipantName, TxnId, TxnState, Verdict,
@@ -42,7 +41,7 @@ impl Step<'_> {
         let number = self.current_check_number(name, id, &request.group)?;
         let given = request.number.unwrap_or_default();
         if given < number {
-            // That check-back has already been counted.
+            // That check-back is already counted. Validation of the request rejects UNKNOWN without a number.
             return self.replayed_response(name, id);
         }
         if given > number {

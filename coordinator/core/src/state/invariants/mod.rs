@@ -13,7 +13,6 @@ use ratified_protocol::{ClientName, Outcome, TxnId, TxnState};
 use super::{Client, State, Transaction, client::unfinished_index};
 use crate::waiting::{PagedQueue, ParkedRequests, WaitFor};
 
-/// The parts of the state machine that the invariants read.
 pub(crate) struct InvariantView<'a> {
     pub(crate) state: &'a State,
     /// The long polls that are waiting.
@@ -49,7 +48,6 @@ const INVARIANTS: &[(&str, Invariant)] = &[
 ];
 
 impl InvariantView<'_> {
-    /// Checks every invariant. The error names the first one that is violated, and the location.
     pub(crate) fn check_all(&self) -> Result<(), String> {
         for (name, check) in INVARIANTS {
             check(self).map_err(|location| format!("{name}: {location}"))?;
@@ -69,8 +67,7 @@ fn unfinished_txns<'a>(
     clients.flat_map(|(name, client)| client.unfinished.iter().map(move |(id, txn)| (name, client, *id, txn)))
 }
 
-/// Checks that no unfinished transaction has a terminal state, and that exactly the decided ones have a decision
-/// record.
+/// Checks that no unfinished transaction is in a terminal state, and that exactly the decided ones have a decision.
 fn states_match_decisions(view: &InvariantView<'_>) -> CheckResult {
     for (name, _, id, txn) in unfinished_txns(view) {
         let is_unfinished = unfinished_index(txn.record.state).is_some();
@@ -80,7 +77,6 @@ fn states_match_decisions(view: &InvariantView<'_>) -> CheckResult {
     Ok(())
 }
 
-/// Checks that a decided transaction is unfinished only while an acknowledgement is missing.
 fn decided_txns_await_acks(view: &InvariantView<'_>) -> CheckResult {
     for (name, _, id, txn) in unfinished_txns(view) {
         let is_waiting = txn.record.state.outcome().is_none() || txn.missing_acks().next().is_some();
@@ -101,7 +97,6 @@ fn open_txns_have_current_epoch(view: &InvariantView<'_>) -> CheckResult {
     Ok(())
 }
 
-/// Checks that a transaction has a deadline exactly if it is OPEN, or PREPARED with a timeout.
 fn deadlines_match_states(view: &InvariantView<'_>) -> CheckResult {
     for (name, _, id, txn) in unfinished_txns(view) {
         let needs_deadline = match txn.record.state {
@@ -114,7 +109,6 @@ fn deadlines_match_states(view: &InvariantView<'_>) -> CheckResult {
     Ok(())
 }
 
-/// Checks that the time indexes and `clients_with_unfinished` have no missing or extra entries.
 fn timers_match_txns(view: &InvariantView<'_>) -> CheckResult {
     let mut with_deadline = 0;
     let mut open = 0;
@@ -146,12 +140,9 @@ fn timers_match_txns(view: &InvariantView<'_>) -> CheckResult {
     })
 }
 
-/// Checks that the participant index matches the transactions.
-///
 /// An operator's `retire` removes a participant from all transactions, a page at a time. A retired participant may
 /// therefore be active in a transaction only while that request is in progress.
 fn participant_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
-    // Derive the expected entries from the transactions: every active participant, and every missing acknowledgement.
     let mut members = Vec::new();
     let mut pending = Vec::new();
     for (name, _, id, txn) in unfinished_txns(view) {
@@ -166,7 +157,6 @@ fn participant_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
             .any(|participant| view.state.participants.is_retired(participant) && !view.paged.is_retiring(participant));
         ensure(!has_retired, || format!("{name}/{id} has a retired participant"))?;
     }
-    // Compare them with the index, which iterates in sorted order.
     members.sort();
     pending.sort();
     let indexed = view.state.participants.all_members().map(|(participant, key)| (participant.clone(), key.clone()));
@@ -181,11 +171,8 @@ fn participant_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     ensure(view.state.participants.pending_acks() == count, || "number of pending acks".to_owned())
 }
 
-/// Checks the schedule of check-backs, in which the coordinator asks a group of producers for the outcome of a PREPARED
-/// transaction.
-///
-/// Exactly the PREPARED transactions that requested a check-back must be scheduled, and none may have reached
-/// `max_checks`.
+/// A check-back asks a group of producers for the outcome of a PREPARED transaction. Exactly the PREPARED transactions
+/// that requested one must be scheduled, and none may have reached `max_checks`.
 fn check_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     let mut checks = Vec::new();
     for (name, _, id, txn) in unfinished_txns(view) {
@@ -204,8 +191,7 @@ fn check_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     ensure(view.state.checks.len() == checks.len() as u64, || "number of checks".to_owned())
 }
 
-/// Checks that the preserver has the outcome of each decided transaction, and treats it as terminal only once the
-/// transaction has finished.
+/// The preserver must have every decided outcome, and treat it as terminal only once its transaction has finished.
 fn preserver_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     for (name, _, id, txn) in unfinished_txns(view) {
         let entry = view.state.preserver.lookup(name, id);
@@ -227,7 +213,6 @@ fn preserver_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     Ok(())
 }
 
-/// Checks that no client has more commits or more aborts in the preserver than the limit allows.
 fn preserver_is_bounded(view: &InvariantView<'_>) -> CheckResult {
     let limit = view.state.limits.max_outcomes_per_client.max(view.state.limits.persist_count);
     for name in view.state.clients.names() {
@@ -239,8 +224,7 @@ fn preserver_is_bounded(view: &InvariantView<'_>) -> CheckResult {
     Ok(())
 }
 
-/// Checks that a client's `last_committed` has an id at least as great as every commit in the preserver, and that the
-/// client has that commit's payload.
+/// `last_committed` must be at least as new as every commit in the preserver, and the client must have its payload.
 fn last_committed_is_newest(view: &InvariantView<'_>) -> CheckResult {
     for (name, client) in view.state.clients.iter() {
         let last = client.record.last_committed.map(|last| last.txn_id);
@@ -362,7 +346,6 @@ fn parked_requests_are_pending(view: &InvariantView<'_>) -> CheckResult {
     Ok(())
 }
 
-/// Checks that the idle index lists exactly the idle clients, each under the time of its last change.
 fn idle_clients_are_indexed(view: &InvariantView<'_>) -> CheckResult {
     if view.state.limits.client_retention_ms.is_none() {
         return Ok(());
@@ -377,7 +360,6 @@ fn idle_clients_are_indexed(view: &InvariantView<'_>) -> CheckResult {
     Ok(())
 }
 
-/// Checks that audit records are in time order, have positive numbers, and are not from the future.
 fn audit_log_is_ordered(view: &InvariantView<'_>) -> CheckResult {
     let numbers = view.state.audit_numbers();
     ensure(view.state.audit_log.times().is_sorted(), || format!("records {numbers:?} are not in time order"))?;
