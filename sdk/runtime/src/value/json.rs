@@ -38,6 +38,7 @@ pub fn from_json<'de, T: Deserialize<'de>>(text: &'de str) -> Result<T, Error> {
     if !HAS_ARBITRARY_PRECISION && !any_long_word(text, needs_care) {
         return serde_json::from_str(text);
     }
+    // `Json` relies on valid JSON, so the syntax is checked first.
     serde_json::from_str::<IgnoredAny>(text)?;
     with_long_numbers(|numbers| T::deserialize(Json::new(text, numbers)))
 }
@@ -122,6 +123,7 @@ impl<'de, 'n> Json<'de, 'n> {
                 self.text
             )));
         }
+        // The target's type is hidden, so `attempts.rs` tries the number as text and as a float.
         if self.numbers.next_is_text() { visitor.visit_str(self.text) } else { self.parser().deserialize_f64(visitor) }
     }
 }

@@ -71,7 +71,8 @@ impl<'a> Chain<'a> {
             // The sink's own check of this commit has failed.
             self.destination.retry("sink.verify_committed", self.limit, || self.check()).await?;
         } else if self.claim.ledger().is_checked_by_decider {
-            // The next direct commit will not call `verify_committed` for this one.
+            // The next direct commit makes its checks inside its own transaction, and will not call `verify_committed`
+            // for this one.
             self.destination.retry("sink.verify_committed", self.limit, || self.confirm_all_parts(txn, handle)).await?;
         }
         // The sink only confirms a direct commit, which is no replay in the process that made it.
@@ -121,7 +122,7 @@ impl<'a> Chain<'a> {
         self.records.put_commit(&lists, id, &value).await?;
         let was_done = !lists.is_empty() && lists.iter().all(|records| records.is_done(id));
         let how = match self.destination.committer.commit(txn, handle).await {
-            // Consumers have removed the output since.
+            // Every store shows that this commit was published earlier, so consumers have removed the output since.
             Err(error) if error.is_lost() && was_done => Committed::Already,
             Err(error) if error.is_lost() => {
                 // A successor may have pruned the commit's marker while this process was frozen.
@@ -195,6 +196,7 @@ impl<'a> Chain<'a> {
         let Some(previous) = self.claim.ledger().published.clone() else { return Ok(Evidence::Published) };
         match self.records.evidence(&previous, lists) {
             Evidence::Missing => Err(self.missing(&previous, lists)),
+            // `Started` is a `commit` record without `done`. `complete_predecessor` can repeat a staged commit.
             Evidence::Started if self.records.direct_record(previous.txn).await?.is_none() => {
                 self.check_commit_before(previous.txn, lists).await.map(|()| Evidence::Started)
             }

@@ -94,6 +94,7 @@ impl WriterClaim {
     ) -> Self {
         let records = RecordStore::new(destination, client);
         let token = if records.is_empty() { 0 } else { Uuid::new_v4().as_u64_pair().1 };
+        // `tokens` lets an inspection from this same process tell a claim in use from one that was left behind.
         tokens().insert(token);
         Self {
             records,
@@ -224,6 +225,7 @@ impl WriterClaim {
                 return Ok(());
             }
             self.check_not_superseded(&lists).await?;
+            // No other writer is left, so the newcomer has withdrawn or the destination has lost the claim.
             if self.rival(&lists).is_none() && foreign.is_empty() {
                 self.authority.check_reclaim(self.client())?;
                 if self.take(limit).await?.is_empty() {

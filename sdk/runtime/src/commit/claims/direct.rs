@@ -44,11 +44,13 @@ pub(crate) async fn record_for(claim: &WriterClaim, place: &Place, txn: TxnId) -
     }
     let mut ledger = claim.ledger();
     ledger.is_checked_by_decider = true;
+    // A commit in `recorded` has replaced the records in its own transaction, even if it is still queued.
     let predecessor = match (ledger.recorded.last(), &ledger.published) {
         (Some(txn), _) => Some(*txn),
         (None, Some(write)) if write.places != claim.records.places || write.handle.is_empty() => return Ok(None),
         (None, _) => ledger.published_txn(),
     };
+    // These transactions may have left records. The new record's check tolerates them, and its commit removes them.
     let earlier = ledger.listed.iter().chain(&ledger.late).chain(ledger.undecided.keys()).copied();
     let record = CommitRecord::new(Key::Claim(claim.id).to_string(), txn, predecessor);
     Ok(Some(record.superseding(earlier, ledger.accepted)))

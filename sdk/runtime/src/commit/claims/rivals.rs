@@ -80,6 +80,7 @@ async fn find_foreign_once(claim: &WriterClaim, limit: RetryLimit) -> Result<Fin
     }
     let unknown = claim.ledger().foreign_commits(&lists);
     for txn in unknown {
+        // Only the record of a direct commit without `done` can precede its decision. Any other counts as a commit.
         let Some(payload) = records.announced(txn, &lists).await? else {
             foreign.published.push(txn);
             continue;
@@ -92,8 +93,10 @@ async fn find_foreign_once(claim: &WriterClaim, limit: RetryLimit) -> Result<Fin
     Ok((foreign, lists))
 }
 
-/// Accounts for the record of a direct commit that an earlier owner began. Returns `false` if its writer may still
-/// commit: a copy of the state directory knows the same transaction, and may have taken the claim.
+/// Accounts for the record of a direct commit that an earlier owner began. One that is found before `open` settles such
+/// commits is settled with them. A later one is harmless while this process holds the claim, because its writer checks
+/// the claim before it commits. Otherwise this returns `false`: a copy of the state directory knows the same
+/// transaction, and may have taken the claim.
 fn adopt(claim: &WriterClaim, txn: TxnId, payload: Payload, lists: &[Records]) -> bool {
     let mut ledger = claim.ledger();
     if !ledger.is_settled {

@@ -21,7 +21,7 @@ pub(crate) fn store_error(error: SinkError) -> RuntimeError {
 #[derive(Clone)]
 pub(crate) struct RecordStore {
     pub(crate) client: ClientName,
-    /// Without those of dead-letter sinks.
+    /// One per sink that has a store. Those of dead-letter sinks, which are not `is_guarded`, are left out.
     pub(crate) stores: Vec<Claims>,
     /// The checksums of the stores' places.
     pub(crate) places: Vec<u32>,

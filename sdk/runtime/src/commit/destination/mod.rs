@@ -110,6 +110,7 @@ impl Destination {
         limit: RetryLimit,
         attempt: impl Fn() -> Fut + Send + Sync,
     ) -> Result<T> {
+        // Only a temporary error of the sink reaches the retry loop. Any other result passes through inside `Ok`.
         let once = || async {
             match attempt().await {
                 Err(RuntimeError::Sink { error: error @ SinkError::Retry { .. }, .. }) => Err(error),

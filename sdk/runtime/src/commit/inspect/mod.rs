@@ -234,6 +234,7 @@ impl Inspector {
         let newest = found.last_txn().max(found.undecided);
         let is_unknown = |txn: &&TxnId| claim.ledger().is_beyond(**txn) && Some(**txn) > newest;
         let is_visible = |txn: &mut TxnId| visible.is_some_and(|visible| visible.contains(txn));
+        // A foreign transaction that seems staged counts as published if its output is visible.
         foreign.published.extend(foreign.staged.extract_if(.., is_visible));
         if foreign.is_empty() {
             foreign.published.extend(visible.unwrap_or_default().iter().filter(is_unknown));
@@ -246,6 +247,7 @@ impl Inspector {
             return Err(rivals::ahead(claim, None, self.place.clone(), foreign).await);
         }
         Chain::new(claim, self.limit()).check_predecessor(lists).await?;
+        // A decided commit is lost if it is neither done, staged nor visible. That needs a sink that lists its commits.
         let is_gone = |txn: &&TxnId| {
             let is_done = lists.iter().any(|records| records.evidence(**txn) == Evidence::Published);
             !is_done && !staged.contains(txn) && visible.is_some_and(|visible| !visible.contains(txn))

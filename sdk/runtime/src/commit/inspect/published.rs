@@ -68,6 +68,7 @@ impl Inspector {
         Ok(())
     }
 
+    /// Goes back from the newest transaction to the first that has output or can still be published.
     async fn published_once(&self, claim: &WriterClaim) -> Result<LastPublished> {
         if claim.records.is_empty() {
             return Ok(Err("the sink keeps no commit records".to_owned()));
@@ -101,6 +102,7 @@ impl Inspector {
                 .filter(|(place, records)| published.write.places.contains(place) || records.txns().next().is_some());
             let (places, evidence): (Vec<u32>, Vec<_>) =
                 holders.map(|(place, records)| (*place, records.evidence(txn))).unzip();
+            // The store that lags most counts. `Started` is a `commit` record without `done`, which a repair completes.
             match evidence.into_iter().min() {
                 Some(Evidence::Published) => published.is_done = true,
                 Some(Evidence::Started) if lost_predecessor(&published.payload, &lists, &visible).is_none() => {}

@@ -60,6 +60,7 @@ async fn adopt_last_commit(
     if let Some((Liveness::Running, holder)) = &found.holder {
         return Err(cannot_continue(format!("{holder} is running and writes there. Stop it, or rename one program")));
     }
+    // The inspection shows nothing that a repair could resolve.
     if found.problem.is_none() && found.pending == 0 && !has_other_store {
         return Err(error);
     }

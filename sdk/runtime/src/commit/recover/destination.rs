@@ -40,6 +40,7 @@ impl DestinationCheck {
         opened: &mut Opened,
     ) -> Result<()> {
         let OpenContext { session, destination, authority, settings, limit, .. } = context;
+        // `LastCommit` means a job, and the other case is an engine's worker.
         let ledger = if matches!(rules, RecoveryRules::LastCommit) {
             self.lineage = Lineage::after_last(opened.last_committed.as_ref())?;
             load_ledger(&**authority, *limit, &self.lineage, &opened.unfinished).await?
@@ -47,6 +48,7 @@ impl DestinationCheck {
             engine_ledger(context, rules, opened)
         };
         let claim = authority.claim_of(context, &opened.owner)?;
+        // With head records, the takeover has created the claim and set this number already.
         let next_checkpoint = claim.ledger().next_checkpoint;
         let accepted = ledger.accepted.max(settings.accepted_through);
         *claim.ledger() = Ledger { accepted, next_checkpoint, ..ledger };
@@ -107,6 +109,8 @@ impl DestinationCheck {
         Ok(())
     }
 
+    /// For a repair: takes the claim by force, and accepts every transaction in the destination. The next commit
+    /// follows the adopted one, or has no predecessor.
     async fn accept_all(
         &mut self,
         context: &OpenContext,
@@ -117,7 +121,8 @@ impl DestinationCheck {
         let OpenContext { destination, authority, limit, .. } = context;
         let seize = || async {
             authority.seize_claim(claim).await?;
-            // A lake table discards the receipts of lost commits with the next change to its records.
+            // Dead-letter stores (not `is_guarded`) get no claim. A lake table discards the receipts of lost commits
+            // with the next change to its records, so a key that they do not have is deleted to cause one.
             for claims in destination.committer.claims(claim.client()).iter().filter(|claims| !claims.is_guarded) {
                 claims.store.delete(&Key::Claim(claim.id).to_string()).await.map_err(store_error)?;
             }
@@ -234,12 +239,14 @@ pub(super) async fn settle_earlier(context: &OpenContext, opened: &Opened) -> Re
             Err(error) if error.is_sink_rejection() && repair.is_some() => Outcome::Aborted,
             found => found?,
         };
+        // This commit became visible after the preview, so the operator confirmed an outdated state.
         if found == Outcome::Committed && repair.is_some_and(|repair| repair.previewed_output < Some(id)) {
             return Err(RuntimeError::Contended { client: txn.client });
         }
         let recorded = opened.unfinished.iter().find(|txn| txn.txn_id == id).and_then(|txn| txn.state.known());
         let is_accepted = repair.is_some() || settings.accept_unknown_data || settings.accepted_through >= Some(id);
         match settlement(recorded, found) {
+            // A repair that continues from this commit or a later one commits that position itself.
             Settlement::RecordCommit if !context.is_adopted(id) => {
                 record_commit(&**authority, *limit, &txn).await?;
                 finished = Finished::ReadAgain;

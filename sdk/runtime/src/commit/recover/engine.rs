@@ -100,8 +100,11 @@ pub(crate) async fn replay(
     let claim = session.finisher(&txn.client, txn.epoch);
     let lists = destination.retry_claims(limit, || claim.records.list()).await?;
     let all = |holds: &dyn Fn(&Records) -> bool| !lists.is_empty() && lists.iter().all(holds);
-    // Consumers may remove published output. Only the client's owner checks whether an acknowledged commit is lost.
+    // Consumers may remove published output, so a loss is ignored below if the commit was published before. Until the
+    // acknowledgement, only `done` in every store proves that. After it, the client's owner checks the records for a
+    // loss, so it is enough that the sink has a store.
     let was_published = if payload.is_some() { all(&|records| records.is_done(id)) } else { !lists.is_empty() };
+    // A commit that is acknowledged, or that the records already cover, is repeated without changing them.
     let is_recorded = all(&|records| records.evidence(id) == Evidence::Published);
     let result = match payload {
         Some(payload) if !is_recorded => {

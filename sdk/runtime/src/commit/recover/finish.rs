@@ -50,6 +50,7 @@ pub(crate) enum Finished {
     ReadAgain,
 }
 
+/// The input of the plan's steps. `named` has the transactions in an engine's restored snapshots.
 pub(super) struct Unfinished<'a> {
     pub(super) context: &'a OpenContext,
     pub(super) rules: &'a RecoveryRules,
@@ -188,6 +189,7 @@ impl Finisher {
         let OpenContext { session, destination, authority, limit, .. } = all.context;
         let handle = destination.decode_handle(encoded)?;
         let needs_ack = CommitStep::after_decision(&decided.state).after_apply() == CommitStep::Acknowledge;
+        // A job (`LastCommit`) publishes under its own claim. An engine's worker may be finishing another's client.
         let how = if matches!(all.rules, RecoveryRules::LastCommit) {
             session.publish(*limit, txn, &handle).await?
         } else {

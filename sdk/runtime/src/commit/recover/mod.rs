@@ -121,6 +121,7 @@ impl Recovery {
             settings.drop_accepted(listed.visible.iter_mut().chain([&mut listed.staged]));
             findings.owned.push(listed);
         }
+        // An operator has accepted what the sink holds. The listing above is still needed to keep new ids above it.
         if settings.accept_unknown_data || settings.repair.is_some() {
             return Ok(());
         }

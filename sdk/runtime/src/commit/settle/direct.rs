@@ -30,6 +30,7 @@ use crate::{
 
 const SETTLE: &str = "sink.settle";
 
+/// Makes the outcome final and returns it. Fails if the handle is another sink's, because this one cannot know it.
 pub(crate) async fn settle(
     destination: &Destination,
     limit: RetryLimit,
@@ -84,6 +85,7 @@ pub(crate) fn missing(txn: &TxnContext, payload: &Payload) -> RuntimeError {
     Loss::Unpublishable.error(SinkError::lost(fact))
 }
 
+/// Builds a job's ledger from the lineage after its last commit, and from the authority's unfinished transactions.
 pub(crate) async fn load_ledger(
     authority: &dyn Decisions,
     limit: RetryLimit,

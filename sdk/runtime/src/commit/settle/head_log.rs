@@ -98,6 +98,7 @@ impl HeadLog<'_> {
                 return Ok(None);
             }
             let decoded = values.iter().map(|value| serde_json::from_slice::<HeadValue>(value));
+            // Each sink's store has a copy of the head, and one complete copy is enough.
             match decoded.max_by_key(Result::is_ok) {
                 Some(Ok(value)) => {
                     found.owner = Some(value.owner);
@@ -127,7 +128,8 @@ impl HeadLog<'_> {
                 return Ok(false);
             }
             let value = values.iter().find_map(|value| serde_json::from_slice::<CommitValue>(value).ok());
-            // `sequence` has the record's epoch and number. A head's writer has ended all transactions before it.
+            // `sequence` is the record's epoch and number; one that a coordinator's job wrote has none. The head's
+            // writer has ended all transactions before the head, and a staged commit counts only through a head.
             let Some(CommitValue { payload, sequence: Some(sequence), .. }) = value else { continue };
             if sequence <= head || !is_direct(&payload) {
                 continue;
@@ -159,7 +161,8 @@ impl HeadLog<'_> {
         self.decide_head(head, &lists).await
     }
 
-    /// Like `write_head`, for a takeover. Removes the head and returns `false` if an earlier owner has its claim again.
+    /// Like `write_head`, for a takeover. If a failover has restored an earlier owner's claim, that owner can make
+    /// direct commits that this head would hide. The head is then removed, and `false` tells the caller to fence again.
     pub(crate) async fn try_first_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<bool> {
         let claim = self.claim;
         let (head, lists) = self.put_head(token, commit).await?;

@@ -96,6 +96,7 @@ impl DynEngineSink {
             let mut checker = builder.clone();
             checker.settings.inspects_engine = true;
             match boxed(checker.check_before_takeover(&client)).await {
+                // Recovery decides whether the settings cover this particular loss.
                 Err(error) if error.is_loss() && driver.may_accept_loss() => {}
                 checked => drop(checked?),
             }
@@ -158,6 +159,8 @@ impl DynEngineSink {
         if let Err(error) = session.authority.prepare(&txn, &payload).await {
             return Err(session.explain_failed_prepare(&txn, error).await);
         }
+        // The engine decides later, but the ledger must account for the transaction and keep its payload for
+        // publishing.
         claim.ledger().note_decided(txn.txn_id, payload, false);
         self.lineage.wrote(txn.txn_id, &encoded);
         self.transactions.keep_sealed();

@@ -124,6 +124,7 @@ impl DynJobSink {
                 sealed.txn.positions = positions.map(Arc::new);
                 self.commit_output(sealed, position).await.map(Some)
             }
+            // No payload means that there is no output and the position is unchanged.
             None if self.progress.payload(self.transactions.owner.slot, None, position)?.is_none() => Ok(None),
             None => self.commit_position(position).await.map(Some),
         }
@@ -141,6 +142,7 @@ impl DynJobSink {
 
         let Sealed { txn, handle, encoded } = sealed;
         self.lineage.wrote(txn.txn_id, &encoded);
+        // `record` is still set only if the sink's own transaction has replaced the commit records.
         self.transactions.session.required_claim()?.ledger().note_decided(txn.txn_id, payload, txn.record.is_some());
         Ok(self.enqueue(txn, Some(handle), encoded, position))
     }

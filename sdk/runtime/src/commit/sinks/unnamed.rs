@@ -94,6 +94,7 @@ async fn settle(
         let payload = found.and_then(|found| found.payload);
         let handle = session.destination.decode_handle(&required_handle(&txn, payload.as_ref())?)?;
         let decided = session.authority.commit_prepared(RetryLimit::Unlimited, &txn.client, txn.txn_id, None).await?;
+        // If the commit is already acknowledged, another worker has published it meanwhile.
         if CommitStep::after_decision(&decided.state).after_apply() == CommitStep::Acknowledge {
             let _ = replay(session, RetryLimit::Unlimited, &txn, &handle, payload).await?;
             session.authority.ack(RetryLimit::Unlimited, &txn, Outcome::Committed).await?;

@@ -146,6 +146,7 @@ impl Replicas {
 
     /// Like [`active`](Self::active), but also compares the clocks, so that a single reading shows a dead process.
     pub(crate) fn alive(&self, role: Role) -> Vec<Beat> {
+        // A heartbeat without a time has the age `None`, which passes.
         self.live().filter(|beat| beat.role == role && beat.age() < Some(self.timing.timeout)).collect()
     }
 

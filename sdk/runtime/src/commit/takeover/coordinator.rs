@@ -108,6 +108,7 @@ impl Authority for Coordinator {
     }
 }
 
+/// Fails if the client has left any trace. A coordinator that does not know such a client has lost its state.
 async fn prove_first_start(context: &OpenContext, client: &ClientName, pending: &PendingContents) -> Result<()> {
     let OpenContext { destination, settings, limit, .. } = context;
     let unproven = |reason| RuntimeError::NotRegistered { client: client.clone(), reason };

@@ -93,6 +93,7 @@ impl Takeover<'_> {
 
         let last = found.last_txn();
         match condition {
+            // This process has seen a later commit than the destination has, so the destination has lost it.
             Condition::Owning(_) if last < self.heads.last_commit(&client) => return Err(restored(&client)),
             Condition::Unchanged { last: previewed, .. } if previewed != last => {
                 return Err(RuntimeError::Contended { client });
@@ -146,6 +147,7 @@ impl Takeover<'_> {
         Ok(())
     }
 
+    /// Whether the sink has output but no head record, and no setting says where the job starts.
     async fn may_have_lost_state(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool> {
         let has_state = |lists: &[Records]| heads_in(lists).epoch().is_some();
         let Settings { first_start, has_stated_start, imported, .. } = self.settings;
@@ -186,6 +188,8 @@ impl Takeover<'_> {
         Ok(false)
     }
 
+    /// Requests epochs above `floor` until one is granted. A request is an empty head, which wins only if the next
+    /// listing has no other head of that epoch or a later one.
     async fn win_epoch(&self, reader: &WriterClaim, condition: Condition, floor: Option<Epoch>) -> Result<Epoch> {
         let client = reader.client().clone();
         for _ in 0..MAX_REQUESTS {

@@ -26,6 +26,7 @@ use crate::{
 /// Shared by all attempts of one job.
 #[derive(Debug)]
 pub(crate) struct Ownership {
+    /// Set with the first epoch. The job's supervisor retries temporary errors only after that.
     has_opened: Arc<AtomicBool>,
     /// The client had an epoch before this value was created.
     is_continuing: bool,
@@ -39,6 +40,7 @@ struct State {
     is_known: bool,
     /// An `open` that may have taken effect. Only its own retry can tell it from another owner's.
     unanswered: Option<Incarnation>,
+    /// This process has been the destination's only writer, so unknown commits there are a successor's.
     has_claimed: bool,
 }
 
@@ -57,6 +59,7 @@ impl Ownership {
     /// The fencing error, if the client is confirmed to have a newer owner.
     pub(crate) async fn find_successor(&self, builder: &DynSinkBuilder, client: &ClientName) -> Option<RuntimeError> {
         let epoch = match *self.lock() {
+            // After an unanswered `open`, a newer epoch may be this process's own.
             State { epoch, unanswered: None, .. } => epoch?,
             _ => return None,
         };

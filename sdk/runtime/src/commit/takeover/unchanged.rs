@@ -70,6 +70,7 @@ impl DynSinkBuilder {
             found.item = Some(self.authority.require_coordinator()?.accept(client, &AcceptRequest::new(reason)).await?);
         }
         self.settings.opener = Some(Arc::new(Unchanged::since(found)));
+        // This lets `open` create a client that the inspection did not find.
         self.settings.first_start = true;
         self.settings.repair = repair;
         Ok(())

@@ -11,6 +11,7 @@ const MAX_KEPT_RECORDS: u64 = 100_000;
 const MAX_KEPT_BYTES: u64 = 20 << 20;
 
 impl Transactions {
+    /// Writes a batch and keeps it for a later search. An error's record index counts from the transaction's start.
     pub(super) async fn write_and_keep(&mut self, mut records: Batch, is_single: bool) -> Result<()> {
         let earlier = usize::try_from(self.records).unwrap_or(usize::MAX).saturating_sub(records.len());
         let written = self.write_borrowed(&mut records, is_single).await;
@@ -60,6 +61,7 @@ impl Transactions {
             let probed = self.probe(records).await;
             records.append(rest);
             match probed {
+                // The sink has consumed the records, so they cannot be staged again.
                 _ if records.len() != count => return None,
                 Ok(()) => passing = end,
                 Err(found) if found.blames_a_record() => {

@@ -47,9 +47,9 @@ use crate::{
     error::{ErrorScope, SinkError},
 };
 
-/// Steps 3 to 5. `txn.record` is set if the writer maintains the commit record in its transaction. It stays set only if
-/// that record is known to have replaced its predecessor's. Otherwise publishing does so, as after a lost response, or
-/// if dead letters are still staged (`has_other_parts`).
+/// Steps 3 to 5. On entry, `txn.record` is set if the writer maintains the commit record in its own transaction. On
+/// return, it tells publishing that the records are complete and need no update. So it is cleared after a lost
+/// response, and if dead letters are still staged (`has_other_parts`).
 pub(crate) async fn commit(transactions: &mut Transactions, sealed: &mut Sealed, payload: &Payload) -> Result<()> {
     let session = transactions.session.clone();
     let limit = transactions.settings.open_limit();
@@ -98,6 +98,7 @@ async fn prepare(
     txn: &TxnContext,
     payload: &Payload,
 ) -> Result<()> {
+    // Without `record`, the writer does not maintain the commit record, so the job writes it before the decision.
     if txn.record.is_none() {
         announce(claim, limit, txn.txn_id, payload).await?;
     }
@@ -128,6 +129,7 @@ async fn resolve_failure(
         Err(error) => return Err(session.successor(&txn.client, txn.epoch).await.unwrap_or(error)),
     }
     withdraw(claim, txn.txn_id).await;
+    // The destination has aborted. If the authority has a commit all the same, that output is lost.
     if !transactions.abort_staged(txn, &sealed.handle, limit).await? {
         return Err(missing(txn, payload));
     }

@@ -81,7 +81,8 @@ pub(crate) struct Transactions {
     drive: Drive,
     pub(crate) queue: CommitQueue,
     pub(crate) sink: Arc<dyn DynSink>,
-    /// The wrapper keeps `JobSink` and `EngineSink` `Sync`, here and for `buffer`.
+    /// `None` for an operator's command and after a rollback, until a transaction begins. The wrapper keeps `JobSink`
+    /// and `EngineSink` `Sync`, here and for `buffer`.
     writer: Option<SyncWrapper<Box<dyn DynWriter>>>,
     /// Set if the writer commits directly: its own transaction is the decision.
     pub(crate) decider: Option<Decider<()>>,
@@ -231,7 +232,8 @@ impl Transactions {
         if self.open.is_some() {
             return Ok(());
         }
-        // Some sinks need the earlier commits published first. A limit of 1 waits for all of them.
+        // Some sinks need a job's earlier commits published first, and a limit of 1 waits for all of them. A writer
+        // that does not exist yet may turn out to need that too.
         let is_ordered = self.drive.deciding == Deciding::FromOpen
             && (self.sink.capabilities().is_ordered
                 || self.writer.as_mut().is_none_or(|writer| writer.get_mut().capabilities().reads_earlier_commits));
@@ -305,6 +307,7 @@ impl Transactions {
         }
     }
 
+    /// Sends the buffer to the sink. `is_last` is set if `pre_commit` follows.
     async fn flush(&mut self, is_last: bool) -> Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         if self.buffer.get_mut().is_empty() {

@@ -20,6 +20,7 @@ impl Transactions {
         Ok(())
     }
 
+    /// Writes a batch, which the caller normally keeps. `is_single`: it is the transaction's only batch.
     pub(crate) async fn write_borrowed(&mut self, records: &mut Batch, is_single: bool) -> Result<()> {
         let mut retrier = self.step_retrier(WriterCall::Write);
         let count = records.len();

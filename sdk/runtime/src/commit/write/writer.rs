@@ -60,6 +60,7 @@ impl Transactions {
         self.writer.as_mut().is_some_and(|writer| writer.get_mut().has_other_parts())
     }
 
+    /// Sets `txn.record` if the deciding writer can check and replace the commit record in its own transaction.
     pub(crate) async fn attach_record(&mut self, txn: &mut TxnContext) -> Result<()> {
         let place = self.decider.as_ref().and_then(|decider| decider.record.as_ref());
         if let Some(place) = place

@@ -94,6 +94,7 @@ pub(super) struct MemberWriter<R> {
     routed: Batch,
     /// For each record of the last batch, where its part of `routed` ends.
     ends: Vec<usize>,
+    /// The last transaction whose `begin` succeeded, and below, whose `pre_commit` did. A retry skips those calls.
     begun: Option<(TxnId, Handle)>,
     flushed: Option<TxnId>,
 }

@@ -169,6 +169,7 @@ impl<R: Send + 'static> WriterRecordHooks for CompositeWriter<R> {
             let verdict = named(member.name(), named(member.name(), tried)?);
             match verdict {
                 Ok(()) => written.push((member, handle)),
+                // An inner error promises that no member keeps the batch. If one must, the transaction has to end.
                 Err(error) if written.iter().any(|(member, _)| !member.capabilities().can_undo) => return Err(error),
                 Err(error) => return undo(txn, written).await.map(|()| Err(error)),
             }

@@ -25,6 +25,7 @@ pub(super) struct MarkerClaims<S> {
 }
 
 impl<S: DirectSink> MarkerClaims<S> {
+    /// The stored marker with this process's deferred changes.
     async fn view(&self) -> Result<State, SinkError> {
         let deferred = self.markers.local(&self.client, |local| local.deferred.clone());
         let stored = self.markers.read(&self.client).await?;
@@ -33,9 +34,10 @@ impl<S: DirectSink> MarkerClaims<S> {
         Ok(state)
     }
 
-    /// Leaves a change to the commit of a transaction, if it belongs to one. Other processes need not see it earlier,
-    /// because their own claim makes that commit fail. A spooled transaction defers its record too, because the job's
-    /// first sink may hold the database's only write lock. A head record (`is_decision`) must be durable at once.
+    /// Keeps a change in memory for the next write of the marker, and returns `true`, if a direct transaction is open.
+    /// Other processes need not see it earlier, because their own claim makes that transaction fail. The commit record
+    /// of a spooled transaction is deferred too, because the job's first sink may hold the database's only write lock.
+    /// A head record (`is_decision`) must be durable at once. After `false`, the caller stores the change.
     fn defer(&self, key: &str, value: Option<&[u8]>) -> bool {
         self.markers.local(&self.client, |local| {
             let is_of_spooled = value.is_some() && local.spooled.is_some_and(|txn| key == format!("{COMMIT}{txn}"));

@@ -38,6 +38,7 @@ pub struct MarkerSummary {
 /// Conflicts in a row before the caller's own retry policy takes over.
 pub(super) const MAX_CONFLICTS: usize = 8;
 
+/// A marker as stored, which the next compare-and-set must name exactly, and its decoded form.
 pub(super) struct Stored {
     pub(super) text: String,
     pub(super) state: State,
@@ -64,6 +65,7 @@ pub(super) struct Markers<S> {
     pub(super) sink: S,
     /// Serializes the writes of this process, which would otherwise conflict with each other.
     pub(super) writing: tokio::sync::Mutex<()>,
+    /// Set once `validate` has shown that the sink compares markers.
     is_validated: AtomicBool,
     clients: Mutex<HashMap<ClientName, Local>>,
 }
@@ -200,6 +202,7 @@ impl<S: DirectSink> Markers<S> {
             let Err(error) = self.commit(client, transaction, &text, state, None).await else { return Ok(()) };
             stored = self.read_or_create(client).await?;
             conflicts += 1;
+            // If the marker is unchanged, the error was no conflict, so another attempt here would not help.
             if stored.text == text || conflicts == MAX_CONFLICTS {
                 return Err(error);
             }

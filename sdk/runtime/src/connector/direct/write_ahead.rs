@@ -119,6 +119,7 @@ impl<R: Sync> Spooling<R> {
 }
 
 impl<S: DirectSink> Direct<S> {
+    /// Writes the spooled records to a new transaction, and returns it uncommitted.
     pub(super) async fn replay(&self, txn: &TxnContext, spooled: Spooled) -> Result<S::Transaction, SinkError> {
         let ahead = self.spool()?;
         let mut frames = ahead.spool.open(spooled.name(txn), spooled.frames, spooled.checksum);
@@ -170,6 +171,7 @@ impl<S: DirectSink> Direct<S> {
             // If another process has won, its rows or its removal of the spool may have caused the error.
             let before = std::mem::replace(&mut stored, self.markers.read_or_create(&txn.client).await?);
             conflicts += 1;
+            // An unchanged marker means that there was no conflict, so the error itself counts.
             if stored.text == before.text {
                 return Err(self.blocked(txn, error));
             }

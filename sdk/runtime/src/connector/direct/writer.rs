@@ -1,4 +1,7 @@
 //! The writer, which holds either a transaction of the destination or a spool.
+//!
+//! A *live* transaction is open in the destination, and `decide` commits it with the marker. A spooled one is applied
+//! later by the committer. The marker also holds the job's *claims*: the records of its owner and its last commit.
 
 use std::sync::Arc;
 
@@ -37,12 +40,14 @@ enum Open<S: DirectSink> {
 
 struct Live<S: DirectSink> {
     transaction: S::Transaction,
-    /// The marker at `begin`. The commit confirms every check of the claims since then.
+    /// The marker at `begin`. The commit fails if it has changed, so a check of the claims holds until the commit.
     base: Stored,
     registration: Registration<S>,
 }
 
-/// Defers changes to the claims while a transaction is open, and drops them if it does not commit.
+/// Marks a live transaction as open in `Local::open`. A separate write of the marker would make its commit fail, so
+/// `claims.rs` keeps changes to the claims in memory meanwhile, and the commit includes them. Dropping this discards
+/// those that are not committed, such as the commit record of a transaction that was rolled back.
 struct Registration<S: DirectSink> {
     markers: Arc<Markers<S>>,
     client: ClientName,
@@ -59,6 +64,8 @@ impl<S: DirectSink> Drop for Registration<S> {
     }
 }
 
+/// The runtime repeats a writer's call only after a determinate error. The sink's certainty describes one request, so
+/// this writer replaces it with one that says whether the whole call can be repeated.
 fn with_certainty(error: SinkError, certainty: Certainty) -> SinkError {
     match error {
         SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty, cause },
@@ -76,6 +83,8 @@ impl<S: DirectSink> Direct<S> {
     async fn begin_live(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
         let markers = self.markers.clone();
         let client = txn.client.clone();
+        // The lock keeps this process from changing the marker between the read of `base` and `local.open` below.
+        // `decide` needs no lock: changes to the claims are deferred by then, and any other write fails its commit.
         let _writing = self.markers.writing.lock().await;
         let (base, mut transaction) = match self.begin_after_own_write(txn).await {
             Some(begun) => begun,
@@ -94,6 +103,7 @@ impl<S: DirectSink> Direct<S> {
     /// Begins from the marker that this process wrote last, which saves a read. `None` if anything has changed since.
     async fn begin_after_own_write(&self, txn: &TxnContext) -> Option<(Stored, S::Transaction)> {
         let base = self.markers.local(&txn.client, |local| local.written.take())?;
+        // The remembered marker may be stale, so a failed check is no error here. `read_base` checks the stored one.
         txn.record.as_ref()?.check(&base.state.claim_keys()).ok()?;
         let transaction = self
             .sink()
@@ -106,7 +116,8 @@ impl<S: DirectSink> Direct<S> {
     async fn read_base(&self, txn: &TxnContext) -> Result<Stored, SinkError> {
         let mut base = self.markers.read_or_create(&txn.client).await?;
         let target = target_id(self.sink(), txn.client.as_str()).await?;
-        // The commit fails unless the marker is still the one that passes these checks.
+        // `record` is set if the job leaves its checks for a second copy and for lost commits to this transaction. The
+        // commit fails unless the marker is still the one that passes them.
         if let Some(record) = &txn.record {
             record.check(&base.state.claim_keys())?;
             if record.predecessor().is_some()
@@ -132,6 +143,7 @@ impl<S: DirectSink> Direct<S> {
         Ok((Open::Spooling(spooling), handle))
     }
 
+    /// Returns the flushed live transaction, which stays open for `decide`, or `None` once a spool is durable.
     async fn prepare(
         &self,
         txn: &TxnContext,
@@ -143,10 +155,13 @@ impl<S: DirectSink> Direct<S> {
             Open::Spooling(spooling) => spooling.seal().await?,
         };
         handle.mode = Mode::Spooled(spooled);
+        // A trial writes the records and rolls them back by the drop, so that a rejection comes before the decision.
+        // The lock keeps this process from writing the marker while the trial's transaction is open.
         if self.has_trial {
             let _writing = self.markers.writing.lock().await;
             drop(self.replay(txn, spooled).await?);
         }
+        // This makes `claims.rs` defer the transaction's commit record, until the committer applies the spool.
         self.markers.local(&txn.client, |local| local.spooled = Some(txn.txn_id));
         Ok(None)
     }
@@ -161,6 +176,7 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
         self.current.clear();
         let begun =
             if self.decides { self.direct.begin_live(txn).await } else { self.direct.begin_spooling(txn).await };
+        // A failed `begin` has written no records and holds no transaction, so a temporary error is safe to retry.
         let (open, handle) = begun.map_err(|error| with_certainty(error, Certainty::Determinate))?;
         self.current.begin(txn, open);
         Ok(handle)
@@ -188,10 +204,12 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
         let Stage::Prepared(Some(Live { transaction, base, registration })) = self.current.take(txn)? else {
             return Err(SinkError::unusable(format!("{} is not a prepared direct transaction", txn.txn_id)));
         };
+        // Tag 0 marks a direct commit in the marker's list. A spooled commit has the random tag of its spool.
         let mut next = self.direct.with_commit(txn, base.state, 0).await?;
         next.change_claims(&txn.record.iter().flat_map(|record| record.changes()).collect());
         let committed =
             self.direct.markers.commit(&txn.client, transaction, &base.text, next, txn.positions.as_deref()).await;
+        // Dropping this earlier would discard the deferred changes that the commit must include.
         drop(registration);
         committed
     }
@@ -207,7 +225,8 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
 
 impl<S: DirectSink> WriterHooks for DirectWriter<S> {
     fn capabilities(&self) -> WriterCapabilities {
-        // Publishing changes the marker, so it must end before the next direct transaction begins.
+        // Publishing changes the marker, so it must end before the next direct transaction begins. A trial validates
+        // records against the destination, which must have the earlier commits by then.
         WriterCapabilities::default().reads_earlier_commits(self.decides || self.direct.has_trial)
     }
 
@@ -234,10 +253,13 @@ impl<S: DirectSink> WriterRecordHooks for DirectWriter<S> {
             Open::Live(live) => self.direct.sink().write(&mut live.transaction, records).await,
             Open::Spooling(spooling) => spooling.write(records).await.map(|bytes| self.spooled_bytes += bytes),
         };
+        // Any error drops the transaction with its earlier batches, so the call must not be repeated.
         let written = written.map_err(|error| with_certainty(error, Certainty::Indeterminate));
         self.current.put(written.map(|()| Stage::Open(open)))
     }
 
+    /// An inner error rejects a record: the sink has undone only this batch, so the transaction stays open. An outer
+    /// error ends the transaction. A spool cannot undo a batch, so all of its errors are outer ones.
     async fn try_write(
         &mut self,
         txn: &TxnContext,

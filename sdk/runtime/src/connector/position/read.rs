@@ -37,6 +37,7 @@ struct Reader<'de> {
     bytes: &'de [u8],
     depth: u32,
     rejects_renames: bool,
+    /// Set by `whole_with`: the value is only compared, so a number may keep digits that no primitive type holds.
     is_compared: bool,
 }
 

@@ -236,6 +236,7 @@ impl<'a> Serializer for Writer<'a> {
 struct Elements<'a> {
     out: &'a mut Vec<u8>,
     runs: &'a mut Vec<Range<usize>>,
+    /// The closing tags. An enum's variant has two, because a map with its name surrounds it.
     ends: &'static [u8],
     /// `None` for a struct or a tuple.
     run_start: Option<usize>,
@@ -266,6 +267,7 @@ impl Elements<'_> {
     }
 
     fn finish(mut self) -> Written {
+        // A collection that is divided into runs gets a last, shorter one, unless no elements remain.
         if self.has_runs {
             self.end_run(1);
         }
