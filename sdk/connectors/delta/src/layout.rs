@@ -161,7 +161,7 @@ fn partition_value(value: &Scalar) -> Result<Option<String>, String> {
     }
 }
 
-/// Translates SQL defaults to the metadata that the conversion of records reads.
+/// Translates SQL defaults to the JSON that the conversion of records reads. Empty text marks an unsupported one.
 fn with_defaults(field: &FieldRef) -> FieldRef {
     let mut field = Field::clone(field);
     if let DataType::Struct(children) = field.data_type() {

@@ -43,6 +43,7 @@ const DEFAULT_CHECKPOINT_INTERVAL: u64 = 10;
 pub(crate) struct DeltaSnapshot {
     kernel: Arc<Kernel>,
     pub(crate) snapshot: SnapshotRef,
+    /// The heads that are known for this version, by key. A value of `None` means that the key has no commit.
     heads: Mutex<Heads>,
     appended: OnceLock<Appended>,
     /// Shared by versions that were loaded by continuing one log. A new value starts a search for overwritten commits.

@@ -215,7 +215,8 @@ fn is_overlap(error: &object_store::Error) -> bool {
     ["ConditionalRequestConflict", "OperationAborted"].iter().any(|code| text.contains(code))
 }
 
-/// Reads only the log files after `previous`. Returns `None` if the log may no longer continue that state.
+/// Reads only the log files after `previous`. Returns `None` if the log may no longer continue that state, and after
+/// any error. The caller then reads the whole log, which reports a lasting error.
 fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
     let log = previous.log_segment();
     let version = previous.version();

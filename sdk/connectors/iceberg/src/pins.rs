@@ -51,6 +51,7 @@ impl Pins for LoadedTable {
         self.metadata.properties.get(key).map(String::as_str)
     }
 
+    /// No requirement can guard a property, so the last writer wins.
     async fn set_record(&self, key: &str, value: &str) -> Result<Attempt, SinkError> {
         self.commit(&Commit {
             requirements: json!([{"type": "assert-table-uuid", "uuid": self.metadata.table_uuid}]),

@@ -52,6 +52,7 @@ fn field(column: &NestedField) -> Result<Field, SinkError> {
         metadata.insert("ARROW:extension:name".to_owned(), UUID_EXTENSION.to_owned());
     }
     if column.write_default.is_some() {
+        // Empty text marks an unsupported default. A record that omits the column then stops the job.
         metadata.insert(COLUMN_DEFAULT.to_owned(), default_json(column).unwrap_or_default());
     }
     Ok(Field::new(name, data_type, !column.required).with_metadata(metadata))

@@ -130,6 +130,7 @@ impl Table for LoadedTable {
     }
 
     async fn check_not_appended(&self, key: &str, txn: TxnId) -> Result<(), SinkError> {
+        // This state has only the snapshots that a branch or a tag names. The search needs no storage credentials.
         let loaded = self.catalog.load(Snapshots::All, false).await?;
         loaded.map_or(Ok(()), |loaded| history::check_not_appended(&loaded.metadata, key, txn))
     }
@@ -170,7 +171,7 @@ impl Table for LoadedTable {
     async fn append(&self, append: &Append) -> Result<Attempt, SinkError> {
         let staged = StagedLayout::parse(&append.layout)?;
         let Some(spec) = self.metadata.equivalent_spec(&staged.spec) else {
-            // Maintenance removed the spec. The catalog assigns it a new id, which the next attempt loads.
+            // Maintenance removed the spec. It is added again, and `Conflict` makes the next round load its new id.
             self.commit(&Commit::add_spec(&self.metadata, &staged.spec)).await?;
             return Ok(Attempt::Conflict);
         };

@@ -52,6 +52,7 @@ pub(crate) struct LakeClaims {
 enum Records {
     NoTable,
     Current(Staging),
+    /// The receipts contradict the table. The copies in the receipt of its head replace the files.
     RolledBack(View, ClaimCopies),
 }
 
@@ -103,7 +104,8 @@ impl LakeClaims {
         let has_pins = table.as_ref().is_some_and(|table| pins::of(&**table, &self.target.settings).is_some());
         let pinned = table.as_ref().and_then(|table| pins::decision(&**table, &self.target.settings, &self.client));
         let cleaned = self.remember(|memory| {
-            // If the table has a newer decision, another process has taken over, and these records are obsolete.
+            // This process rewrites its missing records only if the table has pins, which shows that a cleaner reaches
+            // them. If the table has a newer decision, another process has taken over, and they are obsolete.
             let is_newest = memory.own_decision().is_some_and(|(own, _)| pinned.is_none_or(|(key, _)| key <= own));
             if has_pins && is_newest { memory.cleaned_away(&keys) } else { Vec::new() }
         });
@@ -124,6 +126,7 @@ impl LakeClaims {
         Ok(keys)
     }
 
+    /// Precedes each change: stores the inferred records, or completes a rollback. `None` if there is no table.
     async fn writable(&self) -> Result<Option<Staging>, SinkError> {
         match self.records().await? {
             Records::NoTable => Ok(None),
@@ -212,6 +215,7 @@ impl ClaimStore for LakeClaims {
     async fn delete(&self, key: &str) -> Result<(), SinkError> {
         let Some(staging) = self.writable().await? else { return Ok(()) };
         let _turn = self.remember(|memory| memory.turn.clone()).lock_owned().await;
+        // Forgotten first, so that a listing after a lost response does not write the record again.
         self.remember(|memory| memory.deleted(key));
         staging.delete_claim(key).await
     }
@@ -227,6 +231,7 @@ impl ClaimStore for LakeClaims {
         staging.delete_receipts(|txn| Some(txn) != state.head).await
     }
 
+    /// The job writes the dead letters after `last` again. A lost commit up to `last` must remain an error.
     async fn resume_after(&self, last: Option<TxnId>) -> Result<(), SinkError> {
         let Records::RolledBack(view, copies) = self.records().await? else { return Ok(()) };
         let receipts = view.staging.receipts().await?;

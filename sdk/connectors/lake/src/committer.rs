@@ -77,6 +77,7 @@ struct ClientState {
 }
 
 enum Round {
+    /// The transaction is the head, or has a receipt.
     Proven,
     /// An empty transaction got its receipt.
     Recorded,
@@ -109,6 +110,7 @@ impl LakeCommitter {
         }
         self.settle(view, name, client).await?;
         self.check_not_overwritten(view, client).await?;
+        // `Some` only once: if this process staged the transaction, and no other has moved the head since.
         let own_note = self.target.memories.with(name, |memory| memory.take_unappended(txn, state.head));
         if state.head == Some(txn) {
             return Ok(Round::Proven);
@@ -118,6 +120,7 @@ impl LakeCommitter {
             client.appended = (attempt == Attempt::Applied).then_some((txn, note.files.len()));
             return Ok(Round::Attempted(attempt));
         }
+        // `settle` writes the receipt before it deletes the note. Reading in the opposite order cannot miss both.
         let note = match handle.content {
             Content::Note { crc32 } => staging.note(txn, crc32).await?,
             Content::Open | Content::Empty => None,
@@ -134,6 +137,7 @@ impl LakeCommitter {
         self.append(view, name, txn, &note, false).await.map(Round::Attempted)
     }
 
+    /// Steps 4 and 5. `is_first` means that the table is known to lack the transaction, so no search is needed.
     async fn append(
         &self,
         view: &View,
@@ -275,6 +279,7 @@ impl SinkCommitter for LakeCommitter {
     type Handle = LakeHandle;
 
     async fn commit(&self, txn: &TxnContext, handle: &LakeHandle) -> Result<Committed, SinkError> {
+        // Only saves conflicts among this sink's commits. Safety comes from the conditional append.
         let _turn = self.target.commit_lock.lock().await;
         let mut clients = self.clients.lock().await;
         let client = clients.entry(txn.client.clone()).or_default();
@@ -286,7 +291,7 @@ impl SinkCommitter for LakeCommitter {
                 return Err(earlier.map_or_else(|| self.target.missing(), |earlier| self.staged_elsewhere(earlier)));
             };
             let revision = view.table.revision();
-            // This error is returned only if the table is unchanged. Otherwise the commit may just have been completed.
+            // An earlier round's error stands only if the table is unchanged. Otherwise the commit may have succeeded.
             if let Some((_, error)) = failure.take_if(|(failed_at, _)| *failed_at == revision) {
                 return Err(error.or_scope(ErrorScope::Sink));
             }
@@ -318,6 +323,7 @@ impl SinkCommitter for LakeCommitter {
         if Staging::new(table.storage(), &self.target.settings, client)?.staged().await?.is_empty() {
             return Ok(Vec::new());
         }
+        // The listing above only saves this load. The head is committed, although it may not have its receipt yet.
         let Some(View { staging, state, .. }) = View::find(&self.target, client).await? else { return Ok(Vec::new()) };
         let mut unpublished = Vec::new();
         for txn in staging.staged().await? {
@@ -332,6 +338,7 @@ impl SinkCommitter for LakeCommitter {
         let mut newest = Newest::default();
         if let Some(Inspected { view, contradiction }) = View::inspect(&self.target, client, None).await? {
             let ids = view.staging.receipts().await?.into_iter().map(|(txn, _)| txn).chain(view.state.head);
+            // If the table has lost history, the receipts after its head are those of the lost commits.
             newest.extend(ids.filter(|txn| contradiction.is_none() || !view.is_after_head(*txn)));
         }
         Ok(Some(newest.into_ids()))
@@ -343,6 +350,7 @@ impl SinkCommitter for LakeCommitter {
         let client = clients.entry(txn.client.clone()).or_default();
         let known = client.settled.clone().or_else(|| client.verified.clone());
         let found = View::inspect(&self.target, &txn.client, known).await?;
+        // The program has moved to another table. That stops only an unfinished commit, and this one is finished.
         if handle.is_some_and(|handle| self.other_table(found.as_ref().map(|found| &found.view), handle).is_some()) {
             return Ok(());
         }

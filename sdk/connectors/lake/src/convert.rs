@@ -22,6 +22,7 @@ pub(crate) struct Converter<R> {
     note_unknown: fn(&R, &Schema, &mut Unknown),
     /// Shows a record in a dead letter.
     pub(crate) content: fn(&R) -> Option<Vec<u8>>,
+    /// Whether the fields come from the record's type, as in a struct, so that a sample stands for all records.
     has_fixed_fields: fn(&R) -> bool,
     /// Whether each record becomes one batch instead of one row.
     pub(crate) is_batch: bool,

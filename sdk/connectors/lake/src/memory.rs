@@ -1,4 +1,4 @@
-//! What a sink remembers of each client, to save requests. Without it, every call reads the same from the store.
+//! What a sink remembers of each client, to save requests. A process that lacks it reads the store instead.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -28,9 +28,9 @@ impl Memories {
 pub(crate) struct Memory {
     /// The transactions that this process has staged, and not yet tried to append.
     prepared: BTreeMap<TxnId, Prepared>,
-    /// The claim records as of the last listing and the writes since.
+    /// The claim records as of the last listing and the writes since. `None` before the first listing.
     claims: Option<BTreeMap<String, Known>>,
-    /// Held while a call reads or changes the claim records, so that a slow listing cannot hide a later write.
+    /// Held while a call lists or changes the claim records, so that a slow listing cannot hide a later write.
     pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
     /// A state that the receipts did not contradict.
     intact: Option<(Instant, Receipt)>,
@@ -42,7 +42,7 @@ struct Prepared {
     note: Arc<Note>,
 }
 
-/// A claim record. The runtime never gives a key another value.
+/// A claim record, with its value once read. The runtime never changes a value. `is_own`: this process wrote it.
 #[derive(Clone, Default)]
 pub(crate) struct Known {
     pub(crate) value: Option<Vec<u8>>,
@@ -67,7 +67,7 @@ impl Memory {
         self.prepared.remove(&txn).filter(|prepared| prepared.head == head).map(|prepared| prepared.note)
     }
 
-    /// Notes an append that has replaced the head `from`, so that no other lies between them.
+    /// Notes that `txn` has directly replaced the head `from`. A transaction that was missing then is still missing.
     pub(crate) fn appended(&mut self, from: Option<TxnId>, txn: TxnId) {
         for prepared in self.prepared.values_mut().filter(|prepared| prepared.head == from) {
             prepared.head = Some(txn);

@@ -62,6 +62,7 @@ impl Open {
     /// Waits until the encoder is idle. The files that it closed last remain to be uploaded.
     async fn idle_encoder(&mut self, memory_bytes: usize) -> Result<Encoder, SinkError> {
         let mut encoder = (&mut self.encoder).await?;
+        // Rows that wait in the temporary file are encoded in portions. Uploading each one bounds the memory.
         while encoder.is_unspilling {
             self.upload(mem::take(&mut encoder.closed), None).await?;
             let partitions = self.partitions.all.clone();

@@ -5,7 +5,7 @@
 //!
 //! * A *decision* is the claim record by which such a job decides a commit, with its position. Their keys sort by age.
 //! * The table stores the newest decision. An append sets it. A decision without an append takes a commit of its own.
-//! * To *pin* an object of the state store is to copy it into the table, before any decision that may refer to it.
+//! * To *pin* an object of the state store is to copy it into the table, before the table gets the next decision.
 
 use ratified_runtime::{ClientName, SinkError, TxnId, spi::commit_of_decision};
 
@@ -62,6 +62,7 @@ pub(crate) async fn save(target: &Target, client: &ClientName, key: &str, value:
         return Ok(());
     }
     match try_save(target, client, key, value).await {
+        // The staging directory already has the decision, so the job can run without a copy, unless the table is lost.
         Err(SinkError::Rejected(error)) if !error.is_lost() => {
             target.unpinned.lock().is_unsupported = true;
             tracing::warn!(
@@ -78,6 +79,7 @@ pub(crate) async fn save(target: &Target, client: &ClientName, key: &str, value:
 async fn try_save(target: &Target, client: &ClientName, key: &str, value: &[u8]) -> Result<(), SinkError> {
     let settings = &target.settings;
     let commit = commit_of_decision(value);
+    // If this process has staged the transaction, its append will store the decision; see `for_append`.
     let is_appended = commit.is_some_and(|txn| target.memories.with(client, |memory| memory.is_prepared(txn)));
     let mut table = target.recent().await?.ok_or_else(|| target.missing())?;
     for round in 0..MAX_ROUNDS {
@@ -94,6 +96,7 @@ async fn try_save(target: &Target, client: &ClientName, key: &str, value: &[u8])
                 }
                 let (name, text) = record(settings, client, key, value);
                 if pins.set_record(&name, &text).await? == Attempt::Applied {
+                    // The load refreshes the cached table, from which later calls read the record.
                     return target.find().await.map(drop);
                 }
                 Attempt::Conflict
@@ -110,10 +113,11 @@ async fn try_save(target: &Target, client: &ClientName, key: &str, value: &[u8])
     )))
 }
 
-/// Returns `None` if the pinned objects are those of the state store.
+/// Makes one attempt to copy the new objects. `None` if there are none; a removal waits for the next new object.
 async fn pin_objects(target: &Target, table: &dyn Table, pins: &dyn Pins) -> Result<Option<Attempt>, SinkError> {
     // The clients of a sink share its state store. None may decide while another is pinning its objects.
     let _turn = target.commit_lock.lock().await;
+    // Set before the listing, so that an object that is written meanwhile clears the flag again.
     if std::mem::replace(&mut target.unpinned.lock().is_pinned, true) {
         return Ok(None);
     }

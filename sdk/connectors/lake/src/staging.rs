@@ -165,7 +165,8 @@ impl Staging {
         self.storage.delete_directory(&self.directory(txn)).await
     }
 
-    /// Like [`remove`](Self::remove), for a transaction that has its receipt and this many files.
+    /// Like [`remove`](Self::remove), with this many files and in any order. The transaction must have its receipt,
+    /// which keeps a commit from using the note.
     pub(crate) async fn remove_published(&self, txn: TxnId, files: usize) -> Result<(), SinkError> {
         let files = (0..files).map(|index| self.file_path(txn, index));
         if self.storage.delete_in_bulk([self.note_path(txn)].into_iter().chain(files).collect()).await {
@@ -216,6 +217,8 @@ impl Staging {
         Ok(receipts.into_iter().max_by_key(|receipt| receipt.table_version))
     }
 
+    /// Deletes old receipts. The greatest id stays, because `verify_committed` accepts a missing receipt only if a
+    /// greater id has one.
     pub(crate) async fn prune(&self, keep: usize, keep_for: Duration) -> Result<(), SinkError> {
         let receipts = self.receipts().await?;
         let staged = self.staged().await?;
@@ -260,7 +263,7 @@ impl Staging {
         self.storage.delete(vec![self.claims_path().join(key)]).await
     }
 
-    /// Reads only what is not `known`.
+    /// Collects the claim records for a receipt. `known` replaces the listing, and only its missing values are read.
     pub(crate) async fn copy_claims(&self, known: Option<BTreeMap<String, Known>>) -> Result<ClaimCopies, SinkError> {
         let known = match known {
             Some(known) => known,

@@ -31,7 +31,7 @@ impl StateStore for LakeState {
         let Directory { storage, path, .. } = self.directory().await?.ok_or_else(|| Cause::new(self.0.missing()))?;
         storage.write(&path.join(name), bytes.into()).await.map_err(Cause::new)?;
         let mut unpinned = self.0.unpinned.lock();
-        // `pins::save` then copies the object into the table before the next decision.
+        // `pins::save` then copies the object into the table when the next decision is written.
         unpinned.is_pinned = false;
         unpinned.deleted.remove(name);
         Ok(())

@@ -33,6 +33,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone)]
 pub struct Storage {
     store: Arc<dyn ObjectStore>,
+    /// The same store, if it is a local disk. `None` means S3.
     local: Option<Arc<LocalFileSystem>>,
     root: Path,
     url: Url,
@@ -175,7 +176,8 @@ impl Storage {
         deleted.is_ok()
     }
 
-    /// Copies an object without the checks of [`publish`](Self::publish). Returns whether S3 has confirmed it.
+    /// Copies an object without the checks of [`publish`](Self::publish). Returns whether S3 has confirmed the copy.
+    /// Otherwise the caller uses `publish`, which reports any error.
     pub(crate) async fn copy_in_bucket(&self, from: &Path, target: &Self, to: &Path) -> bool {
         self.local.is_none() && self.is_same_store(target) && self.store.copy(from, to).await.is_ok()
     }
@@ -211,11 +213,12 @@ impl Storage {
         if !self.is_same_store(target) || (self.local.is_some() && device(&directory(from)) != device(&directory(to))) {
             return target.write(to, self.read(from).await?.ok_or_else(lost)?.into()).await;
         }
-        // A local copy is a hard link, which shares the original's modification time.
+        // A local copy is a hard link, which shares the original's modification time. Cleanup must not find it old.
         let touch = |file| fs::File::open(file)?.set_modified(SystemTime::now());
         self.on_disk("touch", from, touch).await?;
         if self.local.is_some() {
             self.on_disk("touch", to, touch).await?;
+            // A file of the right size is an earlier attempt's copy. Any other is overwritten below.
             match self.store.copy_if_not_exists(from, to).await {
                 Ok(()) => return Ok(()),
                 Err(_) if self.metadata(to).await?.is_some_and(|copy| copy.size == bytes) => return Ok(()),
@@ -324,6 +327,7 @@ fn s3_builder(bucket: &str, options: &[(String, String)]) -> Result<AmazonS3Buil
     let explicit: Vec<(AmazonS3ConfigKey, String)> =
         options.iter().map(parse).collect::<Result<_, StoreError>>().map_err(invalid_options)?;
     let is_set = |wanted| explicit.iter().any(|(key, _)| *key == wanted);
+    // The environment's token is invalid with an explicit key, and its S3 endpoint would override an explicit one.
     let inherited = env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(key, _)| key.starts_with("AWS_"))

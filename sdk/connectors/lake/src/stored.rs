@@ -82,6 +82,7 @@ impl Receipt {
         }
         // Other writers may have raised the version of a restored table, but its head is still an earlier one.
         let replaced = self.head.filter(|head| now.head != Some(*head))?;
+        // Ids can commit out of order, so versions decide. A head that has no receipt yet is a newer commit.
         let is_earlier = now.head.is_none() || of_head.is_some_and(|head| head.table_version <= self.table_version);
         is_earlier.then(|| format!("it no longer records commit {replaced}"))
     }

@@ -28,7 +28,7 @@ pub(crate) struct Target {
     opened_id: Arc<OnceLock<String>>,
     prepared: Arc<OnceCell<()>>,
     last_load: Arc<Mutex<Option<Loaded>>>,
-    /// Commits of one sink take turns, because all but one of them would conflict.
+    /// Commits of one sink take turns, because all but one of them would conflict. Pinning its state takes a turn too.
     pub(crate) commit_lock: Arc<Mutex<()>>,
     pub(crate) memories: Arc<Memories>,
     pub(crate) unpinned: Arc<Changes>,
@@ -150,7 +150,7 @@ impl Target {
         Ok(Some(table))
     }
 
-    /// Like [`find`](Self::find), for callers that need only the table's storage. It may skip the load.
+    /// Like [`find`](Self::find), but reuses the last state while it is younger than `MAX_TABLE_AGE`.
     pub(crate) async fn recent(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
         let last = self.last_load.lock().await.clone();
         match last.filter(|(loaded_at, _)| loaded_at.elapsed() < MAX_TABLE_AGE) {
@@ -171,6 +171,7 @@ impl Target {
         self.settings.table_id.as_ref().or(self.opened_id.get())
     }
 
+    /// A table that the sink has opened or would have created is a loss, which the job's `seek` command can resolve.
     pub(crate) fn missing(&self) -> SinkError {
         let place = self.format.place();
         match (&self.settings.table_id, self.opened_id.get(), &self.settings.create) {

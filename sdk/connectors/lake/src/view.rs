@@ -38,7 +38,8 @@ impl View {
         Ok(Self { table, staging, state })
     }
 
-    /// Like [`inspect`](Self::inspect), but may use a state that was just loaded and found intact.
+    /// Like [`inspect`](Self::inspect), but may skip the load, and so miss a loss in the last five seconds. That
+    /// suffices for the claim records, because `commit` and `verify_committed` always load the table.
     pub(crate) async fn inspect_recent(target: &Target, client: &ClientName) -> Result<Option<Inspected>, SinkError> {
         if let Some(intact) = target.memories.with(client, |memory| memory.intact())
             && let Some(table) = target.recent().await?
@@ -50,7 +51,8 @@ impl View {
         Self::inspect(target, client, None).await
     }
 
-    /// Compares the table with `known`, or else with the latest receipt. `None` if the table does not exist.
+    /// Loads the table and compares it with `known`, an earlier state, or else with the latest receipt. A state that
+    /// has just passed this check is not compared with the receipts again. `None` if the table does not exist.
     pub(crate) async fn inspect(
         target: &Target,
         client: &ClientName,
@@ -79,7 +81,8 @@ impl View {
         let Some(known) = known else { return Ok(None) };
         let of_head = if known.head == self.state.head { None } else { self.receipt_of_head().await? };
         let contradiction = known.contradiction(&self.state, of_head.as_ref());
-        // If a catalog has dropped only the head, the remedy for lost history would duplicate rows.
+        // If a snapshot still has the commit, the catalog has dropped only the head. That gets an error of its own,
+        // because the remedy for lost history would duplicate rows.
         if let Some(replaced) = known.head.filter(|head| contradiction.is_some() && Some(*head) != self.state.head) {
             self.table.check_not_appended(&self.staging.key, replaced).await?;
         }

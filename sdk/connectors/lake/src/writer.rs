@@ -89,7 +89,7 @@ impl<R> LakeWriter<R> {
         })
     }
 
-    /// A failed load changes nothing, so the call that needed it can be repeated.
+    /// A failed load changes nothing, so its error is determinate. The runtime then retries `begin` or `pre_commit`.
     fn set_table(&mut self, loaded: Result<Arc<dyn Table>, SinkError>) -> Result<(), SinkError> {
         self.table = loaded.map_err(|error| match error {
             SinkError::Retry { after, cause, .. } => {
@@ -143,6 +143,7 @@ impl<R> LakeWriter<R> {
                 self.check_size(records).is_err()
                     || !unknown().columns(&schema, settings.declared()).is_ok_and(|columns| columns.is_empty())
             }
+            // This policy makes an unknown field an error of the sink. A reload may show that its column was added.
             UnknownFields::Stop => error.scope() == ErrorScope::Sink && !unknown().is_empty(),
             _ => false,
         }
@@ -161,7 +162,8 @@ impl<R> LakeWriter<R> {
         Ok(())
     }
 
-    /// Checks the records as if their new columns existed, so that a rejected record adds none.
+    /// Checks the records as if their new columns existed, so that a rejected record adds none. Only an error of a
+    /// record is returned. `load_with_columns`, or the `add` after it, reports the others.
     fn check_with_columns(&self, records: &[R]) -> Result<(), SinkError> {
         let settings = &self.target.settings;
         let schema = self.layout.schema();
@@ -275,6 +277,7 @@ impl<R> LakeWriter<R> {
         open.pending.extend(rows);
         open.pending_bytes += bytes;
         self.staged_bytes += bytes as u64;
+        // A full writer makes the job checkpoint. Each partition may add one more file to the commit.
         let max_files = (self.memory_bytes() / COMMIT_BYTES_PER_FILE).clamp(2_000, 20_000);
         let has_long_keys = open.partitions.key_bytes >= self.memory_bytes() / 8;
         self.is_full = open.closed_files + partitions >= max_files || has_long_keys;
@@ -324,6 +327,7 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         };
         let (finished, table) = future::join(finish, self.target.load()).await;
         let content = finished.as_ref().map(|(content, _)| *content).map_err(Clone::clone);
+        // Stored before the load is checked, so that a retry after a failed load does not stage the files again.
         self.current.put(content.clone().map(Stage::Prepared))?;
         self.is_full = false;
         self.set_table(table)?;

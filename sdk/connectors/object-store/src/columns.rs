@@ -355,6 +355,7 @@ struct ParquetEncoder<R> {
     input_bytes: u64,
     /// The part of `input_bytes` that is no longer pending.
     encoded_input_bytes: u64,
+    /// Records wait here until they are converted. Their batches then wait in `pending` until they are encoded.
     rows: Vec<R>,
     pending: Vec<RecordBatch>,
     pending_rows: usize,

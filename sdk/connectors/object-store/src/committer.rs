@@ -52,11 +52,13 @@ impl SinkCommitter for ObjectCommitter {
         let found = self.inspect_all(txn, &handle).await?;
         let mut committed = Committed::Already;
         for (index, (file, is_visible)) in handle.files.iter().zip(found).enumerate() {
+            // `reveal` publishes the object. It returns false if another committer was first.
             if !is_visible && self.backend.reveal(txn, file, index).await? {
                 committed = Committed::Now;
             }
         }
         if !handle.files.is_empty() {
+            // Makes the commit durable and cleans up. An earlier attempt may have published everything and then died.
             self.backend.settle(txn, &handle).await?;
         }
         Ok(committed)

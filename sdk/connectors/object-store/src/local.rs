@@ -46,6 +46,7 @@ struct Disk {
 }
 
 impl Disk {
+    /// Fails once a sync has failed. The kernel reports that only once, so a later sync would prove nothing.
     fn check_usable(&self) -> Result<(), SinkError> {
         self.failed_sync.check()
     }
@@ -147,6 +148,7 @@ impl Backend for Local {
         blocking(move || Ok(compare_file(&path, bytes, crc32)?)).await
     }
 
+    /// Publishes the file. Returns false if another committer has renamed it first.
     async fn reveal(&self, txn: &TxnContext, file: &ObjectFile, index: usize) -> Result<bool, SinkError> {
         let ObjectFile { key, bytes, staged: Staged::File { crc32 } } = file else {
             return Err(staged_elsewhere(&file.key));
@@ -360,6 +362,7 @@ impl Upload for LocalUpload {
         self.steps.pass(&ObjectStep::Seal { key: &self.key.to_string() })?;
         let disk = self.disk.clone();
         let path = self.disk.path(&self.staged)?;
+        // Unlike in a commit, a failed sync leaves the sink usable, because this transaction will never commit.
         blocking(move || Ok(path.parent().map_or(Ok(()), |folder| disk.sync_up(folder))?)).await?;
         Ok(Staged::File { crc32 })
     }

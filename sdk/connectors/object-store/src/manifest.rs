@@ -21,6 +21,7 @@ pub(super) struct Manifest {
     files: usize,
     pub(super) bytes: u64,
     crc32: u32,
+    // `crc32` covers the manifest itself. This covers the keys and sizes of its objects.
     listing_crc32: u32,
 }
 

@@ -189,8 +189,9 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
         Ok(Found::Different(why))
     }
 
-    /// Decides success by inspecting the object, never by the response. Stores respond to a repeated completion with
-    /// success, `NoSuchUpload`, `InternalError` or `AccessDenied`, and success may refer to an object deleted since.
+    /// Publishes the object, and returns false if another request may have done so. Only the object proves success,
+    /// never the response. Stores respond to a repeated completion with success, `NoSuchUpload`, `InternalError` or
+    /// `AccessDenied`, and success may refer to an object deleted since.
     async fn reveal(&self, txn: &TxnContext, file: &ObjectFile, index: usize) -> Result<bool, SinkError> {
         let ObjectFile { key, staged, .. } = file;
         let Staged::Upload { id, parts, .. } = staged else { return Err(staged_elsewhere(key)) };
@@ -204,7 +205,7 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
                 Found::Missing => {}
             }
             match response {
-                // A store may respond like this while another committer completes the upload, so check again first.
+                // The error looks permanent, but another committer may be completing the upload, so check again first.
                 Err(error) if remedy(&error).is_some() => {
                     if attempt == COMPLETE_ATTEMPTS {
                         return Err(failed("complete the upload of", key)(error));
@@ -212,6 +213,7 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
                 }
                 Ok(_) => {}
                 Err(error) if is_upload_gone(&error) => {}
+                // The upload may still be open, so this temporary error is returned, and the runtime retries.
                 Err(error) if self.is_marked(txn, key).await? => {
                     return Err(failed("complete the upload of", key)(error));
                 }

@@ -29,6 +29,7 @@ pub(super) struct Staging<R> {
     open: BTreeMap<Folder, OpenFile<R>>,
     closed: Vec<ClosedFile>,
     uploads: JoinSet<Result<(), SinkError>>,
+    /// The number of files so far, open or closed. It is also the number of the next one.
     begun: u32,
     /// The sum over all open files.
     unsent: usize,

@@ -98,6 +98,7 @@ impl<R: Send + 'static> WriterRecordHooks for ObjectWriter<R> {
         if let Some(pieces) = self.settings.route.pieces(records).transpose() {
             return self.stage(txn, pieces, |encoder, piece, out| encoder.write(piece, out)).await;
         }
+        // The most records that the format encodes in one call, or 0 if it cannot borrow them.
         let rows = self.settings.format.borrowed_rows();
         if rows == 0 {
             return self.write(txn, handle, mem::take(records)).await;

@@ -66,6 +66,7 @@ impl Failure {
         Self { status, types, message, is_json: json.is_object() }
     }
 
+    /// Whether the type or the message shows a temporary failure, whatever the status.
     pub(super) fn names_passing_trouble(&self) -> bool {
         let message = self.message.to_ascii_lowercase();
         TEMPORARY_TYPES.iter().any(|name| self.has_type(name))

@@ -45,6 +45,7 @@ pub(crate) struct Catalog {
     auth: Auth,
     signer: Option<Signer>,
     vending: Mutex<Vending>,
+    /// Whether a load has found the table. The URL is then right, so a 404 without JSON is an outage.
     was_found: AtomicBool,
     namespace: Vec<String>,
     name: String,
@@ -139,6 +140,7 @@ impl Catalog {
         })
     }
 
+    /// `None` if the table does not exist. `wants_vended` also requests temporary credentials for its storage.
     pub(crate) async fn load(&self, snapshots: Snapshots, wants_vended: bool) -> Result<Option<Loaded>, SinkError> {
         let query = [("snapshots", if matches!(snapshots, Snapshots::All) { "all" } else { "refs" })];
         let plain = || self.client.get(&self.table_url).query(&query).header("cache-control", "no-cache");
@@ -180,6 +182,7 @@ impl Catalog {
         if second.status != 200 {
             return Ok(second);
         }
+        // A catalog that has vended before probably has an outage, and the job may have no other credentials.
         if self.vending().is_outage(first.status) {
             return Err(first.temporary());
         }
@@ -244,7 +247,7 @@ impl Catalog {
             let request = self.client.post(&self.table_url).json(&body).bearer_auth(token.trim());
             response = Some(http::send(request, self.signer.as_ref(), Certainty::Indeterminate).await?);
         }
-        // The table's token may have expired while the files were copied.
+        // The table's token may have expired. The catalog has then applied nothing, so the client's own token is tried.
         let response = match response.filter(|response| !response.has_failed(Failure::is_unauthenticated)) {
             Some(response) => response,
             None => self.post(&self.table_url, &body).await?,

@@ -126,6 +126,7 @@ impl<C: SerializeStruct> SerializeStruct for Nested<'_, C> {
 
     fn skip_field(&mut self, name: &'static str) -> Result<(), C::Error> {
         let has_default = |field: &FieldRef| field.name() == name && field.metadata().contains_key(COLUMN_DEFAULT);
+        // `end` writes the default of a skipped field. A field without a default is null.
         if !self.supplied.is_empty() && self.children.iter().any(has_default) {
             return Ok(());
         }

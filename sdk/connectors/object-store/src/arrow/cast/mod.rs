@@ -110,6 +110,7 @@ impl Cast {
         Err(self.mismatch_of_extra(why, array, wanted, prefix))
     }
 
+    /// Whether to drop a field that has no column. Under `Add`, a field of only nulls has no type to add a column with.
     fn skips(self, field: &Field) -> bool {
         match self.unknown_fields {
             Some(UnknownFields::Ignore) => true,

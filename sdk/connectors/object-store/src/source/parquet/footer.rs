@@ -94,7 +94,8 @@ fn first_row(file: &File) -> Option<Vec<u32>> {
     Some(checksums(&members))
 }
 
-/// The checksum of a JSON object of these members, then those without a run of members and without the last ones.
+/// The first checksum identifies this row. The others omit adjacent or trailing columns, so that one matches the first
+/// checksum of an earlier version of the file that lacked those columns.
 fn checksums(members: &[String]) -> Vec<u32> {
     let mut checksums = Vec::new();
     let gaps = (1..=ADDED_COLUMNS).flat_map(|length| (0..members.len()).map(move |start| start..start + length));

@@ -340,6 +340,7 @@ impl Source for ParquetSource {
         committed: Option<&ParquetPosition>,
     ) -> Result<Option<Relocation<ParquetPosition>>, Cause> {
         let directory = match (self.directory(committed).await, request) {
+            // These moves need no earlier position, and are the remedy for one that cannot be migrated.
             (Err(_), Relocate::Start | Relocate::End | Relocate::Time(_)) => Some(DirectoryPosition::default()),
             (directory, _) => directory?,
         };
