@@ -136,7 +136,7 @@ pub trait ClaimsExt: Sized {
 
 impl ClaimsExt for Claims {
     fn map_store<S: ClaimStore>(self, wrap: impl FnOnce(Arc<dyn ClaimStore>) -> S) -> Self {
-        Self::new(self.place, wrap(self.store))
+        Self { store: Arc::new(wrap(self.store)), ..self }
     }
 
     fn checked_by_commit(self) -> Self {

@@ -172,6 +172,11 @@ impl<R: 'static> Encoder<R> {
         if taken.is_empty() { None } else { Some(taken) }
     }
 
+    /// The index of the table to which the last record was routed.
+    pub(super) fn table(&self) -> usize {
+        self.current.index
+    }
+
     /// The last encoded row, without line end.
     pub(super) fn row(&self) -> &[u8] {
         &self.current.fields.row

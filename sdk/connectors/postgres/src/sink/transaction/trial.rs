@@ -172,7 +172,8 @@ impl Transaction {
         for (index, record) in records.iter_mut().enumerate() {
             for row in 0..encoder.rows(record) {
                 let table = encoder.encode(record, row);
-                let table = table.map_err(|fault| self.suspect(0, encoder.row(), fault).at_record(index))?;
+                let table =
+                    table.map_err(|fault| self.suspect(encoder.table(), encoder.row(), fault).at_record(index))?;
                 if table >= self.targets.tables.len() {
                     self.add_targets(&encoder.tables).await?;
                 }

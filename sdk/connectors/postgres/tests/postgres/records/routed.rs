@@ -76,6 +76,16 @@ async fn tables_with_the_same_fields_get_their_own_rows_deletes_and_new_columns(
     assert_eq!(rows(&shop), "{(1,orders,),(2,orders,5)}|{(2,refunds,late)}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_lacks_a_required_field_is_checked_against_its_own_table() {
+    let mut shop = Shop::start_with(&DEFAULT_SERVER).await;
+    shop.create("CREATE TABLE orders (id int); CREATE TABLE refunds (id int, why text NOT NULL)");
+    let records = [json!({"id": 1, "why": "late"}), json!({"id": 2})];
+    let sink = PostgresSink::routed(&shop.database(), ["orders", "refunds"], |_: &Value| "refunds");
+    assert_eq!(shop.load(sink, &records, 100).await, Ok(1));
+    assert_eq!(rows(&shop), "{}|{(1,late)}");
+}
+
 #[test]
 fn a_repeated_table_and_a_table_of_the_other_kind_are_rejected() {
     let database = Database::new("postgresql://127.0.0.1:1/shop").unwrap();
