@@ -1,7 +1,11 @@
-//! A takeover with a coordinator, whose `open` request raises the epoch.
+//! A takeover with a coordinator. `Authority::open` sends the coordinator's `open` request, which raises the epoch.
 //!
-//! The coordinator knows the newest epoch, so the claim is only needed against copies that have another coordinator.
-//! `open` therefore compares the destination with the last commit before it writes the claim.
+//! The *claim* is a record in the destination that names its one writer. Epochs already fence copies of the job that
+//! share a coordinator, so the claim only stops those with another one. The builder's `open`, which runs the whole
+//! takeover, therefore compares the destination with the last commit before it writes the claim.
+//!
+//! The *pending store* is the client's local log of unfinished transaction ids. It also names the coordinator's *store*
+//! (its database) of the last run. The API's *store tracker* fails requests if that store was replaced or rolled back.
 
 use std::sync::Arc;
 
@@ -62,8 +66,11 @@ impl Authority for Coordinator {
             None => interpret_client_response(&client, api.open(&client, &request).await)?,
         };
         let owner = Owner { client, slot, epoch: response.epoch, pending };
+        // Saves the store's identity in the pending store, so that the next start notices a restore.
         self.note_store(&owner).await?;
+        // New ids must also exceed those that a crashed run logged but never sent to the coordinator.
         let floors = newest_known_id(&response).into_iter().chain(contents.entries.into_keys()).collect();
+        // The response has a limited number of unfinished transactions. This fetches the rest.
         complete_unfinished(&api, &owner.client, &mut response).await?;
         Ok(Opened {
             owner,
@@ -89,6 +96,8 @@ impl Authority for Coordinator {
     }
 
     async fn fence_sink(&self, context: &OpenContext, owner: &Owner) -> Result<()> {
+        // Awaited only if the sink rejects the epoch for a higher one. If no successor has opened the client, that one
+        // is from another authority, and the holder of the claim replaces it.
         let is_owner = async {
             let item = find_owner(&self.api, &owner.client).await?;
             Ok(item.is_some_and(|item| item.epoch == owner.epoch))
@@ -104,6 +113,8 @@ impl Authority for Coordinator {
         let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
         let api = self.api.with_own_store_tracker();
         api.expect_store(&store)?;
+        // The request only makes the coordinator check the store. Every rejection counts as a replacement, although
+        // one for a bad credential proves none. Other errors, such as a timeout, show nothing about the store.
         Ok(matches!(client_item(&api, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Rejected(_))))
     }
 }

@@ -36,6 +36,7 @@ const NOT_NULL_PARENT: &str = "SELECT relid::text FROM pg_partition_ancestors(to
     above (relid, height) JOIN pg_attribute ON attrelid = relid WHERE height > 1 AND attname = $2 AND attnotnull ORDER \
     BY height DESC LIMIT 1";
 
+/// Whether the failed commit replaces the whole table, so that its rows come from a snapshot and not from the stream.
 fn is_copied(version: &TableSchema) -> bool {
     version.migration.as_ref().is_some_and(|migration| migration.replaced.get(&version.oid) == Some(&Scope::Whole))
 }
@@ -52,9 +53,12 @@ impl Migrator {
             Err(error) => return error,
         };
         let now = migration.current.table(version.oid).map(|table| TableSchema::of(table, &migration.current));
+        // DDL has run since this change was read. The job retries from its last commit, and then finds the migration.
         if now.is_none_or(|now| shape(&now) != shape(version)) {
             return SinkError::determinate(format!("{mismatch}; the source's table has just been altered"));
         }
+        // The job may not fix the target, so the error lists statements for an operator, optional ones included.
+        // Tables whose rows are then in doubt (`unproven`) get a stored request, which copies them after the restart.
         if let Err(error) = self.require_allowed(&changes.steps, &migration) {
             changes.include_optional();
             return self.notes.request_copies(&changes.unproven).await.map_or_else(source_error, |()| error);
@@ -79,9 +83,11 @@ impl Migrator {
         let explained = async {
             let mut unproven = self.require_optional_steps(version, &reason).await?;
             let is_duplicate = failure.is(&SqlState::UNIQUE_VIOLATION);
-            // The backlog of a migration may need something that the source no longer has.
+            // A migration gives the target the source's present keys, NOT NULLs, types and partitions. Changes from
+            // before the DDL may not fit those, such as a duplicate that was deleted before a key was added. All but
+            // the key fail without a constraint name. The job adds no CHECK to a table, so that is the operator's.
             let may_be_outdated = version.migration.is_some() && (is_duplicate || error.constraint().is_none());
-            // A copy replaces the backlog, and so may cure the error. A second copy helps only if a type has changed.
+            // A copy skips those old changes. A second copy helps only if a type has changed.
             match self.relaxation(version, error).await? {
                 Some(sql) if is_copied(version) || !may_be_outdated => {
                     let hint = format!("If something else has written to the table, {COPY_COMMAND}. ");
@@ -91,6 +97,8 @@ impl Migrator {
                 None if is_copied(version) && !self.has_newer_types(version).await? => Ok(SinkError::unusable(
                     format!("{reason}. Alter the target so that it takes the row, and restart the job"),
                 )),
+                // The table was not copied, and the row may be outdated or there is no constraint to drop, as for an
+                // invalid value. Or it was copied, there is no constraint to drop, and a type has changed since.
                 _ => {
                     unproven.insert(version.oid, reason.clone());
                     Ok(self.copy_and_retry(&unproven).await)
@@ -100,13 +108,16 @@ impl Migrator {
         explained.await.unwrap_or_else(|error| error)
     }
 
-    /// Whether a type has changed since the snapshot. Even there, a value prints with its type's present definition.
+    /// Whether a type has changed since the copy's snapshot. A query in an old snapshot still prints values with the
+    /// type's present definition, so a copied row can have a renamed enum label that the target lacks.
     async fn has_newer_types(&self, version: &TableSchema) -> Result<bool, SinkError> {
         let Some(migration) = &version.migration else { return Ok(false) };
         Ok(self.mirrored.catalog().await?.types != migration.current.types)
     }
 
-    /// Fails if the job has left out statements, as for a missing partition. Otherwise returns the tables to copy.
+    /// Without `follow_schema`, the job skips `Need::Optional` statements, such as one that adds a partition. If it has
+    /// skipped any, they may explain the rejected row: this requests the copies that they need, and fails with the
+    /// statements for an operator. Otherwise it returns the tables to copy, as reasons by source OID.
     async fn require_optional_steps(
         &self,
         version: &TableSchema,

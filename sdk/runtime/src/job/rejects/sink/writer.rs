@@ -46,7 +46,7 @@ fn of_letters(error: SinkError) -> SinkError {
 
 /// For a failed write of held letters inside `pre_commit`. The runtime repeats `pre_commit` after a determinate error,
 /// but that write cannot be repeated, so the error becomes indeterminate and ends the transaction. A record index is
-/// removed, because it counts letters and not inputs.
+/// removed, because it counts letters. Unlike in `stage`, there is no current batch in which to name a record instead.
 fn ends_transaction(error: SinkError) -> SinkError {
     match error {
         SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },
@@ -54,7 +54,8 @@ fn ends_transaction(error: SinkError) -> SinkError {
     }
 }
 
-/// The commit record is the output sink's.
+/// The context for the dead-letter sink. Only the output sink stores `record`, the commit record, in its transaction.
+/// `is_single_batch` promises that `pre_commit` follows at once, and is only passed on to the output sink.
 fn for_letters(txn: &TxnContext) -> TxnContext {
     TxnContext { record: None, is_single_batch: false, ..txn.clone() }
 }
@@ -91,7 +92,8 @@ pub(super) struct Writer {
     items: ItemType,
     batch: Parts,
     /// In a direct commit, which the output's own transaction decides, letters wait here for `pre_commit`. Their sink
-    /// may have to wait for a connection to the same database, and only a flushed transaction gives way to that.
+    /// may need a connection that this transaction blocks, as in a paused pooler. The PostgreSQL output sink ends that
+    /// deadlock with a rollback (its `stall.rs`), but watches for it only after its own `pre_commit`.
     held: Option<Held>,
     /// The open transaction has dead letters, held or written.
     has_letters: bool,
@@ -164,10 +166,13 @@ impl Writer {
         call: Call<'_>,
     ) -> Result<Result<(), SinkError>, SinkError> {
         let batch = &mut self.batch;
+        // The program marked this input with `never_reject`, so the job stops even if it has a dead-letter sink.
         if let Some(letter) = batch.letters.iter().find(|letter| letter.details.is_forbidden) {
             return Err(SinkError::unusable(letter.why_forbidden()));
         }
         let first_letter = batch.indexes.first().copied();
+        // Without a dead-letter sink, a letter rejects the batch, unless `skip` has marked it `is_dropped`. That flag
+        // is never set in a job with such a sink, so the code below writes all letters.
         let mut kept = batch.letters.iter().zip(&batch.indexes).filter(|(letter, _)| !letter.details.is_dropped);
         if let (None, Some((letter, index))) = (&self.letters, kept.next()) {
             return Ok(Err(unreadable(letter).at_record(*index)));
@@ -175,7 +180,8 @@ impl Writer {
         let written = if batch.outputs.is_empty() && first_letter.is_some() {
             Ok(Ok(()))
         } else if let Call::Try(rejected) = call {
-            // The letters of rejected records are staged later, so none in this batch may follow an output.
+            // A record that the sink leaves out becomes a letter in a later call. In [output, letter], that would put
+            // the two letters out of input order. So the sink gets the list only if all letters precede all outputs.
             let letters = batch.indexes.len();
             let are_letters_first = batch.indexes.last().is_none_or(|last| last + 1 == letters);
             let mut rejected = rejected.filter(|_| are_letters_first);
@@ -202,6 +208,7 @@ impl Writer {
             held.letters.append(&mut stored);
             return Ok(Ok(()));
         }
+        // The error's own index counts letters, so it is replaced with the batch index of the first letter.
         write_letters(writer, txn, handle, &mut stored).await.map(Ok).map_err(|error| error.at_record(index))
     }
 }
@@ -225,6 +232,7 @@ impl DynWriter for Writer {
         handle: &mut Handle,
         records: &mut Batch,
     ) -> Result<(), SinkError> {
+        // The source has encoded these records in the output sink's format. They have no letters, and cannot be split.
         if records.blocks().is_some() {
             return self.output.write_borrowed(txn, &mut handle.typed_mut::<JobHandle>().output, records).await;
         }
@@ -241,6 +249,7 @@ impl DynWriter for Writer {
 
     fn accepts_all(&mut self, records: &mut Batch) -> bool {
         (self.items.split)(records, &mut self.batch);
+        // Also true if no such sink is needed. `false` rejects nothing: the caller then uses `check_record` on each.
         let has_letter_sink = self.letters.is_some() || self.batch.letters.is_empty();
         let accepts = has_letter_sink && self.output.accepts_all(&mut self.batch.outputs);
         (self.items.join)(&mut self.batch, records);
@@ -287,6 +296,7 @@ impl DynWriter for Writer {
         }
         let (Some(writer), txn) = (&mut self.letters, &for_letters(txn)) else { return Ok(()) };
         if let Some(mut held) = self.held.as_mut().map(std::mem::take).filter(|held| !held.letters.is_empty()) {
+            // The output's transaction is open. The flag makes a `Direct` sink skip a read that could wait for it.
             let beside = TxnContext { is_beside_decider: true, ..txn.clone() };
             write_letters(writer, &beside, handle, &mut held.letters).await.map_err(ends_transaction)?;
         }

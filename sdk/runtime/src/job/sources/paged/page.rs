@@ -27,8 +27,9 @@ pub struct Page<R, C = String> {
 impl<R, C> Page<R, C> {
     /// `next` is the cursor after these records.
     ///
-    /// For a last page without one, pass `None`. An empty string and the page's own cursor mean the same. The source
+    /// For a last page without one, pass `None`. An empty string and the page's own cursor also mark one. The source
     /// later fetches that page again, checks that it starts with the same records, and reads those that were added.
+    /// A page with its own cursor that ends like the page before can stop the job, as a sign of an ignored cursor.
     ///
     /// In a stream, a page without a cursor commits together with the next page that has one.
     pub fn new(records: Vec<R>, next: impl Into<Option<C>>) -> Self {
@@ -51,13 +52,15 @@ impl<R, C> Page<R, C> {
 /// The position of a [`PagedSource`](super::PagedSource).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PagedPosition<C = String> {
+    // At a new cursor, `read` is 0, and `digest` and `whole` describe the previous page's last record, if any.
+    // In a last page, `read` is above 0, `digest` covers those records, and `whole` is left over and unused.
     version: VersionUpTo<2>,
     pub(super) cursor: Option<C>,
     /// The records that were read of the page at `cursor`, which had no next cursor then.
     pub(super) read: usize,
     /// Identifies those records, or else the record before the cursor. It is 0 if that is unknown.
     digest: u64,
-    /// Only with `skip_seen`. It then replaces the two fields above.
+    /// The ids for `skip_seen`. Unless it is empty, it alone decides what is new; `read` and `digest` are still kept.
     #[serde(default, skip_serializing_if = "Seen::is_empty")]
     pub(super) seen: Seen,
     /// Identifies the whole record before the cursor, if `digest` has only its id.
@@ -136,6 +139,9 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         }
     }
 
+    /// The position after `page`, which was fetched at this cursor, and which of its records are new. `follows` means
+    /// that the source polls for later records. Fails if the records that were read have changed, if the request seems
+    /// to ignore the cursor, if pages overlap under `Repeats::Stop`, or if `has_more(true)` lacks a new cursor.
     pub(super) fn after<R: Serialize>(
         &self,
         page: &Page<R, C>,
@@ -148,6 +154,8 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         let has_same_end = self.read == 0 && self.digest != 0 && digest_of_last(page, identify) == self.digest;
         // An API that includes its cursor returns only that record once it has no others.
         let is_caught_up = repeats == Repeats::AreDropped && overlap == 1;
+        // A request that ignores the cursor gets the previous page again, with the cursor that led here. `None` and an
+        // empty string are no such sign, so `repeats` alone decides about their overlap.
         if page.next.is_some() && page.next == self.cursor && has_same_end && !is_caught_up {
             return Err(Cause::new(format!(
                 "{} ends with the same record and cursor as the page before it; check that the request passes the \
@@ -226,7 +234,9 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         if self.read > 0 || self.digest == 0 {
             return self.read;
         }
-        // Beyond this cursor, an equal id could be that of a later edit.
+        // `skip_seen` was just turned on, and only the previous page's last record is known. A page that returns its
+        // own cursor has not moved past that record, so its id is enough. With any other `next`, even `None` or an
+        // empty string, an equal id could be a later edit, so the whole content must match.
         if page.next != self.cursor {
             return self.overlap(page);
         }
@@ -265,6 +275,8 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
                 self.page()
             ))),
             (None, _) => {
+                // A last page: keep the cursor, and count all its records as read. `after_unseen` fills `seen` again,
+                // so clearing it only drops the ids of a job that has stopped using `skip_seen`.
                 let end = Self { seen: Seen::new(), ..self.within(&page.records, usize::MAX, identify) };
                 Ok(Outcome { end, has_more: false, is_new, is_repeated: false })
             }
