@@ -209,7 +209,7 @@ async fn freeing_space_keeps_the_unread_messages_of_the_lane_that_starts_the_str
     let cut = topic.log().bounds().await.unwrap().next;
     assert_eq!(cut.as_u64(), 2);
     let handle = stage(&topic, &txn(1), &["unread"]).await;
-    commit(&topic, &txn(1), &handle).await;
+    assert_eq!(commit(&topic, &txn(1), &handle).await, Committed::Now);
 
     topic.log().reclaim(Some(cut)).await.unwrap();
     let mut reader = topic.reader().until_end();
