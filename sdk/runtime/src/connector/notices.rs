@@ -13,7 +13,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Warnings for both the log and a job's [summary](crate::job::Summary::notices). Clones share them.
 ///
-/// A source gets the job's from [`Runner::notices`](crate::job::Runner::notices). A sink passes its own to
+/// A source gets the job's from [`Runner::notices`](crate::spi::Runner::notices). A sink passes its own to
 /// [`Capabilities::notices`](super::CapabilitiesExt::notices).
 #[derive(Debug, Clone, Default)]
 pub struct Notices {

@@ -96,7 +96,7 @@ impl OwnFiles {
         })
     }
 
-    /// See [`Capabilities::text_columns`]. A sink that cannot tell has none, and reports its own error later.
+    /// The columns that the sink stores as text. A sink that cannot tell has none, and reports its own error later.
     pub async fn sink_text_columns(&self) -> Result<Vec<String>, Cause> {
         match self.sink.text_columns().await {
             Err(SinkError::Retry { cause, .. }) => Err(Cause::temporary(cause)),

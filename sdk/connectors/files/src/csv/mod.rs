@@ -261,7 +261,8 @@ impl<T> CsvSource<T> {
         self
     }
 
-    /// Sets the record size limit, excluding the final line end; at least 1. Default: [`DEFAULT_MAX_RECORD_BYTES`].
+    /// Sets the record size limit, excluding the final line end; at least 1. Default:
+    /// [`DEFAULT_MAX_RECORD_BYTES`](crate::DEFAULT_MAX_RECORD_BYTES).
     ///
     /// A longer line without quotes is a bad row. Any other oversize record stops the source.
     #[must_use]
@@ -270,7 +271,8 @@ impl<T> CsvSource<T> {
         self
     }
 
-    /// Sets how many lines a record may span before the source stops. Default: [`DEFAULT_MAX_RECORD_LINES`].
+    /// Sets how many lines a record may span before the source stops. Default:
+    /// [`DEFAULT_MAX_RECORD_LINES`](crate::DEFAULT_MAX_RECORD_LINES).
     ///
     /// The minimum, 1, declares that no field contains a line break. An unmatched quote is then only a bad row.
     #[must_use]

@@ -117,7 +117,7 @@ pub trait WriterRecordHooks: SinkWriter {
     }
 
     /// Removes the batch that the preceding [`try_write`](Self::try_write) staged, because another member of a
-    /// [`Composite`](crate::sinks::composite::Composite) rejected its part. It is called only if the writer declares
+    /// [`Composite`](crate::composite::Composite) rejected its part. It is called only if the writer declares
     /// [`can_undo`](WriterCapabilities::can_undo).
     ///
     /// # Errors
