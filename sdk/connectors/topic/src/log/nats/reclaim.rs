@@ -84,7 +84,7 @@ impl NatsLog {
             // `base` is the lane's last frame before the cut. The purge removes the frames before it.
             let Some(base) = self.last_frame(name, Some(cut.min(head.next()))).await? else { continue };
             self.write_note(&Note::Base { at: base.at, fence: lane.state.fence() }).await?;
-            // With a `seq` of 1, NATS would purge the whole lane.
+            // Nothing precedes position 1, and some releases of NATS take that `seq` to mean all messages.
             if base.at.as_u64() > 1 {
                 self.api.call_stream("PURGE", &json!({"filter": base.subject, "seq": base.at})).await?;
             }
