@@ -12,7 +12,7 @@ use super::{
     copy_text,
     layout::{Cell, Layout},
     record::{Commit, Text},
-    repair::Redo,
+    span::Redo,
     wire::malformed,
 };
 

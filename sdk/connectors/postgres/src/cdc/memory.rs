@@ -13,8 +13,8 @@ use super::{
     Lsn,
     catalog::Catalog,
     migration::Migration,
-    repair::{Doubts, Span},
     snapshot::Snapshot,
+    span::{Doubts, Span},
     task::Task,
 };
 use crate::sink::mirror::{Notes, Request};

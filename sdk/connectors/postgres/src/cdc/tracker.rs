@@ -25,9 +25,9 @@ use super::{
     memory::Memory,
     publication::{Control, query_json},
     record::Commit,
-    repair::{self, Redo, Span},
     review::{Baseline, Finding, Kind, Review},
     settings::Settings,
+    span::{self, Redo, Span},
     tokens,
 };
 
@@ -192,7 +192,7 @@ impl Tracker {
             }
             let review =
                 Review { baseline: &self.baseline, catalog: &read.catalog, can_copy: self.settings.copies_tables };
-            let findings = repair::findings(&self.control, &self.settings, &review).await?;
+            let findings = span::findings(&self.control, &self.settings, &review).await?;
             let (suspects, mut stops): (Vec<_>, Vec<_>) =
                 findings.into_iter().partition(|finding| finding.kind == Kind::NewFile);
             // A rehearsal only looks for the change that `accept` must pass, and a copy needs no `accept`.

@@ -16,10 +16,10 @@ use ratified_runtime::{
 };
 
 use super::{
-    displaced::Displaced,
     handle::Staging,
     keyed::{Contention, Dropped},
     names::SinkId,
+    replaced::Displaced,
     table::Table,
 };
 use crate::database::{Database, qualified};

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use ratified_runtime::{Cause, ClientName, SinkError, TxnContext, spi::CauseExt as _};
 use tokio_postgres::types::Type;
 
-pub(super) use super::displaced::Displaced;
+pub(super) use super::replaced::Displaced;
 use super::{
     config::Settings,
     connect::Connected,

@@ -11,7 +11,6 @@
 //! * A *mirror* is the sink that copies captured tables. It has no fixed list of tables.
 
 mod binary;
-mod blame;
 mod builder;
 mod catalog;
 mod claims;
@@ -24,8 +23,8 @@ mod control;
 mod copy;
 mod definition;
 mod direct;
-mod displaced;
 mod encode;
+mod fault;
 mod fence;
 mod fitness;
 mod handle;
@@ -42,6 +41,7 @@ mod notes;
 mod order;
 mod pool;
 mod record;
+mod replaced;
 mod row;
 mod seen;
 mod services;
@@ -303,7 +303,7 @@ impl config::MirrorHooks for mirror::Mirrored {
         mirror::check_target(settings, self).await
     }
 
-    async fn keep_losses(&self, tables: &mut Vec<displaced::Displaced>, settings: &Settings) -> Result<(), SinkError> {
+    async fn keep_losses(&self, tables: &mut Vec<replaced::Displaced>, settings: &Settings) -> Result<(), SinkError> {
         mirror::keep_losses(tables, settings, self).await
     }
 }

@@ -7,11 +7,11 @@
 use ratified_runtime::{SinkError, spi::Shape};
 
 use super::{
-    blame::ends_the_transaction,
     columns::{Column, list},
     config::Settings,
     connect::{COMMITTER, connect},
     encode::Problem,
+    fault::ends_the_transaction,
     table::MAX_COLUMNS,
 };
 use crate::database::{checked_name, identifier};

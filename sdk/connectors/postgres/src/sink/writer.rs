@@ -10,9 +10,8 @@ use ratified_runtime::{
 };
 use tokio::time::Instant;
 
-pub(super) use super::blame::ends_the_transaction;
+pub(super) use super::fault::ends_the_transaction;
 use super::{
-    blame::Fault,
     catalog::Fingerprint,
     config::{PostgresStep, Settings},
     connect::{Connected, WRITER, connect},
@@ -20,6 +19,7 @@ use super::{
     copy::Line,
     direct,
     encode::{Encoder, Mapping},
+    fault::Fault,
     handle::{Method, PostgresHandle, Staging},
     identity::FilledTables,
     keyed::remembering,

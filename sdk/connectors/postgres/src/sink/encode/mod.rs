@@ -16,9 +16,9 @@ use serde::Serialize;
 pub(super) use self::value::Problem;
 use self::{fields::Fields, layouts::Layouts};
 use super::{
-    blame::Fault,
     columns::Column,
     config::Settings,
+    fault::Fault,
     new_columns::NewFields,
     row::{CopyRow, PgRecord, RowError},
     table::{Mode, Table},

@@ -7,7 +7,7 @@ use tokio_postgres::{Row, error::SqlState, types::FromSqlOwned};
 
 use super::{
     Comparison, MirrorSink, Verification,
-    carry::carry_jobs,
+    jobs::carry_jobs,
     settings::{connect_aside, target_error},
 };
 use crate::{

@@ -4,17 +4,17 @@
 //!   changes that follow DDL, and can include a *copy*, which replaces a table's rows from a new snapshot.
 //! * The *history* is the source's definitions as of the last commit. A *version* is the `TableSchema` of a change.
 
-mod carry;
 mod cutover;
+mod jobs;
 mod migrate;
 mod model;
 mod net;
 mod notes;
-mod plan;
 mod reconcile;
 mod remedy;
 mod settings;
 mod statements;
+mod table_writer;
 mod target;
 mod verify;
 mod writer;

@@ -13,7 +13,7 @@ use ratified_runtime::{
     spi::{Current, Stage, WriterHooks, WriterRecordHooks},
 };
 
-use super::{migrate::Migrator, plan::Plan, settings::act_as_replica, target};
+use super::{migrate::Migrator, settings::act_as_replica, table_writer::Plan, target};
 use crate::{
     cdc::{Change, Operation, TableSchema, migration::Migration},
     sink::{

@@ -19,9 +19,9 @@ use crate::{
     database::{Failure, Session, value_at},
     sink::{
         binary::{Array, Wire},
-        blame::Fault,
         columns::Column,
         encode::Encoder,
+        fault::Fault,
         keyed::{self, Index},
         table::Table,
         targets::Target,

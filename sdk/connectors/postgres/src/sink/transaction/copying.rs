@@ -9,8 +9,8 @@ use crate::{
     database::Failure,
     sink::{
         binary::{self, Wire},
-        blame::Fault,
         config::PostgresStep,
+        fault::Fault,
         targets::Target,
     },
 };

@@ -9,8 +9,8 @@ use super::{
 use crate::{
     database::Failure,
     sink::{
-        blame::{Classify, Fault},
         config::PostgresStep,
+        fault::{Classify, Fault},
         keyed::locks,
         targets::Target,
     },

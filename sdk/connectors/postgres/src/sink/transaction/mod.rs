@@ -25,7 +25,6 @@ pub(super) use self::{
 };
 use super::{
     binary::Wire,
-    blame::Fault,
     catalog::Fingerprint,
     commit,
     config::{PostgresStep, Settings},
@@ -33,6 +32,7 @@ use super::{
     copy::{Line, Sent},
     direct,
     encode::Encoder,
+    fault::Fault,
     handle::{Method, Staging},
     identity::FilledTables,
     keyed::locks,

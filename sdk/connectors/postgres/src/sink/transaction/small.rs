@@ -10,7 +10,7 @@ use super::{Transaction, statements::Statements};
 use crate::{
     database::{Failure, pipeline},
     sink::{
-        blame::Fault, catalog::Fingerprint, config::PostgresStep, encode::Encoder, handle::Method,
+        catalog::Fingerprint, config::PostgresStep, encode::Encoder, fault::Fault, handle::Method,
         identity::FilledTables, keyed::locks,
     },
 };

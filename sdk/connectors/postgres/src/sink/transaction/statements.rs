@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ratified_runtime::SinkError;
 
-use crate::sink::{blame::Fault, config::Settings, keyed::Audit, targets::Target, text};
+use crate::sink::{config::Settings, fault::Fault, keyed::Audit, targets::Target, text};
 
 /// A statement whose row count shows whether a trigger has skipped rows.
 struct Audited<'a> {

@@ -23,9 +23,9 @@ use super::{
 use crate::{
     database::Failure,
     sink::{
-        blame::Fault,
         config::PostgresStep,
         encode::Encoder,
+        fault::Fault,
         ledger::{self, Part, Span},
         targets::Target,
         text,
