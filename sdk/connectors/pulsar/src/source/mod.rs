@@ -8,11 +8,11 @@ mod job;
 mod lag;
 mod moves;
 mod partition;
-mod place;
 mod position;
 mod reading;
 mod record;
 mod schemas;
+mod subscription;
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ pub use self::{
     record::{PulsarEvent, PulsarRecord},
 };
 use self::{
-    place::Place,
+    subscription::Place,
     reading::Reading,
     record::Received,
     schemas::{Schemas, json, typed},

@@ -7,7 +7,7 @@ use ratified_runtime::job::{Relocate, Relocation};
 use serde_json::Value;
 
 use super::{
-    place::Place,
+    subscription::Place,
     position::{Cursor, PulsarPosition},
 };
 use crate::{

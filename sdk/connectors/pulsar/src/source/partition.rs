@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::{
     chunks::Chunks,
-    place::{EXPIRED, PLAIN, Place, SEAL, UNCLAIMED},
+    subscription::{EXPIRED, PLAIN, Place, SEAL, UNCLAIMED},
     position::{Cursor, State},
 };
 use crate::{

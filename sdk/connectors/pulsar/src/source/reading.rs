@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     partition::Partition,
-    place::Place,
+    subscription::Place,
     position::{Cursor, State},
     record::Received,
 };
