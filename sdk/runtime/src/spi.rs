@@ -6,7 +6,7 @@
 #[cfg(feature = "cli")]
 pub use crate::job::commands::ChangeFlags;
 #[cfg(feature = "simulation")]
-pub use crate::{api::connection::transport, commit::decide, pending::inspect};
+pub use crate::{api::connection::transport, commit::rules, pending::inspect};
 pub use crate::{
     api::{
         AuditStart, Backup, BackupError, DryRun, EventQuery, ParticipantQuery, StuckQuery, Tracer,

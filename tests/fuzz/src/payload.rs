@@ -4,7 +4,7 @@
 //! to a direct commit, in which the sink's own commit decides the outcome, and it names that sink.
 
 use ratified_protocol::{EndReason, LastCommitted, Payload, WallTime, deciding_sink, describe_position};
-use ratified_runtime::spi::decide::Progress;
+use ratified_runtime::spi::rules::Progress;
 
 /// Checks that both readers agree on whether a sink decides the transaction. Otherwise the runtime would abort a direct
 /// commit without checking its outcome in the sink.

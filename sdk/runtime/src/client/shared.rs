@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use super::{LastCommit, TxnError, fatal_errors, pending_file::PendingFile};
 use crate::{
     api::CoordinatorApi,
-    commit::{OwnedTask, decide::newest_known_id},
+    commit::{OwnedTask, rules::newest_known_id},
     error::ApiError,
     ids::IdSource,
 };

@@ -102,8 +102,6 @@ mod takeover;
 mod task;
 mod write;
 
-#[cfg_attr(not(feature = "simulation"), allow(unreachable_pub, reason = "public only for simulations"))]
-pub use self::rules as decide;
 pub(crate) use self::{
     destination::until_sink_settles,
     error::{Conflict, Loss, WriterCall},

@@ -9,7 +9,7 @@
 //! | [`operator`] | An operator who resolves transactions, retires participants and forgets clients | |
 //! | [`random_client`] | A client that sends any request in any order | `r0`, `r1` |
 //!
-//! The jobs take their decisions from the SDK's real `runtime::decide`, and simulate only the I/O around it. All actors
+//! The jobs take their decisions from the SDK's real `spi::rules`, and simulate only the I/O around it. All actors
 //! build their requests with `requests.rs` and send them through `rpc.rs`.
 
 pub mod check_back_group;

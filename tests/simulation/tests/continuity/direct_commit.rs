@@ -17,7 +17,7 @@
 //! outcomes. Stateright explores every order of these events.
 
 use ratified_protocol::{Outcome, TxnState};
-use ratified_runtime::spi::decide::{Settlement, settlement};
+use ratified_runtime::spi::rules::{Settlement, settlement};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 const OWNERS: usize = 3;

@@ -10,7 +10,7 @@
 //! 4. It commits the checkpoint's transactions, and aborts those that were prepared after the checkpoint.
 //! 5. It removes the staged rows of aborted transactions.
 //!
-//! The SDK's real `runtime::decide` makes the decisions, and this file simulates the I/O. Each `has_defect` branch is a
+//! The SDK's real `spi::rules` makes the decisions, and this file simulates the I/O. Each `has_defect` branch is a
 //! planted defect that the simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 use std::{collections::BTreeMap, rc::Rc};
@@ -23,7 +23,7 @@ use ratified_runtime::{
     Lost, LostPolicy, RuntimeError,
     spi::{
         Slot,
-        decide::{
+        rules::{
             ClientProgress, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, OwnedClient, PreparedTxnOrigin,
             RecoveryInput, RecoveryRules, RecoveryStep, StagedDataAction, check_restore, check_sink, clients_to_open,
             filter_sink_client, interpret_abort, interpret_client_response, interpret_lookup, newest_known_id, plan,

@@ -10,7 +10,7 @@
 //! 3. When the checkpoint completes, a third task, the committer, finishes each transaction that was prepared for this
 //!    or an earlier checkpoint. It commits at the coordinator, commits in the sink, and acknowledges the outcome.
 //!
-//! The SDK's real `runtime::decide` makes the decisions, and this file simulates the I/O. Each `has_defect` branch is a
+//! The SDK's real `spi::rules` makes the decisions, and this file simulates the I/O. Each `has_defect` branch is a
 //! planted defect that the simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 use std::{
@@ -23,7 +23,7 @@ use ratified_core::TxnCall;
 use ratified_protocol::{BeginRequest, CheckpointId, ClientName, Epoch, EpochRequest, Incarnation, Outcome, TxnId};
 use ratified_runtime::{
     Barrier, RuntimeError, SinkName, UnnamedPolicy, Worker as WorkerAssignment,
-    spi::decide::{
+    spi::rules::{
         Barriers, CommitStep, KeepAliveResult, RUN_LABEL, RecoveryRules, SnapshotShare, UnclaimedTxnAction,
         UnfinishedCommits, interpret_ack, interpret_keep_alive, interpret_txn_response, unclaimed_txn_action,
     },

@@ -29,7 +29,7 @@ use ratified_core::TxnCall;
 use ratified_protocol::{CommitRequest, Epoch, OpenResponse, Outcome, Payload, TxnId, TxnState, deciding_sink};
 use ratified_runtime::{
     RuntimeError,
-    spi::decide::{Settlement, interpret_txn_response, settlement},
+    spi::rules::{Settlement, interpret_txn_response, settlement},
 };
 
 use super::StopReason;

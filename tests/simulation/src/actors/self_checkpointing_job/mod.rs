@@ -12,7 +12,7 @@
 //! In some runs, a job also writes to a database, the [`Destination`], whose own commit then decides each outcome.
 //! [`direct_commit`] replaces step 4 for such a job.
 //!
-//! The SDK's real `runtime::decide` makes the decisions, and this file simulates the I/O. Each `has_defect` branch is a
+//! The SDK's real `spi::rules` makes the decisions, and this file simulates the I/O. Each `has_defect` branch is a
 //! planted defect that the simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 pub mod direct_commit;
@@ -28,7 +28,7 @@ use ratified_runtime::{
     RuntimeError,
     spi::{
         Slot,
-        decide::{
+        rules::{
             Acked, CommitStep, OwnedClient, Progress, RecoveryInput, RecoveryRules, RecoveryStep, check_sink,
             interpret_abort, interpret_ack, interpret_client_response, interpret_txn_response, newest_known_id, plan,
             unfinished_states,
