@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
-pub(crate) const MAX_ROUNDS: u32 = 16;
+use ratified_runtime::spi::RetryDelays;
 
+pub(crate) const MAX_ROUNDS: u32 = 16;
+const MAX_DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10), longest: Duration::from_millis(1280) };
+
+/// Sleeps for a random part of this round's delay, so that competing writers do not retry in step.
 pub(crate) async fn back_off(round: u32) {
-    tokio::time::sleep(Duration::from_millis(rand::random_range(0..=10 << round.min(7)))).await;
+    let delay = MAX_DELAYS.without_jitter(round).mul_f64(rand::random::<f64>());
+    tokio::time::sleep(delay).await;
 }
