@@ -5,6 +5,7 @@
 //! 3. [`Config::check`] validates combinations of keys.
 
 mod endpoint;
+mod error;
 mod etcd;
 mod keys;
 mod postgres;
@@ -16,12 +17,13 @@ mod values;
 use std::{net::SocketAddr, path::PathBuf};
 
 pub use endpoint::{Endpoint, EndpointError};
+pub use error::ConfigError;
 pub use etcd::EtcdConfig;
 pub use postgres::PostgresConfig;
 use ratified_core::Limits;
-use ratified_protocol::{ConfigResponse, looks_like_url};
+use ratified_protocol::looks_like_url;
 pub use server_name::{ServerName, ServerNameError};
-pub use sources::{ConfigError, Sources};
+pub use sources::Sources;
 pub use tls::{ClientAuth, TlsVersion};
 
 /// The effective configuration.
@@ -280,23 +282,6 @@ impl Config {
         Ok(())
     }
 
-    /// Returns warnings about settings that are ignored because they belong to another kind of store.
-    pub fn warnings(&self) -> Vec<String> {
-        let store = self.store.as_str();
-        let consequence = if self.uses_data_dir() { ": this coordinator shares no state with others" } else { "" };
-        let mut warnings = Vec::new();
-        for (other, changed_keys) in keys::changed_keys_by_store(self) {
-            if other != store && !changed_keys.is_empty() {
-                let ignored = changed_keys.join(", ");
-                warnings.push(format!(
-                    "ignoring {ignored} because store is {store:?}{consequence}; set store = {other:?} or remove \
-                     these settings"
-                ));
-            }
-        }
-        warnings
-    }
-
     /// Returns whether the coordinator listens on a non-loopback address with TLS or authentication disabled.
     pub(crate) fn is_exposed(&self) -> bool {
         self.insecure_listener().is_some()
@@ -334,16 +319,5 @@ impl Config {
             0 => (self.max_reading_bytes / 2).max(self.max_batch_body_bytes),
             configured => configured,
         }
-    }
-
-    /// Returns every key and its value, for the HTTP API.
-    pub(crate) fn to_response(&self) -> ConfigResponse {
-        let defaults = Self::default();
-        ConfigResponse::new(keys::all().map(|key| key.to_item(self, &defaults)).collect())
-    }
-
-    /// Returns the configuration as a TOML file. A comment above each key gives its purpose and its accepted values.
-    pub fn describe(&self) -> String {
-        keys::all().map(|key| key.to_toml(self)).collect()
     }
 }

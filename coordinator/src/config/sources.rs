@@ -1,69 +1,18 @@
 //! Builds a [`Config`] from a TOML file, environment variables and flags. An error names the source of the bad value.
 
-use std::{ffi::OsString, fmt, path::PathBuf};
+use std::{ffi::OsString, path::PathBuf};
 
 use ratified_protocol::masked_setting;
-use thiserror::Error;
 use toml::Table;
 
 use super::{
     Config,
+    error::{ConfigError, Origin},
     keys::{self, Key},
 };
 
 /// An environment variable that sets a key consists of this prefix and the key in upper case.
 const ENV_PREFIX: &str = "RATIFIED_";
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Origin {
-    File(PathBuf),
-    /// The environment variable with this name.
-    Environment(String),
-    Flag,
-    /// No single source: the error was found after all sources were combined.
-    Combination,
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path) => write!(f, "{}: ", path.display()),
-            Self::Environment(variable) => write!(f, "environment variable {variable}: "),
-            Self::Flag => f.write_str("flag: "),
-            Self::Combination => Ok(()),
-        }
-    }
-}
-
-/// An invalid configuration. The message names the source, the key and the accepted values.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{origin}{key}: {problem}")]
-pub struct ConfigError {
-    origin: Origin,
-    key: String,
-    problem: String,
-}
-
-impl ConfigError {
-    fn new(origin: Origin, key: impl Into<String>, problem: impl Into<String>) -> Self {
-        Self { origin, key: key.into(), problem: problem.into() }
-    }
-
-    /// Creates the error for a key that is invalid given the rest of the configuration.
-    pub(super) fn invalid_combination(key: &str, problem: String) -> Self {
-        Self::new(Origin::Combination, key, problem)
-    }
-
-    /// Creates the error for a value that fails when it is used, such as the path of an unreadable file.
-    pub(crate) fn unusable_value(key: &str, problem: String) -> Self {
-        Self::new(Origin::Combination, key, problem)
-    }
-
-    /// Returns the offending key.
-    pub fn key(&self) -> &str {
-        &self.key
-    }
-}
 
 /// The sources of a configuration. Flags override the environment, which overrides the file.
 #[derive(Debug, Clone, Default)]

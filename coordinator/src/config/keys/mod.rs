@@ -4,7 +4,7 @@
 
 use std::{ffi::OsStr, net::SocketAddr, path::PathBuf};
 
-use ratified_protocol::{ConfigItem, masked_setting};
+use ratified_protocol::{ConfigItem, ConfigResponse, masked_setting};
 use toml::Value;
 
 use super::{
@@ -118,12 +118,42 @@ pub(super) fn all() -> impl Iterator<Item = &'static Key> {
 }
 
 /// Returns the name of each store that has its own keys, with those of its keys that differ from their defaults.
-pub(super) fn changed_keys_by_store(config: &Config) -> [(&'static str, Vec<&'static str>); 2] {
+fn changed_keys_by_store(config: &Config) -> [(&'static str, Vec<&'static str>); 2] {
     let defaults = Config::default();
     // The key `store` is listed among the etcd keys, but applies to every store.
     let is_changed = |key: &&Key| key.name != "store" && key.value(config) != key.value(&defaults);
     let changed = |keys: &'static [Key]| keys.iter().filter(is_changed).map(|key| key.name).collect();
     [("etcd", changed(etcd::ETCD_KEYS)), ("postgres", changed(postgres::POSTGRES_KEYS))]
+}
+
+impl Config {
+    /// Returns warnings about settings that are ignored because they belong to another kind of store.
+    pub fn warnings(&self) -> Vec<String> {
+        let store = self.store.as_str();
+        let consequence = if self.uses_data_dir() { ": this coordinator shares no state with others" } else { "" };
+        let mut warnings = Vec::new();
+        for (other, changed_keys) in changed_keys_by_store(self) {
+            if other != store && !changed_keys.is_empty() {
+                let ignored = changed_keys.join(", ");
+                warnings.push(format!(
+                    "ignoring {ignored} because store is {store:?}{consequence}; set store = {other:?} or remove \
+                     these settings"
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// Returns every key and its value, for the HTTP API.
+    pub(crate) fn to_response(&self) -> ConfigResponse {
+        let defaults = Self::default();
+        ConfigResponse::new(all().map(|key| key.to_item(self, &defaults)).collect())
+    }
+
+    /// Returns the configuration as a TOML file. A comment above each key gives its purpose and its accepted values.
+    pub fn describe(&self) -> String {
+        all().map(|key| key.to_toml(self)).collect()
+    }
 }
 
 impl Key {
@@ -207,7 +237,7 @@ impl Key {
     }
 
     /// Formats the key as a line of the configuration file, with its help text in a comment above.
-    pub(super) fn to_toml(&self, config: &Config) -> String {
+    fn to_toml(&self, config: &Config) -> String {
         let path = match &self.kind {
             Kind::Path { get, .. } => Some(get(config)),
             Kind::File { get, .. } => get(config).cloned(),
@@ -220,7 +250,7 @@ impl Key {
     }
 
     /// Returns the key's entry in the HTTP API's configuration response.
-    pub(super) fn to_item(&self, config: &Config, defaults: &Config) -> ConfigItem {
+    fn to_item(&self, config: &Config, defaults: &Config) -> ConfigItem {
         let value = self.value(config);
         let is_default = value == self.value(defaults);
         let value = serde_json::to_value(value).unwrap_or_default();

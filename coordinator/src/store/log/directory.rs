@@ -11,12 +11,9 @@ use std::{
 };
 
 use super::{
-    FIRST_SEGMENT_BYTES, files,
-    files::file_error,
+    files::{self, file_error},
     format::HEADER_BLOCK,
     identity::{FIRST_BATCH, Identity},
-    migration::{IMPORTING, IMPORTING_UNFINISHED, MOVED},
-    preallocator::NEXT,
     segment,
 };
 use crate::store::StoreError;
@@ -29,9 +26,19 @@ pub(super) const MARK: &str = "MARK";
 pub(super) const LOG: &str = "log";
 /// The temporary name, in [`LOG`], of the copy that recovery makes of the last segment.
 pub(super) const COPY: &str = "copy";
+/// The temporary name, in `LOG`, of the preallocated segment.
+pub(super) const NEXT: &str = "next";
 /// The file that a process locks while it uses the directory.
 pub(super) const LOCK: &str = "LOCK";
 const STORE_UNFINISHED: &str = "STORE.unfinished";
+/// The notice that the store has been migrated elsewhere.
+pub(super) const MOVED: &str = "MOVED";
+/// The notice that a migration into this directory is unfinished.
+pub(super) const IMPORTING: &str = "IMPORTING";
+/// The temporary name of [`IMPORTING`] while it is being written.
+const IMPORTING_UNFINISHED: &str = "IMPORTING.unfinished";
+/// The size of a store's first segment. Later ones double up to the configured size, so a small store stays small.
+pub(super) const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// The files that the store opens by name. They must be regular files, because opening a named pipe would block
 /// forever.
 const REGULAR_FILES: [&str; 6] = [STORE, MARK, LOCK, STORE_UNFINISHED, MOVED, IMPORTING];

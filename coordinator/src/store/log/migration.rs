@@ -17,19 +17,12 @@ use uuid::Uuid;
 
 use super::{
     EmbeddedOptions, EmbeddedStore,
-    directory::{self, DirContents, LOG, MARK, STORE},
+    directory::{self, DirContents, IMPORTING, LOG, MARK, MOVED, STORE},
     files::{self, file_error},
     identity::Identity,
     legacy, load,
 };
 use crate::store::{StoreError, Visit};
-
-/// The notice that the store has been migrated elsewhere.
-pub(super) const MOVED: &str = "MOVED";
-/// The notice that a migration into this directory is unfinished.
-pub(super) const IMPORTING: &str = "IMPORTING";
-/// The temporary name of [`IMPORTING`] while it is being written.
-pub(super) const IMPORTING_UNFINISHED: &str = "IMPORTING.unfinished";
 
 const UNFINISHED_IMPORT: &str =
     "a move into this directory is unfinished; rerun `ratifyd move --to-dir`, or remove this directory";

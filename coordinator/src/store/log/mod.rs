@@ -78,7 +78,7 @@ use uuid::Uuid;
 
 use self::{
     chain::{Chain, Key},
-    directory::{LOG, MARK},
+    directory::{FIRST_SEGMENT_BYTES, LOG, MARK, NEXT},
     files::file_error,
     format::{BatchPosition, HEADER_BLOCK, SECTOR, SegmentHeader},
     identity::Identity,
@@ -95,8 +95,6 @@ use super::{Batch, BatchLimits, Claim, Snapshot, Store, StoreError, StoreStatus,
 
 /// The format stores the number of changes in 32 bits. The byte limit is the largest configurable request body.
 const BATCH_LIMITS: BatchLimits = BatchLimits { changes: u32::MAX as usize, bytes: 1 << 30 };
-/// The size of a store's first segment. Later ones double up to the configured size, so a small store stays small.
-const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// Where and how the embedded store keeps its data.
 #[derive(Debug, Clone)]
@@ -235,12 +233,11 @@ impl Log {
     fn roll_segment(&mut self, first_batch: u64, batch_bytes: usize) -> Result<(), StoreError> {
         // 1. Take the preallocated file. Replace it with a larger one if the batch does not fit.
         let min_bytes = segment::min_bytes_for(batch_bytes);
-        let next_path = self.dir.path_of(preallocator::NEXT);
+        let next_path = self.dir.path_of(NEXT);
         let mut next = self.preallocator.take().map_err(file_error("allocate", &next_path))?;
         if next.bytes < min_bytes {
             // `|| false` means that the allocation is never cancelled.
-            let larger =
-                self.dir.create(preallocator::NEXT).and_then(|file| segment::allocate(file, min_bytes, || false));
+            let larger = self.dir.create(NEXT).and_then(|file| segment::allocate(file, min_bytes, || false));
             next.file = larger.map_err(file_error("allocate", &next_path))?;
             next.bytes = min_bytes;
         }
@@ -254,7 +251,7 @@ impl Log {
         let indeterminate = |error: io::Error| StoreError::indeterminate("beginning a segment", error);
         new_segment.append(&header_block).map_err(indeterminate)?;
         new_segment.file.sync_data().map_err(indeterminate)?;
-        self.dir.rename(preallocator::NEXT, &name).map_err(indeterminate)?;
+        self.dir.rename(NEXT, &name).map_err(indeterminate)?;
         self.dir.sync().map_err(indeterminate)?;
 
         // 3. Close the old segment. This comes last, because recovery takes an end record without a successor to mean

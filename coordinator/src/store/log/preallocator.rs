@@ -12,14 +12,12 @@ use std::{
     time::Duration,
 };
 
-use super::{locked_dir::Dir, segment};
+use super::{directory::NEXT, locked_dir::Dir, segment};
 use crate::store::StoreStatus;
 
 /// The `tracing` target. Operators filter by it, so it is fixed instead of derived from the module path.
 const LOG_TARGET: &str = "ratified_coordinator::store::log::ahead";
 
-/// The file name of the preallocated segment.
-pub(super) const NEXT: &str = "next";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A zero-filled, synced file that can become the next segment.
