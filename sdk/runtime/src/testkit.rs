@@ -34,6 +34,7 @@ mod cancel;
 mod claims;
 mod commit;
 mod direct;
+mod harness;
 mod kill;
 mod listing;
 pub(crate) mod memory;
@@ -47,13 +48,6 @@ mod stage;
 mod tests;
 mod trial;
 mod wrapper;
-
-use std::{error::Error, time::Duration};
-
-use async_trait::async_trait;
-use serde::{Serialize, de::DeserializeOwned};
-
-use crate::connector::TwoPhaseSink;
 
 pub(crate) use self::report::Verdict;
 pub use self::{
@@ -78,6 +72,7 @@ pub use self::{
         frozen_owner_cannot_commit_after_an_abort, invalid_record_is_rejected_before_decide,
         lost_response_is_settled_as_committed, open_transaction_blocks_no_check,
     },
+    harness::{HarnessError, KillHarness, Medium, SinkHarness},
     kill::{
         a_new_process_keeps_earlier_output, killed_abort_can_be_completed, killed_commit_publishes_once,
         killed_direct_commit_is_settled, killed_staging_publishes_nothing, prepared_data_survives_a_kill,
@@ -100,114 +95,8 @@ pub use self::{
     wrapper::wrapper_keeps_optional_methods,
 };
 
-/// An error in the harness itself, reported as a [`Failure`].
-pub type HarnessError = Box<dyn Error + Send + Sync>;
-
-/// Whether a harness can make writes fail.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Medium {
-    /// All further writes to this location fail.
-    Broken,
-    /// The harness cannot make writes fail, so the check is skipped.
-    Unbreakable,
-}
-
-/// Creates instances of a sink and reads their output.
-#[async_trait]
-pub trait SinkHarness: Send + Sync {
-    /// The sink under test.
-    type Sink: TwoPhaseSink;
-    /// A destination such as a directory, schema or bucket. It may be deleted on drop.
-    type Location: Send + Sync;
-
-    /// Creates an empty destination.
-    ///
-    /// # Errors
-    /// Any error fails the check.
-    async fn fresh(&self) -> Result<Self::Location, HarnessError>;
-
-    /// Creates a sink for this destination. It stands for a separate process, so it must share no memory with other
-    /// instances.
-    ///
-    /// # Errors
-    /// Any error fails the check.
-    async fn instance(&self, at: &Self::Location) -> Result<Self::Sink, HarnessError>;
-
-    /// The record that [`visible`](Self::visible) reads back as this number.
-    fn record(&self, number: u64) -> <Self::Sink as TwoPhaseSink>::Record;
-
-    /// Returns the records that a reader sees now, in order and including duplicates.
-    ///
-    /// A test table therefore needs a column that records the order of insertion, and no unique key that would hide
-    /// duplicates.
-    ///
-    /// # Errors
-    /// Any error fails the check.
-    async fn visible(&self, at: &Self::Location) -> Result<Vec<u64>, HarnessError>;
-
-    /// Makes writes to this destination fail, also for existing instances, as a full disk or closed connection would.
-    /// The default returns [`Medium::Unbreakable`], which skips [`write_error_surfaces_at_pre_commit`].
-    ///
-    /// # Errors
-    /// Any error fails the check.
-    async fn break_medium(&self, at: &Self::Location) -> Result<Medium, HarnessError> {
-        let _ = at;
-        Ok(Medium::Unbreakable)
-    }
-
-    /// Drops the table or other output and creates it again, empty, as an operator would. It leaves the sink's markers
-    /// alone. The default returns `false`, which skips the last part of [`decide_publishes_once`] with a warning.
-    ///
-    /// # Errors
-    /// Any error fails the check.
-    async fn recreate_output(&self, at: &Self::Location) -> Result<bool, HarnessError> {
-        let _ = at;
-        Ok(false)
-    }
-
-    /// The number of records in the large transaction. It should exceed the sink's buffers. Default: 10,000.
-    fn large_records(&self) -> u64 {
-        10_000
-    }
-
-    /// A record that the sink rejects for its content. The default, `None`, skips [`try_write_stages_all_or_nothing`]
-    /// and [`invalid_record_is_rejected_before_decide`].
-    fn invalid_record(&self) -> Option<<Self::Sink as TwoPhaseSink>::Record> {
-        None
-    }
-
-    /// How long recovery retries a temporary error. A child process or a recovery that runs a minute longer than this
-    /// counts as hung. Default: 30 seconds.
-    fn retry_timeout(&self) -> Duration {
-        Duration::from_secs(30)
-    }
-}
-
-/// Lets a child process open the sink, for [`run_kills`].
-///
-/// A child runs the current test again, from its first line up to the check. It then calls only
-/// [`instance_at`](Self::instance_at) and [`record`](SinkHarness::record). Keep the code before the check cheap, and
-/// start servers on the first call of [`fresh`](SinkHarness::fresh).
-///
-/// This works under `cargo test` and nextest, and in a `main` function. For a server, keep it in a `LazyLock`, and let
-/// `fresh` create a new database or key prefix. Put that name, the URL and any spool directory in the `Address`.
-#[async_trait]
-pub trait KillHarness: SinkHarness {
-    /// Identifies a destination across processes, as a path or a URL does.
-    type Address: Serialize + DeserializeOwned + Send;
-
-    /// The address of a destination.
-    fn address(&self, at: &Self::Location) -> Self::Address;
-
-    /// Creates a sink for the destination with this address.
-    ///
-    /// # Errors
-    /// Any error fails the check.
-    async fn instance_at(&self, address: Self::Address) -> Result<Self::Sink, HarnessError>;
-}
-
 /// Runs [`run_kills`], [`run_cancellations`], [`run_optional_methods`] and [`run_all`], in this order. If the sink has
-/// a [direct writer](TwoPhaseSink::direct_writer), the report ends with [`run_direct_kills`] and [`run_direct`].
+/// a [direct writer](crate::TwoPhaseSink::direct_writer), the report ends with [`run_direct_kills`] and [`run_direct`].
 ///
 /// It calls `fresh` for every interruption, so expect seconds for a local sink and longer for a server. The `killed_*`
 /// checks try the first 100 writing system calls of a sink call, and sample later ones. They do not interrupt a single
@@ -239,15 +128,11 @@ pub async fn run_every_mode<H: KillHarness>(harness: &H) -> Report {
     report.extend(run_cancellations(harness).await);
     report.extend(run_optional_methods(harness).await);
     report.extend(run_all(harness).await);
-    if matches!(has_direct_writer(harness, "run_every_mode").await, Ok(true) | Err(_)) {
+    if matches!(direct::has_direct_writer(harness, "run_every_mode").await, Ok(true) | Err(_)) {
         direct.extend(run_direct(harness).await);
         report.extend(direct);
     }
     report
-}
-
-async fn has_direct_writer<H: SinkHarness>(harness: &H, behaviour: &'static str) -> Result<bool, Failure> {
-    Ok(scene::Scene::new(harness, behaviour).await?.direct_process(None).await?.is_some())
 }
 
 macro_rules! mode {
@@ -338,7 +223,7 @@ mode![
 ];
 
 mode![
-    /// Checks the [direct writer](TwoPhaseSink::direct_writer), `decide` and `settle` in this process, also with
+    /// Checks the [direct writer](crate::TwoPhaseSink::direct_writer), `decide` and `settle` in this process, also with
     /// cancelled calls. Every check is skipped if the sink has no direct writer.
     run_direct, SinkHarness, DIRECT_CHECKS:
     decide_publishes_once,
@@ -353,7 +238,7 @@ mode![
 ];
 
 mode![
-    /// Like [`run_kills`], for the [direct writer](TwoPhaseSink::direct_writer).
+    /// Like [`run_kills`], for the [direct writer](crate::TwoPhaseSink::direct_writer).
     run_direct_kills, KillHarness, DIRECT_KILL_CHECKS:
     killed_direct_commit_is_settled,
 ];

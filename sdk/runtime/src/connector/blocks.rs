@@ -6,8 +6,6 @@
 
 use std::{any::Any, fmt, sync::Arc};
 
-use super::Read;
-
 /// Starts a block for about this many records. `None` leaves them to the ordinary path.
 pub type BlockFormat<R> = Arc<dyn Fn(usize) -> Option<Box<dyn BlockEncoder<R>>> + Send + Sync>;
 
@@ -48,18 +46,4 @@ impl fmt::Debug for EncodedBlock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EncodedBlock").field("records", &self.records).finish_non_exhaustive()
     }
-}
-
-/// The result of a read that may encode its records.
-#[derive(Debug)]
-pub enum BlockRead<R> {
-    /// Encoded records.
-    Encoded {
-        /// The number of records that were read. A transform may have changed the number in the blocks.
-        inputs: usize,
-        /// The blocks, in order.
-        blocks: Vec<EncodedBlock>,
-    },
-    /// The result of an ordinary read.
-    Plain(Read<R>),
 }

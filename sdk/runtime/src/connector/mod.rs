@@ -18,6 +18,7 @@ mod line_sample;
 mod line_sketch;
 mod notices;
 mod own_files;
+mod place;
 pub(crate) mod position;
 mod record_keys;
 mod relocation;
@@ -31,22 +32,22 @@ mod unknown_fields;
 mod wrapper;
 
 pub use self::{
-    blocks::{BlockEncoder, BlockFormat, BlockRead, EncodedBlock},
+    blocks::{BlockEncoder, BlockFormat, EncodedBlock},
     capabilities::{Capabilities, SourceCapabilities, WriterCapabilities},
     claims::{ClaimStore, Claims},
     commit_record::{CommitRecord, RecordChange},
     hooks::{
-        CapabilitiesExt, DirectHooks, SinkRecordHooks, SourceHooks, SourceRecordHooks, WriterHooks, WriterRecordHooks,
+        BlockRead, CapabilitiesExt, DirectHooks, LagProbe, SinkRecordHooks, SourceHooks, SourceRecordHooks,
+        WriterHooks, WriterRecordHooks,
     },
     job_context::JobContext,
     letter::DeadLetter,
     line_sample::LineSample,
     notices::Notices,
     own_files::{IndexStorage, OwnFiles, is_durable},
-    relocation::{ChangedInput, LagProbe, Relocate, Relocation, Replacement, Replay},
-    sink::{
-        CommitOrder, Committed, Decider, MAX_VISIBLE, Place, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext,
-    },
+    place::Place,
+    relocation::{ChangedInput, Relocate, Relocation, Replacement, Replay},
+    sink::{CommitOrder, Committed, Decider, MAX_VISIBLE, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext},
     size::{CheckpointHint, RecordSize},
     source::{PartitionRun, Read, Source, SourceProgress},
     state_store::StateStore,

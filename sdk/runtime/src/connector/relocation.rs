@@ -1,10 +1,7 @@
-//! How a source moves a stopped job's position for an operator, and measures the lag of a running one.
+//! How a source moves a stopped job's position for an operator.
 
 use std::time::SystemTime;
 
-use async_trait::async_trait;
-
-use super::SourceProgress;
 use crate::error::Cause;
 
 /// The move that an operator requests from [`Source::relocate`](super::Source::relocate).
@@ -127,16 +124,4 @@ impl<P> Relocation<P> {
     pub fn unordered(position: P, effect: impl Into<String>) -> Self {
         Self { is_unordered: true, ..Self::back(position, effect) }
     }
-}
-
-/// Measures how far a position is from the end of the input. It runs on its own task, also while the job is blocked, so
-/// it must not wait for the source's reader.
-#[async_trait]
-pub trait LagProbe<P>: Send + Sync + 'static {
-    /// Returns the lag fields of the progress. `committed` is `None` if the job has no commit, or has not learned it
-    /// yet. A job calls this every few seconds, so share requests between partitions.
-    ///
-    /// # Errors
-    /// Errors are logged. After a temporary one, the lag counts as unknown and the source as unreachable.
-    async fn lag(&self, committed: Option<&P>) -> Result<SourceProgress, Cause>;
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use self::points::{AwaitPoint, Cancelled, cancel_at};
 use super::{
-    Failure, SinkHarness, Verdict, has_direct_writer,
+    Failure, SinkHarness, Verdict,
+    direct::has_direct_writer,
     recovery::{Outcome, Restart, finish_commit},
     scene::{Scene, Staged},
     trial::{Call, Session, Trial},

@@ -18,6 +18,10 @@ use crate::{
 /// How long a frozen owner sleeps while `settle` waits for it. A correct sink passes with any value.
 const FREEZE: Duration = Duration::from_secs(1);
 
+pub(super) async fn has_direct_writer<H: SinkHarness>(harness: &H, behaviour: &'static str) -> Result<bool, Failure> {
+    Ok(Scene::new(harness, behaviour).await?.direct_process(None).await?.is_some())
+}
+
 /// Records are invisible until `decide`, and then visible once. `commit` and `list_visible` confirm the commit.
 /// Once the output is [recreated](SinkHarness::recreate_output), `verify_committed` reports it as lost.
 ///

@@ -9,7 +9,8 @@ mod trace;
 
 use self::launcher::{Death, Launcher};
 use super::{
-    Failure, KillHarness, Verdict, has_direct_writer,
+    Failure, KillHarness, Verdict,
+    direct::has_direct_writer,
     recovery::{Outcome, Restart},
     scene::{Scene, by_next_owner},
     trial::{Call, Trial, next_point},

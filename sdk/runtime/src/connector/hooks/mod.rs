@@ -15,7 +15,7 @@ pub use self::{
     capabilities::CapabilitiesExt,
     direct::DirectHooks,
     sink::{SinkRecordHooks, WriterHooks, WriterRecordHooks, check_record, try_write, undo_write, write_borrowed},
-    source::{SourceHooks, SourceRecordHooks},
+    source::{BlockRead, LagProbe, SourceHooks, SourceRecordHooks},
 };
 pub(super) use self::{
     direct::{begin_deciding, target_id},
@@ -24,7 +24,3 @@ pub(super) use self::{
 
 /// Has the default of each hook.
 pub(super) struct NoHooks;
-
-impl WriterHooks for NoHooks {}
-
-impl<P: Sync> SourceHooks<P> for NoHooks {}

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 
+use super::NoHooks;
 use crate::{
     connector::{BlockFormat, EncodedBlock, RecordSize, SinkWriter, TxnContext, WriterCapabilities},
     error::SinkError,
@@ -40,6 +41,8 @@ pub trait WriterHooks {
         0
     }
 }
+
+impl WriterHooks for NoHooks {}
 
 /// See [`SinkWriter::record_hooks`].
 #[async_trait]

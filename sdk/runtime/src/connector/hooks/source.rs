@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
+use super::NoHooks;
 use crate::{
-    connector::{BlockFormat, BlockRead, DeadLetter, LagProbe, LineSample, OwnFiles, PartitionRun, Replay, Source},
+    connector::{
+        BlockFormat, DeadLetter, EncodedBlock, LineSample, OwnFiles, PartitionRun, Read, Replay, Source, SourceProgress,
+    },
     error::Cause,
 };
 
@@ -71,6 +74,20 @@ pub trait SourceHooks<P: Sync>: Send {
     fn clear_cache(&mut self) {}
 }
 
+impl<P: Sync> SourceHooks<P> for NoHooks {}
+
+/// Measures how far a position is from the end of the input. It runs on its own task, also while the job is blocked, so
+/// it must not wait for the source's reader.
+#[async_trait]
+pub trait LagProbe<P>: Send + Sync + 'static {
+    /// Returns the lag fields of the progress. `committed` is `None` if the job has no commit, or has not learned it
+    /// yet. A job calls this every few seconds, so share requests between partitions.
+    ///
+    /// # Errors
+    /// Errors are logged. After a temporary one, the lag counts as unknown and the source as unreachable.
+    async fn lag(&self, committed: Option<&P>) -> Result<SourceProgress, Cause>;
+}
+
 /// See [`Source::record_hooks`].
 #[async_trait]
 pub trait SourceRecordHooks: Source {
@@ -95,4 +112,18 @@ pub trait SourceRecordHooks: Source {
         let _ = records;
         Vec::new()
     }
+}
+
+/// The result of a read that may encode its records.
+#[derive(Debug)]
+pub enum BlockRead<R> {
+    /// Encoded records.
+    Encoded {
+        /// The number of records that were read. A transform may have changed the number in the blocks.
+        inputs: usize,
+        /// The blocks, in order.
+        blocks: Vec<EncodedBlock>,
+    },
+    /// The result of an ordinary read.
+    Plain(Read<R>),
 }
