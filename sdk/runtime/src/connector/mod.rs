@@ -13,11 +13,11 @@ pub(crate) mod erased;
 pub(crate) mod handle;
 pub(crate) mod hooks;
 mod job_context;
+mod job_info;
 pub(crate) mod letter;
 mod line_sample;
 mod line_sketch;
 mod notices;
-mod own_files;
 mod place;
 pub(crate) mod position;
 mod record_keys;
@@ -41,10 +41,10 @@ pub use self::{
         WriterHooks, WriterRecordHooks,
     },
     job_context::JobContext,
+    job_info::{IndexStorage, OwnFiles, is_durable},
     letter::DeadLetter,
     line_sample::LineSample,
     notices::Notices,
-    own_files::{IndexStorage, OwnFiles, is_durable},
     place::Place,
     relocation::{ChangedInput, Relocate, Relocation, Replacement, Replay},
     sink::{CommitOrder, Committed, Decider, MAX_VISIBLE, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext},
