@@ -92,6 +92,6 @@ impl<T> CsvSource<T> {
             RowReader::open(input, settings.clone(), shape.clone())
                 .map(|rows| BatchReader { rows, format: format.clone() })
         };
-        FileSource::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(Box::new(open(input)?)))).of_batches()
+        FileSource::new(cursor.path, cursor.options, Arc::new(move |input| Ok(Box::new(open(input)?)))).of_batches()
     }
 }

@@ -12,7 +12,7 @@ use super::{
     decoded::{Codec, DecodedFile, START_BYTES},
     encoding,
     plain_file::{CHUNK_BYTES, Stamp, WatchedFile},
-    read_options::Tail,
+    read_options::ReadOptions,
 };
 
 #[derive(Debug)]
@@ -23,18 +23,18 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    pub(crate) fn open(path: &Path, tail: Tail) -> io::Result<Self> {
-        if let Some(layout) = tail.rows {
-            return BinaryFile::open(path, layout, tail.follow).map(Self::Rows);
+    pub(crate) fn open(path: &Path, options: ReadOptions) -> io::Result<Self> {
+        if let Some(layout) = options.binary {
+            return BinaryFile::open(path, layout, options.follow).map(Self::Rows);
         }
         let mut start = Vec::new();
         File::open(path)?.take(START_BYTES).read_to_end(&mut start)?;
         let codec = Codec::detect(path, &start);
-        let is_utf8 = codec.is_none() && encoding::to_convert(&start, tail.encoding).is_none();
-        if is_utf8 && !tail.arrays.splits(|| File::open(path))? {
+        let is_utf8 = codec.is_none() && encoding::to_convert(&start, options.encoding).is_none();
+        if is_utf8 && !options.arrays.splits(|| File::open(path))? {
             return WatchedFile::open(path).map(Self::Plain);
         }
-        Ok(Self::Decoded(Box::new(DecodedFile::open(path, codec, tail)?)))
+        Ok(Self::Decoded(Box::new(DecodedFile::open(path, codec, options)?)))
     }
 
     pub(crate) fn is_array(&self) -> bool {

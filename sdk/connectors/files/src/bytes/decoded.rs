@@ -18,7 +18,7 @@ use super::{
     encoding::{self, Converter, TextEncoding},
     json_array::Elements,
     plain_file::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp, for_each_chunk},
-    read_options::Tail,
+    read_options::ReadOptions,
 };
 
 /// Enough to recognize a format.
@@ -95,8 +95,8 @@ impl fmt::Debug for DecodedFile {
 }
 
 impl DecodedFile {
-    pub(crate) fn open(path: &Path, codec: Option<Codec>, tail: Tail) -> io::Result<Self> {
-        let Tail { encoding: declared, follow, arrays, .. } = tail;
+    pub(crate) fn open(path: &Path, codec: Option<Codec>, options: ReadOptions) -> io::Result<Self> {
+        let ReadOptions { encoding: declared, follow, arrays, .. } = options;
         let stamp = Stamp::of(&fs::metadata(path)?);
         let mut file = Self {
             path: path.to_owned(),

@@ -284,21 +284,21 @@ impl<T> CsvSource<T> {
     /// Sets the file's encoding. A byte order mark overrides it. Default: UTF-8, and a malformed row stops a job.
     #[must_use]
     pub fn encoding(mut self, encoding: TextEncoding) -> Self {
-        self.cursor.tail.encoding = Some(encoding);
+        self.cursor.options.encoding = Some(encoding);
         self
     }
 
     /// Waits for more rows at the end of the file, like `tail -f`. A row is read once its line end is written.
     #[must_use]
     pub fn follow(mut self, follow: bool) -> Self {
-        self.cursor.tail.follow = follow;
+        self.cursor.options.follow = follow;
         self
     }
 
     /// Leaves a last row without a line end for the next run. Use it for scheduled runs over a growing file.
     #[must_use]
     pub fn require_line_end(mut self, require: bool) -> Self {
-        self.cursor.tail.require_line_end = require;
+        self.cursor.options.require_line_end = require;
         self
     }
 
@@ -347,7 +347,7 @@ impl<T: DeserializeOwned + 'static> From<CsvSource<T>> for FileSource<T> {
     fn from(CsvSource { cursor, settings, .. }: CsvSource<T>) -> Self {
         let text_columns = matches!(Shape::of::<T>(), Shape::Map).then(|| settings.text_columns.for_any_sink());
         let open = move |input| RowReader::open(input, settings.clone(), Shape::of::<T>());
-        let mut source = Self::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(Box::new(open(input)?))));
+        let mut source = Self::new(cursor.path, cursor.options, Arc::new(move |input| Ok(Box::new(open(input)?))));
         source.text_columns = text_columns.unwrap_or_default();
         source
     }

@@ -117,7 +117,7 @@ impl<T: DeserializeOwned> Decode<T> for RowReader {
 impl RowReader {
     pub(crate) fn open(mut input: Input, settings: Settings, shape: Shape) -> Result<Self, FileSourceError> {
         // `FileSource::or_json` turns on the framing of JSON objects for every file, including this CSV file.
-        input.tail.objects = None;
+        input.options.json_limit = None;
         let header = header::read(&mut input, &settings, &shape)?;
         Ok(Self { input, settings, shape, header, blocks: Blocks::default() })
     }

@@ -79,7 +79,7 @@ impl Records {
         let line = input.position().lines + 1;
         let Limits { bytes, lines, .. } = self.limits;
         // The `skip` command has chosen this line, so it is one bad row even if it opens a quote.
-        if input.tail.passed_line == Some(line) {
+        if input.options.passed_line == Some(line) {
             return self.bad_line(input, line, RowFault::OpenQuote { bytes, lines: 1 });
         }
         loop {
@@ -148,7 +148,7 @@ impl Records {
     /// Consumes one line as a bad row, provided the next line is certain to start a record.
     fn bad_line(&mut self, input: &mut Input, line: u64, fault: RowFault) -> Result<Option<Framed>, FileSourceError> {
         let Some(taken) = input.take_line(MAX_BAD_BYTES)? else { return Ok(None) };
-        if taken.has_quote && self.limits.quoting && self.limits.lines > 1 && input.tail.passed_line != Some(line) {
+        if taken.has_quote && self.limits.quoting && self.limits.lines > 1 && input.options.passed_line != Some(line) {
             return Err(FileSourceError::RecordTooLong {
                 path: input.path().to_owned(),
                 line,

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     FilePosition, FileSourceError,
-    bytes::{input::Input, read_options::Tail},
+    bytes::{input::Input, read_options::ReadOptions},
     error::failed,
     records::{
         decode::{Decoder, Demand, Format, first_records},
@@ -129,15 +129,16 @@ impl<T: Send + 'static> Files<T> {
     pub(crate) fn input(&self, name: &str, is_fresh: bool) -> Result<Input> {
         // If the path names one binary file and the job does not follow it, an incomplete file must be an error. As a
         // fresh file it would be left for later, and the job would end as if it had loaded it.
-        let is_due = || self.settings.tail.rows.is_some() && !self.settings.tail.follow && self.settings.path.is_file();
-        let is_fresh = is_fresh && !is_due();
-        let tail = Tail { follow: is_fresh, settle: Duration::ZERO, is_revisited: true, ..self.settings.tail };
+        let Settings { options, path, .. } = &self.settings;
+        let must_be_complete = || options.binary.is_some() && !options.follow && path.is_file();
+        let follow = is_fresh && !must_be_complete();
+        let options = ReadOptions { follow, settle: Duration::ZERO, is_revisited: true, ..*options };
         let mut input = match &self.objects {
-            Some(objects) => objects.input(name, tail)?,
-            None => Input::open(&self.path(name), tail)?,
+            Some(objects) => objects.input(name, options)?,
+            None => Input::open(&self.path(name), options)?,
         };
         // A complete archive has a known end, so its last line needs no line end even if the file is fresh.
-        input.tail.follow &= !input.is_compressed() || input.is_truncated();
+        input.options.follow &= !input.is_compressed() || input.is_truncated();
         Ok(input)
     }
 
@@ -167,7 +168,7 @@ impl<T: Send + 'static> Files<T> {
 
     /// Whether a file starts with the bytes before a position. A last line that was continued since (`Grown`) still
     /// matches. An unreadable file does not match.
-    pub(super) fn holds(&self, file: &Found, end: &FilePosition) -> Result<bool> {
+    pub(super) fn starts_with(&self, file: &Found, end: &FilePosition) -> Result<bool> {
         match self.input(&file.name, file.is_fresh).and_then(|mut input| input.seek(end)) {
             Ok(()) | Err(FileSourceError::Grown { .. }) => Ok(true),
             Err(error) if error.is_moved() || error.is_of_one_file() => Ok(false),
@@ -177,7 +178,7 @@ impl<T: Send + 'static> Files<T> {
 
     pub(super) fn likeness(&self, file: &Found, original: &Found) -> Result<Likeness> {
         let has_changed = match self.end(file) {
-            Some(end) if self.holds(original, &end)? => return Ok(Likeness::Copy),
+            Some(end) if self.starts_with(original, &end)? => return Ok(Likeness::Copy),
             Some(_) => self.has_left(original)?,
             None => self.stat(&file.name)?.is_none_or(|now| now.stamp != file.stamp),
         };
@@ -217,7 +218,7 @@ impl<T: Send + 'static> Files<T> {
     /// Compares a file, which has this outline, with the one that had its name.
     pub(super) fn content(&self, file: &Found, outline: Outline, old: &Entry) -> Result<Content> {
         let Outline { length, first } = outline;
-        let starts_as_read = self.holds(file, &old.end)?;
+        let starts_as_read = self.starts_with(file, &old.end)?;
         let is_harmless = starts_as_read || self.settings.own.is_sink_idempotent();
         let would_repeat = !is_harmless
             && match self.has_records_of(file, first, old) {

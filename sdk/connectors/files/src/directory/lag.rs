@@ -46,7 +46,7 @@ fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64
         return Ok(client.listing(settings, LISTING_GRACE)?.objects.iter().map(unread).sum());
     }
     // The offsets of a binary file count rows instead of bytes.
-    let counts_rows = settings.tail.rows.is_some();
+    let counts_rows = settings.options.binary.is_some();
     let mut bytes = 0;
     let add_unread = |name: String, metadata: &Metadata, _, _| {
         let size = metadata.len();

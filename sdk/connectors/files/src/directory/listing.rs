@@ -58,7 +58,7 @@ impl Selection {
         let root = if root.as_os_str().is_empty() { ".".into() } else { root.to_owned() };
         let filter = settings.filter.clone();
         let only = settings.only.clone();
-        Ok(Self { root, pattern, levels, hides_underscores: settings.tail.rows.is_some(), filter, only })
+        Ok(Self { root, pattern, levels, hides_underscores: settings.options.binary.is_some(), filter, only })
     }
 
     /// Visits each file with its path relative to the root and whether it is selected, in no particular order. Of the

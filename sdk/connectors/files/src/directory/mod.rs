@@ -6,9 +6,9 @@
 //! of its metadata. The stamp's upper half is the file's *identity*, which survives a rename. A *fresh* file may still
 //! be written, and any other has *settled*. A *generation* is a file that a log was rotated to.
 //!
-//! Only a checksum proves that a file has the bytes that were read, and `Files::holds` tests it. An error `is_moved` if
-//! the path has lost those bytes. It `is_of_one_file` if other files can still be read, so that this one may be *set
-//! aside* until it changes. `Tail` has the read options: `rows` is set for a binary format, and `objects` for JSON.
+//! Only a checksum proves that a file has the bytes that were read, and `Files::starts_with` tests it. An error
+//! `is_moved` if the path has lost those bytes. It `is_of_one_file` if other files can still be read, so that this one
+//! may be *set aside* until it changes.
 
 // A file imports only from its own row and those below, and never in a cycle.
 //

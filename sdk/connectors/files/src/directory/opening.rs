@@ -42,7 +42,7 @@ impl<T: Send + 'static> Files<T> {
         // The file may have been read further under another name.
         let offset = start.at.offset;
         for end in finished.ends(identity(file.stamp)).into_iter().filter(|end| end.offset > offset) {
-            if self.holds(&file, &end)? {
+            if self.starts_with(&file, &end)? {
                 start.at = end;
                 break;
             }
@@ -58,7 +58,7 @@ impl<T: Send + 'static> Files<T> {
         if finished.get(&file.name).is_some_and(|entry| file.is_unread_log(&entry) && !is_as_noted(entry.traits)) {
             return Ok(None);
         }
-        if start.length < start.at.offset && !self.holds(&file, &start.at)? {
+        if start.length < start.at.offset && !self.starts_with(&file, &start.at)? {
             return Err(FileSourceError::Changed { path: self.path(&file.name), at: start.at });
         }
         self.check_not_copied(&file, &start, finished)?;
@@ -146,18 +146,18 @@ impl<T: Send + 'static> Files<T> {
     fn search(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>> {
         let known = current.identity.unwrap_or(0);
         let is_same = |file: &Found| file.is(known, current.traits);
-        let mut holder = self.stat(&current.name)?;
+        let mut at_name = self.stat(&current.name)?;
         // With `ReadAgain`, a modified file is a new delivery. A time of 0 is unknown.
         if self.settings.on_rewrite == OnRewrite::ReadAgain && current.traits.modified != 0 {
-            holder = holder.filter(|file| file.traits.modified == current.traits.modified);
+            at_name = at_name.filter(|file| file.traits.modified == current.traits.modified);
         }
-        if let Some(file) = holder.as_ref().filter(|file| is_same(file))
+        if let Some(file) = at_name.as_ref().filter(|file| is_same(file))
             && let Some(decoder) = self.reopen(file, current, visit)?
         {
             return Ok(Some(decoder));
         }
         // The name still has the same file, but `reopen` has just found other content in it.
-        let is_truncated = holder.as_ref().is_some_and(is_same);
+        let is_truncated = at_name.as_ref().is_some_and(is_same);
         // These tests only propose candidates, which `reopen` verifies by their checksums. Every file matches at offset
         // 0, so a copy is a candidate only once something was read.
         let is_successor = |file: &Found| {
@@ -165,9 +165,9 @@ impl<T: Send + 'static> Files<T> {
                 || file.kinship(hash(&current.name)) < Kinship::Unrelated;
             let is_rotated = rotated::logs(&file.name).any(|log| rotated::logs(&current.name).any(|own| own == log));
             let is_archive = is_compressed(file)
-                && (holder.is_some() || is_related || is_rotated || file.traits.modified == current.traits.modified);
+                && (at_name.is_some() || is_related || is_rotated || file.traits.modified == current.traits.modified);
             let is_copy =
-                (is_archive || (holder.is_some() && is_related)) && file.traits.is_as_recent_as(current.traits);
+                (is_archive || (at_name.is_some() && is_related)) && file.traits.is_as_recent_as(current.traits);
             let is_renamed =
                 identity(file.stamp) == known || (file.created.is_none() && file.traits.inode == current.traits.inode);
             file.name != current.name && (is_renamed || (is_copy && visit.reached.offset > 0))
@@ -176,13 +176,14 @@ impl<T: Send + 'static> Files<T> {
         others.retain(is_successor);
         // The renamed file is tried first, then the newest copy, and last another file under the old name.
         others.sort_by_cached_key(|file| (identity(file.stamp) != known, std::cmp::Reverse(file.traits.modified)));
-        others.extend(holder.filter(|_| !is_truncated));
+        others.extend(at_name.filter(|_| !is_truncated));
         others.iter().find_map(|file| self.reopen(file, current, visit).transpose()).transpose()
     }
 
     /// Opens this file at `current`. `None` if it lacks any bytes that the visit has already returned.
     pub(super) fn reopen(&self, file: &Found, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>> {
-        if visit.reached.offset > current.at.offset && file.stamp != visit.stamp && !self.holds(file, &visit.reached)? {
+        let has_returned_more = visit.reached.offset > current.at.offset;
+        if has_returned_more && file.stamp != visit.stamp && !self.starts_with(file, &visit.reached)? {
             return Ok(None);
         }
         // A visit that was restored from a position has size 0 until its file is found here.
@@ -190,7 +191,7 @@ impl<T: Send + 'static> Files<T> {
         let opened = self.open(&file.name, if is_first { file.is_fresh } else { visit.is_fresh });
         let mut decoder = match opened.and_then(|mut decoder| decoder.resume(&current.at).map(|()| decoder)) {
             Ok(decoder) => decoder,
-            Err(error) if error.is_moved() || (error.is_of_one_file() && !self.holds(file, &current.at)?) => {
+            Err(error) if error.is_moved() || (error.is_of_one_file() && !self.starts_with(file, &current.at)?) => {
                 return Ok(None);
             }
             Err(error) => return Err(error),

@@ -94,7 +94,7 @@ impl Planner {
         for name in std::mem::take(&mut self.overwritten) {
             if let Some((file, entry)) = files.stat(&name)?.zip(finished.get(&name))
                 && file.stamp != entry.stamp
-                && !files.holds(&file, &entry.end)?
+                && !files.starts_with(&file, &entry.end)?
             {
                 self.overwritten.insert(name);
             }
@@ -213,7 +213,7 @@ impl Planner {
                 if let Some(entry) = entry.filter(|entry| !is_copy && original.is_file_of(entry))
                     && entry.stamp != original.stamp
                     && !self.overwritten.contains(origin)
-                    && !files.holds(&original, &entry.end)?
+                    && !files.starts_with(&original, &entry.end)?
                 {
                     self.overwritten.insert(origin.to_owned());
                     return Ok(false);
@@ -300,7 +300,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
             // full, so an edit stays unexplained, and the `OnRewrite` rule decides.
             let may_be_backup = is_truncated || file.kinship(old.entry.name) != Kinship::Named;
             if let Some(path) = old.holder.filter(|_| may_be_backup).map(|log| self.files.path(&log.name)) {
-                if self.files.settings.tail.is_edit(&path, &self.files.path(&file.name)) {
+                if self.files.settings.options.is_edit(&path, &self.files.path(&file.name)) {
                     self.held.insert(&file.name);
                     unexplained.push(old);
                     continue;
@@ -388,7 +388,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
                 same_time.filter(|old| old.name == former_name(last.name, old.stamp)).copied().collect::<Vec<_>>()
             };
             for old in if last.traits.modified == file.traits.modified { vec![last] } else { former() } {
-                if old.end.offset > 0 && self.files.holds(file, &old.end)? {
+                if old.end.offset > 0 && self.files.starts_with(file, &old.end)? {
                     self.successors.push(file.entry(old.end, old.traits.first));
                     break;
                 }

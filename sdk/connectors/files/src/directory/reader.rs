@@ -67,9 +67,9 @@ impl<T: Send + 'static> DirectoryReader<T> {
     pub(crate) fn open(mut settings: Settings, format: Format<T>, mut position: DirectoryPosition) -> Result<Self> {
         let is_first = position == DirectoryPosition::default();
         // A job that has begun to read a JSON array as one record must continue so. Only a new job splits by default.
-        position.splits_arrays |= is_first && matches!(settings.tail.arrays, Arrays::ByType { .. });
+        position.splits_arrays |= is_first && matches!(settings.options.arrays, Arrays::ByType { .. });
         if !position.splits_arrays {
-            settings.tail.arrays = settings.tail.arrays.if_certain();
+            settings.options.arrays = settings.options.arrays.if_certain();
         }
         let files = Files::new(settings, format)?;
         let index = Index::of(&files.settings, &files.selection);
@@ -156,7 +156,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
     }
 
     fn waits_for_input(&self) -> bool {
-        self.files.settings.tail.follow || (self.plan.is_settling && self.files.settings.settle_time.is_some())
+        self.files.settings.options.follow || (self.plan.is_settling && self.files.settings.settle_time.is_some())
     }
 
     fn end(&self) -> Read<FileRecord<T>> {
@@ -166,7 +166,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
         if let Some(client) = &self.files.settings.bucket {
             client.forget_listing();
         }
-        let settles = !self.files.settings.tail.require_line_end;
+        let settles = !self.files.settings.options.require_line_end;
         let or_settled = if settles { ", or has been unchanged for the settle time" } else { "" };
         for file in self.plan.waiting.iter().take(MAX_NAMED_FILES) {
             tracing::warn!(

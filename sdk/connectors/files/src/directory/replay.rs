@@ -31,7 +31,7 @@ pub(crate) fn can_replay<T: Send + 'static>(
     let mut present = HashSet::new();
     for entry in read.iter().filter(|entry| entry.state != State::Gone) {
         let Some(file) = listed.get(&entry.name) else { continue };
-        if file.stamp == entry.stamp || files.holds(file, &entry.end)? {
+        if file.stamp == entry.stamp || files.starts_with(file, &entry.end)? {
             present.insert(entry.end);
         }
     }

@@ -18,10 +18,10 @@ pub(super) struct Sample([u32; 3]);
 impl Sample {
     /// The input must be before its first record.
     pub(super) fn of(input: &mut Input) -> Self {
-        if input.tail.rows.is_some() {
+        if input.options.binary.is_some() {
             return Self([input.first_line().unwrap_or_default(), 0, 0]);
         }
-        let has_objects = input.tail.objects.is_some();
+        let has_objects = input.options.json_limit.is_some();
         let ahead = input.ahead();
         let text = ahead.get(..MAX_SEARCHED_BYTES).unwrap_or(ahead);
         // The last piece may be incomplete, and a line of an indented object is no record.
@@ -42,7 +42,7 @@ impl Sample {
         missing.sort_unstable();
         missing.dedup();
         let allowed = missing.len() / 2;
-        if missing.is_empty() || input.tail.rows.is_some() {
+        if missing.is_empty() || input.options.binary.is_some() {
             return Ok(false);
         }
         while let Some(line) = input.take_line(LINE_BYTES)? {

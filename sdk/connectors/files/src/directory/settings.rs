@@ -17,12 +17,12 @@ use super::{
     position,
     rewrite::OnRewrite,
 };
-use crate::{bytes::read_options::Tail, error::FileSourceError};
+use crate::{bytes::read_options::ReadOptions, error::FileSourceError};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Settings {
     pub(crate) path: PathBuf,
-    pub(crate) tail: Tail,
+    pub(crate) options: ReadOptions,
     /// A job that does not follow waits for files to settle only if this is set.
     pub(crate) settle_time: Option<Duration>,
     pub(crate) on_rewrite: OnRewrite,
@@ -62,8 +62,8 @@ impl Settings {
     /// Whether a file that has this stamp now needs no visit.
     pub(crate) fn is_unchanged(&self, known: &position::Entry, stamp: u64) -> bool {
         known.stamp == stamp
-            || self.tail.objects.is_some_and(|limit| known.stamp == over_limit(stamp, limit))
-            || (self.tail.encoding.is_none() && known.stamp == lacks_encoding(stamp))
+            || self.options.json_limit.is_some_and(|limit| known.stamp == over_limit(stamp, limit))
+            || (self.options.encoding.is_none() && known.stamp == lacks_encoding(stamp))
     }
 
     /// The stamp of a file that is set aside after `lines`. If an option can fix the error, changing it causes a visit.

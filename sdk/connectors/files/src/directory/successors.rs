@@ -85,7 +85,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         let Lookup { by_identity, by_inode, .. } = &self.lookup;
         let same = by_identity.get(&identity(old.stamp)).into_iter().chain(by_inode.get(&old.traits.inode));
         for file in same.flatten().filter(|file| hash(&file.name) != old.name && !self.taken.contains(&*file.name)) {
-            if self.files.holds(file, &old.end)? {
+            if self.files.starts_with(file, &old.end)? {
                 return Ok(Some(file));
             }
         }
@@ -104,7 +104,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
             return Ok(archive.filter(|_| !old.is_overwritten).map(|file| (*file, end)));
         }
         if let Some(file) = self.lookup.by_archive.get(&name).filter(|file| file.traits.is_as_old_as(traits))
-            && self.files.holds(file, &end)?
+            && self.files.starts_with(file, &end)?
         {
             return Ok(Some((file, end)));
         }
@@ -119,11 +119,12 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         let related = self.lookup.by_origin.get(&name);
         for file in related.into_iter().chain(alike).chain(same_time).chain([&unrelated]).flatten() {
             // While the log still has the content, an uncompressed copy is only a backup.
-            let is_replaced = || old.holder.map_or(Ok(false), |log| self.files.holds(log, &end).map(|holds| !holds));
+            let is_replaced =
+                || old.holder.map_or(Ok(false), |log| self.files.starts_with(log, &end).map(|holds| !holds));
             if !is_recent(file) || self.is_spoken_for(file)? || !(is_compressed(file) || is_replaced()?) {
                 continue;
             }
-            if self.files.holds(file, &end)? {
+            if self.files.starts_with(file, &end)? {
                 return Ok(Some((file, end)));
             }
             // The job may have read the lines that were written between the copy and the truncation.
@@ -142,7 +143,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         let Some(log) = old.holder.filter(|log| end.offset > 0 && !is_compressed(log)) else { return Ok(Vec::new()) };
         let mut archives = self.all.clone();
         archives.retain(|file| is_compressed(file) && file.traits.is_as_recent_as(traits));
-        if archives.is_empty() || self.files.holds(log, &end)? {
+        if archives.is_empty() || self.files.starts_with(log, &end)? {
             return Ok(Vec::new());
         }
         archives.retain(|file| {
@@ -159,7 +160,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         // A file with the log's own time is the generation that was read, if anything was.
         let earliest = if end.offset > 0 { traits.modified.saturating_add(1) } else { traits.modified };
         let mut unseen = Vec::new();
-        let is_log = old.holder.is_some_and(|log| self.files.settings.tail.is_log(log.name.as_ref()));
+        let is_log = old.holder.is_some_and(|log| self.files.settings.options.is_log(log.name.as_ref()));
         // The successor proves that names as loose as its own are generations. A greater `Kinship` is looser.
         let proven = successor.map(|file| file.kinship(name)).filter(|kinship| is_log || *kinship < Kinship::Unrelated);
         let candidates =
@@ -183,7 +184,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
             }
             // A copy repeats the log until that is truncated.
             let repeats_log = match (old.holder, self.files.end(file)) {
-                (Some(log), Some(end)) => self.files.holds(log, &end)?,
+                (Some(log), Some(end)) => self.files.starts_with(log, &end)?,
                 _ => false,
             };
             if !repeats_log {
@@ -203,7 +204,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
             return Ok(true);
         }
         for end in self.finished.ends(identity(file.stamp)) {
-            if self.files.holds(file, &end)? {
+            if self.files.starts_with(file, &end)? {
                 return Ok(true);
             }
         }

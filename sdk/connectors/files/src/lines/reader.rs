@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::{
     bytes::{
         input::{Input, Taken},
-        read_options::Tail,
+        read_options::ReadOptions,
     },
     error::FileSourceError,
     position::FilePosition,
@@ -41,7 +41,7 @@ impl LineReader {
     /// # Errors
     /// The file is unreadable, is not text, or does not match the position.
     pub fn open(path: &Path, position: &FilePosition, max_line_bytes: usize) -> Result<Self, FileSourceError> {
-        let mut input = Input::open(path, Tail::default())?;
+        let mut input = Input::open(path, ReadOptions::default())?;
         input.seek(position)?;
         Ok(Self { input, max_line_bytes })
     }

@@ -107,21 +107,21 @@ impl LineSource {
     /// Sets the file's encoding. A byte order mark overrides it. Default: UTF-8, and a malformed line stops a job.
     #[must_use]
     pub fn encoding(mut self, encoding: TextEncoding) -> Self {
-        self.cursor.tail.encoding = Some(encoding);
+        self.cursor.options.encoding = Some(encoding);
         self
     }
 
     /// Waits for more lines at the end of the file, like `tail -f`. A line is read once its line end is written.
     #[must_use]
     pub fn follow(mut self, follow: bool) -> Self {
-        self.cursor.tail.follow = follow;
+        self.cursor.options.follow = follow;
         self
     }
 
     /// Leaves a last line without a line end for the next run. Use it for scheduled runs over a growing file.
     #[must_use]
     pub fn require_line_end(mut self, require: bool) -> Self {
-        self.cursor.tail.require_line_end = require;
+        self.cursor.options.require_line_end = require;
         self
     }
 
@@ -131,8 +131,8 @@ impl LineSource {
     }
 
     pub(crate) fn of_json(mut self, arrays: Arrays) -> Self {
-        self.cursor.tail.arrays = arrays;
-        self.cursor.tail.objects = Some(self.max_line_bytes);
+        self.cursor.options.arrays = arrays;
+        self.cursor.options.json_limit = Some(self.max_line_bytes);
         self
     }
 
@@ -141,12 +141,12 @@ impl LineSource {
         open: impl Fn(TextLines) -> Decoder<T> + Send + Sync + 'static,
     ) -> FileSource<T> {
         let Self { cursor, max_line_bytes, skip_blank_lines } = self;
-        let objects = cursor.tail.objects;
+        let json_limit = cursor.options.json_limit;
         let lines = move |mut input: Input| {
-            input.tail.objects = objects;
+            input.options.json_limit = json_limit;
             TextLines { reader: LineReader { input, max_line_bytes }, skip_blank_lines, blocks: Blocks::default() }
         };
-        FileSource::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(open(lines(input)))))
+        FileSource::new(cursor.path, cursor.options, Arc::new(move |input| Ok(open(lines(input)))))
     }
 }
 
@@ -292,7 +292,7 @@ fn next_text(reader: &mut LineReader, skip_blank: bool) -> Result<Option<NextTex
         let path = reader.input.path();
         let line = reader.position().lines;
         // Broken JSON is an error, unless the `skip` command passes this line or the job has passed it before.
-        let is_passed = reader.input.is_rereading || reader.input.tail.passed_line == Some(line);
+        let is_passed = reader.input.is_rereading || reader.input.options.passed_line == Some(line);
         match taken.kind {
             TakenKind::LongDocument => return Err(FileSourceError::DocumentTooLong { path: path.into(), line, limit }),
             TakenKind::BrokenJson { offset } if !is_passed => {

@@ -11,7 +11,7 @@ use ratified_runtime::{
 
 use super::decode::{Reader, fill};
 use crate::{
-    bytes::{input::Input, read_options::Tail},
+    bytes::{input::Input, read_options::ReadOptions},
     error::FileSourceError,
     position::FilePosition,
     records::{lag::FileLag, record::describe, thread::FileThread},
@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Cursor<R> {
     pub(crate) path: PathBuf,
-    pub(crate) tail: Tail,
+    pub(crate) options: ReadOptions,
     /// The end of the last record. It excludes later blank lines, so that removing them is no change to the file.
     pub(crate) position: FilePosition,
     /// The length of the text at the last read.
@@ -34,7 +34,7 @@ impl<R: Reader> Cursor<R> {
     pub(crate) fn new(path: PathBuf) -> Self {
         Self {
             path,
-            tail: Tail::default(),
+            options: ReadOptions::default(),
             position: FilePosition::default(),
             length: 0,
             reader: None,
@@ -43,11 +43,11 @@ impl<R: Reader> Cursor<R> {
     }
 
     pub(crate) fn capabilities(&self) -> SourceCapabilities {
-        SourceCapabilities::default().bounded(!self.tail.follow).can_rewind(true)
+        SourceCapabilities::default().bounded(!self.options.follow).can_rewind(true)
     }
 
     pub(crate) fn lag_probe(&self) -> Arc<dyn LagProbe<FilePosition>> {
-        Arc::new(FileLag { path: self.path.clone(), tail: self.tail })
+        Arc::new(FileLag { path: self.path.clone(), options: self.options })
     }
 
     pub(crate) fn progress(&self) -> SourceProgress {
@@ -74,9 +74,9 @@ impl<R: Reader> Cursor<R> {
         open: impl FnOnce(Input) -> Result<R, FileSourceError> + Send + 'static,
     ) -> Result<(), Cause> {
         let path = self.path.clone();
-        let tail = self.tail;
+        let options = self.options;
         let open = move || {
-            let mut reader = open(Input::open(&path, tail)?)?;
+            let mut reader = open(Input::open(&path, options)?)?;
             if let Some(to) = to {
                 reader.input().seek(&to)?;
             }
@@ -132,7 +132,7 @@ impl<R: Reader> Cursor<R> {
         if !records.is_empty() {
             return Ok(Read::Records(records));
         }
-        if self.tail.follow {
+        if self.options.follow {
             return Ok(Read::Idle);
         }
         if !input.ahead().is_empty() {

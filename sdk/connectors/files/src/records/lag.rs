@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
 
 use crate::{
-    bytes::{encoding::to_convert, read_options::Tail},
+    bytes::{encoding::to_convert, read_options::ReadOptions},
     error::failed,
     position::FilePosition,
 };
@@ -22,7 +22,7 @@ const COMPRESSED: [[u8; 2]; 2] = [[0x1f, 0x8b], [0x28, 0xb5]];
 
 pub(crate) struct FileLag {
     pub(crate) path: PathBuf,
-    pub(crate) tail: Tail,
+    pub(crate) options: ReadOptions,
 }
 
 #[async_trait]
@@ -30,15 +30,16 @@ impl LagProbe<FilePosition> for FileLag {
     async fn lag(&self, committed: Option<&FilePosition>) -> Result<SourceProgress, Cause> {
         let path = self.path.clone();
         let offset = committed.map_or(0, |committed| committed.offset);
-        let tail = self.tail;
-        let lag = tokio::task::spawn_blocking(move || unread_bytes(&path, offset, tail)).await.map_err(Cause::new)?;
+        let options = self.options;
+        let lag =
+            tokio::task::spawn_blocking(move || unread_bytes(&path, offset, options)).await.map_err(Cause::new)?;
         Ok(SourceProgress::default().lag_bytes(lag.map_err(|error| Cause::new(failed(&self.path)(error)))?))
     }
 }
 
 /// `None` for a compressed or converted file. Blank lines at the end are no lag, since a position ends with the last
 /// record.
-fn unread_bytes(path: &Path, offset: u64, tail: Tail) -> io::Result<Option<u64>> {
+fn unread_bytes(path: &Path, offset: u64, options: ReadOptions) -> io::Result<Option<u64>> {
     let metadata = fs::metadata(path)?;
     let mut start = [0; 2];
     let mut rest = Vec::new();
@@ -46,8 +47,8 @@ fn unread_bytes(path: &Path, offset: u64, tail: Tail) -> io::Result<Option<u64>>
         return Ok(None);
     }
     let mut file = File::open(path)?;
-    let is_converted = |start: &[u8; 2]| COMPRESSED.contains(start) || to_convert(start, tail.encoding).is_some();
-    if (file.read(&mut start)? == start.len() && is_converted(&start)) || tail.arrays.splits(|| File::open(path))? {
+    let is_converted = |start: &[u8; 2]| COMPRESSED.contains(start) || to_convert(start, options.encoding).is_some();
+    if (file.read(&mut start)? == start.len() && is_converted(&start)) || options.arrays.splits(|| File::open(path))? {
         return Ok(None);
     }
     file.seek(SeekFrom::Start(offset))?;

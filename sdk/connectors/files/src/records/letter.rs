@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     MAX_BAD_BYTES,
-    bytes::{encoding::TextEncoding, input::Input, letter_context::StoredHeader, read_options::Tail},
+    bytes::{encoding::TextEncoding, input::Input, letter_context::StoredHeader, read_options::ReadOptions},
     error::{FileSourceError, failed},
     position::FilePosition,
 };
@@ -82,9 +82,9 @@ fn decode<T: Send + 'static>(
     let unwritable = |error| io::Error::other(format!("{error}; set TMPDIR to a writable directory"));
     let mut file = NamedTempFile::new().map_err(unwritable).map_err(failed(&std::env::temp_dir()))?;
     let path = file.path().to_owned();
-    let tail = Tail::default();
-    let open_origin = || format(Input::open(origin, Tail { encoding: *encoding, ..tail })?);
-    let mut empty = Input::open(&path, tail)?;
+    let options = ReadOptions::default();
+    let open_origin = || format(Input::open(origin, ReadOptions { encoding: *encoding, ..options })?);
+    let mut empty = Input::open(&path, options)?;
     let mut decoder = match &header {
         Some(StoredHeader::Whole(header)) => {
             empty.set_header(header.clone());
@@ -111,7 +111,7 @@ fn decode<T: Send + 'static>(
     if !is_proven {
         // The content must then start with its own header.
         file.write_all(&[content, b"\n"].concat()).map_err(failed(&path))?;
-        let with_header = Input::open(&path, tail).and_then(&**format);
+        let with_header = Input::open(&path, options).and_then(&**format);
         let records = with_header.and_then(|mut decoder| first_records(&mut decoder, FilePosition::default()));
         let error = || FileSourceError::Header { path: origin.clone(), line: 1, why: OTHER_COLUMNS.to_owned() };
         return records.ok().filter(|records| !records.is_empty()).ok_or_else(error);
@@ -121,10 +121,10 @@ fn decode<T: Send + 'static>(
     file.write_all(&[&blank, content, b"\n"].concat()).map_err(failed(&path))?;
     let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
     let header = decoder.input().facts().header.clone();
-    let objects = decoder.input().tail.objects;
+    let json_limit = decoder.input().options.json_limit;
     // JSON that is still broken is an unreadable record, like any other content.
-    let passed_line = objects.map(|_| start.lines + 1);
-    *decoder.input() = Input::open(&path, Tail { objects, passed_line, ..tail })?;
+    let passed_line = json_limit.map(|_| start.lines + 1);
+    *decoder.input() = Input::open(&path, ReadOptions { json_limit, passed_line, ..options })?;
     if let Some(header) = header {
         decoder.input().set_header(Arc::unwrap_or_clone(header));
     }

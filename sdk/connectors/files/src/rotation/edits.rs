@@ -5,11 +5,11 @@ use std::{collections::HashSet, path::Path, time::Duration};
 use ratified_runtime::spi::LineSample;
 
 use super::{names as rotated, replaced::LINE_BYTES};
-use crate::bytes::{input::Input, read_options::Tail};
+use crate::bytes::{input::Input, read_options::ReadOptions};
 
 const COMPARED_LINES: usize = 256;
 
-impl Tail {
+impl ReadOptions {
     /// Whether the file is declared to grow, or is named like a log.
     pub(crate) fn is_log(self, path: &Path) -> bool {
         self.follow || self.require_line_end || rotated::has_log_extension(&path.to_string_lossy())
@@ -23,7 +23,7 @@ impl Tail {
         }
         let Ok(mut file) = Input::open(path, self) else { return false };
         let Ok(mut backup) = Input::open(backup, self) else { return false };
-        if self.rows.is_some() {
+        if self.binary.is_some() {
             return file.first_line().is_some_and(|row| Some(row) == backup.first_line());
         }
         let old: HashSet<_> = first_lines(&backup).collect();
@@ -39,7 +39,7 @@ fn first_lines(input: &Input) -> impl Iterator<Item = u32> {
 
 /// The numbered lines after the first, which may be a header.
 fn records(input: &mut Input) -> impl Iterator<Item = (u64, Vec<u8>)> {
-    input.tail.settle = Duration::ZERO;
+    input.options.settle = Duration::ZERO;
     let lines = std::iter::from_fn(|| Some(input.take_line(LINE_BYTES).ok()??.text));
     (1..).zip(lines).skip(1).filter(|(_, line)| !line.is_empty())
 }

@@ -18,7 +18,7 @@ use super::{
     names::Kinship,
 };
 use crate::{
-    bytes::{input::Input, plain_file::Stamp, read_options::Tail},
+    bytes::{input::Input, plain_file::Stamp, read_options::ReadOptions},
     error::{FileSourceError, failed},
     position::FilePosition,
     records::{
@@ -42,7 +42,7 @@ pub(crate) type FirstFile = Arc<Mutex<Option<FilePosition>>>;
 
 pub(crate) struct Log<T> {
     pub(crate) path: PathBuf,
-    pub(crate) tail: Tail,
+    pub(crate) options: ReadOptions,
     pub(crate) format: Format<T>,
     pub(crate) first_file: FirstFile,
 }
@@ -69,7 +69,7 @@ impl<T: Send + 'static> Log<T> {
         let first_file = *log.first_file();
         let mut reader = match to.or(first_file) {
             Some(at) => log.find(&at, None)?,
-            None => log.reader(Input::open(&log.path, log.tail)?)?,
+            None => log.reader(Input::open(&log.path, log.options)?)?,
         };
         if to.is_none() && first_file.is_some() {
             let start = reader.start;
@@ -91,7 +91,7 @@ impl<T: Send + 'static> Log<T> {
     }
 
     fn reader_at(self: &Arc<Self>, path: &Path, at: &FilePosition) -> Result<LogReader<T>, FileSourceError> {
-        let mut reader = self.reader(Input::open(path, self.tail)?)?;
+        let mut reader = self.reader(Input::open(path, self.options)?)?;
         reader.file.resume(at).map(|()| reader)
     }
 
@@ -103,31 +103,31 @@ impl<T: Send + 'static> Log<T> {
             found => return found,
         };
         let Ok(mut generations) = self.generations() else { return Err(error) };
-        let holder =
+        let open_at =
             |file: &Generation| Some(LogReader { kinship: file.kinship, ..self.reader_at(&file.path, at).ok()? });
-        let mut found = generations.iter().rev().find_map(holder);
+        let mut found = generations.iter().rev().find_map(open_at);
         for _ in 1..MAX_SEARCHES {
             if found.is_some() {
                 break;
             }
             let Some(changed) = self.generations().ok().filter(|now| *now != generations) else { break };
             generations = changed;
-            found = generations.iter().rev().find_map(holder);
+            found = generations.iter().rev().find_map(open_at);
         }
         // With `copytruncate`, the job may have read lines that were written after the copy.
         if found.is_none()
             && first_line.is_some()
             && let Some(newest) = generations.last()
-            && let Ok(mut copy) = Input::open(&newest.path, self.tail).and_then(|input| self.reader(input))
+            && let Ok(mut copy) = Input::open(&newest.path, self.options).and_then(|input| self.reader(input))
             && copy.first_line == first_line
             && copy.file.input().length() < at.offset
         {
             copy.file.input().skip_all()?;
             found = Some(LogReader { kinship: newest.kinship, ..copy });
         }
-        if found.is_none() && self.tail.is_log(&self.path) {
+        if found.is_none() && self.options.is_log(&self.path) {
             let others = generations::of_log(&self.path, &|_, kinship| kinship == Kinship::Unrelated);
-            found = others.unwrap_or_default().iter().rev().take(MAX_UNRELATED).find_map(holder);
+            found = others.unwrap_or_default().iter().rev().take(MAX_UNRELATED).find_map(open_at);
         }
         let Some(mut found) = found else {
             if let Some(oldest) = generations.iter().find(|file| file.kinship == Kinship::Named) {
@@ -141,7 +141,7 @@ impl<T: Send + 'static> Log<T> {
         };
         let rotated = found.file.input().facts().path.clone();
         // The match may be the backup of an edited file. Continuing from there would read the edited file in full.
-        if self.tail.is_edit(&self.path, &rotated) {
+        if self.options.is_edit(&self.path, &rotated) {
             return Err(error);
         }
         // A log that is older than its rotated file was not renamed.
@@ -200,7 +200,7 @@ impl<T: Send + 'static> LogReader<T> {
         };
         for path in generations.iter().skip(newer).map(|found| &found.path).chain([&self.log.path]) {
             let mut first = Vec::new();
-            let opened = Input::open(path, self.log.tail).and_then(|input| self.log.reader(input));
+            let opened = Input::open(path, self.log.options).and_then(|input| self.log.reader(input));
             match opened.and_then(|mut next| next.file.decode(Demand::rows(1), &mut first).map(|()| next)) {
                 // Another rotation may have put a later generation under this path.
                 _ if listed()? != generations => break,
@@ -252,7 +252,7 @@ impl<T: Send + 'static> Decode<T> for LogReader<T> {
         if out.len() > before {
             return Ok(());
         }
-        if !self.is_rotated() || (self.log.tail.follow && self.file.input().stamp().age() < ROTATION_WAIT) {
+        if !self.is_rotated() || (self.log.options.follow && self.file.input().stamp().age() < ROTATION_WAIT) {
             return self.check_previous();
         }
         self.is_exhausted = self.file.input().is_exhausted();

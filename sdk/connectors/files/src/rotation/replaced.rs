@@ -6,7 +6,7 @@ use std::path::Path;
 use ratified_runtime::spi::{LineSample, Replacement};
 
 use crate::{
-    bytes::{input::Input, read_options::Tail},
+    bytes::{input::Input, read_options::ReadOptions},
     error::FileSourceError,
     position::FilePosition,
     records::record::FileRecord,
@@ -78,14 +78,14 @@ pub(crate) struct Comparison {
 /// Searches a file for the sampled lines of the one that was read up to `at`.
 pub(crate) fn compare(
     path: &Path,
-    tail: Tail,
+    options: ReadOptions,
     sample: &LineSample,
     at: &FilePosition,
 ) -> Result<Comparison, FileSourceError> {
     let sampled = if sample.is_unread { UNREAD_LINES } else { at.lines };
     let known: Vec<_> = sample.lines.iter().copied().filter(|(number, _)| *number <= sampled).collect();
     let mut found: Vec<(u64, Option<u64>)> = known.iter().map(|(number, _)| (*number, None)).collect();
-    let mut input = Input::open(path, tail)?;
+    let mut input = Input::open(path, options)?;
     let mut end = FilePosition::default();
     let mut similar = 0;
     let mut earlier = None;

@@ -27,7 +27,7 @@ use super::{
     survey::{PendingSurvey, Start},
 };
 use crate::{
-    bytes::read_options::Tail,
+    bytes::read_options::ReadOptions,
     directory::{
         bucket::{Bucket, client::Client},
         files::Files,
@@ -106,7 +106,8 @@ impl<T> DirectorySource<T> {
     /// `follow(true)`, the job waits for more files.
     pub fn new(files: impl Into<FileSource<T>>) -> Self {
         let FileSource { cursor, format, batching, survey, arrays, text_columns, .. } = files.into();
-        let settings = Settings { path: cursor.path, tail: Tail { arrays, ..cursor.tail }, ..Settings::default() };
+        let settings =
+            Settings { path: cursor.path, options: ReadOptions { arrays, ..cursor.options }, ..Settings::default() };
         Self {
             text_columns,
             settings,
@@ -202,7 +203,7 @@ impl<T> DirectorySource<T> {
 #[doc(hidden)]
 impl<T: Send + 'static> DirectorySource<T> {
     pub fn follow(mut self, follow: bool) -> Self {
-        self.settings.tail.follow = follow;
+        self.settings.options.follow = follow;
         self
     }
 
@@ -339,7 +340,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        let capabilities = SourceCapabilities::default().bounded(!self.settings.tail.follow).can_rewind(true);
+        let capabilities = SourceCapabilities::default().bounded(!self.settings.options.follow).can_rewind(true);
         capabilities.splits_records(self.batching.clone.is_some())
     }
 
@@ -351,7 +352,9 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     fn describe(&self, position: &DirectoryPosition) -> String {
         match &position.current {
-            Some(current) if self.settings.tail.rows.is_some() => format!("{} row {}", current.name, current.at.lines),
+            Some(current) if self.settings.options.binary.is_some() => {
+                format!("{} row {}", current.name, current.at.lines)
+            }
             Some(current) => describe(Path::new(&current.name), current.at.lines),
             None => format!("{} after {} file reads", self.settings.path.display(), position.visits),
         }
@@ -382,7 +385,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
         self.text_columns.resolve().await?;
         let (file, line) = letter.position.rsplit_once(" line ").unwrap_or((&letter.position, ""));
-        let encoding = self.settings.tail.encoding;
+        let encoding = self.settings.options.encoding;
         let file =
             letter::LetterFile { path: file.into(), encoding, proof: letter::Proof::Line(line.parse().unwrap_or(0)) };
         letter::parse(self.format.clone(), file, letter).await

@@ -18,7 +18,7 @@ use ratified_runtime::{
 };
 
 use crate::{
-    bytes::{input::Input, json_array::Arrays, read_options::Tail},
+    bytes::{input::Input, json_array::Arrays, read_options::ReadOptions},
     error::FileSourceError,
     position::FilePosition,
     records::{
@@ -93,12 +93,13 @@ pub struct FileSource<T> {
 }
 
 impl<T: 'static> FileSource<T> {
-    pub(crate) fn new(path: PathBuf, tail: Tail, format: Format<T>) -> Self {
+    pub(crate) fn new(path: PathBuf, options: ReadOptions, format: Format<T>) -> Self {
         let mut cursor = Cursor::new(path);
-        let arrays = if tail.follow || tail.require_line_end { tail.arrays.if_certain() } else { tail.arrays };
-        cursor.tail = Tail { settle: SETTLE_TIME, arrays, ..tail };
+        let arrays =
+            if options.follow || options.require_line_end { options.arrays.if_certain() } else { options.arrays };
+        cursor.options = ReadOptions { settle: SETTLE_TIME, arrays, ..options };
         Self {
-            arrays: tail.arrays,
+            arrays: options.arrays,
             cursor,
             format,
             batching: Batching::NONE,
@@ -122,10 +123,10 @@ impl<T: 'static> FileSource<T> {
     pub fn or_json(mut self, json: Self) -> Self {
         let csv = self.format;
         let arrays = json.arrays;
-        self.cursor.tail.objects = json.cursor.tail.objects;
+        self.cursor.options.json_limit = json.cursor.options.json_limit;
         self.format = Arc::new(move |input: Input| if input.is_json() { (json.format)(input) } else { csv(input) });
         self.arrays = arrays;
-        self.cursor.tail.arrays = arrays;
+        self.cursor.options.arrays = arrays;
         self
     }
 
@@ -139,7 +140,7 @@ impl<T: Send + 'static> FileSource<T> {
     fn view(&self) -> FileView<T> {
         FileView {
             path: self.cursor.path.clone(),
-            tail: self.cursor.tail,
+            options: self.cursor.options,
             format: self.format.clone(),
             sample: self.sample.clone(),
         }
@@ -154,8 +155,8 @@ impl<T: Send + 'static> FileSource<T> {
         let fill = move |decoder: &mut Decoder<T>, start| {
             Demand { records: max_records, is_batched, format: format.as_ref() }.fill(decoder, start)
         };
-        let Cursor { ref path, tail, position, .. } = self.cursor;
-        self.survey.run(|| Start::File(path.clone(), tail, position)).await?;
+        let Cursor { ref path, options, position, .. } = self.cursor;
+        self.survey.run(|| Start::File(path.clone(), options, position)).await?;
         let read = self.cursor.read_with(fill).await;
         self.survey.check()?;
         let read = match read {
@@ -206,11 +207,11 @@ impl<T: Send + 'static> Source for FileSource<T> {
     async fn seek(&mut self, position: Option<&FilePosition>) -> Result<(), Cause> {
         self.text_columns.resolve().await?;
         // A job that resumes must keep the CSV delimiter that it inferred, even if later rows suggest another.
-        self.cursor.tail.known_columns = position.and(self.sample.header);
+        self.cursor.options.known_columns = position.and(self.sample.header);
         let path = self.cursor.path.clone();
-        let tail = self.cursor.tail;
+        let options = self.cursor.options;
         let to = position.copied();
-        let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
+        let log = Log { path, options, format: self.format.clone(), first_file: self.first_file.clone() };
         let at = to.unwrap_or_default();
         self.survey.is_first = to.is_none();
         // `seek --to next` leaves the position at 0, which fits any file. Only the sample shows a second replacement.
@@ -254,7 +255,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
         self.text_columns.resolve().await?;
         let path = self.cursor.path.clone();
         let proof = letter::Proof::Sample(self.sample.clone());
-        let file = letter::LetterFile { path, encoding: self.cursor.tail.encoding, proof };
+        let file = letter::LetterFile { path, encoding: self.cursor.options.encoding, proof };
         letter::parse(self.format.clone(), file, letter).await
     }
 
@@ -289,7 +290,7 @@ impl<T: Send + 'static> SourceHooks<FilePosition> for FileSource<T> {
     }
 
     fn pass_unreadable(&mut self, letter: &DeadLetter) {
-        self.cursor.tail.passed_line = letter.line;
+        self.cursor.options.passed_line = letter.line;
         self.cursor.close();
         self.survey.is_done = false;
     }

@@ -1,5 +1,5 @@
-//! The sources that work with any format: one file, or a directory. `Tail` holds the options with which a file is read.
-//! A `Format` creates a file's decoder, and a *letter* is a dead letter.
+//! The sources that work with any format: one file, or a directory. A `Format` creates a file's decoder, and a
+//! *letter* is a dead letter.
 
 pub(crate) mod batching;
 pub(crate) mod directory;

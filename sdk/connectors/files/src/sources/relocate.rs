@@ -1,7 +1,7 @@
 //! Moves the position in one file for an operator, as `seek` and `skip` do, and checks whether a range can be read
 //! again. Blocks.
 
-use std::{cmp::Ordering, path::PathBuf};
+use std::{cmp::Ordering, path::PathBuf, sync::Arc};
 
 use ratified_runtime::{
     Cause,
@@ -10,12 +10,12 @@ use ratified_runtime::{
 };
 
 use crate::{
-    bytes::{input::Input, read_options::Tail},
+    bytes::{input::Input, read_options::ReadOptions},
     error::FileSourceError,
     position::FilePosition,
     records::decode::{Decoder, Demand, Format, fill},
     rotation::{
-        follow::{FirstFile, Log},
+        follow::Log,
         replaced::{Comparison, UNREAD_LINES, compare, sample_file},
     },
 };
@@ -25,7 +25,7 @@ const MAX_BATCH: usize = 4096;
 /// A copy of the settings of a [`FileSource`](crate::FileSource), which opens the file apart from the running reader.
 pub(crate) struct FileView<T> {
     pub(crate) path: PathBuf,
-    pub(crate) tail: Tail,
+    pub(crate) options: ReadOptions,
     pub(crate) format: Format<T>,
     /// Sampled lines of the file that was read, which show whether a replacement repeats it. A move updates them.
     pub(crate) sample: LineSample,
@@ -131,7 +131,7 @@ impl<T: Send + 'static> FileView<T> {
     }
 
     fn start_of_new_file(&mut self, at: &FilePosition, loss: &str) -> Result<Relocation<FilePosition>, Cause> {
-        let mut input = Input::open(&self.path, self.tail).map_err(FileSourceError::into_cause)?;
+        let mut input = Input::open(&self.path, self.options).map_err(FileSourceError::into_cause)?;
         self.leave_file(at);
         self.sample.leave();
         // The job itself reports a file that it cannot read, such as one with another header.
@@ -158,11 +158,11 @@ impl<T: Send + 'static> FileView<T> {
     }
 
     pub(crate) fn decoder(&self) -> Result<Decoder<T>, FileSourceError> {
-        (self.format)(Input::open(&self.path, self.tail)?)
+        (self.format)(Input::open(&self.path, self.options)?)
     }
 
     fn log(&self) -> Log<T> {
-        Log { path: self.path.clone(), tail: self.tail, format: self.format.clone(), first_file: FirstFile::default() }
+        Log { path: self.path.clone(), options: self.options, format: self.format.clone(), first_file: Arc::default() }
     }
 
     /// Compares the file with the one that was read up to `at`. `None` if reading can continue, even in a rotated file.
@@ -184,7 +184,7 @@ impl<T: Send + 'static> FileView<T> {
     }
 
     pub(crate) fn compare(&self, at: &FilePosition) -> Result<Comparison, FileSourceError> {
-        compare(&self.path, self.tail, &self.sample, at)
+        compare(&self.path, self.options, &self.sample, at)
     }
 
     pub(crate) fn can_replay(&self, from: Option<FilePosition>, to: FilePosition) -> Result<Replay, FileSourceError> {
@@ -197,7 +197,7 @@ impl<T: Send + 'static> FileView<T> {
         let is_whole = match from {
             Some(from) => is_present([from, to].into_iter().try_for_each(|at| self.log().open(Some(at)).map(drop)))?,
             // A new start does not read rotated files.
-            None => is_present(Input::open(&self.path, self.tail).and_then(|mut input| input.seek(&to)))?,
+            None => is_present(Input::open(&self.path, self.options).and_then(|mut input| input.seek(&to)))?,
         };
         Ok(match from {
             _ if !is_whole => Replay::Gone(format!("the earlier content of {path}")),
@@ -235,7 +235,7 @@ impl<T: Send + 'static> FileView<T> {
 
     /// The end of this line, whatever the format, and whether all lines up to it are blank.
     fn after_raw_lines(&self, from: &FilePosition, lines: u64) -> Result<(FilePosition, bool), FileSourceError> {
-        let mut input = Input::open(&self.path, self.tail)?;
+        let mut input = Input::open(&self.path, self.options)?;
         let mut is_blank = true;
         input.seek(from)?;
         while input.position().lines < lines

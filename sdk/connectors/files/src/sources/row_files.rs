@@ -11,7 +11,7 @@ use std::{
 use ratified_runtime::RecordSize;
 
 use crate::{
-    bytes::{binary_format::RowLayout, input::Input, read_options::Tail},
+    bytes::{binary_format::RowLayout, input::Input, read_options::ReadOptions},
     error::{FileSourceError, failed},
     records::{
         decode::{Decode, Decoder, Demand, Reader},
@@ -45,8 +45,8 @@ impl<T: Clone + Send + 'static> DirectorySource<T> {
             let file = file.transpose().map_err(failed(input.path()))?;
             Ok(Box::new(RowDecoder { input, file }) as Decoder<T>)
         };
-        let tail = Tail { rows: Some(layout), ..Tail::default() };
-        Self::new(FileSource::new(path, tail, Arc::new(format)).of_batches())
+        let options = ReadOptions { binary: Some(layout), ..ReadOptions::default() };
+        Self::new(FileSource::new(path, options, Arc::new(format)).of_batches())
     }
 }
 

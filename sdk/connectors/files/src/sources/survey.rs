@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use ratified_runtime::{Cause, job::Read};
 
 use crate::{
-    bytes::read_options::Tail,
+    bytes::read_options::ReadOptions,
     directory::{position::DirectoryPosition, reader::DirectoryReader, settings::Settings},
     error::FileSourceError,
     position::FilePosition,
@@ -55,7 +55,7 @@ pub trait Survey: Send + Sync + 'static {
 
 /// Where the unread input starts.
 pub(crate) enum Start {
-    File(std::path::PathBuf, Tail, FilePosition),
+    File(std::path::PathBuf, ReadOptions, FilePosition),
     Directory(Box<Settings>, DirectoryPosition),
 }
 
@@ -77,8 +77,8 @@ impl<S: Survey> Scan for (S, Format<S::Batch>) {
         // The job's own read logs the same warnings, and reports the same error.
         let scanned = tracing::dispatcher::with_default(&tracing::Dispatch::none(), || match start {
             Start::Directory(settings, position) => scan_directory(*settings, format.clone(), position, observe),
-            Start::File(path, tail, at) => {
-                scan_file(Log { path, tail, format: format.clone(), first_file: Default::default() }, at, observe)
+            Start::File(path, options, at) => {
+                scan_file(Log { path, options, format: format.clone(), first_file: Default::default() }, at, observe)
             }
         });
         observed?;
@@ -154,7 +154,7 @@ fn scan_directory<T: Send + 'static>(
     mut observe: impl FnMut(Vec<FileRecord<T>>, u64) -> bool,
 ) -> Result<(), FileSourceError> {
     settings.sets_aside = true;
-    settings.tail.follow = false;
+    settings.options.follow = false;
     let mut reader = DirectoryReader::open(settings, format, position)?;
     reader.is_batched = true;
     loop {

@@ -29,7 +29,7 @@ impl Input {
         const MAX_BYTES: usize = 1024;
         while self.ahead().len() < 2 * MAX_BYTES && self.more().ok()? {}
         let text = self.ahead().trim_ascii_start();
-        let object = self.tail.objects.and_then(|_| json_objects::first_length(text));
+        let object = self.options.json_limit.and_then(|_| json_objects::first_length(text));
         let length = object.or(memchr2(b'\n', b'\r', text)).unwrap_or(MAX_BYTES);
         text.get(..length.min(MAX_BYTES))
     }

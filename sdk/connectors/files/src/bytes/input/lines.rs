@@ -86,8 +86,8 @@ impl Input {
             let known_length = self.length();
             while self.ahead().len() < CHUNK_BYTES && self.more()? {}
             // The file was still empty when it was opened, so it must be tested again for a JSON array.
-            if self.tail.arrays.may_split() && known_length < 2 && self.length() >= 2 {
-                *self = self.reopen(self.tail)?;
+            if self.options.arrays.may_split() && known_length < 2 && self.length() >= 2 {
+                *self = self.reopen(self.options)?;
                 return self.peek();
             }
             signatures::check(self.path(), self.ahead())?;
@@ -97,7 +97,7 @@ impl Input {
             }
         }
         // The end of a JSON object that another follows counts as a line end.
-        if self.ends.last == Some(b'}') && self.tail.objects.is_some() && json_objects::precedes_object(self)? {
+        if self.ends.last == Some(b'}') && self.options.json_limit.is_some() && json_objects::precedes_object(self)? {
             self.ends = LineEnds { count: self.ends.count + 1, last: Some(b'\n') };
             self.object_end = Some(self.taken.length);
         }
@@ -120,20 +120,20 @@ impl Input {
         if self.limit.is_some() {
             return Ok(true);
         }
-        if self.tail.follow || self.tail.require_line_end {
+        if self.options.follow || self.options.require_line_end {
             return Ok(false);
         }
         let has_grown = match &self.file {
             Content::Decoded(file) if file.codec.is_some() => return Ok(true),
             Content::Rows(_) => return Ok(true),
-            Content::Decoded(file) => file.has_grown(self.tail.settle),
-            Content::Plain(file) => file.has_grown(self.tail.settle),
+            Content::Decoded(file) => file.has_grown(self.options.settle),
+            Content::Plain(file) => file.has_grown(self.options.settle),
         };
         match has_grown.map_err(failed(&self.facts.path))? {
-            true if !self.tail.is_revisited => Err(FileSourceError::StillWritten { path: self.path().to_owned() }),
+            true if !self.options.is_revisited => Err(FileSourceError::StillWritten { path: self.path().to_owned() }),
             true => Ok(false),
             // A directory source (`is_revisited`) has already checked for a writer, when it listed the file.
-            false if self.tail.is_revisited || self.download.is_some() => Ok(true),
+            false if self.options.is_revisited || self.download.is_some() => Ok(true),
             false => Ok(!fs::metadata(self.path()).is_ok_and(|file| has_writer(&file))),
         }
     }
@@ -143,7 +143,7 @@ impl Input {
         if self.start_line()?.is_none() {
             return Ok(None);
         }
-        match self.tail.objects {
+        match self.options.json_limit {
             Some(limit) => json_objects::take(self, limit, kept),
             None => self.take_plain_line(kept),
         }

@@ -16,7 +16,7 @@ use super::{
     content::Content,
     letter_context::{CsvHeader, FileFacts, FileStart},
     plain_file::{CHUNK_BYTES, Prefix, Stamp},
-    read_options::Tail,
+    read_options::ReadOptions,
     scratch::Scratch,
 };
 use crate::{
@@ -78,7 +78,7 @@ pub(crate) struct Input {
     file: Content,
     /// The offset at which the file is taken to end, in order to repeat an earlier read.
     limit: Option<u64>,
-    pub(crate) tail: Tail,
+    pub(crate) options: ReadOptions,
     /// Bytes from `start` on are not consumed yet.
     buffer: Vec<u8>,
     start: usize,
@@ -104,16 +104,20 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    pub(crate) fn open(path: &Path, tail: Tail) -> Result<Self, FileSourceError> {
+    pub(crate) fn open(path: &Path, options: ReadOptions) -> Result<Self, FileSourceError> {
         check_not_url(path)?;
-        Self::open_from(path, None, tail)
+        Self::open_from(path, None, options)
     }
 
-    pub(crate) fn reopen(&self, tail: Tail) -> Result<Self, FileSourceError> {
-        Self::open_from(self.path(), self.download.clone(), tail)
+    pub(crate) fn reopen(&self, options: ReadOptions) -> Result<Self, FileSourceError> {
+        Self::open_from(self.path(), self.download.clone(), options)
     }
 
-    pub(crate) fn open_from(path: &Path, download: Option<Arc<Scratch>>, tail: Tail) -> Result<Self, FileSourceError> {
+    pub(crate) fn open_from(
+        path: &Path,
+        download: Option<Arc<Scratch>>,
+        options: ReadOptions,
+    ) -> Result<Self, FileSourceError> {
         let local = download.as_ref().map_or(path, |download| download.path());
         // Opening a pipe without a writer would block.
         if !fs::metadata(local).map_err(failed(path))?.is_file() {
@@ -123,9 +127,9 @@ impl Input {
             facts: Arc::new(FileFacts::new(path)),
             file_start: FileStart::default(),
             limit: None,
-            file: Content::open(local, tail).map_err(failed(path))?,
+            file: Content::open(local, options).map_err(failed(path))?,
             download,
-            tail,
+            options,
             buffer: Vec::new(),
             start: 0,
             is_at_end: false,
@@ -208,8 +212,8 @@ impl Input {
     pub(crate) fn needs_encoding(&self, record: &[u8]) -> bool {
         let Err(error) = str::from_utf8(record) else { return false };
         // Half a character at the end is no evidence if the record may have been cut there.
-        let may_be_cut = self.is_inside_line() || self.tail.objects.is_some() || record.len() >= MAX_BAD_BYTES;
-        self.tail.encoding.is_none() && (error.error_len().is_some() || !may_be_cut)
+        let may_be_cut = self.is_inside_line() || self.options.json_limit.is_some() || record.len() >= MAX_BAD_BYTES;
+        self.options.encoding.is_none() && (error.error_len().is_some() || !may_be_cut)
     }
 
     pub(crate) fn skip_all(&mut self) -> Result<FilePosition, FileSourceError> {
@@ -310,7 +314,7 @@ impl Input {
             let known_length = self.file.length();
             let allowed = self.limit.map_or(wanted, |limit| limit.saturating_sub(offset).min(wanted as u64) as usize);
             let read = self.file.read(offset, allowed, &mut self.buffer).map_err(failed(&self.facts.path))?;
-            if !self.file.is_intact(read < allowed, self.tail.follow).map_err(failed(&self.facts.path))? {
+            if !self.file.is_intact(read < allowed, self.options.follow).map_err(failed(&self.facts.path))? {
                 return Err(self.changed(self.position()));
             }
             self.is_at_end = read < wanted && self.file.length() == known_length;

@@ -7,7 +7,7 @@ use crate::{
     bytes::{
         json_array::Arrays,
         plain_file::{PROGRESS_BYTES, Prefix},
-        read_options::Tail,
+        read_options::ReadOptions,
     },
     error::{FileSourceError, failed},
     position::FilePosition,
@@ -19,7 +19,7 @@ impl Input {
     pub(crate) fn seek(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
         match self.seek_in_text(to) {
             Err(changed @ FileSourceError::Changed { .. }) if self.file.is_array() => {
-                let mut lines = self.reopen(Tail { arrays: Arrays::Never, ..self.tail })?;
+                let mut lines = self.reopen(ReadOptions { arrays: Arrays::Never, ..self.options })?;
                 lines.seek_in_text(to).map_err(|_| changed)?;
                 *self = lines;
                 Ok(())
@@ -56,7 +56,7 @@ impl Input {
         }
         let lacks_line = self.ends.last == Some(b'\r') && self.ends.count == to.lines + 1;
         // Only the position knows how many JSON objects precede it.
-        if self.tail.objects.is_some() && !lacks_line {
+        if self.options.json_limit.is_some() && !lacks_line {
             self.set_lines(to.lines);
         }
         self.start_line().map(drop)

@@ -102,7 +102,7 @@ fn take_broken(input: &mut Input, kept: usize) -> Result<Taken, FileSourceError>
 
 /// Rejects the file before its first dead letter, because committed text cannot be removed from it.
 fn check_preamble(input: &Input) -> Result<(), FileSourceError> {
-    if preamble::precedes_array(input.ahead_up_to(CHUNK_BYTES)) && input.tail.arrays.wants_elements() {
+    if preamble::precedes_array(input.ahead_up_to(CHUNK_BYTES)) && input.options.arrays.wants_elements() {
         let why = "a comment or other text precedes the JSON array; remove the text around the array, so that the file \
             starts with `[`";
         return Err(failed(input.path())(io::Error::new(io::ErrorKind::InvalidData, why)));
@@ -155,7 +155,7 @@ fn take_oversized(input: &mut Input, spans_lines: bool, kept: usize) -> Result<O
     }
     input.seek(&start)?;
     let line = input.take_plain_line(kept)?;
-    let is_log = !input.tail.is_revisited && (input.tail.follow || input.tail.require_line_end);
+    let is_log = !input.options.is_revisited && (input.options.follow || input.options.require_line_end);
     let is_alone = start.lines == 0 && !is_log && input.text_length(&input.position()) == input.position().offset;
     let kind = if follows_object || is_alone { TakenKind::LongDocument } else { TakenKind::Line };
     Ok(line.map(|line| Taken { kind, ..line }))

@@ -84,7 +84,7 @@ pub(super) fn read(input: &mut Input, settings: &Settings, shape: &Shape) -> Res
         if search.input.take_line(0)?.is_none() {
             let why = "the file has fewer lines than skip_lines";
             let line = search.input.position().lines + 1;
-            return if search.input.tail.follow { Ok(None) } else { Err(search.error(line, why)) };
+            return if search.input.options.follow { Ok(None) } else { Err(search.error(line, why)) };
         }
     }
     let delimiter = settings.delimiter.or(declared_delimiter(search.input)?);
@@ -161,7 +161,7 @@ impl Search<'_> {
     /// Whether the quotes below the header are ordinary characters. Reads the whole file.
     fn has_plain_quotes(&self, header: &Candidate) -> Result<bool, FileSourceError> {
         // This pass waits for nothing, and takes a last line as it is.
-        let mut input = self.input.reopen(self.input.tail)?;
+        let mut input = self.input.reopen(self.input.options)?;
         input.end_at(Some(input.length()));
         let mut evidence = QuoteEvidence::new(header.cells.len());
         while let Some(line) = input.take_line(self.settings.limits.bytes)? {

@@ -43,7 +43,7 @@ impl Search<'_> {
         if !has_expected_name {
             // The header of a growing file may not be written yet.
             let only_titles = sample.rows.len() < SAMPLE_ROWS && sample.rows.iter().all(|row| row.filled() == 1);
-            if self.input.tail.follow && self.expected.count() > 1 && only_titles {
+            if self.input.options.follow && self.expected.count() > 1 && only_titles {
                 return Ok(None);
             }
             self.check_title(&sample.rows)?;
@@ -89,8 +89,8 @@ impl Search<'_> {
 
     /// An empty file lacks the required columns, unless it may still grow.
     fn empty_file(&self) -> Result<Option<Header>, FileSourceError> {
-        let tail = self.input.tail;
-        match self.settings.required.first().filter(|_| !tail.follow && !tail.require_line_end) {
+        let options = self.input.options;
+        match self.settings.required.first().filter(|_| !options.follow && !options.require_line_end) {
             Some(column) => Err(mismatch(self.input.path(), 1, [].iter(), Mismatch::Missing(column.clone()))),
             None => Ok(None),
         }
@@ -150,7 +150,7 @@ impl Search<'_> {
     fn choose(&mut self, samples: &[(u8, Sample)]) -> Result<Choice, FileSourceError> {
         let mut readings: Vec<_> =
             samples.iter().map(|(delimiter, sample)| Reading::with_header(*delimiter, &sample.rows)).collect();
-        if self.input.tail.known_columns.is_some() {
+        if self.input.options.known_columns.is_some() {
             for reading in &mut readings {
                 let Some(header) = reading.header() else { continue };
                 let untrimmed = self.sample(reading.delimiter, false)?;
@@ -166,7 +166,7 @@ impl Search<'_> {
     }
 
     fn is_known(&self, columns: &[String], delimiter: u8) -> bool {
-        self.input.tail.known_columns == Some(columns_checksum(columns, delimiter))
+        self.input.options.known_columns == Some(columns_checksum(columns, delimiter))
     }
 
     /// Binds the declared names to the columns of the first rows.
@@ -190,7 +190,7 @@ impl Search<'_> {
         let Some(Choice { delimiter, width, doubt, .. }) = choice else { return Ok(None) };
         self.input.seek(&self.start)?;
         let line = self.start.lines + 1;
-        if width == 0 && (self.input.tail.follow || self.input.ahead().trim_ascii().is_empty()) {
+        if width == 0 && (self.input.options.follow || self.input.ahead().trim_ascii().is_empty()) {
             return Ok(None);
         }
         if delimiter == b';' && configured.is_none() && !self.settings.infer_header {

@@ -58,7 +58,7 @@ async fn list(
         if settings.own.contains_object(&url, name) {
             return true;
         }
-        if settings.tail.rows.is_some() {
+        if settings.options.binary.is_some() {
             tables.extend(table_of(&object.key).map(str::to_owned));
         }
         if selection.selects(&plain_name(name), false) {
@@ -91,7 +91,7 @@ async fn list(
         objects.push(Found::of_object(folder.to_owned(), &object));
     }
     // Reject the data files of Delta Lake and Iceberg tables, because they include deleted rows.
-    if settings.tail.rows.is_some() && !objects.is_empty() {
+    if settings.options.binary.is_some() && !objects.is_empty() {
         tables.extend(above.get_or_try_init(|| tables::above(&*bucket, folder)).await?.iter().cloned());
         tables::check(&tables, objects.iter().map(|object| object.name.as_str()))?;
     }

@@ -16,7 +16,7 @@ use super::{
     keys::{plain_name, split_url},
 };
 use crate::{
-    bytes::{input::Input, read_options::Tail},
+    bytes::{input::Input, read_options::ReadOptions},
     directory::{
         Result,
         finished::{Diff, Finished},
@@ -135,10 +135,10 @@ impl Objects {
         }
     }
 
-    pub(in super::super) fn input(&self, name: &str, tail: Tail) -> Result<Input> {
+    pub(in super::super) fn input(&self, name: &str, options: ReadOptions) -> Result<Input> {
         let url = self.root.join(name);
         let download = self.download(name, None)?.ok_or_else(|| error::failed(&url)(io::ErrorKind::NotFound.into()))?;
-        Input::open_from(&url, Some(download.file), tail)
+        Input::open_from(&url, Some(download.file), options)
     }
 
     /// Downloads ahead for the visits that are to be repeated, and then for the queue, whose first object is last.
