@@ -1,4 +1,5 @@
-//! The files that a job writes, so that its source can leave them out.
+//! What a job tells its source before the first read: which files the job itself writes, so that a source that lists
+//! files leaves them out, and the properties of the sink that change how input is parsed.
 
 use std::{
     fmt,
@@ -13,19 +14,19 @@ use crate::error::{Cause, SinkError};
 
 /// What a job keeps in its state directory. Input may lie beside it.
 const STATE_NAMES: [&str; 8] = ["coordinator", "files", "lock", "pending", "state", "token", "tokens.toml", "url"];
-/// The built-in sinks name their files with a transaction id of this length, followed by one of the `marks`.
+/// The built-in sinks name their files with a transaction id of this length, followed by a client suffix.
 const TXN_ID_CHARS: usize = 36;
 
-/// The output, dead letters and state of a job, as far as they are local files. See
-/// [`SourceHooks::exclude`](super::SourceHooks::exclude).
+/// The job around a source: its own files (output, dead letters and state), and facts about its sink. A source receives
+/// it in [`SourceHooks::exclude`](super::SourceHooks::exclude).
 #[derive(Debug, Clone, Default)]
-pub struct OwnFiles {
+pub struct JobInfo {
     /// A dash and the checksum of each of the job's client names.
-    marks: Vec<String>,
-    output: Vec<PathBuf>,
+    client_suffixes: Vec<String>,
+    output_dirs: Vec<PathBuf>,
     /// The URLs of tables in buckets, each with a final slash.
     tables: Vec<String>,
-    state: Vec<PathBuf>,
+    state_paths: Vec<PathBuf>,
     sink: Services,
     /// See [`CheckpointHint::splits_pages`](super::CheckpointHint::splits_pages).
     pub splits_pages: bool,
@@ -69,17 +70,17 @@ impl fmt::Debug for IndexStorage {
     }
 }
 
-impl OwnFiles {
+impl JobInfo {
     pub(crate) fn new(clients: &[ClientName], sink: &Capabilities, state_dir: Option<&Path>) -> Self {
         let places = sink.places.iter().map(ToString::to_string).chain(sink.destinations.iter().cloned());
         let state = state_dir
             .into_iter()
             .flat_map(|dir| STATE_NAMES.map(|name| dir.join(name)).into_iter().chain([dir.to_owned()]));
         Self {
-            marks: clients.iter().map(|client| format!("-{:08x}", client_checksum(client))).collect(),
+            client_suffixes: clients.iter().map(|client| format!("-{:08x}", client_checksum(client))).collect(),
             tables: places.clone().filter_map(|place| table_url(&place)).collect(),
-            output: places.filter_map(|place| place.strip_prefix("directory ").map(PathBuf::from)).collect(),
-            state: state.collect(),
+            output_dirs: places.filter_map(|place| place.strip_prefix("directory ").map(PathBuf::from)).collect(),
+            state_paths: state.collect(),
             sink: sink.services.clone(),
             has_steps: false,
             splits_pages: sink.checkpoint_hint.is_per_input && sink.checkpoint_hint.splits_pages,
@@ -121,10 +122,10 @@ impl OwnFiles {
                 .collect()
         };
         Self {
-            marks: self.marks.clone(),
+            client_suffixes: self.client_suffixes.clone(),
             tables: Vec::new(),
-            output: resolve(&self.output),
-            state: resolve(&self.state),
+            output_dirs: resolve(&self.output_dirs),
+            state_paths: resolve(&self.state_paths),
             sink: self.sink.clone(),
             ..Self::default()
         }
@@ -135,7 +136,7 @@ impl OwnFiles {
     pub fn contains(&self, canonical: &Path) -> bool {
         let name = canonical.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         self.has_own_name(name)
-            || self.state.iter().any(|state| canonical.starts_with(state))
+            || self.state_paths.iter().any(|state| canonical.starts_with(state))
             || (name.ends_with(".parquet") && self.is_in_output(canonical))
     }
 
@@ -154,16 +155,16 @@ impl OwnFiles {
                 .and_then(|start| name.get(start..at))
                 .is_some_and(|id| uuid::Uuid::try_parse(id).is_ok())
         };
-        self.marks.iter().any(|mark| name.match_indices(mark.as_str()).any(follows_txn_id))
+        self.client_suffixes.iter().any(|suffix| name.match_indices(suffix.as_str()).any(follows_txn_id))
     }
 
     /// Like [`is_in_output`](Self::is_in_output), for a path that may not exist yet.
     pub fn would_be_in_output(&self, path: &Path) -> bool {
-        is_durable(path, &self.output)
+        is_durable(path, &self.output_dirs)
     }
 
     /// Whether this canonical path is in the directory of one of the job's sinks.
     pub fn is_in_output(&self, canonical: &Path) -> bool {
-        self.output.iter().any(|output| canonical.starts_with(output))
+        self.output_dirs.iter().any(|output| canonical.starts_with(output))
     }
 }

@@ -8,13 +8,14 @@ const KEPT_WORDS: usize = 8;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LineSketch {
     count: usize,
+    /// The wrapping sum of the hashes of all words.
     sum: u32,
-    /// The smallest of their hashes, ascending.
+    /// The low 16 bits of the hashes: the smallest `KEPT_WORDS` of them, ascending.
     words: Vec<u16>,
 }
 
 /// The hashes of the words, ascending. Case and the zeros that pad a number do not count.
-fn words(line: &[u8]) -> Vec<u32> {
+fn word_hashes(line: &[u8]) -> Vec<u32> {
     let mut hashes = Vec::new();
     let mut start = 0;
     for word in line.split(|byte| byte.is_ascii() && !byte.is_ascii_alphanumeric()) {
@@ -40,27 +41,27 @@ fn words(line: &[u8]) -> Vec<u32> {
 
 impl LineSketch {
     pub(crate) fn of(line: &[u8]) -> Self {
-        let all = words(line);
+        let hashes = word_hashes(line);
         Self {
-            count: all.len(),
-            sum: all.iter().copied().fold(0, u32::wrapping_add),
-            words: all.iter().take(KEPT_WORDS).map(|hash| *hash as u16).collect(),
+            count: hashes.len(),
+            sum: hashes.iter().copied().fold(0, u32::wrapping_add),
+            words: hashes.iter().take(KEPT_WORDS).map(|hash| *hash as u16).collect(),
         }
     }
 
     /// Whether a line has the same words, or has only gained or only lost some. Words that the `others` have too, such
     /// as the names of JSON fields, are no evidence.
     pub(crate) fn resembles<'a>(&self, line: &[u8], others: impl Iterator<Item = &'a Self> + Clone) -> bool {
-        let all = words(line);
-        if all.len() == self.count {
+        let hashes = word_hashes(line);
+        if hashes.len() == self.count {
             return Self::of(line).sum == self.sum;
         }
         // A long line keeps only its smallest hashes, so the other line is compared only up to the last of them.
         let limit = self.words.last().copied().filter(|_| self.count > KEPT_WORDS).unwrap_or(u16::MAX);
-        let found: Vec<_> = all.iter().map(|hash| *hash as u16).filter(|word| *word <= limit).collect();
-        let (part, whole) = if all.len() > self.count { (&self.words, &found) } else { (&found, &self.words) };
+        let found: Vec<_> = hashes.iter().map(|hash| *hash as u16).filter(|word| *word <= limit).collect();
+        let (shorter, longer) = if hashes.len() > self.count { (&self.words, &found) } else { (&found, &self.words) };
         let is_distinctive = |word: &u16| !others.clone().all(|other| other.words.contains(word));
-        part.iter().all(|word| whole.contains(word)) && part.iter().any(is_distinctive)
+        shorter.iter().all(|word| longer.contains(word)) && shorter.iter().any(is_distinctive)
     }
 }
 

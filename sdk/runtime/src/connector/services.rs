@@ -176,7 +176,8 @@ impl Services {
 
     /// Whether the probes cover every target.
     fn can_probe_output(&self) -> bool {
-        !(self.lacks_output_probe || (self.output_probes.is_empty() && self.file_probes.is_empty()))
+        let has_probe = !self.output_probes.is_empty() || !self.file_probes.is_empty();
+        has_probe && !self.lacks_output_probe
     }
 
     /// `None` if the probes find no rows, but do not cover every target. A failed probe counts as rows.
@@ -185,11 +186,11 @@ impl Services {
             return Some(Rows::Appended);
         }
         let has_keyed_rows = any(&self.keyed_probes).await.unwrap_or(true);
-        match (self.can_probe_output(), has_keyed_rows) {
-            (true, true) => Some(Rows::Keyed),
-            (true, false) => Some(Rows::None),
-            (false, _) => has_keyed_rows.then_some(Rows::Appended),
+        if !self.can_probe_output() {
+            // A target without a probe may have appended rows.
+            return has_keyed_rows.then_some(Rows::Appended);
         }
+        Some(if has_keyed_rows { Rows::Keyed } else { Rows::None })
     }
 
     pub(crate) fn content_of(&self, record: &dyn Any) -> Option<Vec<u8>> {

@@ -147,20 +147,21 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
     /// Exactly these records are visible, in this order.
     pub(super) async fn expect_visible(&self, when: &str, expected: &[u64]) -> Result<(), Failure> {
         let visible = self.ok("SinkHarness::visible failed", self.harness.visible(&self.at).await)?;
-        if visible == expected {
-            return Ok(());
-        }
-        Err(self.failure(format!("{when}, {} are visible, expected {}", brief(&visible), brief(expected))))
+        self.compare_visible(when, &visible, expected)
     }
 
     /// Exactly these records are visible, in any order: more than one client wrote them.
     pub(super) async fn expect_visible_unordered(&self, when: &str, expected: &[u64]) -> Result<(), Failure> {
         let mut visible = self.ok("SinkHarness::visible failed", self.harness.visible(&self.at).await)?;
         visible.sort_unstable();
+        self.compare_visible(when, &visible, expected)
+    }
+
+    fn compare_visible(&self, when: &str, visible: &[u64], expected: &[u64]) -> Result<(), Failure> {
         if visible == expected {
             return Ok(());
         }
-        Err(self.failure(format!("{when}, {} are visible, expected {}", brief(&visible), brief(expected))))
+        Err(self.failure(format!("{when}, {} are visible, expected {}", brief(visible), brief(expected))))
     }
 
     /// Exactly these transactions of the client are staged.

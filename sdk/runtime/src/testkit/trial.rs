@@ -128,8 +128,8 @@ impl<'t, H: SinkHarness> Session<'t, H> {
         let process = Process { writer, committer };
         let mut session = Self { harness, trial, process, handle: None, handles: Handles::default() };
         if let Some(earlier) = &trial.earlier {
-            for call in Call::STAGING.into_iter().chain(trial.is_direct().then_some(Call::Decide)).chain([Call::Commit])
-            {
+            let decide = trial.is_direct().then_some(Call::Decide);
+            for call in Call::STAGING.into_iter().chain(decide).chain([Call::Commit]) {
                 session.step(call, earlier).await?;
             }
             session.handles.earlier = session.handles.target.take();

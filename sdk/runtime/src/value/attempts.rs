@@ -39,14 +39,14 @@ impl LongNumbers {
 pub fn with_long_numbers<T, E: Error>(attempt: impl Fn(&LongNumbers) -> Result<T, E>) -> Result<T, E> {
     let as_text = LongNumbers::default();
     match attempt(&as_text) {
-        Err(_) if as_text.seen.get() > 0 => search(&attempt),
+        Err(_) if as_text.has_any() => search_presentations(&attempt),
         result => result,
     }
 }
 
 #[cold]
 /// Starts with all long numbers as numbers, and then changes each to text if the type still accepts the record.
-fn search<T, E: Error>(attempt: &dyn Fn(&LongNumbers) -> Result<T, E>) -> Result<T, E> {
+fn search_presentations<T, E: Error>(attempt: &dyn Fn(&LongNumbers) -> Result<T, E>) -> Result<T, E> {
     let mut best = LongNumbers { as_number: u64::MAX, seen: Cell::new(0) };
     let mut value = attempt(&best)?;
     let count = best.seen.get();
@@ -57,10 +57,10 @@ fn search<T, E: Error>(attempt: &dyn Fn(&LongNumbers) -> Result<T, E>) -> Result
         )));
     }
     for index in 0..count {
-        let other = LongNumbers { as_number: best.as_number & !(1 << index), seen: Cell::new(0) };
-        if let Ok(exact) = attempt(&other) {
+        let candidate = LongNumbers { as_number: best.as_number & !(1 << index), seen: Cell::new(0) };
+        if let Ok(exact) = attempt(&candidate) {
             value = exact;
-            best = other;
+            best = candidate;
         }
     }
     Ok(value)

@@ -35,7 +35,7 @@ const MAX_DEPTH: u8 = 128;
 /// `serde_json::Value`.
 #[inline]
 pub fn from_json<'de, T: Deserialize<'de>>(text: &'de str) -> Result<T, Error> {
-    if !HAS_ARBITRARY_PRECISION && !any_long_word(text, needs_care) {
+    if !HAS_ARBITRARY_PRECISION && !any_long_word(text, may_be_rounded) {
         return serde_json::from_str(text);
     }
     // `Json` relies on valid JSON, so the syntax is checked first.
@@ -52,7 +52,7 @@ pub(crate) fn from_own_json<'de, T: Deserialize<'de>>(json: &'de [u8]) -> Result
 }
 
 /// Whether a word is a number that an `f64`, an `f32` or `rust_decimal` could change. Others take the fast path.
-fn needs_care(word: &str) -> bool {
+fn may_be_rounded(word: &str) -> bool {
     if (word.len() < LONG_RUN && !word.contains(['e', 'E'])) || is_integer(word) || word.parse::<f64>().is_err() {
         return false;
     }
@@ -88,7 +88,7 @@ impl<'de, 'n> Json<'de, 'n> {
         self.text.starts_with(|first: char| first == '-' || first.is_ascii_digit())
     }
 
-    fn around<T>(self, inner: T) -> Nested<'de, 'n, T> {
+    fn nested<T>(self, inner: T) -> Nested<'de, 'n, T> {
         Nested { inner, parent: self }
     }
 
@@ -139,7 +139,7 @@ macro_rules! scalars {
 macro_rules! containers {
     ($($method:ident($($argument:ident: $kind:ty),*)),*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $kind,)* visitor: V) -> Result<V::Value, Error> {
-            self.parser().$method($($argument,)* self.around(visitor))
+            self.parser().$method($($argument,)* self.nested(visitor))
         }
     )*};
 }
@@ -177,7 +177,7 @@ impl<'de> Deserializer<'de> for Json<'de, '_> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.text.as_bytes() {
-            [b'{' | b'[', ..] => self.parser().deserialize_any(self.around(visitor)),
+            [b'{' | b'[', ..] => self.parser().deserialize_any(self.nested(visitor)),
             [b'"', ..] => self.deserialize_str(visitor),
             _ if self.is_number() => self.visit_number(visitor),
             _ => self.parser().deserialize_any(visitor),
@@ -222,15 +222,15 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Nested<'de, '_, V> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_seq(self.parent.around(items))
+        self.inner.visit_seq(self.parent.nested(items))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_map(self.parent.around(entries))
+        self.inner.visit_map(self.parent.nested(entries))
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_enum(self.parent.around(variant))
+        self.inner.visit_enum(self.parent.nested(variant))
     }
 }
 
@@ -259,7 +259,7 @@ impl<'de, 'n, A: EnumAccess<'de>> EnumAccess<'de> for Nested<'de, 'n, A> {
     type Variant = Nested<'de, 'n, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), A::Error> {
-        self.inner.variant_seed(seed).map(|(name, variant)| (name, self.parent.around(variant)))
+        self.inner.variant_seed(seed).map(|(name, variant)| (name, self.parent.nested(variant)))
     }
 }
 
@@ -275,7 +275,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Nested<'de, '_, A> {
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, A::Error> {
-        self.inner.tuple_variant(length, self.parent.around(visitor))
+        self.inner.tuple_variant(length, self.parent.nested(visitor))
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -283,6 +283,6 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Nested<'de, '_, A> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, A::Error> {
-        self.inner.struct_variant(fields, self.parent.around(visitor))
+        self.inner.struct_variant(fields, self.parent.nested(visitor))
     }
 }

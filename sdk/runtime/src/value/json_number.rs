@@ -11,7 +11,7 @@ use serde::{
     ser::{Impossible, SerializeStruct},
 };
 
-use super::number::is_float;
+use super::{number::is_float, struct_only::reject_all_but_structs};
 
 /// Whether the feature is enabled. Only then does a number own memory.
 pub(crate) const HAS_ARBITRARY_PRECISION: bool = std::mem::needs_drop::<serde_json::Number>();
@@ -41,14 +41,16 @@ impl JsonNumber {
     }
 
     pub(crate) fn parse(text: &str) -> Self {
-        let signed = || text.parse().ok().filter(|number| *number < 0).map(Self::Signed);
-        let float = || text.parse().ok().filter(|_| is_float(text)).map(Self::Float);
-        text.parse()
-            .ok()
-            .map(Self::Unsigned)
-            .or_else(signed)
-            .or_else(float)
-            .unwrap_or_else(|| Self::Long(text.to_owned()))
+        if let Ok(number) = text.parse::<u64>() {
+            return Self::Unsigned(number);
+        }
+        if let Ok(number @ ..0) = text.parse::<i64>() {
+            return Self::Signed(number);
+        }
+        match text.parse::<f64>() {
+            Ok(number) if is_float(text) => Self::Float(number),
+            _ => Self::Long(text.to_owned()),
+        }
     }
 
     pub(crate) fn visit<'de, V: Visitor<'de>, E: de::Error>(self, visitor: V) -> Result<V::Value, E> {
@@ -72,47 +74,10 @@ pub(super) fn keeps_digits<V>() -> bool {
 /// Fails for anything but a number.
 struct Probe(Option<JsonNumber>);
 
-type Never = Impossible<JsonNumber, fmt::Error>;
-
-macro_rules! other {
-    ($result:ty: $($method:ident($($argument:ty),*)),*) => {
-        $(fn $method(self, $(_: $argument),*) -> Result<$result, fmt::Error> {
-            Err(fmt::Error)
-        })*
-    };
-}
-
 impl Serializer for Probe {
     type Ok = JsonNumber;
-    type Error = fmt::Error;
-    type SerializeStruct = Self;
-    type SerializeMap = Never;
-    type SerializeSeq = Never;
-    type SerializeTuple = Never;
-    type SerializeTupleStruct = Never;
-    type SerializeTupleVariant = Never;
-    type SerializeStructVariant = Never;
 
-    other!(JsonNumber: serialize_bool(bool), serialize_char(char), serialize_str(&str), serialize_bytes(&[u8]),
-        serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64), serialize_f32(f32),
-        serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64), serialize_f64(f64),
-        serialize_none(), serialize_unit(), serialize_unit_struct(&'static str),
-        serialize_unit_variant(&'static str, u32, &'static str));
-    other!(Never: serialize_map(Option<usize>), serialize_seq(Option<usize>), serialize_tuple(usize),
-        serialize_tuple_struct(&'static str, usize), serialize_tuple_variant(&'static str, u32, &'static str, usize),
-        serialize_struct_variant(&'static str, u32, &'static str, usize));
-
-    fn serialize_newtype_variant<T: ?Sized>(self, _: &str, _: u32, _: &str, _: &T) -> Result<JsonNumber, fmt::Error> {
-        Err(fmt::Error)
-    }
-
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<JsonNumber, fmt::Error> {
-        value.serialize(self)
-    }
-
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Result<JsonNumber, fmt::Error> {
-        value.serialize(self)
-    }
+    reject_all_but_structs!();
 
     fn serialize_struct(self, name: &str, _: usize) -> Result<Self, fmt::Error> {
         if name == NUMBER_TOKEN { Ok(self) } else { Err(fmt::Error) }

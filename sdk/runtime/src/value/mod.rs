@@ -13,6 +13,7 @@ pub(crate) mod plain;
 mod scan;
 pub(crate) mod shape;
 pub(crate) mod shared_text;
+mod struct_only;
 #[cfg(test)]
 mod tests;
 

@@ -62,8 +62,11 @@ pub fn is_float(text: &str) -> bool {
     let precision = digits.significant.len().saturating_sub(1);
     let may_be_noise = digits.scale >= NOISE_SCALE && (F64_DIGITS..MAX_PRINTED_DIGITS).contains(&precision);
     let digits = Some(digits);
-    let [rust, json] = Digits::of_float(float).map(|shortest| shortest == digits);
-    (rust && json) || (may_be_noise && (rust || json || digits == Digits::of(&format!("{float:.precision$e}"))))
+    let [as_rust_prints, as_json_prints] = Digits::of_float(float).map(|shortest| shortest == digits);
+    if as_rust_prints && as_json_prints {
+        return true;
+    }
+    may_be_noise && (as_rust_prints || as_json_prints || digits == Digits::of(&format!("{float:.precision$e}")))
 }
 
 /// Whether a float is so large and so long that it may be the rounded form of another number. A decimal column rejects

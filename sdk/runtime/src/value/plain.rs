@@ -18,15 +18,14 @@ impl PlainTime {
     #[inline]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (&[y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1], rest) = text.split_first_chunk()? else { return None };
-        let days = days(pair(y0, y1)? * 100 + pair(y2, y3)?, pair(m0, m1)?, pair(d0, d1)?)?;
+        let days = days(two_digits(y0, y1)? * 100 + two_digits(y2, y3)?, two_digits(m0, m1)?, two_digits(d0, d1)?)?;
         if rest.is_empty() {
             return Some(Self { days, nanos: None, offset: None });
         }
         let (&[b'T' | b' ', h0, h1, b':', m0, m1, b':', s0, s1], mut rest) = rest.split_first_chunk()? else {
             return None;
         };
-        let seconds =
-            minutes(pair(h0, h1).filter(|hours| *hours < 24)?, m0, m1)? * 60 + pair(s0, s1).filter(|s| *s < 60)?;
+        let seconds = below(24, h0, h1)? * 3600 + below(60, m0, m1)? * 60 + below(60, s0, s1)?;
         let mut nanos = i64::from(seconds) * 1_000_000_000;
         if let [b'.', after @ ..] = rest {
             let digits;
@@ -38,7 +37,8 @@ impl PlainTime {
             [] => None,
             [b'Z'] => Some(0),
             [sign @ (b'+' | b'-'), h0, h1, b':', m0, m1] => {
-                Some(minutes(pair(h0, h1).filter(|hours| *hours < 16)?, m0, m1)? * if sign == b'-' { -60 } else { 60 })
+                let seconds = below(16, h0, h1)? * 3600 + below(60, m0, m1)? * 60;
+                Some(if sign == b'-' { -seconds } else { seconds })
             }
             _ => return None,
         };
@@ -55,13 +55,14 @@ impl PlainTime {
 }
 
 #[inline]
-fn pair(tens: u8, ones: u8) -> Option<i32> {
+fn two_digits(tens: u8, ones: u8) -> Option<i32> {
     (tens.is_ascii_digit() && ones.is_ascii_digit()).then(|| i32::from(tens - b'0') * 10 + i32::from(ones - b'0'))
 }
 
+/// The number with these two digits, if it is below `limit`.
 #[inline]
-fn minutes(hours: i32, tens: u8, ones: u8) -> Option<i32> {
-    pair(tens, ones).filter(|minutes| *minutes < 60).map(|minutes| hours * 60 + minutes)
+fn below(limit: i32, tens: u8, ones: u8) -> Option<i32> {
+    two_digits(tens, ones).filter(|number| *number < limit)
 }
 
 #[inline]

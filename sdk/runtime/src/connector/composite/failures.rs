@@ -18,18 +18,19 @@ impl Failures {
     /// of the sink itself, or else that of the earliest record. A determinate failure may be retried, because the retry
     /// skips the members that succeeded.
     pub(super) fn before_decision(self) -> Result<(), SinkError> {
-        let permanent = self.0.iter().map(|(_, error)| error).filter(|error| matches!(error, SinkError::Rejected(_)));
-        let most_severe = permanent.min_by_key(|error| (error.scope() != ErrorScope::Sink, error.record_index()));
-        let is_determinate = self.0.iter().all(|(_, error)| certainty_of(error) == Some(Certainty::Determinate));
-        match (self.0.is_empty(), most_severe) {
-            (true, _) => Ok(()),
-            (false, Some(error)) => Err(reworded(error, self.permanent_cause())),
-            (false, None) if self.0.iter().all(|(_, error)| error.blockage().is_some()) => {
-                Err(SinkError::blocked_record(self.cause()))
-            }
-            (false, None) if is_determinate => Err(self.retry(Certainty::Determinate)),
-            (false, None) => Err(self.retry(Certainty::Indeterminate)),
+        if self.0.is_empty() {
+            return Ok(());
         }
+        let permanent = self.errors().filter(|error| matches!(error, SinkError::Rejected(_)));
+        let most_severe = permanent.min_by_key(|error| (error.scope() != ErrorScope::Sink, error.record_index()));
+        if let Some(error) = most_severe {
+            return Err(reworded(error, self.permanent_cause()));
+        }
+        if self.errors().all(|error| error.blockage().is_some()) {
+            return Err(SinkError::blocked_record(self.cause()));
+        }
+        let is_determinate = self.errors().all(|error| certainty_of(error) == Some(Certainty::Determinate));
+        Err(self.retry(if is_determinate { Certainty::Determinate } else { Certainty::Indeterminate }))
     }
 
     /// Combines the errors of a call after the commit decision. All members are retried as long as one of them may
@@ -38,7 +39,7 @@ impl Failures {
         if self.0.is_empty() {
             return Ok(());
         }
-        if self.0.iter().all(|(_, error)| matches!(error, SinkError::Rejected(_))) {
+        if self.errors().all(|error| matches!(error, SinkError::Rejected(_))) {
             return Err(SinkError::Rejected(self.permanent_cause()));
         }
         for (member, error) in &self.0 {
@@ -49,8 +50,12 @@ impl Failures {
         Err(self.retry(Certainty::Indeterminate))
     }
 
+    fn errors(&self) -> impl Iterator<Item = &SinkError> {
+        self.0.iter().map(|(_, error)| error)
+    }
+
     fn retry(self, certainty: Certainty) -> SinkError {
-        let after: Option<Duration> = self.0.iter().filter_map(|(_, error)| after_of(error)).max();
+        let after: Option<Duration> = self.errors().filter_map(after_of).max();
         SinkError::Retry { after, certainty, cause: self.cause() }
     }
 
@@ -65,7 +70,7 @@ impl Failures {
 
     /// A loss in one member stays a loss while another member is down, because only a loss gets its remedies.
     fn permanent_cause(&self) -> Cause {
-        let is_lost = self.0.iter().all(|(_, error)| error.is_lost() || matches!(error, SinkError::Retry { .. }));
+        let is_lost = self.errors().all(|error| error.is_lost() || matches!(error, SinkError::Retry { .. }));
         if is_lost { Cause::lost(self.message()) } else { self.cause() }
     }
 }

@@ -39,11 +39,11 @@ impl<R> Member<R> {
         sink: S,
         route: impl Fn(&R, &mut Vec<S::Record>) + Send + Sync + 'static,
     ) -> Self {
-        let route = move |records: &[R], ends: &mut Vec<usize>| {
+        let route = move |records: &[R], routed_ends: &mut Vec<usize>| {
             let mut routed = Vec::new();
             for record in records {
                 route(record, &mut routed);
-                ends.push(routed.len());
+                routed_ends.push(routed.len());
             }
             Batch::new(routed)
         };
@@ -79,7 +79,7 @@ impl<R> Member<R> {
             handle_type: self.handle_type,
             route: self.route.clone(),
             routed: Batch::default(),
-            ends: Vec::new(),
+            routed_ends: Vec::new(),
             begun: None,
             flushed: None,
         }
@@ -93,7 +93,7 @@ pub(super) struct MemberWriter<R> {
     route: Route<R>,
     routed: Batch,
     /// For each record of the last batch, where its part of `routed` ends.
-    ends: Vec<usize>,
+    routed_ends: Vec<usize>,
     /// The last transaction whose `begin` succeeded, and below, whose `pre_commit` did. A retry skips those calls.
     begun: Option<(TxnId, Handle)>,
     flushed: Option<TxnId>,
@@ -105,10 +105,10 @@ impl<R> MemberWriter<R> {
     }
 
     /// Turns the index of a routed record into that of the composite's record.
-    fn locate(&self, error: SinkError) -> SinkError {
+    fn with_input_index(&self, error: SinkError) -> SinkError {
         let error = of_writer(error);
         match error.record_index() {
-            Some(index) => error.at_record(self.ends.partition_point(|end| *end <= index)),
+            Some(index) => error.at_record(self.routed_ends.partition_point(|end| *end <= index)),
             None => error,
         }
     }
@@ -125,18 +125,20 @@ impl<R> MemberWriter<R> {
     }
 
     pub(super) fn route(&mut self, records: &[R]) {
-        self.ends.clear();
-        self.routed = (self.route)(records, &mut self.ends);
+        self.routed_ends.clear();
+        self.routed = (self.route)(records, &mut self.routed_ends);
     }
 
     pub(super) async fn write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
         let records = std::mem::take(&mut self.routed);
         // An empty batch of the composite is a health check, and goes to every member.
-        if records.is_empty() && !self.ends.is_empty() {
+        let is_health_check = self.routed_ends.is_empty();
+        if records.is_empty() && !is_health_check {
             return Ok(());
         }
         self.flushed = None;
-        self.writer.write(txn, self.handle_type.resolve_mut(handle)?, records).await.map_err(|error| self.locate(error))
+        let written = self.writer.write(txn, self.handle_type.resolve_mut(handle)?, records).await;
+        written.map_err(|error| self.with_input_index(error))
     }
 
     pub(super) fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
@@ -156,7 +158,7 @@ impl<R> MemberWriter<R> {
         }
         self.flushed = None;
         let tried = self.writer.try_write(txn, self.handle_type.resolve_mut(handle)?, &mut records, None).await;
-        Ok(tried.map_err(|error| self.locate(error))?.map_err(|error| self.locate(error)))
+        Ok(tried.map_err(|error| self.with_input_index(error))?.map_err(|error| self.with_input_index(error)))
     }
 
     pub(super) fn capabilities(&self) -> WriterCapabilities {
@@ -164,7 +166,7 @@ impl<R> MemberWriter<R> {
     }
 
     pub(super) async fn undo_write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
-        if self.ends.last().is_none_or(|routed| *routed == 0) {
+        if self.routed_ends.last().is_none_or(|routed| *routed == 0) {
             return Ok(());
         }
         self.writer.undo_write(txn, self.handle_type.resolve_mut(handle)?).await

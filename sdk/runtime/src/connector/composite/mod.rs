@@ -156,7 +156,9 @@ impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
     fn capabilities(&self) -> Capabilities {
         let mut all: Vec<_> = self.members.iter().map(|member| member.capabilities()).collect();
         // Only the first member that can commit directly does so. The others need the start checks for staging.
-        all.iter_mut().skip_while(|one| !one.holds_transaction).skip(1).for_each(|one| one.services.always_stage());
+        for after_decider in all.iter_mut().skip_while(|member| !member.holds_transaction).skip(1) {
+            after_decider.services.always_stage();
+        }
         all.into_iter().reduce(Capabilities::merge).unwrap_or_default()
     }
 

@@ -9,8 +9,9 @@ use uuid::Uuid;
 use super::{
     DirectCommitter, DirectSink, DirectWriter,
     markers::Markers,
-    state::{Commit, State},
+    state::{Commit, DIRECT_TAG, State},
     write_ahead::{Spooled, WriteAhead},
+    writer::WriterKind,
 };
 use crate::{
     connector::{
@@ -188,16 +189,16 @@ impl<S: DirectSink> Direct<S> {
     }
 
     /// The state after a commit. The spool of a pruned commit is removed first, so that nothing can apply it again.
-    /// `tag` is 0 for a direct commit, and the random tag of its spool otherwise.
     pub(super) async fn with_commit(&self, txn: &TxnContext, mut state: State, tag: u32) -> Result<State, SinkError> {
         let least = if txn.commit_order == CommitOrder::Concurrent { MIN_KEPT_CONCURRENT } else { MIN_KEPT };
         let pruned = state.add(Commit { txn: txn.txn_id, tag }, self.kept.unwrap_or(DEFAULT_KEPT).max(least));
-        if let Some(ahead) = self.write_ahead.as_ref().filter(|_| pruned.iter().any(|commit| commit.tag != 0)) {
+        let prunes_spooled = pruned.iter().any(|commit| commit.tag != DIRECT_TAG);
+        if prunes_spooled && let Some(ahead) = &self.write_ahead {
             ahead.spool.remove_all(&txn.client, |txn, tag| pruned.contains(&Commit { txn, tag })).await?;
         }
         // A marker with the job's position needs only a short list; see "The list of commits" above. Head records
         // (`commit/rules/heads.rs`) need not keep an older position either.
-        if let Some(record) = txn.record.as_ref().filter(|record| tag == 0 && record.holds_position()) {
+        if let Some(record) = txn.record.as_ref().filter(|record| tag == DIRECT_TAG && record.holds_position()) {
             state.shorten_heads(|head| record.supersedes(head));
             if self.kept.is_none() {
                 state.prune_direct(KEPT_WITH_POSITION);
@@ -251,13 +252,12 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
             return Err(SinkError::unusable(why));
         }
         self.spool()?;
-        Ok(DirectWriter::new(self.share(), false))
+        Ok(DirectWriter::new(self.share(), WriterKind::Spooling))
     }
 
     async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
-        Ok(Some(
-            Decider::new(DirectWriter::new(self.share(), true), self.sink().destination()).with_record(self.place()),
-        ))
+        let writer = DirectWriter::new(self.share(), WriterKind::Deciding);
+        Ok(Some(Decider::new(writer, self.sink().destination()).with_record(self.place())))
     }
 
     async fn committer(&self) -> Result<Self::Committer, SinkError> {
@@ -277,10 +277,8 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
         capabilities.local_dirs.extend(spool.map(ToOwned::to_owned));
         capabilities.services.need_position_for_output();
         let markers = self.markers.clone();
-        capabilities
-            .services
-            .after_reset
-            .push(Arc::new(move |client| Box::pin(markers.clone().remove_if_empty(client))));
+        let after_reset = &mut capabilities.services.after_reset;
+        after_reset.push(Arc::new(move |client| Box::pin(markers.clone().remove_if_empty(client))));
         capabilities
     }
 }

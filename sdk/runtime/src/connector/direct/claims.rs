@@ -38,10 +38,10 @@ impl<S: DirectSink> MarkerClaims<S> {
     /// Other processes need not see it earlier, because their own claim makes that transaction fail. The commit record
     /// of a spooled transaction is deferred too, because the job's first sink may hold the database's only write lock.
     /// A head record (`is_decision`) must be durable at once. After `false`, the caller stores the change.
-    fn defer(&self, key: &str, value: Option<&[u8]>) -> bool {
+    fn try_defer(&self, key: &str, value: Option<&[u8]>) -> bool {
         self.markers.local(&self.client, |local| {
-            let is_of_spooled = value.is_some() && local.spooled.is_some_and(|txn| key == format!("{COMMIT}{txn}"));
-            let is_deferred = (local.open.is_some() || is_of_spooled) && !Claims::is_decision(key);
+            let is_spooled_commit = value.is_some() && local.spooled.is_some_and(|txn| key == format!("{COMMIT}{txn}"));
+            let is_deferred = (local.open.is_some() || is_spooled_commit) && !Claims::is_decision(key);
             if is_deferred {
                 local.deferred.insert(key.to_owned(), value.map(<[u8]>::to_vec));
             } else {
@@ -53,11 +53,7 @@ impl<S: DirectSink> MarkerClaims<S> {
 
     async fn store(&self, key: &str, value: Option<&[u8]>) -> Result<(), SinkError> {
         let changes = Changes::from([(key.to_owned(), value.map(<[u8]>::to_vec))]);
-        let change = |state: &mut State| {
-            state.change_claims(&changes);
-            true
-        };
-        self.markers.update(&self.client, change).await
+        self.markers.update_if(&self.client, |_| true, |state| state.change_claims(&changes)).await
     }
 }
 
@@ -76,7 +72,7 @@ impl<S: DirectSink> ClaimStore for MarkerClaims<S> {
         if is_claim {
             self.markers.local(&self.client, |local| local.claim = Some(key.to_owned()));
         }
-        if self.defer(key, Some(value)) {
+        if self.try_defer(key, Some(value)) {
             return Ok(());
         }
         let stored = self.store(key, Some(value)).await;
@@ -88,7 +84,7 @@ impl<S: DirectSink> ClaimStore for MarkerClaims<S> {
     }
 
     async fn delete(&self, key: &str) -> Result<(), SinkError> {
-        if self.defer(key, None) || !self.view().await?.has_claim(key) {
+        if self.try_defer(key, None) || !self.view().await?.has_claim(key) {
             return Ok(());
         }
         self.store(key, None).await
@@ -98,10 +94,6 @@ impl<S: DirectSink> ClaimStore for MarkerClaims<S> {
         if self.markers.read(&self.client).await?.is_none() {
             return Ok(());
         }
-        let forget = |state: &mut State| {
-            state.forget_commits();
-            true
-        };
-        self.markers.update(&self.client, forget).await
+        self.markers.update_if(&self.client, |_| true, State::forget_commits).await
     }
 }

@@ -9,7 +9,7 @@ use super::{
     Direct, DirectHandle, DirectSink,
     adapter::Mode,
     claims::MarkerClaims,
-    state::{Commit, Proof, State},
+    state::{Commit, DIRECT_TAG, Proof, State},
 };
 use crate::{
     connector::{Claims, Committed, SinkCommitter, TxnContext, author::Newest, hooks::target_id},
@@ -30,7 +30,7 @@ impl<S: DirectSink> DirectCommitter<S> {
         Ok(self.0.markers.read(client).await?.map(|stored| stored.state))
     }
 
-    fn missing(&self, txn: &TxnContext) -> SinkError {
+    fn lost_commit(&self, txn: &TxnContext) -> SinkError {
         let id = txn.txn_id;
         let client = &txn.client;
         let place = self.0.place();
@@ -40,8 +40,8 @@ impl<S: DirectSink> DirectCommitter<S> {
         ))
     }
 
-    /// Stops deferring the commit record of a spooled transaction; see `MarkerClaims::defer`.
-    fn release(&self, txn: &TxnContext) {
+    /// Stops deferring the commit record of a spooled transaction; see `MarkerClaims::try_defer`.
+    fn stop_deferring(&self, txn: &TxnContext) {
         self.0.markers.local(&txn.client, |local| local.spooled.take_if(|spooled| *spooled == txn.txn_id));
     }
 }
@@ -57,10 +57,10 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
                 return Ok(Committed::Already);
             }
             let proof = self.state(&txn.client).await?.map(|state| state.proof(Commit::direct(txn.txn_id)));
-            return if proof == Some(Proof::Present) { Ok(Committed::Already) } else { Err(self.missing(txn)) };
+            return if proof == Some(Proof::Present) { Ok(Committed::Already) } else { Err(self.lost_commit(txn)) };
         };
         let committed = self.0.apply(txn, handle, spooled).await?;
-        self.release(txn);
+        self.stop_deferring(txn);
         if let Some(ahead) = &self.0.write_ahead {
             ahead.spool.remove(spooled.name(txn), spooled.frames).await?;
         }
@@ -68,7 +68,7 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
     }
 
     async fn abort(&self, txn: &TxnContext, handle: Option<&DirectHandle>) -> Result<(), SinkError> {
-        self.release(txn);
+        self.stop_deferring(txn);
         // A direct transaction ends with its writer.
         let is_direct = handle.is_some_and(|handle| matches!(handle.mode, Mode::Direct { .. }));
         match self.0.write_ahead.as_ref().filter(|_| !is_direct) {
@@ -84,9 +84,9 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
         let place = self.0.place();
         let mut state = self.state(client).await?;
         if state.as_ref().is_some_and(|state| state.revision == revision) {
-            // The transaction can still commit. Either that or this write of the marker wins.
+            // The transaction can still commit. Either that wins, or this write, which only draws a new revision.
             self.0.sink().evict(client.as_str()).await?;
-            self.0.markers.update(client, |state| state.revision == revision).await?;
+            self.0.markers.update_if(client, |state| state.revision == revision, |_| {}).await?;
             state = self.state(client).await?;
         }
         let Some(state) = state.filter(|state| handle.marker == Some(state.id)) else {
@@ -123,8 +123,7 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&DirectHandle>) -> Result<(), SinkError> {
         // Without a handle, the transaction may not have written to this sink.
         let Some(handle) = handle else { return Ok(()) };
-        // A marker lists a direct commit with tag 0, and a spooled one with the random tag of its spool.
-        let tag = if let Mode::Spooled(spooled) = handle.mode { spooled.tag } else { 0 };
+        let tag = if let Mode::Spooled(spooled) = handle.mode { spooled.tag } else { DIRECT_TAG };
         let state = self.state(&txn.client).await?;
         let proof = state.as_ref().map_or(Proof::Absent, |state| state.proof(Commit { txn: txn.txn_id, tag }));
         if self.0.is_elsewhere(handle, state.as_ref()) {
@@ -132,14 +131,11 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
             return Ok(());
         }
         if proof == Proof::Absent {
-            return Err(self.missing(txn));
+            return Err(self.lost_commit(txn));
         }
-        if handle.target.is_some()
-            && self
-                .0
-                .is_recreated(handle.target.as_deref(), target_id(self.0.sink(), txn.client.as_str()).await?.as_deref())
-                .await?
-        {
+        let Some(committed_target) = handle.target.as_deref() else { return Ok(()) };
+        let present_target = target_id(self.0.sink(), txn.client.as_str()).await?;
+        if self.0.is_recreated(Some(committed_target), present_target.as_deref()).await? {
             let place = self.0.place();
             let id = txn.txn_id;
             let client = &txn.client;

@@ -72,8 +72,8 @@ pub(super) struct Markers<S> {
 
 impl<S: DirectSink> Markers<S> {
     pub(super) fn new(sink: S) -> Self {
-        let (writing, is_validated, clients) = Default::default();
-        Self { sink, writing, is_validated, clients }
+        let writing = tokio::sync::Mutex::new(());
+        Self { sink, writing, is_validated: AtomicBool::new(false), clients: Mutex::default() }
     }
 
     pub(super) fn local<T>(&self, client: &ClientName, access: impl FnOnce(&mut Local) -> T) -> T {
@@ -144,13 +144,10 @@ impl<S: DirectSink> Markers<S> {
         Ok(())
     }
 
+    /// Whether the sink commits this marker. Any error of the commit counts as a conflict.
     async fn accepts(&self, client: &ClientName, previous: Option<&str>, value: &str) -> Result<bool, SinkError> {
         let transaction = self.sink.begin(client.as_str()).await?;
-        Ok(self
-            .sink
-            .commit(transaction, Marker { key: client.as_str(), previous, value, positions: None })
-            .await
-            .is_ok())
+        Ok(self.sink.commit(transaction, Marker::new(client.as_str(), previous, value)).await.is_ok())
     }
 
     fn faulty(&self, fault: &str) -> SinkError {
@@ -159,7 +156,7 @@ impl<S: DirectSink> Markers<S> {
 
     async fn commit_alone(&self, client: &ClientName, previous: Option<&str>, value: &str) -> Result<(), SinkError> {
         let transaction = self.sink.begin(client.as_str()).await?;
-        self.sink.commit(transaction, Marker { key: client.as_str(), previous, value, positions: None }).await
+        self.sink.commit(transaction, Marker::new(client.as_str(), previous, value)).await
     }
 
     /// Commits a transaction with the next state and the deferred changes, unless the marker differs from `previous`.
@@ -174,9 +171,8 @@ impl<S: DirectSink> Markers<S> {
         let deferred = self.local(client, |local| local.deferred.clone());
         next.change_claims(&deferred);
         let value = next.revise()?;
-        self.sink
-            .commit(transaction, Marker { key: client.as_str(), previous: Some(previous), value: &value, positions })
-            .await?;
+        let marker = Marker { key: client.as_str(), previous: Some(previous), value: &value, positions };
+        self.sink.commit(transaction, marker).await?;
         self.local(client, |local| {
             local.deferred.retain(|key, value| deferred.get(key) != Some(value));
             local.written = Some(Stored { text: value, state: next });
@@ -184,20 +180,22 @@ impl<S: DirectSink> Markers<S> {
         Ok(())
     }
 
-    /// Changes the marker in a transaction of its own. `change` returns whether there is anything to write.
-    pub(super) async fn update(
+    /// Changes the marker in a transaction of its own. After a conflict, it starts again from the new marker.
+    pub(super) async fn update_if(
         &self,
         client: &ClientName,
-        change: impl Fn(&mut State) -> bool + Send,
+        is_needed: impl Fn(&State) -> bool + Send,
+        change: impl Fn(&mut State) + Send,
     ) -> Result<(), SinkError> {
         let _writing = self.writing.lock().await;
         let mut stored = self.read_or_create(client).await?;
         let mut conflicts = 0;
         loop {
             let Stored { text, mut state } = stored;
-            if !change(&mut state) {
+            if !is_needed(&state) {
                 return Ok(());
             }
+            change(&mut state);
             let transaction = self.sink.begin(client.as_str()).await?;
             let Err(error) = self.commit(client, transaction, &text, state, None).await else { return Ok(()) };
             stored = self.read_or_create(client).await?;

@@ -16,17 +16,19 @@ use crate::{
 /// Old commits are pruned in groups of this size, because pruning lists the spool.
 const PRUNE_STEP: usize = 64;
 const COMMIT_BYTES: usize = 20;
+/// The tag of a direct commit. A spooled one has the random tag of its spool.
+pub(super) const DIRECT_TAG: u32 = 0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Commit {
     pub(super) txn: TxnId,
-    /// Separates two sinks that share a marker and commit the same transaction. 0 for a direct commit.
+    /// Separates two sinks that share a marker and commit the same transaction.
     pub(super) tag: u32,
 }
 
 impl Commit {
     pub(super) const fn direct(txn: TxnId) -> Self {
-        Self { txn, tag: 0 }
+        Self { txn, tag: DIRECT_TAG }
     }
 }
 
@@ -64,16 +66,15 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn new(key: &str) -> Self {
-        let (revision, pruned, commits, claims) = Default::default();
         Self {
             version: Version,
             key: key.to_owned(),
             id: Uuid::new_v4(),
-            revision,
-            pruned,
-            commits,
             target: None,
-            claims,
+            claims: BTreeMap::new(),
+            revision: Uuid::nil(),
+            pruned: None,
+            commits: Vec::new(),
         }
     }
 
@@ -126,9 +127,9 @@ impl State {
 
     /// Prunes the direct commits before the last `kept`. A spooled commit stays, because its spool may still exist.
     pub(super) fn prune_direct(&mut self, kept: usize) {
-        let mut excess = self.commits.iter().filter(|commit| commit.tag == 0).count().saturating_sub(kept);
+        let mut excess = self.commits.iter().filter(|commit| commit.tag == DIRECT_TAG).count().saturating_sub(kept);
         self.commits.retain(|commit| {
-            let is_pruned = commit.tag == 0 && excess > 0;
+            let is_pruned = commit.tag == DIRECT_TAG && excess > 0;
             if is_pruned {
                 excess -= 1;
                 self.pruned = self.pruned.max(Some(commit.txn));

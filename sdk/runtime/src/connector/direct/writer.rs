@@ -1,7 +1,11 @@
-//! The writer, which holds either a transaction of the destination or a spool.
+//! The writer of a `Direct` sink. The runtime calls `begin`, `write` and `pre_commit` for each transaction.
 //!
-//! A *live* transaction is open in the destination, and `decide` commits it with the marker. A spooled one is applied
-//! later by the committer. The marker also holds the job's *claims*: the records of its owner and its last commit.
+//! * A *deciding* writer writes to an open transaction of the destination. `decide` commits that transaction together
+//!   with a compare-and-set of the client's marker, and this commit decides the checkpoint.
+//! * A *spooling* writer writes to the write-ahead spool. The committer applies the spool after the decision.
+//!
+//! The marker also holds the *claims*: small records that name the job's owning process and its last commit. If
+//! `TxnContext::record` is set, the writer checks them at `begin` and updates them in `decide`.
 
 use std::sync::Arc;
 
@@ -12,6 +16,7 @@ use super::{
     Direct, DirectHandle, DirectSink,
     adapter::Mode,
     markers::{Markers, Stored},
+    state::DIRECT_TAG,
     write_ahead::Spooling,
 };
 use crate::{
@@ -25,36 +30,48 @@ use crate::{
 
 /// The writer of a [`Direct`] sink.
 pub struct DirectWriter<S: DirectSink> {
-    direct: Direct<S>,
-    /// Whether this writer commits directly. Otherwise it spools.
-    decides: bool,
-    /// A prepared transaction is `None` if it is in the spool.
-    current: Current<Open<S>, Option<Live<S>>>,
+    adapter: Direct<S>,
+    kind: WriterKind,
+    /// Each call takes the transaction out and puts it back. An error or a cancellation drops it, which rolls it back.
+    current: Current<Open<S>, Prepared<S>>,
     spooled_bytes: u64,
 }
 
-enum Open<S: DirectSink> {
-    Live(Live<S>),
-    Spooling(Spooling<S::Record>),
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriterKind {
+    Deciding,
+    Spooling,
 }
 
-struct Live<S: DirectSink> {
+enum Open<S: DirectSink> {
+    InDestination(DestinationTxn<S>),
+    InSpool(Spooling<S::Record>),
+}
+
+#[allow(clippy::large_enum_variant, reason = "a writer holds only one")]
+enum Prepared<S: DirectSink> {
+    /// Flushed, and still open until `decide`.
+    InDestination(DestinationTxn<S>),
+    /// Durable. The handle has all that the committer needs.
+    InSpool,
+}
+
+struct DestinationTxn<S: DirectSink> {
     transaction: S::Transaction,
     /// The marker at `begin`. The commit fails if it has changed, so a check of the claims holds until the commit.
     base: Stored,
-    registration: Registration<S>,
+    deferral: DeferralGuard<S>,
 }
 
-/// Marks a live transaction as open in `Local::open`. A separate write of the marker would make its commit fail, so
-/// `claims.rs` keeps changes to the claims in memory meanwhile, and the commit includes them. Dropping this discards
-/// those that are not committed, such as the commit record of a transaction that was rolled back.
-struct Registration<S: DirectSink> {
+/// While this exists, `claims.rs` keeps changes to the claims in memory, and the transaction's commit includes them. A
+/// separate write of the marker would make that commit fail. Dropping it discards the changes that are not committed.
+struct DeferralGuard<S: DirectSink> {
     markers: Arc<Markers<S>>,
     client: ClientName,
     txn: TxnId,
 }
 
-impl<S: DirectSink> Drop for Registration<S> {
+impl<S: DirectSink> Drop for DeferralGuard<S> {
     fn drop(&mut self) {
         self.markers.local(&self.client, |local| {
             if local.open.take_if(|open| *open == self.txn).is_some() {
@@ -74,55 +91,51 @@ fn with_certainty(error: SinkError, certainty: Certainty) -> SinkError {
 }
 
 impl<S: DirectSink> DirectWriter<S> {
-    pub(super) fn new(direct: Direct<S>, decides: bool) -> Self {
-        Self { direct, decides, current: Current::default(), spooled_bytes: 0 }
+    pub(super) fn new(adapter: Direct<S>, kind: WriterKind) -> Self {
+        Self { adapter, kind, current: Current::default(), spooled_bytes: 0 }
     }
 }
 
 impl<S: DirectSink> Direct<S> {
-    async fn begin_live(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
-        let markers = self.markers.clone();
-        let client = txn.client.clone();
-        // The lock keeps this process from changing the marker between the read of `base` and `local.open` below.
-        // `decide` needs no lock: changes to the claims are deferred by then, and any other write fails its commit.
+    async fn begin_in_destination(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
+        // The lock keeps this process from changing the marker between the read of `base` and the start of the
+        // deferral. `decide` needs no lock: any write of the marker that is not deferred only makes its commit fail.
         let _writing = self.markers.writing.lock().await;
-        let (base, mut transaction) = match self.begin_after_own_write(txn).await {
+        let (base, mut transaction) = match self.begin_from_cached_marker(txn).await {
             Some(begun) => begun,
-            None => (self.read_base(txn).await?, begin_deciding(self.sink(), client.as_str()).await?),
+            None => (self.read_and_check_marker(txn).await?, begin_deciding(self.sink(), txn.client.as_str()).await?),
         };
+        // A sink that stores the source position itself learns where this transaction starts.
         if let Some((position, hooks)) = txn.committed.as_ref().zip(self.sink().hooks()) {
             hooks.begins_at(&mut transaction, position);
         }
-        let handle =
-            self.handle(Some(base.state.id), base.state.target.clone(), Mode::Direct { revision: base.state.revision });
-        markers.local(&client, |local| local.open = Some(txn.txn_id));
-        let registration = Registration { markers, client, txn: txn.txn_id };
-        Ok((Open::Live(Live { transaction, base, registration }), handle))
+        let mode = Mode::Direct { revision: base.state.revision };
+        let handle = self.handle(Some(base.state.id), base.state.target.clone(), mode);
+        self.markers.local(&txn.client, |local| local.open = Some(txn.txn_id));
+        let deferral = DeferralGuard { markers: self.markers.clone(), client: txn.client.clone(), txn: txn.txn_id };
+        Ok((Open::InDestination(DestinationTxn { transaction, base, deferral }), handle))
     }
 
-    /// Begins from the marker that this process wrote last, which saves a read. `None` if anything has changed since.
-    async fn begin_after_own_write(&self, txn: &TxnContext) -> Option<(Stored, S::Transaction)> {
-        let base = self.markers.local(&txn.client, |local| local.written.take())?;
-        // The remembered marker may be stale, so a failed check is no error here. `read_base` checks the stored one.
-        txn.record.as_ref()?.check(&base.state.claim_keys()).ok()?;
-        let transaction = self
-            .sink()
-            .hooks()?
-            .begin_if_unchanged(txn.client.as_str(), &base.text, base.state.target.as_deref())
-            .await?;
-        Some((base, transaction))
+    /// Begins from the marker that this process wrote last, which saves a read. `None` if that marker may be stale, or
+    /// if the sink cannot compare it while it begins. The caller then reads and checks the stored marker.
+    async fn begin_from_cached_marker(&self, txn: &TxnContext) -> Option<(Stored, S::Transaction)> {
+        let cached = self.markers.local(&txn.client, |local| local.written.take())?;
+        txn.record.as_ref()?.check(&cached.state.claim_keys()).ok()?;
+        let hooks = self.sink().hooks()?;
+        let target = cached.state.target.as_deref();
+        let transaction = hooks.begin_if_unchanged(txn.client.as_str(), &cached.text, target).await?;
+        Some((cached, transaction))
     }
 
-    async fn read_base(&self, txn: &TxnContext) -> Result<Stored, SinkError> {
+    /// Reads the marker, and notes in it the id of the target table, which changes if the table is recreated.
+    async fn read_and_check_marker(&self, txn: &TxnContext) -> Result<Stored, SinkError> {
         let mut base = self.markers.read_or_create(&txn.client).await?;
         let target = target_id(self.sink(), txn.client.as_str()).await?;
-        // `record` is set if the job leaves its checks for a second copy and for lost commits to this transaction. The
-        // commit fails unless the marker is still the one that passes them.
         if let Some(record) = &txn.record {
+            // This fails if another process owns the job, or if the destination has lost the previous commit.
             record.check(&base.state.claim_keys())?;
-            if record.predecessor().is_some()
-                && self.is_recreated(base.state.target.as_deref(), target.as_deref()).await?
-            {
+            let follows_commit = record.predecessor().is_some();
+            if follows_commit && self.is_recreated(base.state.target.as_deref(), target.as_deref()).await? {
                 return Err(CommitRecord::conflict(format!("{} was recreated", self.place())));
             }
         }
@@ -130,29 +143,31 @@ impl<S: DirectSink> Direct<S> {
         Ok(base)
     }
 
-    async fn begin_spooling(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
-        let marker = if txn.is_beside_decider {
-            // A read could wait for the connection that the job's first sink holds. `open` has read the marker's id.
+    async fn begin_in_spool(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
+        let marker_id = if txn.is_beside_decider {
+            // Another sink of the job may hold the connection that a read needs. The job read the id when it started.
             self.markers.local(&txn.client, |local| local.marker_id)
         } else {
             self.markers.read(&txn.client).await?.map(|stored| stored.state.id)
         };
         let spooling = self.spool()?.begin(txn);
         let target = target_id(self.sink(), txn.client.as_str()).await?;
-        let handle = self.handle(marker, target, Mode::Spooled(spooling.spooled()));
-        Ok((Open::Spooling(spooling), handle))
+        let handle = self.handle(marker_id, target, Mode::Spooled(spooling.spooled()));
+        Ok((Open::InSpool(spooling), handle))
     }
 
-    /// Returns the flushed live transaction, which stays open for `decide`, or `None` once a spool is durable.
     async fn prepare(
         &self,
         txn: &TxnContext,
         handle: &mut DirectHandle,
         open: Open<S>,
-    ) -> Result<Option<Live<S>>, SinkError> {
+    ) -> Result<Prepared<S>, SinkError> {
         let spooled = match open {
-            Open::Live(mut live) => return self.sink().flush(&mut live.transaction).await.map(|()| Some(live)),
-            Open::Spooling(spooling) => spooling.seal().await?,
+            Open::InDestination(mut open) => {
+                self.sink().flush(&mut open.transaction).await?;
+                return Ok(Prepared::InDestination(open));
+            }
+            Open::InSpool(spooling) => spooling.seal().await?,
         };
         handle.mode = Mode::Spooled(spooled);
         // A trial writes the records and rolls them back by the drop, so that a rejection comes before the decision.
@@ -163,7 +178,7 @@ impl<S: DirectSink> Direct<S> {
         }
         // This makes `claims.rs` defer the transaction's commit record, until the committer applies the spool.
         self.markers.local(&txn.client, |local| local.spooled = Some(txn.txn_id));
-        Ok(None)
+        Ok(Prepared::InSpool)
     }
 }
 
@@ -174,8 +189,10 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<DirectHandle, SinkError> {
         self.current.clear();
-        let begun =
-            if self.decides { self.direct.begin_live(txn).await } else { self.direct.begin_spooling(txn).await };
+        let begun = match self.kind {
+            WriterKind::Deciding => self.adapter.begin_in_destination(txn).await,
+            WriterKind::Spooling => self.adapter.begin_in_spool(txn).await,
+        };
         // A failed `begin` has written no records and holds no transaction, so a temporary error is safe to retry.
         let (open, handle) = begun.map_err(|error| with_certainty(error, Certainty::Determinate))?;
         self.current.begin(txn, open);
@@ -193,7 +210,7 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut DirectHandle) -> Result<(), SinkError> {
         let prepared = match self.current.take(txn)? {
-            Stage::Open(open) => self.direct.prepare(txn, handle, open).await,
+            Stage::Open(open) => self.adapter.prepare(txn, handle, open).await,
             Stage::Prepared(prepared) => Ok(prepared),
         };
         // The failure has dropped the transaction, so a retry cannot succeed.
@@ -201,16 +218,18 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
     }
 
     async fn decide(&mut self, txn: &TxnContext, _: &DirectHandle) -> Result<(), SinkError> {
-        let Stage::Prepared(Some(Live { transaction, base, registration })) = self.current.take(txn)? else {
+        let Stage::Prepared(Prepared::InDestination(prepared)) = self.current.take(txn)? else {
             return Err(SinkError::unusable(format!("{} is not a prepared direct transaction", txn.txn_id)));
         };
-        // Tag 0 marks a direct commit in the marker's list. A spooled commit has the random tag of its spool.
-        let mut next = self.direct.with_commit(txn, base.state, 0).await?;
-        next.change_claims(&txn.record.iter().flat_map(|record| record.changes()).collect());
-        let committed =
-            self.direct.markers.commit(&txn.client, transaction, &base.text, next, txn.positions.as_deref()).await;
+        let DestinationTxn { transaction, base, deferral } = prepared;
+        let mut next = self.adapter.with_commit(txn, base.state, DIRECT_TAG).await?;
+        if let Some(record) = &txn.record {
+            next.change_claims(&record.changes().into_iter().collect());
+        }
+        let positions = txn.positions.as_deref();
+        let committed = self.adapter.markers.commit(&txn.client, transaction, &base.text, next, positions).await;
         // Dropping this earlier would discard the deferred changes that the commit must include.
-        drop(registration);
+        drop(deferral);
         committed
     }
 
@@ -225,13 +244,14 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
 
 impl<S: DirectSink> WriterHooks for DirectWriter<S> {
     fn capabilities(&self) -> WriterCapabilities {
-        // Publishing changes the marker, so it must end before the next direct transaction begins. A trial validates
-        // records against the destination, which must have the earlier commits by then.
-        WriterCapabilities::default().reads_earlier_commits(self.decides || self.direct.has_trial)
+        // The job must wait for earlier commits before `begin`. Each changes the marker, which would make a deciding
+        // writer's commit fail. A trial validates records against the destination, which must have the earlier ones.
+        let reads_earlier_commits = self.kind == WriterKind::Deciding || self.adapter.has_trial;
+        WriterCapabilities::default().reads_earlier_commits(reads_earlier_commits)
     }
 
     fn is_full(&self) -> bool {
-        matches!(self.current.open(), Some(Open::Live(live)) if self.direct.sink().is_full(&live.transaction))
+        matches!(self.current.open(), Some(Open::InDestination(open)) if self.adapter.sink().is_full(&open.transaction))
     }
 
     fn staged_bytes(&self) -> u64 {
@@ -250,8 +270,8 @@ impl<S: DirectSink> WriterRecordHooks for DirectWriter<S> {
         let mut open = self.current.take_open(txn)?;
         let written = match &mut open {
             _ if records.is_empty() => Ok(()),
-            Open::Live(live) => self.direct.sink().write(&mut live.transaction, records).await,
-            Open::Spooling(spooling) => spooling.write(records).await.map(|bytes| self.spooled_bytes += bytes),
+            Open::InDestination(open) => self.adapter.sink().write(&mut open.transaction, records).await,
+            Open::InSpool(spooling) => spooling.write(records).await.map(|bytes| self.spooled_bytes += bytes),
         };
         // Any error drops the transaction with its earlier batches, so the call must not be repeated.
         let written = written.map_err(|error| with_certainty(error, Certainty::Indeterminate));
@@ -267,14 +287,16 @@ impl<S: DirectSink> WriterRecordHooks for DirectWriter<S> {
         records: &mut Vec<S::Record>,
     ) -> Result<Result<(), SinkError>, SinkError> {
         match self.current.take_open(txn)? {
-            Open::Live(mut live) if !records.is_empty() => {
-                let tried = self.direct.sink().try_write(&mut live.transaction, records).await;
-                let tried = tried.map_err(|error| with_certainty(error, Certainty::Indeterminate));
-                self.current.put(tried.clone().map(|_| Stage::Open(Open::Live(live))))?;
-                tried
+            Open::InDestination(mut open) if !records.is_empty() => {
+                match self.adapter.sink().try_write(&mut open.transaction, records).await {
+                    Ok(batch_result) => {
+                        self.current.put(Ok(Stage::Open(Open::InDestination(open)))).map(|()| batch_result)
+                    }
+                    Err(error) => self.current.put(Err(with_certainty(error, Certainty::Indeterminate))).map(Ok),
+                }
             }
-            open => {
-                self.current.put(Ok(Stage::Open(open)))?;
+            spool_or_empty_batch => {
+                self.current.put(Ok(Stage::Open(spool_or_empty_batch)))?;
                 self.write_borrowed(txn, handle, records).await.map(Ok)
             }
         }

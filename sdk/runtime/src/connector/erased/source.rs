@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use super::{AnyBlockFormat, Batch, BatchSize, Erased, Position, PositionDecoder, typed};
 use crate::{
     connector::{
-        BlockRead, DeadLetter, LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay,
-        Source, SourceCapabilities, SourceProgress, relocation::Immovable,
+        BlockRead, DeadLetter, JobInfo, LagProbe, LineSample, PartitionRun, Read, Relocate, Relocation, Replay, Source,
+        SourceCapabilities, SourceProgress, relocation::Immovable,
     },
     error::Cause,
 };
@@ -57,7 +57,7 @@ pub(crate) trait DynSource: Send {
     fn describe(&self, position: &Position) -> String;
     fn describe_in_full(&mut self, position: &Position) -> String;
     async fn acknowledge(&mut self, position: &Position) -> Result<(), Cause>;
-    fn exclude(&mut self, own: &OwnFiles);
+    fn exclude(&mut self, job: &JobInfo);
     fn lag_probe(&mut self) -> Option<Arc<dyn LagProbe<Position>>>;
     async fn relocate(
         &mut self,
@@ -191,8 +191,8 @@ impl<Src: Source> DynSource for Erased<Src> {
         self.0.acknowledge(position.typed()).await
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
-        self.0.hooks().exclude(own);
+    fn exclude(&mut self, job: &JobInfo) {
+        self.0.hooks().exclude(job);
     }
 
     fn lag_probe(&mut self) -> Option<Arc<dyn LagProbe<Position>>> {

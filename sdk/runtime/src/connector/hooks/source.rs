@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::NoHooks;
 use crate::{
     connector::{
-        BlockFormat, DeadLetter, EncodedBlock, LineSample, OwnFiles, PartitionRun, Read, Replay, Source, SourceProgress,
+        BlockFormat, DeadLetter, EncodedBlock, JobInfo, LineSample, PartitionRun, Read, Replay, Source, SourceProgress,
     },
     error::Cause,
 };
@@ -20,11 +20,9 @@ pub trait SourceHooks<P: Sync>: Send {
         None
     }
 
-    /// Receives the files that the job itself writes, before any other call. A source that lists files must leave them
-    /// out. The default does nothing.
-    fn exclude(&mut self, own: &OwnFiles) {
-        let _ = own;
-    }
+    /// Receives the job's own files and facts about its sink, before any other call. A source that lists files must
+    /// leave the job's out. The default does nothing.
+    fn exclude(&mut self, _job: &JobInfo) {}
 
     /// Measures the lag from the last commit, also while the sink blocks the job. It is called once, before the first
     /// `seek`. With the default, `None`, the lag metrics come from [`progress`](Source::progress).

@@ -11,6 +11,7 @@ use crate::connector::cpu;
 /// A value of up to this size is deserialized whole.
 const MAX_WHOLE_BYTES: usize = if cfg!(test) { 256 } else { 4 << 20 };
 
+/// A value that was encoded at the end of a buffer, from `start` on.
 pub(crate) struct Appended<'a> {
     buffer: &'a [u8],
     start: usize,
@@ -30,7 +31,8 @@ impl<'a> Appended<'a> {
 
     /// Deserializes every element once. A type that needs its collections complete is then deserialized whole.
     pub(crate) fn check<T: DeserializeOwned>(&self) -> Result<(), String> {
-        let is_readable = |run: usize| catch_unwind(|| decode_value::<T>(&self.piece(run)).is_ok()).unwrap_or(false);
+        let is_readable =
+            |run: usize| catch_unwind(|| decode_value::<T>(&self.with_only_run(run)).is_ok()).unwrap_or(false);
         let is_large = self.bytes().len() > MAX_WHOLE_BYTES && !self.runs.is_empty();
         if is_large && is_readable(0) && !cpu::map((1..self.runs.len()).collect(), is_readable).contains(&false) {
             return Ok(());
@@ -38,7 +40,7 @@ impl<'a> Appended<'a> {
         decode_value::<T>(self.bytes()).map(drop)
     }
 
-    fn piece(&self, kept_run: usize) -> Vec<u8> {
+    fn with_only_run(&self, kept_run: usize) -> Vec<u8> {
         let mut piece = Vec::new();
         let mut next = self.start;
         for (_, run) in self.runs.iter().enumerate().filter(|(index, _)| *index != kept_run) {
@@ -86,7 +88,7 @@ mod tests {
         let appended = Appended::to(&mut buffer, &visits).unwrap();
         let mut joined = Visits::default();
         for run in 0..appended.runs.len() {
-            let piece: Visits = decode_value(&appended.piece(run)).unwrap();
+            let piece: Visits = decode_value(&appended.with_only_run(run)).unwrap();
             assert!(piece.total == 7 && piece.ids.len() <= 32);
             joined.ids.extend(piece.ids);
             piece.by_day.into_iter().for_each(|(day, ids)| assert!(joined.by_day.insert(day, ids).is_none()));
@@ -107,7 +109,7 @@ mod tests {
     fn a_type_that_needs_all_its_elements_passes() {
         let mut buffer = Vec::new();
         let appended = Appended::to(&mut buffer, &vec![u64::MAX; 32]).unwrap();
-        assert!(decode_value::<[u64; 32]>(&appended.piece(0)).is_err());
+        assert!(decode_value::<[u64; 32]>(&appended.with_only_run(0)).is_err());
         assert_eq!(appended.check::<[u64; 32]>(), Ok(()));
     }
 }

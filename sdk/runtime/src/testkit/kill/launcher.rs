@@ -54,7 +54,9 @@ impl Launcher {
     pub(super) async fn enter<H: KillHarness>(harness: &H) -> Option<Self> {
         let check = STARTED_CHECKS.replace(STARTED_CHECKS.get() + 1);
         let Ok(assignment) = env::var(ASSIGNMENT) else { return Some(Self { check, arguments: arguments() }) };
-        if let Some(assignment) = serde_json::from_str::<Assignment>(&assignment).ok().filter(|it| it.check == check) {
+        if let Ok(assignment) = serde_json::from_str::<Assignment>(&assignment)
+            && assignment.check == check
+        {
             child::serve(harness, &assignment).await;
         }
         None
@@ -83,13 +85,14 @@ impl Launcher {
             }
             (Some(Message::Failed(seen)), _) => Err(scene.failure(format!("in a child process, {seen}"))),
             (Some(Message::Ready(_)), _) => {
-                Err(scene.failure(format!("a child process died in {}. Its output:\n{}", trial.call, tail(&output))))
+                let output = last_lines(&output);
+                Err(scene.failure(format!("a child process died in {}. Its output:\n{output}", trial.call)))
             }
             (None, _) => Err(scene.failure(format!(
                 "a child process with the arguments {:?} ended before its trial. Await the check directly in the test \
                  function, not in a spawned task, and make the code before it repeatable. Its output:\n{}",
                 self.arguments,
-                tail(&output)
+                last_lines(&output)
             ))),
         }
     }
@@ -105,7 +108,7 @@ fn arguments() -> Vec<OsString> {
     }
 }
 
-fn tail(output: &str) -> String {
+fn last_lines(output: &str) -> String {
     let lines: Vec<_> = output.lines().collect();
     lines.rchunks(QUOTED_LINES).next().unwrap_or_default().join("\n")
 }
@@ -127,7 +130,7 @@ fn supervise(mut command: Command, point: Option<usize>, limit: Duration) -> io:
     let output = String::from_utf8_lossy(&output).into_owned();
     if watchdog.join().unwrap_or(false) {
         let message = format!("it ran for {limit:?}; fix the hang or raise SinkHarness::retry_timeout. Its output:");
-        return Err(io::Error::new(io::ErrorKind::TimedOut, format!("{message}\n{}", tail(&output))));
+        return Err(io::Error::new(io::ErrorKind::TimedOut, format!("{message}\n{}", last_lines(&output))));
     }
     Ok((death?, output))
 }
