@@ -130,6 +130,13 @@ pub(crate) fn private_dirs() -> fs::DirBuilder {
     builder
 }
 
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Makes renames and removals in a directory durable. Blocks.
 ///
 /// # Errors
@@ -144,16 +151,12 @@ pub fn sync_dir(path: &Path) -> Result<(), FileError> {
 /// # Errors
 /// One of the three steps failed.
 pub fn try_to_move(from: &Path, to: &Path) -> Result<(), FileError> {
-    let unless_missing = |done: io::Result<()>| match done {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done,
-    };
     fs::write(from, "").map_err(at("create", from))?;
-    if let Err(error) = unless_missing(fs::rename(from, to)) {
+    if let Err(error) = if_found(fs::rename(from, to)) {
         let _ = fs::remove_file(from);
         return Err(at("move files from the staging directory to", to)(error));
     }
-    unless_missing(fs::remove_file(to)).map_err(at("remove", to))
+    if_found(fs::remove_file(to)).map(drop).map_err(at("remove", to))
 }
 
 /// On a case-insensitive file system, returns the directory's actual name if it differs from the path's. Blocks.
@@ -162,10 +165,8 @@ pub fn try_to_move(from: &Path, to: &Path) -> Result<(), FileError> {
 /// The parent directory is unreadable.
 pub fn other_name(dir: &Path) -> Result<Option<String>, FileError> {
     let (Some(parent), Some(name)) = (dir.parent(), dir.file_name().and_then(OsStr::to_str)) else { return Ok(None) };
-    let ours = match fs::metadata(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        ours => identity(&ours.map_err(at("inspect", dir))?),
-    };
+    let Some(metadata) = if_found(fs::metadata(dir)).map_err(at("inspect", dir))? else { return Ok(None) };
+    let ours = identity(&metadata);
     for entry in fs::read_dir(parent).map_err(at("list", parent))? {
         let entry = entry.map_err(at("list", parent))?;
         let Ok(other) = entry.file_name().into_string() else { continue };
@@ -260,11 +261,8 @@ pub enum Found {
 /// # Errors
 /// The file is unreadable, so the result is unknown.
 pub fn compare_file(path: &Path, bytes: u64, crc32: u32) -> Result<Found, FileError> {
-    match compare_io(path, bytes, crc32) {
-        // Only `NotFound` proves that the file is missing.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Found::Missing),
-        found => found.map_err(at("read", path)),
-    }
+    // Only `NotFound` proves that the file is missing.
+    Ok(if_found(compare_io(path, bytes, crc32)).map_err(at("read", path))?.unwrap_or(Found::Missing))
 }
 
 fn compare_io(path: &Path, bytes: u64, crc32: u32) -> io::Result<Found> {

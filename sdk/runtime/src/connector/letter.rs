@@ -1,4 +1,5 @@
-//! The record that a dead-letter sink receives.
+//! The record that a dead-letter sink receives. A destination stores only three text fields, so the stored reason
+//! also carries two optional JSON objects: `<cause> | letter: <details> | metadata: <metadata>`.
 
 use std::{borrow::Cow, hash::Hasher as _};
 
@@ -139,9 +140,8 @@ impl DeadLetter {
             return Cow::Borrowed(&self.reason);
         }
         let (cause, metadata) = self.reason.split_at_checked(self.details.cause_bytes).unwrap_or((&self.reason, ""));
-        Cow::Owned(
-            [cause, DETAILS_SEPARATOR, &serde_json::to_string(&self.details).unwrap_or_default(), metadata].concat(),
-        )
+        let details = serde_json::to_string(&self.details).unwrap_or_default();
+        Cow::Owned([cause, DETAILS_SEPARATOR, &details, metadata].concat())
     }
 
     /// The name of the job that passes this letter to its sink. It is not serialized. If jobs share the sink, store it
@@ -185,7 +185,7 @@ impl DeadLetter {
         self.stored_details().map_or_else(|| self.content.ends_with(CUT_MARK), is_cut)
     }
 
-    fn identify(&mut self) {
+    fn ensure_id(&mut self) {
         if !self.details.id.is_empty() {
             return;
         }
@@ -205,7 +205,7 @@ impl DeadLetter {
         if largest <= SHORTEST_BYTES {
             return false;
         }
-        self.identify();
+        self.ensure_id();
         if largest == self.content.len() {
             self.content = beginning(&self.content, largest / 2).to_owned() + CUT_MARK;
             self.details.shortened = true;
@@ -286,7 +286,7 @@ impl DeadLetterExt for DeadLetter {
 
     fn stored(&self, commit: TxnId) -> Self {
         let mut stored = self.clone();
-        stored.identify();
+        stored.ensure_id();
         stored.details.commit = Some(commit);
         stored.details.cause_bytes = stored.reason.len();
         if let Some(json) = stored.metadata.take() {

@@ -26,6 +26,7 @@ pub(super) struct Details {
     pub(super) record_index: Option<usize>,
     is_temporary: bool,
     is_lost: bool,
+    /// Set by `CauseExt::after_commit`.
     commits_first: bool,
     /// The commands that resolve a source's error.
     remedy: Option<&'static str>,

@@ -30,12 +30,8 @@ pub async fn wrapper_keeps_optional_methods<R: Send + 'static, W: TwoPhaseSink>(
 ) -> Result<Verdict, Failure> {
     let probe = Probe::new();
     let sink = wrap(probe.clone());
-    let dropped: Vec<_> = examine(&probe, &sink, record)
-        .await?
-        .into_iter()
-        .filter(|(_, is_kept)| !is_kept)
-        .map(|(name, _)| name)
-        .collect();
+    let findings = examine(&probe, &sink, record).await?;
+    let dropped: Vec<_> = findings.into_iter().filter(|(_, is_kept)| !is_kept).map(|(name, _)| name).collect();
     if dropped.is_empty() {
         return Ok(Verdict::Held);
     }
@@ -61,14 +57,14 @@ async fn examine<R: Send + 'static, W: TwoPhaseSink>(
     let client = ok("client name", CLIENT.parse())?;
     let txn = TxnContext::new(client, ok("generate an id", ids.draw())?, Epoch::FIRST);
     let committer = ok("committer", sink.committer().await)?;
-    findings.extend(of_recovery(probe, &committer, &txn).await?);
+    findings.extend(examine_recovery(probe, &committer, &txn).await?);
 
     let mut writer = ok("writer", sink.writer().await)?;
     let mut handle = ok("begin", writer.begin(&txn).await)?;
     ok("write", writer.write(&txn, &mut handle, vec![record()]).await)?;
     // A wrapper may implement `write` with `write_borrowed`, or hold records back until a later call.
     let is_written = probe.received("write_borrowed");
-    findings.extend(of_writer(probe, &mut writer, &txn, &mut handle, record).await?);
+    findings.extend(examine_writer(probe, &mut writer, &txn, &mut handle, record).await?);
     ok("pre_commit", writer.pre_commit(&txn, &mut handle).await)?;
     let _ = ok("commit", committer.commit(&txn, &handle).await)?;
     ok("verify_committed", committer.verify_committed(&txn, Some(&handle)).await)?;
@@ -81,7 +77,7 @@ async fn examine<R: Send + 'static, W: TwoPhaseSink>(
     findings.extend(calls.map(|call| (call, probe.received(call))));
 
     let direct = TxnContext { txn_id: ok("generate an id", ids.draw())?, ..txn };
-    findings.extend(of_direct_commit(probe, sink, writer, &committer, &direct).await?);
+    findings.extend(examine_direct_commit(probe, sink, writer, &committer, &direct).await?);
     Ok(findings)
 }
 

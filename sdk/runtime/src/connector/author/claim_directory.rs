@@ -1,4 +1,4 @@
-//! Claims as files.
+//! A `ClaimStore` with one file per record, for sinks that write to a directory.
 
 use std::{
     fs::{self, File},
@@ -12,6 +12,7 @@ use ratified_protocol::ClientName;
 use super::{FileError, at, blocking, check_local, sync_dir};
 use crate::{
     connector::{ClaimStore, Claims, Place},
+    disk::if_found,
     error::SinkError,
 };
 
@@ -56,13 +57,13 @@ impl ClaimStore for ClaimDirectory {
         let value = value.to_vec();
         on_disk(move || {
             let dir = check_local(&dir).and_then(|()| std::path::absolute(&dir)).map_err(at("resolve", &dir))?;
-            let created = dir.ancestors().take_while(|dir| !dir.exists()).count();
+            let new_dirs = dir.ancestors().take_while(|dir| !dir.exists()).count();
             fs::create_dir_all(&dir).map_err(at("create", &dir))?;
             let file = write_record(&dir, &path, &value).map_err(at("write", &path))?;
             if !value.is_empty() {
                 file.sync_data().map_err(at("write", &path))?;
             }
-            dir.ancestors().take(created + 1).try_for_each(sync_dir)
+            dir.ancestors().take(new_dirs + 1).try_for_each(sync_dir)
         })
         .await
     }
@@ -95,13 +96,6 @@ fn write_record(dir: &Path, path: &Path, value: &[u8]) -> io::Result<File> {
             Ok(file.persist(path)?)
         }
         Err(error) => Err(error),
-    }
-}
-
-fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
     }
 }
 

@@ -9,6 +9,7 @@ use super::{
     failures::{Failures, named},
     handle::{CompositeHandle, MemberHandle},
     member::MemberWriter,
+    names::MemberName,
 };
 use crate::{
     connector::{SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks},
@@ -37,6 +38,14 @@ impl<R> CompositeWriter<R> {
         let handles = handle.members.iter_mut().map(|(_, handle)| handle);
         Ok(self.members.iter_mut().zip(handles).collect())
     }
+}
+
+fn combine(results: Vec<(MemberName, Result<(), SinkError>)>) -> Result<(), SinkError> {
+    let mut failures = Failures::default();
+    for (name, result) in results {
+        failures.note(&name, result);
+    }
+    failures.before_decision()
 }
 
 async fn undo<R>(txn: &TxnContext, members: Vec<WithHandle<'_, R>>) -> Result<(), SinkError> {
@@ -83,11 +92,7 @@ impl<R: Send + 'static> SinkWriter for CompositeWriter<R> {
             let flushed = member.pre_commit(txn, handle).await;
             (member.name().clone(), flushed)
         });
-        let mut failures = Failures::default();
-        for (name, flushed) in join_all(flushed).await {
-            failures.note(&name, flushed);
-        }
-        failures.before_decision()?;
+        combine(join_all(flushed).await)?;
         handle.check_size().map_err(|error| error.or_scope(ErrorScope::Capacity))
     }
 
@@ -139,11 +144,7 @@ impl<R: Send + 'static> WriterRecordHooks for CompositeWriter<R> {
             let written = member.write(txn, handle).await;
             (member.name().clone(), written)
         });
-        let mut failures = Failures::default();
-        for (name, written) in join_all(written).await {
-            failures.note(&name, written);
-        }
-        failures.before_decision()
+        combine(join_all(written).await)
     }
 
     fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
@@ -166,8 +167,8 @@ impl<R: Send + 'static> WriterRecordHooks for CompositeWriter<R> {
         for (member, handle) in members {
             member.route(records);
             let tried = member.try_write(txn, handle).await;
-            let verdict = named(member.name(), named(member.name(), tried)?);
-            match verdict {
+            let batch_result = named(member.name(), tried)?;
+            match named(member.name(), batch_result) {
                 Ok(()) => written.push((member, handle)),
                 // An inner error promises that no member keeps the batch. If one must, the transaction has to end.
                 Err(error) if written.iter().any(|(member, _)| !member.capabilities().can_undo) => return Err(error),

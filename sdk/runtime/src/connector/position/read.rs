@@ -65,9 +65,13 @@ impl<'de> Reader<'de> {
         if self.bytes.is_empty() { Ok(value) } else { Err(error("more bytes follow")) }
     }
 
-    fn check_fields(&self, fields: &[&str]) -> Result<(), CodecError> {
-        let read_keys = || PhantomData::<BTreeMap<&str, IgnoredAny>>.deserialize(&mut Self { ..*self }).ok();
-        let Some(stored) = self.rejects_renames.then(read_keys).flatten() else { return Ok(()) };
+    fn reject_renamed_field(&self, fields: &[&str]) -> Result<(), CodecError> {
+        if !self.rejects_renames {
+            return Ok(());
+        }
+        // A copy of the reader lists the keys. If that fails, the ordinary read that follows handles the value.
+        let keys_only = PhantomData::<BTreeMap<&str, IgnoredAny>>;
+        let Ok(stored) = keys_only.deserialize(&mut Self { ..*self }) else { return Ok(()) };
         let unknown = stored.keys().find(|key| !fields.contains(key));
         match unknown.zip(fields.iter().find(|field| !stored.contains_key(*field))) {
             Some((unknown, missing)) => Err(error(format!("it has the field {unknown:?}, but no field {missing:?}"))),
@@ -91,7 +95,7 @@ impl<'de> Reader<'de> {
         Ok(*array)
     }
 
-    fn number(&mut self) -> Result<u64, CodecError> {
+    fn varint(&mut self) -> Result<u64, CodecError> {
         let mut number = 0_u64;
         let mut shift = 0_u32;
         loop {
@@ -109,18 +113,18 @@ impl<'de> Reader<'de> {
         }
     }
 
-    fn counted(&mut self) -> Result<&'de [u8], CodecError> {
-        let length = usize::try_from(self.number()?).unwrap_or(usize::MAX);
+    fn length_prefixed(&mut self) -> Result<&'de [u8], CodecError> {
+        let length = usize::try_from(self.varint()?).unwrap_or(usize::MAX);
         let (bytes, rest) = self.bytes.split_at_checked(length).ok_or_else(|| error("it is truncated"))?;
         self.bytes = rest;
         Ok(bytes)
     }
 
     fn text(&mut self) -> Result<&'de str, CodecError> {
-        std::str::from_utf8(self.counted()?).map_err(CodecError::custom)
+        std::str::from_utf8(self.length_prefixed()?).map_err(CodecError::custom)
     }
 
-    fn within<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, CodecError>) -> Result<T, CodecError> {
+    fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, CodecError>) -> Result<T, CodecError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(error(format!("values are nested more than {MAX_DEPTH} deep")));
@@ -135,7 +139,7 @@ impl<'de> Reader<'de> {
         &mut self,
         read: impl FnOnce(&mut Elements<'_, 'de>) -> Result<T, CodecError>,
     ) -> Result<T, CodecError> {
-        self.within(|reader| {
+        self.nested(|reader| {
             let value = read(&mut Elements { reader })?;
             if reader.byte()? == tag::END { Ok(value) } else { Err(error("too many elements")) }
         })
@@ -150,9 +154,9 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
             tag::UNIT => visitor.visit_unit(),
             tag::FALSE => visitor.visit_bool(false),
             tag::TRUE => visitor.visit_bool(true),
-            tag::UNSIGNED => visitor.visit_u64(self.number()?),
+            tag::UNSIGNED => visitor.visit_u64(self.varint()?),
             tag::SIGNED => {
-                let number = self.number()?;
+                let number = self.varint()?;
                 visitor.visit_i64((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
             }
             tag::U128 => visitor.visit_u128(u128::from_le_bytes(self.array()?)),
@@ -160,13 +164,13 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
             tag::F32 => visitor.visit_f32(f32::from_le_bytes(self.array()?)),
             tag::F64 => visitor.visit_f64(f64::from_le_bytes(self.array()?)),
             tag::CHAR => {
-                let char = u32::try_from(self.number()?).ok().and_then(char::from_u32);
+                let char = u32::try_from(self.varint()?).ok().and_then(char::from_u32);
                 visitor.visit_char(char.ok_or_else(|| error("invalid character"))?)
             }
             tag::TEXT => visitor.visit_borrowed_str(self.text()?),
-            tag::BYTES => visitor.visit_borrowed_bytes(self.counted()?),
+            tag::BYTES => visitor.visit_borrowed_bytes(self.length_prefixed()?),
             tag::NONE => visitor.visit_none(),
-            tag::SOME => self.within(|reader| visitor.visit_some(reader)),
+            tag::SOME => self.nested(|reader| visitor.visit_some(reader)),
             tag::SEQUENCE => self.elements(|elements| visitor.visit_seq(elements)),
             tag::MAP => match self.json_number()? {
                 Some(number) => number.visit(visitor),
@@ -185,7 +189,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, CodecError> {
-        self.within(|reader| visitor.visit_newtype_struct(reader))
+        self.nested(|reader| visitor.visit_newtype_struct(reader))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -207,7 +211,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, CodecError> {
-        self.check_fields(fields)?;
+        self.reject_renamed_field(fields)?;
         self.deserialize_any(visitor)
     }
 

@@ -30,7 +30,7 @@ struct Writer<'a> {
     runs: &'a mut Vec<Range<usize>>,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
     #[inline]
     fn tagged(self, tag: u8, bytes: &[u8]) -> Written {
         self.out.push(tag);
@@ -39,7 +39,7 @@ impl Writer<'_> {
     }
 
     #[inline]
-    fn number(&mut self, tag: u8, mut number: u64) {
+    fn varint(&mut self, tag: u8, mut number: u64) {
         self.out.push(tag);
         while number > 0x7f {
             self.out.push(number.to_le_bytes()[0] | 0x80);
@@ -49,14 +49,12 @@ impl Writer<'_> {
     }
 
     #[inline]
-    fn counted(mut self, tag: u8, bytes: &[u8]) -> Written {
-        self.number(tag, bytes.len() as u64);
+    fn length_prefixed(mut self, tag: u8, bytes: &[u8]) -> Written {
+        self.varint(tag, bytes.len() as u64);
         self.out.extend_from_slice(bytes);
         Ok(())
     }
-}
 
-impl<'a> Writer<'a> {
     /// Begins a sequence or map; within the map of an enum's variant if it is one.
     fn begin(self, variant: Option<&'static str>, tag: u8) -> Result<Elements<'a>, CodecError> {
         if let Some(variant) = variant {
@@ -75,6 +73,12 @@ impl<'a> Writer<'a> {
     }
 }
 
+macro_rules! widen {
+    ($wide:ident: $($method:ident($kind:ty)),*) => {
+        $(fn $method(self, value: $kind) -> Written { self.$wide(value.into()) })*
+    };
+}
+
 impl<'a> Serializer for Writer<'a> {
     type Ok = ();
     type Error = CodecError;
@@ -90,20 +94,10 @@ impl<'a> Serializer for Writer<'a> {
         self.tagged(if value { tag::TRUE } else { tag::FALSE }, &[])
     }
 
-    fn serialize_i8(self, value: i8) -> Written {
-        self.serialize_i64(value.into())
-    }
-
-    fn serialize_i16(self, value: i16) -> Written {
-        self.serialize_i64(value.into())
-    }
-
-    fn serialize_i32(self, value: i32) -> Written {
-        self.serialize_i64(value.into())
-    }
+    widen!(serialize_i64: serialize_i8(i8), serialize_i16(i16), serialize_i32(i32));
 
     fn serialize_i64(mut self, value: i64) -> Written {
-        self.number(tag::SIGNED, ((value << 1) ^ (value >> 63)).cast_unsigned());
+        self.varint(tag::SIGNED, ((value << 1) ^ (value >> 63)).cast_unsigned());
         Ok(())
     }
 
@@ -111,20 +105,10 @@ impl<'a> Serializer for Writer<'a> {
         self.tagged(tag::I128, &value.to_le_bytes())
     }
 
-    fn serialize_u8(self, value: u8) -> Written {
-        self.serialize_u64(value.into())
-    }
-
-    fn serialize_u16(self, value: u16) -> Written {
-        self.serialize_u64(value.into())
-    }
-
-    fn serialize_u32(self, value: u32) -> Written {
-        self.serialize_u64(value.into())
-    }
+    widen!(serialize_u64: serialize_u8(u8), serialize_u16(u16), serialize_u32(u32));
 
     fn serialize_u64(mut self, value: u64) -> Written {
-        self.number(tag::UNSIGNED, value);
+        self.varint(tag::UNSIGNED, value);
         Ok(())
     }
 
@@ -141,17 +125,17 @@ impl<'a> Serializer for Writer<'a> {
     }
 
     fn serialize_char(mut self, value: char) -> Written {
-        self.number(tag::CHAR, u32::from(value).into());
+        self.varint(tag::CHAR, u32::from(value).into());
         Ok(())
     }
 
     #[inline]
     fn serialize_str(self, value: &str) -> Written {
-        self.counted(tag::TEXT, value.as_bytes())
+        self.length_prefixed(tag::TEXT, value.as_bytes())
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Written {
-        self.counted(tag::BYTES, value)
+        self.length_prefixed(tag::BYTES, value)
     }
 
     fn serialize_none(self) -> Written {
@@ -249,7 +233,7 @@ impl Elements<'_> {
     }
 
     /// Adds an element, or the value of an entry.
-    fn add_last<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
+    fn add_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         self.add(value)?;
         self.end_run(RUN_BYTES);
         Ok(())
@@ -283,7 +267,7 @@ macro_rules! sequence {
             type Error = CodecError;
 
             fn $add<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
-                self.add_last(value)
+                self.add_element(value)
             }
 
             fn end(self) -> Written {
@@ -328,7 +312,7 @@ impl SerializeMap for Elements<'_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
-        self.add_last(value)
+        self.add_element(value)
     }
 
     fn end(self) -> Written {

@@ -2,13 +2,14 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Write as _},
+    io::Write as _,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use crate::{
     connector::author::{at, blocking, check_local, create_private_dir, sync_dir},
+    disk::if_found,
     error::SinkError,
 };
 
@@ -91,12 +92,5 @@ impl SpoolFile {
     /// The file exists but cannot be removed.
     pub fn remove(path: &Path) -> Result<(), SinkError> {
         Ok(if_found(fs::remove_file(path)).map(drop).map_err(at("remove", path))?)
-    }
-}
-
-pub(super) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
     }
 }

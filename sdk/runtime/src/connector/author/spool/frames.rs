@@ -10,7 +10,7 @@ use std::{
 
 use crc32fast::Hasher;
 
-use super::{SpoolFile, SpoolName, Storage, of_store};
+use super::{SpoolFile, SpoolName, Storage, store_error};
 use crate::{
     connector::author::{at, blocking},
     error::SinkError,
@@ -59,7 +59,7 @@ impl FrameWriter {
         match &self.storage {
             Storage::Store(store) => {
                 let object = self.name.object(self.count);
-                store.put_for_commit(self.name.client.as_str(), &object, frame).await.map_err(of_store)?;
+                store.put_for_commit(self.name.client.as_str(), &object, frame).await.map_err(store_error)?;
             }
             Storage::Directory(root) => {
                 let file = match self.file.take() {
@@ -81,19 +81,26 @@ impl FrameWriter {
     }
 }
 
+/// A number of frames from the start of a spool, and the checksum of their bytes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Frames {
+    count: u32,
+    checksum: u32,
+}
+
 pub(crate) struct FrameReader {
     storage: Storage,
     name: SpoolName,
     file: Option<File>,
-    /// The count and the checksum of the frames that were read, and of all frames.
-    read: (u32, u32),
-    expected: (u32, u32),
+    fetched: Frames,
+    expected: Frames,
     ahead: VecDeque<Vec<u8>>,
 }
 
 impl FrameReader {
     pub(super) const fn new(storage: Storage, name: SpoolName, count: u32, checksum: u32) -> Self {
-        Self { storage, name, file: None, read: (0, 0), expected: (count, checksum), ahead: VecDeque::new() }
+        let fetched = Frames { count: 0, checksum: 0 };
+        Self { storage, name, file: None, fetched, expected: Frames { count, checksum }, ahead: VecDeque::new() }
     }
 
     /// Fetches the first frames from a store, which may share its connections with the transaction that applies them.
@@ -116,12 +123,12 @@ impl FrameReader {
     }
 
     async fn fetch(&mut self) -> Result<Option<Vec<u8>>, SinkError> {
-        let (index, previous) = self.read;
-        if index == self.expected.0 {
+        let index = self.fetched.count;
+        if index == self.expected.count {
             return Ok(None);
         }
         let frame = match &self.storage {
-            Storage::Store(store) => store.get(&self.name.object(index)).await.map_err(of_store)?,
+            Storage::Store(store) => store.get(&self.name.object(index)).await.map_err(store_error)?,
             Storage::Directory(root) => {
                 let file = self.file.take();
                 let path = self.name.path(root);
@@ -132,19 +139,20 @@ impl FrameReader {
         };
         let mut frame = frame.ok_or_else(|| self.lost("does not exist"))?;
         let bytes = frame.split_off(HEADER_BYTES.min(frame.len()));
-        let read = (index + 1, checksum_after(previous, &bytes));
-        let is_intact = u32::try_from(bytes.len()).is_ok_and(|length| frame == header(length, read.1));
-        if !is_intact || (read.0 == self.expected.0 && read != self.expected) {
+        let fetched = Frames { count: index + 1, checksum: checksum_after(self.fetched.checksum, &bytes) };
+        let is_intact = u32::try_from(bytes.len()).is_ok_and(|length| frame == header(length, fetched.checksum));
+        let is_last = fetched.count == self.expected.count;
+        if !is_intact || (is_last && fetched != self.expected) {
             return Err(self.lost("is truncated or corrupt"));
         }
-        self.read = read;
+        self.fetched = fetched;
         Ok(Some(bytes))
     }
 
     fn lost(&self, fault: &str) -> SinkError {
         let part = match &self.storage {
             Storage::Directory(root) => format!("file {}", self.name.path(root).display()),
-            Storage::Store(_) => format!("object {}", self.name.object(self.read.0)),
+            Storage::Store(_) => format!("object {}", self.name.object(self.fetched.count)),
         };
         SinkError::lost(format!(
             "commit {} is lost: its spool {part} {fault}. Check the spool's location, and restore it if you can",

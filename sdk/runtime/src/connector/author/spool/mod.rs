@@ -18,11 +18,11 @@ use ratified_protocol::{ClientName, TxnId};
 use siphasher::sip128::SipHasher13;
 
 pub use self::file::SpoolFile;
-use self::file::if_found;
 pub(crate) use self::frames::{FrameReader, FrameWriter};
 use super::{at, blocking, sync_dir};
 use crate::{
     connector::StateStore,
+    disk::if_found,
     error::{Cause, SinkError},
 };
 
@@ -60,12 +60,12 @@ fn object_prefix(client: &ClientName) -> String {
     format!("spool.{:032x}.", SipHasher13::new().hash(client.as_str().as_bytes()).as_u128())
 }
 
-fn parse(name: &str) -> Option<(TxnId, u32)> {
+fn txn_and_tag(name: &str) -> Option<(TxnId, u32)> {
     let mut parts = name.split('.');
     Some((parts.next()?.parse().ok()?, u32::from_str_radix(parts.next()?, 16).ok()?))
 }
 
-fn of_store(cause: Cause) -> SinkError {
+fn store_error(cause: Cause) -> SinkError {
     if cause.is_temporary() { SinkError::indeterminate(cause) } else { SinkError::unusable(cause) }
 }
 
@@ -142,9 +142,9 @@ impl Spool {
                 let directory = root.join(client.as_str());
                 (String::new(), blocking(move || file_names(&directory)).await?)
             }
-            Storage::Store(store) => (object_prefix(client), store.list().await.map_err(of_store)?),
+            Storage::Store(store) => (object_prefix(client), store.list().await.map_err(store_error)?),
         };
-        Ok(names.into_iter().filter_map(|name| parse(name.strip_prefix(&prefix)?).map(|id| (name, id))).collect())
+        Ok(names.into_iter().filter_map(|name| txn_and_tag(name.strip_prefix(&prefix)?).map(|id| (name, id))).collect())
     }
 }
 
@@ -155,7 +155,7 @@ fn file_names(directory: &Path) -> Result<Vec<String>, SinkError> {
 
 async fn delete(store: &dyn StateStore, names: Vec<String>) -> Result<(), SinkError> {
     for name in names {
-        store.delete(&name).await.map_err(of_store)?;
+        store.delete(&name).await.map_err(store_error)?;
     }
     Ok(())
 }
