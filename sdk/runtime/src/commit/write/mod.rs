@@ -3,11 +3,11 @@
 //! [`Transactions`] holds the open one: it begins at its first record, is staged in batches, and is sealed at a
 //! checkpoint. `staged.rs` and `direct.rs` then commit it, and `queue.rs` publishes it in the background.
 
-mod blame;
 mod close;
 pub(super) mod direct;
 mod keep_alive;
 mod queue;
+mod rejected_record;
 mod restage;
 mod session;
 pub(super) mod staged;
