@@ -1,4 +1,8 @@
-//! Publishes each commit only onto its predecessor, so that a restored destination cannot get a gap.
+//! Publishes each commit only on top of its *predecessor*, the previous commit with output, so that a restored
+//! destination cannot get a gap. The numbered steps are those under "No gap" in `mod.rs`.
+//!
+//! A writer calls `confirm` before a decision, and `publish` after it. A `Write` identifies a commit with output. Its
+//! `Evidence` in the records is `Published` (a `done` record), `Started` (only a `commit` record) or `Missing`.
 
 use std::time::Duration;
 
@@ -36,51 +40,51 @@ impl<'a> Chain<'a> {
     /// Confirms that this process is the only writer, and that the destination has the last published commit. Call it
     /// between staging a transaction and deciding it, so that nothing is decided that was staged in a replaced table.
     pub(crate) async fn confirm(&self) -> Result<()> {
-        let published = || self.claim.ledger().published_txn();
         let attempt = || async {
             loop {
-                let before = published();
+                let before = self.claim.ledger().published_txn();
                 match self.check().await {
                     // The background task has replaced the records during the check.
-                    Err(error) if error.is_loss() && published() != before => {}
-                    checked => return checked.map(|lists| self.claim.ledger().checked = Some(lists)),
+                    Err(error) if error.is_loss() && self.claim.ledger().published_txn() != before => {}
+                    checked => return checked.map(|lists| self.claim.ledger().checked_listing = Some(lists)),
                 }
             }
         };
         self.destination.retry_claims(self.limit, attempt).await
     }
 
-    /// Publishes a decided transaction by the steps in `claims/mod.rs`. Two shorter paths leave the checks to the sink,
-    /// and fall back to those steps after any error.
+    /// Publishes a decided transaction. Two shortcuts leave the checks to the sink. After an error, all steps run.
     pub(crate) async fn publish(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed> {
-        // A direct commit may have checked and replaced the records in its own transaction.
-        let is_recorded = self.claim.ledger().recorded.contains(&txn.txn_id);
+        // Shortcut 1: a direct commit has checked and replaced the records in its own transaction.
+        let is_recorded = self.claim.ledger().recorded_by_sink.contains(&txn.txn_id);
         if is_recorded && self.destination.committer.commit(txn, handle).await.is_ok() {
-            self.advance(txn)?;
+            self.set_predecessor(txn)?;
             return Ok(Committed::Now);
         }
         // Without `record`, the sink looks for the commit instead of assuming that this process has made it.
         let txn = &TxnContext { record: None, ..txn.clone() };
-        if let Some(lists) = self.take_checked(txn)
-            && let Ok(how) = boxed(self.publish_after_check(txn, handle, &lists)).await
+        // Shortcut 2: the check before the decision stands in for step 1, and the sink's `commit` for step 3.
+        if let Some(lists) = self.take_reusable_listing(txn)
+            && let Ok(committed) = boxed(self.publish_with_listing(txn, handle, &lists)).await
         {
-            return Ok(how);
+            return Ok(committed);
         }
-        let how = self.destination.retry("sink.commit", self.limit, || self.publish_once(txn, handle)).await?;
+        let committed =
+            self.destination.retry("sink.commit", self.limit, || self.publish_with_checks(txn, handle)).await?;
         if is_recorded {
             // The sink's own check of this commit has failed.
             self.destination.retry("sink.verify_committed", self.limit, || self.check()).await?;
-        } else if self.claim.ledger().is_checked_by_decider {
+        } else if self.claim.ledger().sink_checks_records {
             // The next direct commit makes its checks inside its own transaction, and will not call `verify_committed`
             // for this one.
-            self.destination.retry("sink.verify_committed", self.limit, || self.confirm_all_parts(txn, handle)).await?;
+            self.destination.retry("sink.verify_committed", self.limit, || self.verify_or_repeat(txn, handle)).await?;
         }
         // The sink only confirms a direct commit, which is no replay in the process that made it.
-        Ok(if self.claim.ledger().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
+        Ok(if self.claim.ledger().last_direct_commit == Some(txn.txn_id) { Committed::Now } else { committed })
     }
 
     /// A failover just before `done` can undo a commit in one or all sinks. No record shows that, so the sinks check.
-    async fn confirm_all_parts(&self, txn: &TxnContext, handle: &Handle) -> Result<()> {
+    async fn verify_or_repeat(&self, txn: &TxnContext, handle: &Handle) -> Result<()> {
         let committer = &self.destination.committer;
         let mut verified = committer.verify_committed(txn, Some(handle)).await;
         if verified.as_ref().is_err_and(SinkError::is_lost) {
@@ -91,37 +95,37 @@ impl<'a> Chain<'a> {
         verified.map_err(|error| Loss::OutputMissing.error(error))
     }
 
-    /// Takes the listing from before the decision, if publishing needs no other. That requires a job (`Sequential`),
-    /// sinks that all check the predecessor in `commit`, and no record of this or a later transaction.
-    fn take_checked(&self, txn: &TxnContext) -> Option<Vec<Records>> {
+    /// Takes the listing from before the decision, if publishing needs no other.
+    fn take_reusable_listing(&self, txn: &TxnContext) -> Option<Vec<Records>> {
+        let lists = self.claim.ledger().checked_listing.take()?;
         let stores = &self.records.stores;
-        let is_checked =
+        let is_job = txn.commit_order == CommitOrder::Sequential;
+        let sinks_check_predecessor =
             !stores.is_empty() && stores.iter().all(|claims| claims.is_checked_by_commit && !claims.is_partial);
-        let lists = self.claim.ledger().checked.take()?;
-        let is_new = !lists.iter().flat_map(Records::txns).any(|listed| listed >= txn.txn_id);
-        (is_checked && is_new && txn.commit_order == CommitOrder::Sequential).then_some(lists)
+        let is_first_attempt = lists.iter().flat_map(Records::txns).all(|listed| listed < txn.txn_id);
+        (is_job && sinks_check_predecessor && is_first_attempt).then_some(lists)
     }
 
-    /// After an error, [`publish_once`](Self::publish_once) finds the cause.
-    async fn publish_after_check(&self, txn: &TxnContext, handle: &Handle, lists: &[Records]) -> Result<Committed> {
+    async fn publish_with_listing(&self, txn: &TxnContext, handle: &Handle, lists: &[Records]) -> Result<Committed> {
         let key = Key::Commit(txn.txn_id);
         self.records.put(key, &self.claim.commit_value(self.payload_of(txn)?)).await?;
-        let committed = self.destination.committer.commit(txn, handle).await;
-        if committed.as_ref().is_err_and(SinkError::is_lost) {
+        let result = self.destination.committer.commit(txn, handle).await;
+        if result.as_ref().is_err_and(SinkError::is_lost) {
             // The record would claim that the destination has the predecessor.
             self.records.delete(key).await?;
         }
-        let how = committed.map_err(|error| Loss::Unpublishable.error(error))?;
-        self.replace_predecessor(txn, lists).await.map(|()| how)
+        let committed = result.map_err(|error| Loss::Unpublishable.error(error))?;
+        self.mark_done(txn, lists).await.map(|()| committed)
     }
 
-    async fn publish_once(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed> {
+    /// Steps 1 to 4.
+    async fn publish_with_checks(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed> {
         let id = txn.txn_id;
         let lists = self.check().await?;
         let value = self.claim.commit_value(self.payload_of(txn)?);
         self.records.put_commit(&lists, id, &value).await?;
         let was_done = !lists.is_empty() && lists.iter().all(|records| records.is_done(id));
-        let how = match self.destination.committer.commit(txn, handle).await {
+        let committed = match self.destination.committer.commit(txn, handle).await {
             // Every store shows that this commit was published earlier, so consumers have removed the output since.
             Err(error) if error.is_lost() && was_done => Committed::Already,
             Err(error) if error.is_lost() => {
@@ -131,22 +135,22 @@ impl<'a> Chain<'a> {
             }
             result => result.map_err(|error| Loss::Unpublishable.error(error))?,
         };
-        // A proxy can hide a failover, so the predecessor's records are checked again before they are replaced.
+        // Step 3: a proxy can hide a failover, so the predecessor's records are checked again before they are replaced.
         let lists = self.records.list().await?;
         let previous = self.claim.ledger().published.clone();
         if let Some(previous) = previous
             && self.records.evidence(&previous, &lists) != Evidence::Published
         {
-            return Err(self.missing(&previous, &lists));
+            return Err(self.gap_error(&previous, &lists));
         }
-        self.replace_predecessor(txn, &lists).await.map(|()| how)
+        self.mark_done(txn, &lists).await.map(|()| committed)
     }
 
-    /// Marks a published commit as done, and removes the earlier ones in this listing.
-    async fn replace_predecessor(&self, txn: &TxnContext, lists: &[Records]) -> Result<()> {
+    /// Step 4: marks a published commit as done, and removes the earlier ones in this listing.
+    async fn mark_done(&self, txn: &TxnContext, lists: &[Records]) -> Result<()> {
         let id = txn.txn_id;
         self.records.put(Key::Done(id), &[]).await?;
-        self.advance(txn)?;
+        self.set_predecessor(txn)?;
         if let Err(error) = self.claim.delete(lists, |key| key.txn().is_some_and(|txn| txn < id)).await {
             tracing::warn!(client = %self.claim.client(), %error, "cannot remove old commit records; retrying after \
                 the next commit");
@@ -159,18 +163,17 @@ impl<'a> Chain<'a> {
         self.claim.ledger().decided.get(&txn.txn_id).cloned().ok_or_else(lost)
     }
 
-    /// Makes a published commit the predecessor of the next.
-    fn advance(&self, txn: &TxnContext) -> Result<()> {
+    fn set_predecessor(&self, txn: &TxnContext) -> Result<()> {
         let write = Lineage::after(txn.txn_id, &self.payload_of(txn)?)?.previous;
         let mut ledger = self.claim.ledger();
         ledger.decided.remove(&txn.txn_id);
-        ledger.recorded.remove(&txn.txn_id);
+        ledger.recorded_by_sink.remove(&txn.txn_id);
         ledger.awaited = None;
         ledger.published = write.map(|write| Write { places: self.records.places.clone(), ..write });
         Ok(())
     }
 
-    /// Checks the last published commit and the claim, and returns the records.
+    /// Step 1: checks the last published commit and the claim, and returns the records.
     pub(crate) async fn check(&self) -> Result<Vec<Records>> {
         catch_up(self.claim, self.limit).await?;
         let mut lists = self.records.list().await?;
@@ -195,8 +198,8 @@ impl<'a> Chain<'a> {
     pub(crate) async fn check_predecessor(&self, lists: &[Records]) -> Result<Evidence> {
         let Some(previous) = self.claim.ledger().published.clone() else { return Ok(Evidence::Published) };
         match self.records.evidence(&previous, lists) {
-            Evidence::Missing => Err(self.missing(&previous, lists)),
-            // `Started` is a `commit` record without `done`. `complete_predecessor` can repeat a staged commit.
+            Evidence::Missing => Err(self.gap_error(&previous, lists)),
+            // A staged commit can be repeated by `complete_predecessor`, as long as its own predecessor is there.
             Evidence::Started if self.records.direct_record(previous.txn).await?.is_none() => {
                 self.check_commit_before(previous.txn, lists).await.map(|()| Evidence::Started)
             }
@@ -214,7 +217,7 @@ impl<'a> Chain<'a> {
         let Some(CommitValue { payload, .. }) = self.records.commit(txn).await? else { return Ok(()) };
         let visible = self.claim.visible().await?.unwrap_or_default();
         match lost_predecessor(&payload, lists, &visible) {
-            Some(lost) if !self.destination.accepted_losses.covers(lost.txn) => Err(self.missing(&lost, lists)),
+            Some(lost) if !self.destination.accepted_losses.covers(lost.txn) => Err(self.gap_error(&lost, lists)),
             _ => Ok(()),
         }
     }
@@ -228,7 +231,7 @@ impl<'a> Chain<'a> {
             previous = Lineage::after(previous.txn, &payload)?.previous.unwrap_or(previous);
         }
         let Ok(handle) = self.destination.decode_handle(previous.handle.as_bytes()) else {
-            return Err(self.missing(&previous, &self.records.list().await?));
+            return Err(self.gap_error(&previous, &self.records.list().await?));
         };
         let txn = self.claim.context(previous.txn);
         let committed = self.destination.committer.commit(&txn, &handle).await;
@@ -238,7 +241,7 @@ impl<'a> Chain<'a> {
         self.check_commit_before(previous.txn, &self.records.list().await?).await?;
         self.records.put(Key::Done(previous.txn), &[]).await?;
         // The next commit follows without another `verify_committed`, and would hide a failover just before `done`.
-        self.confirm_all_parts(&txn, &handle).await
+        self.verify_or_repeat(&txn, &handle).await
     }
 
     /// Calls `verify_committed`. `lists` only chooses the kind of loss. An empty handle did not fit into the payload.
@@ -256,7 +259,7 @@ impl<'a> Chain<'a> {
         verified.map_err(|error| loss.error(error))
     }
 
-    fn missing(&self, write: &Write, lists: &[Records]) -> RuntimeError {
+    fn gap_error(&self, write: &Write, lists: &[Records]) -> RuntimeError {
         let mut stores = self.records.stores.iter().zip(lists);
         let lacking = stores.find(|(_, records)| records.evidence(write.txn) != Evidence::Published);
         let place = lacking.map(|(claims, _)| claims.place.to_string()).unwrap_or_default();
@@ -273,12 +276,6 @@ impl<'a> Chain<'a> {
         );
         let summary = format!("the last commit of {client} is missing from {place}, so it was {happened}");
         loss.error(SinkError::Rejected(Cause::lost(fact).with_summary(summary)))
-    }
-
-    pub(crate) async fn published_position(&self) -> Result<Option<Vec<u8>>> {
-        let Some(txn) = self.claim.ledger().published_txn() else { return Ok(None) };
-        let record = self.destination.retry_claims(self.limit, || self.records.commit(txn)).await?;
-        Ok(record.and_then(|record| Envelope::from_payload(&record.payload).ok()?.position))
     }
 
     /// Fails if the destination explains a writer's failure by another owner or a lost commit. Otherwise the claim is

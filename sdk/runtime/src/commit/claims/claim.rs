@@ -188,7 +188,7 @@ impl WriterClaim {
             system: self.destination.system,
         };
         self.is_held.store(false, Ordering::SeqCst);
-        self.ledger().late.clear();
+        self.ledger().late_records.clear();
         self.records.put(own, &serde_json::to_vec(&value).unwrap_or_default()).await?;
         let lists = self.records.list().await?;
         self.delete(&lists, |key| matches!(key, Key::Claim(_)) && key != own).await?;
@@ -197,7 +197,7 @@ impl WriterClaim {
 
     /// Notes that the claim is written, and that this listing shows no other writer.
     pub(crate) fn mark_taken(&self, lists: &[Records]) {
-        self.ledger().listed = lists.iter().flat_map(Records::txns).collect();
+        self.ledger().records_at_claim = lists.iter().flat_map(Records::txns).collect();
         self.mark_held();
     }
 
@@ -267,7 +267,13 @@ impl WriterClaim {
         if self.is_superseded(lists) {
             return Ok(());
         }
-        self.records.delete_listed(lists, is_obsolete).await
+        for (claims, records) in self.records.stores.iter().zip(lists) {
+            let obsolete: Vec<_> = records.0.iter().copied().filter(|key| is_obsolete(*key)).collect();
+            for key in obsolete {
+                claims.store.delete(&key.to_string()).await.map_err(store_error)?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes the client's records and markers, except this claim, and the head records that keep epochs growing.

@@ -36,22 +36,22 @@ pub(crate) async fn record_for(claim: &WriterClaim, place: &Place, txn: TxnId) -
     }
     let is_publishing = {
         let ledger = claim.ledger();
-        ledger.decided.keys().any(|txn| !ledger.recorded.contains(txn))
+        ledger.decided.keys().any(|txn| !ledger.recorded_by_sink.contains(txn))
     };
     if is_publishing {
         // Publishing changes the records, so this waits until no commit is queued.
         claim.destination.status.until_fewer_than(1).await?;
     }
     let mut ledger = claim.ledger();
-    ledger.is_checked_by_decider = true;
-    // A commit in `recorded` has replaced the records in its own transaction, even if it is still queued.
-    let predecessor = match (ledger.recorded.last(), &ledger.published) {
+    ledger.sink_checks_records = true;
+    // A commit in `recorded_by_sink` has already replaced the records, even if it is still queued.
+    let predecessor = match (ledger.recorded_by_sink.last(), &ledger.published) {
         (Some(txn), _) => Some(*txn),
         (None, Some(write)) if write.places != claim.records.places || write.handle.is_empty() => return Ok(None),
         (None, _) => ledger.published_txn(),
     };
     // These transactions may have left records. The new record's check tolerates them, and its commit removes them.
-    let earlier = ledger.listed.iter().chain(&ledger.late).chain(ledger.undecided.keys()).copied();
+    let earlier = ledger.records_at_claim.iter().chain(&ledger.late_records).chain(ledger.undecided.keys()).copied();
     let record = CommitRecord::new(Key::Claim(claim.id).to_string(), txn, predecessor);
     Ok(Some(record.superseding(earlier, ledger.accepted)))
 }

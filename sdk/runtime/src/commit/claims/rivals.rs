@@ -1,6 +1,6 @@
 //! Finds another writer's transactions in the destination, and names that writer in errors.
 
-use ratified_protocol::{Epoch, Escaped, Payload, TxnId};
+use ratified_protocol::{Epoch, Escaped, TxnId};
 use serde::Deserialize;
 use tokio::time::timeout;
 
@@ -74,7 +74,7 @@ async fn find_foreign_once(claim: &WriterClaim, limit: RetryLimit) -> Result<Fin
     let staged = if records.is_empty() { Vec::new() } else { claim.staged().await? };
     let lists = records.list().await?;
     for txn in staged {
-        if claim.ledger().is_beyond(txn) && !is_own(txn).await? {
+        if claim.ledger().is_unaccounted(txn) && !is_own(txn).await? {
             foreign.staged.push(txn);
         }
     }
@@ -85,28 +85,24 @@ async fn find_foreign_once(claim: &WriterClaim, limit: RetryLimit) -> Result<Fin
             foreign.published.push(txn);
             continue;
         };
-        let is_harmless = is_own(txn).await? && adopt(claim, txn, payload, &lists);
-        if !is_harmless && !foreign.staged.contains(&txn) {
+        // An earlier owner of this client began it, so this process accounts for it. After recovery, that needs the
+        // claim: a copy of the state directory knows the same transaction, and may have taken the claim.
+        if is_own(txn).await? {
+            let mut ledger = claim.ledger();
+            if !ledger.is_past_recovery {
+                ledger.undecided.insert(txn, payload);
+                continue;
+            }
+            if claim.is_listed(&lists) {
+                ledger.late_records.insert(txn);
+                continue;
+            }
+        }
+        if !foreign.staged.contains(&txn) {
             foreign.staged.push(txn);
         }
     }
     Ok((foreign, lists))
-}
-
-/// Accounts for the record of a direct commit that an earlier owner began. One that is found before `open` settles such
-/// commits is settled with them. A later one is harmless while this process holds the claim, because its writer checks
-/// the claim before it commits. Otherwise this returns `false`: a copy of the state directory knows the same
-/// transaction, and may have taken the claim.
-fn adopt(claim: &WriterClaim, txn: TxnId, payload: Payload, lists: &[Records]) -> bool {
-    let mut ledger = claim.ledger();
-    if !ledger.is_settled {
-        ledger.undecided.insert(txn, payload);
-    } else if claim.is_listed(lists) {
-        ledger.late.insert(txn);
-    } else {
-        return false;
-    }
-    true
 }
 
 /// The owner text of the process that holds another claim, or else of the last one that published.
@@ -188,7 +184,7 @@ pub(crate) async fn displacement(claim: &WriterClaim) -> Option<RuntimeError> {
 
 /// Replaces a sink's rejection with the fencing error, if a copy with another coordinator has fenced this owner in the
 /// sink. The sink's error cannot name that copy. An error that blames the records is kept.
-pub(crate) async fn unless_displaced(claim: &WriterClaim, error: RuntimeError) -> RuntimeError {
+pub(crate) async fn explain_rejection(claim: &WriterClaim, error: RuntimeError) -> RuntimeError {
     let blames_rows = matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Capacity));
     if blames_rows || !error.is_sink_rejection() {
         return error;

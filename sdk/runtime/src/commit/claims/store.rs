@@ -88,20 +88,6 @@ impl RecordStore {
         Ok(())
     }
 
-    pub(crate) async fn delete_listed(
-        &self,
-        lists: &[Records],
-        is_obsolete: impl Fn(Key) -> bool + Send,
-    ) -> Result<()> {
-        for (claims, records) in self.stores.iter().zip(lists) {
-            let obsolete: Vec<_> = records.0.iter().copied().filter(|key| is_obsolete(*key)).collect();
-            for key in obsolete {
-                claims.store.delete(&key.to_string()).await.map_err(store_error)?;
-            }
-        }
-        Ok(())
-    }
-
     /// The first complete value of this key in any store.
     pub(crate) async fn get<T: DeserializeOwned>(&self, key: Key) -> Result<Option<T>> {
         for claims in &self.stores {

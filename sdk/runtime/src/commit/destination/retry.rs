@@ -37,14 +37,17 @@ async fn repeat<'a, T>(
     call: &'static str,
     delays: RetryDelays,
     limit: RetryLimit,
-    f: &(dyn Fn() -> BoxFuture<'a, Result<T, SinkError>> + Sync),
+    call_once: &(dyn Fn() -> BoxFuture<'a, Result<T, SinkError>> + Sync),
 ) -> Result<T, SinkError> {
     // If the limit cuts an attempt short, the error before it names the server.
     let last_cause = &Mutex::new(None);
     let attempt = || async move {
         let started = Instant::now();
         let silence = || Cause::new(format!("no response within {:.0?}", started.elapsed()));
-        let result = limited_call(limit, f()).await;
+        let result = match limit {
+            RetryLimit::Unlimited => Some(call_once().await),
+            RetryLimit::Until(end) => tokio::time::timeout_at(end, call_once()).await.ok(),
+        };
         let mut last_cause = last_cause.lock().unwrap_or_else(PoisonError::into_inner);
         match result {
             None => AttemptResult::Retry { after: None, cause: last_cause.take().unwrap_or_else(silence) },
@@ -57,13 +60,6 @@ async fn repeat<'a, T>(
         }
     };
     retry_until_done(call, delays, limit, attempt).await.map_err(RetryError::into_sink_error)
-}
-
-async fn limited_call<T>(limit: RetryLimit, call: impl Future<Output = T>) -> Option<T> {
-    match limit {
-        RetryLimit::Unlimited => Some(call.await),
-        RetryLimit::Until(end) => tokio::time::timeout_at(end, call).await.ok(),
-    }
 }
 
 impl RetryError<SinkError> {

@@ -8,7 +8,7 @@
 
 use ratified_protocol::ClientName;
 
-use super::Inspector;
+use super::{Inspector, LastPublished};
 use crate::{
     boxed::boxed,
     commit::{
@@ -109,9 +109,9 @@ impl DynSinkBuilder {
         }
         let main = inspector.of_main_sink();
         Ok(match (main.published(client).await?, self.rows().await) {
-            (Ok(None), None | Some(Rows::None)) => true,
+            (LastPublished::NoCommit, None | Some(Rows::None)) => true,
             // A recreated table may have been filled with a copy of the rows.
-            (Ok(Some(last)), Some(Rows::None)) => last.loss.is_some(),
+            (LastPublished::Commit(last), Some(Rows::None)) => last.loss.is_some(),
             _ => false,
         })
     }

@@ -232,7 +232,7 @@ impl Inspector {
         visible: Option<&[TxnId]>,
     ) -> Result<()> {
         let newest = found.last_txn().max(found.undecided);
-        let is_unknown = |txn: &&TxnId| claim.ledger().is_beyond(**txn) && Some(**txn) > newest;
+        let is_unknown = |txn: &&TxnId| claim.ledger().is_unaccounted(**txn) && Some(**txn) > newest;
         let is_visible = |txn: &mut TxnId| visible.is_some_and(|visible| visible.contains(txn));
         // A foreign transaction that seems staged counts as published if its output is visible.
         foreign.published.extend(foreign.staged.extract_if(.., is_visible));

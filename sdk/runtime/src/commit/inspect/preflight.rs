@@ -35,10 +35,8 @@ impl DynSinkBuilder {
     pub(crate) async fn target_ids(&self) -> Result<Vec<String>> {
         let targets = self.sink.capabilities().targets;
         let systems = self.system_ids().await?.unwrap_or_default();
-        Ok(systems
-            .iter()
-            .flat_map(|system| targets.iter().map(move |target| format!("{target} in {system}")))
-            .collect())
+        let ids = systems.iter().flat_map(|system| targets.iter().map(move |target| format!("{target} in {system}")));
+        Ok(ids.collect())
     }
 
     async fn system_ids(&self) -> Result<Option<Vec<String>>> {

@@ -1,4 +1,5 @@
-//! Finds a client's last commit from the destination alone, for a repair that continues from there.
+//! Finds a client's last commit from the destination alone, for a repair that continues from there. The search goes
+//! back from the newest transaction to the first that has output or can still be published.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +18,33 @@ use crate::{
     error::SinkError,
 };
 
-/// The last commit that a destination has, or `None` if it has none. The error says why that is unknown.
-pub(crate) type LastPublished = Result<Option<Published>, String>;
+pub(crate) enum LastPublished {
+    Commit(Published),
+    NoCommit,
+    /// The destination does not show where its output ends, for this reason.
+    Unknown(String),
+}
+
+impl LastPublished {
+    /// Counts a commit whose output may be lost as unknown.
+    pub(crate) fn verified(self) -> Self {
+        match self {
+            Self::Commit(Published { loss: Some(why), .. }) => Self::Unknown(why),
+            other => other,
+        }
+    }
+
+    pub(crate) fn commit(&self) -> Option<&Published> {
+        if let Self::Commit(commit) = self { Some(commit) } else { None }
+    }
+}
+
+/// What the destination lists for one client.
+struct Contents {
+    staged: Vec<TxnId>,
+    visible: Vec<TxnId>,
+    lists: Vec<Records>,
+}
 
 impl Inspector {
     /// Call this when the destination's last commit has failed because its staged data is lost. No listing shows that:
@@ -26,7 +52,7 @@ impl Inspector {
     /// and [`published`](Self::published) then returns the commit before it.
     pub(crate) async fn disregard_lost_commit(&mut self, client: &ClientName) -> Result<bool> {
         let main = self.of_main_sink();
-        let Ok(Some(last)) = main.published(client).await? else { return Ok(false) };
+        let LastPublished::Commit(last) = main.published(client).await? else { return Ok(false) };
         if last.is_visible || main.destination.list_visible(self.limit(), client).await?.is_none() {
             return Ok(false);
         }
@@ -38,7 +64,7 @@ impl Inspector {
         let claim = self.claim_at(client, None);
         let attempt = || async {
             let mut published = self.published_once(&claim).await?;
-            if let Ok(Some(published)) = &mut published {
+            if let LastPublished::Commit(published) = &mut published {
                 self.follow_head(&claim, published).await?;
             }
             Ok(published)
@@ -68,65 +94,77 @@ impl Inspector {
         Ok(())
     }
 
-    /// Goes back from the newest transaction to the first that has output or can still be published.
     async fn published_once(&self, claim: &WriterClaim) -> Result<LastPublished> {
         if claim.records.is_empty() {
-            return Ok(Err("the sink keeps no commit records".to_owned()));
+            return Ok(LastPublished::Unknown("the sink keeps no commit records".to_owned()));
         }
         let staged = claim.staged().await?;
         let visible = claim.visible().await?.unwrap_or_default();
-        let lists = claim.records.list().await?;
+        let contents = Contents { staged, visible, lists: claim.records.list().await? };
+        let Contents { visible, lists, .. } = &contents;
         let txns: BTreeSet<_> = lists.iter().flat_map(Records::txns).chain(visible.iter().copied()).collect();
         for txn in txns.into_iter().rev() {
-            let record = claim.records.commit(txn).await?;
-            let mut has_output = visible.contains(&txn) || lists.iter().any(|records| records.is_done(txn));
-            if !has_output
-                && !staged.contains(&txn)
-                && let Some(record) = &record
-            {
-                has_output = self.has_unlisted_output(claim, txn, &record.payload).await?;
+            match self.examine(claim, &contents, txn).await? {
+                LastPublished::NoCommit => {}
+                last => return Ok(last),
             }
-            let mut published = match record.and_then(|record| from_record(txn, record.payload, has_output)) {
-                Some(published) => published,
-                None if has_output => return Ok(Err(format!("its last commit {txn} has no record with a position"))),
-                None => continue,
-            };
-            // Without output, a commit counts if it can still be published. A direct commit's record is no decision.
-            let is_staged = staged.contains(&txn) && !self.unpublishable.contains(&txn);
-            if !has_output && (!is_staged || is_direct(&published.payload)) {
-                continue;
-            }
-            // The records count wherever they are now. A sink without any was added later, unless it should have them.
-            let holders = claim.records.places.iter().zip(&lists);
-            let holders = holders
-                .filter(|(place, records)| published.write.places.contains(place) || records.txns().next().is_some());
-            let (places, evidence): (Vec<u32>, Vec<_>) =
-                holders.map(|(place, records)| (*place, records.evidence(txn))).unzip();
-            // The store that lags most counts. `Started` is a `commit` record without `done`, which a repair completes.
-            match evidence.into_iter().min() {
-                Some(Evidence::Published) => published.is_done = true,
-                Some(Evidence::Started) if lost_predecessor(&published.payload, &lists, &visible).is_none() => {}
-                Some(Evidence::Started) if has_output => {
-                    return Ok(Err(format!("it failed over during commit {txn}, and lacks the commit before it")));
-                }
-                _ if has_output => return Ok(Err(format!("only some of its sinks have commit {txn}"))),
-                _ => continue,
-            }
-            published.write.places = places;
-            if published.is_done {
-                match Chain::new(claim, self.limit()).verify(&published.write, &[]).await {
-                    Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
-                        published.write.handle.clear();
-                        published.loss = Some(why.to_string());
-                    }
-                    verified => verified?,
-                }
-            }
-            return Ok(Ok(Some(published)));
         }
         // A `done` without its `commit` is from a failover. Its writer may have removed the records of the last commit.
         let stray = lists.iter().flat_map(|records| records.txns().filter(|txn| records.has(Key::Done(*txn)))).max();
-        Ok(stray.map_or(Ok(None), |txn| Err(format!("it failed over during commit {txn}, and has no earlier record"))))
+        let Some(txn) = stray else { return Ok(LastPublished::NoCommit) };
+        Ok(LastPublished::Unknown(format!("it failed over during commit {txn}, and has no earlier record")))
+    }
+
+    /// Returns `NoCommit` if this transaction has no output and cannot be published, so that the search continues.
+    async fn examine(&self, claim: &WriterClaim, contents: &Contents, txn: TxnId) -> Result<LastPublished> {
+        use LastPublished::{Commit, NoCommit, Unknown};
+        let Contents { staged, visible, lists } = contents;
+        let record = claim.records.commit(txn).await?;
+        let mut has_output = visible.contains(&txn) || lists.iter().any(|records| records.is_done(txn));
+        if !has_output
+            && !staged.contains(&txn)
+            && let Some(record) = &record
+        {
+            has_output = self.has_unlisted_output(claim, txn, &record.payload).await?;
+        }
+        let mut published = match record.and_then(|record| from_record(txn, record.payload, has_output)) {
+            Some(published) => published,
+            None if has_output => return Ok(Unknown(format!("its last commit {txn} has no record with a position"))),
+            None => return Ok(NoCommit),
+        };
+        // The record of a direct commit precedes its decision, so that commit counts only with output.
+        let is_staged = staged.contains(&txn) && !self.unpublishable.contains(&txn);
+        let is_commit = has_output || (is_staged && !is_direct(&published.payload));
+        if !is_commit {
+            return Ok(NoCommit);
+        }
+        // The records count wherever they are now. A sink without any was added later, unless it should have them.
+        let stores = claim.records.places.iter().zip(lists);
+        let holders =
+            stores.filter(|(place, records)| published.write.places.contains(place) || records.txns().next().is_some());
+        let (places, evidence): (Vec<u32>, Vec<_>) =
+            holders.map(|(place, records)| (*place, records.evidence(txn))).unzip();
+        // The store that lags most counts. `Started` is a `commit` record without `done`, which a repair completes.
+        match evidence.into_iter().min() {
+            Some(Evidence::Published) => published.is_done = true,
+            Some(Evidence::Started) if lost_predecessor(&published.payload, lists, visible).is_none() => {}
+            _ if !has_output => return Ok(NoCommit),
+            Some(Evidence::Started) => {
+                return Ok(Unknown(format!("it failed over during commit {txn}, and lacks the commit before it")));
+            }
+            _ => return Ok(Unknown(format!("only some of its sinks have commit {txn}"))),
+        }
+        published.write.places = places;
+        if published.is_done {
+            match Chain::new(claim, self.limit()).verify(&published.write, &[]).await {
+                Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
+                    published.write.handle.clear();
+                    published.loss = Some(why.to_string());
+                }
+                verified => verified?,
+            }
+        }
+        Ok(Commit(published))
     }
 
     /// Whether a commit that is neither staged nor marked as done was published by a sink that cannot list its commits.

@@ -22,9 +22,9 @@ use crate::{
     commit::{
         error::{Loss, Result, RuntimeError},
         formats::Liveness,
-        inspect::Inspector,
+        inspect::{Inspector, LastPublished},
         sinks::DynJobSink,
-        takeover::{DynSinkBuilder, Published, Repair},
+        takeover::{DynSinkBuilder, Repair},
     },
     error::ApiError,
 };
@@ -64,15 +64,18 @@ async fn adopt_last_commit(
     if found.problem.is_none() && found.pending == 0 && !has_other_store {
         return Err(error);
     }
-    let adopted = match Published::verified(inspector.published(&client).await?) {
+    let last = match inspector.published(&client).await?.verified() {
         // The output may have been restored without its records.
-        Ok(None) if found.newest_record.is_none() && found.has_published => Err("it has no commit record".to_owned()),
-        adopted => adopted,
+        LastPublished::NoCommit if found.newest_record.is_none() && found.has_published => {
+            LastPublished::Unknown("it has no commit record".to_owned())
+        }
+        last => last,
     };
-    let adopted = match adopted {
-        Ok(adopted) => adopted,
-        Err(_) if error.is_loss() => return Err(error),
-        Err(why) => {
+    let adopted = match last {
+        LastPublished::Commit(last) => Some(last),
+        LastPublished::NoCommit => None,
+        LastPublished::Unknown(_) if error.is_loss() => return Err(error),
+        LastPublished::Unknown(why) => {
             return Err(cannot_continue(format!(
                 "{why}. Only if the source still has all input, empty the destination and start over under a new \
                  client name. Otherwise keep it, and start a new client after the last record that it has"

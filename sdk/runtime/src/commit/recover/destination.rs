@@ -1,18 +1,23 @@
-//! The part of recovery that compares the destination with the client's commits, and takes the claim.
+//! The part of recovery that compares the destination with the client's commits, and takes the *claim*: the record that
+//! makes this process the destination's only writer. `Recovery::recover` runs these steps:
+//!
+//! 1. `check_and_claim`, before the sink is fenced.
+//! 2. `check_after_fence` and `settle_direct_commits`, once no earlier owner can commit.
+//! 3. `complete_last_commit` before it finishes the unfinished transactions, and `check_finished_commits` afterwards.
 //!
 //! A *repair* is an `open` that an operator has confirmed from a preview. It accepts all that the destination holds,
 //! and may *adopt* the destination's last commit as the job's own.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use ratified_protocol::{ClientName, Escaped, LastCommitted, Outcome, beginning, describe_position};
+use ratified_protocol::Outcome;
 
 use super::{Finished, engine::engine_ledger};
 use crate::{
     commit::{
         claims::{Chain, Foreign, Ledger, WriterClaim, adopt_all, catch_up, rivals, store_error, withdraw},
         error::{Loss, Result, RuntimeError},
-        formats::{Action, EarlierDestination, Evidence, Lineage, MAX_DESTINATION_BYTES, Records},
+        formats::{Evidence, Lineage, Records},
         rules::{RecoveryRules, Settlement, settlement},
         settle::{load_ledger, missing, record_commit, settle, unrecorded},
         takeover::{OpenContext, Opened, Repair},
@@ -25,27 +30,27 @@ pub(crate) const LACKS_CLAIMS: &str = "a sink stores no claims, so guarantees 9 
 
 #[derive(Default)]
 pub(crate) struct DestinationCheck {
-    /// What the next commit inherits.
+    /// The record of earlier commits that the next one will carry.
     pub(crate) lineage: Lineage,
     /// The destination has the last acknowledged commit only in part.
     is_mid_commit: bool,
 }
 
 impl DestinationCheck {
-    /// Checks the destination without writing, and then takes the claim.
-    pub(super) async fn claim(
+    /// Fails if the destination has another writer's data or has lost the last commit. Otherwise takes the claim.
+    pub(super) async fn check_and_claim(
         &mut self,
         context: &OpenContext,
         rules: &RecoveryRules,
         opened: &mut Opened,
     ) -> Result<()> {
         let OpenContext { session, destination, authority, settings, limit, .. } = context;
-        // `LastCommit` means a job, and the other case is an engine's worker.
-        let ledger = if matches!(rules, RecoveryRules::LastCommit) {
-            self.lineage = Lineage::after_last(opened.last_committed.as_ref())?;
-            load_ledger(&**authority, *limit, &self.lineage, &opened.unfinished).await?
-        } else {
-            engine_ledger(context, rules, opened)
+        let ledger = match rules {
+            RecoveryRules::LastCommit => {
+                self.lineage = Lineage::after_last(opened.last_committed.as_ref())?;
+                load_ledger(&**authority, *limit, &self.lineage, &opened.unfinished).await?
+            }
+            RecoveryRules::Engine { .. } => engine_ledger(context, rules, opened),
         };
         let claim = authority.claim_of(context, &opened.owner)?;
         // With head records, the takeover has created the claim and set this number already.
@@ -53,27 +58,30 @@ impl DestinationCheck {
         let accepted = ledger.accepted.max(settings.accepted_through);
         *claim.ledger() = Ledger { accepted, next_checkpoint, ..ledger };
         self.lineage.places.clone_from(&claim.records.places);
-        if claim.records.is_incomplete() && !claim.is_command && !settings.has_warned_of_claims.swap(true, Relaxed) {
+        let job_lacks_claims = claim.records.is_incomplete() && !claim.is_command;
+        if job_lacks_claims && !settings.has_warned_of_claims.swap(true, Relaxed) {
             tracing::warn!(client = %claim.client(), "{LACKS_CLAIMS}");
         }
 
         let (foreign, lists) = destination.retry_claims(*limit, || rivals::survey(&claim, *limit)).await?;
+        // New ids must exceed every id in the destination.
         opened.floors.extend(lists.iter().flat_map(Records::txns).chain(foreign.staged.iter().copied()));
         if let Some(repair) = context.repair() {
             session.set_claim(claim.clone());
-            return self.accept_all(context, &claim, opened, repair).await;
+            return self.claim_for_repair(context, &claim, opened, repair).await;
         }
         if settings.accept_unknown_data {
             let mut ledger = claim.ledger();
             ledger.accepted = foreign.published.iter().chain(&foreign.staged).copied().max().max(ledger.accepted);
         } else if !foreign.is_empty() {
-            return Err(displaced(context, &claim, foreign).await);
+            return Err(foreign_data_error(context, &claim, foreign).await);
         }
         self.is_mid_commit = self.check_last_commit(context, &claim).await? == Evidence::Started;
 
         session.set_claim(claim.clone());
+        // Another writer may have appeared since the survey.
         let foreign = authority.take_claim(context, &claim, &lists).await?;
-        if foreign.is_empty() { Ok(()) } else { Err(displaced(context, &claim, foreign).await) }
+        if foreign.is_empty() { Ok(()) } else { Err(foreign_data_error(context, &claim, foreign).await) }
     }
 
     /// Fails if the destination has lost the last published commit, unless the program accepts that.
@@ -100,18 +108,17 @@ impl DestinationCheck {
 
     /// Checks the commits that `open` has finished. They may have lost their output too, as in a replaced table.
     pub(super) async fn check_finished_commits(&mut self, context: &OpenContext) -> Result<()> {
-        let OpenContext { session, destination, .. } = context;
-        if destination.accepted_losses.covers_any()
-            && let Some(claim) = session.claim()
+        if context.destination.accepted_losses.covers_any()
+            && let Some(claim) = context.session.claim()
         {
             self.check_last_commit(context, &claim).await?;
         }
         Ok(())
     }
 
-    /// For a repair: takes the claim by force, and accepts every transaction in the destination. The next commit
-    /// follows the adopted one, or has no predecessor.
-    async fn accept_all(
+    /// Takes the claim by force, and accepts every transaction in the destination. The next commit follows the adopted
+    /// one, or has no predecessor.
+    async fn claim_for_repair(
         &mut self,
         context: &OpenContext,
         claim: &WriterClaim,
@@ -134,10 +141,10 @@ impl DestinationCheck {
         claim.mark_held();
         opened.floors.extend(staged);
         self.lineage.accepted = opened.floors.iter().copied().max();
-        if let Some(published) = &repair.adopts {
-            self.lineage.notes.adopt(published.notes());
+        if let Some(adopted) = &repair.adopts {
+            self.lineage.notes.adopt(adopted.notes());
         }
-        self.lineage.previous = repair.adopts.as_ref().map(|published| published.write.clone());
+        self.lineage.previous = repair.adopts.as_ref().map(|adopted| adopted.write.clone());
         let mut ledger = claim.ledger();
         ledger.published = None;
         ledger.accepted = self.lineage.accepted;
@@ -152,7 +159,8 @@ impl DestinationCheck {
         if let Some(adopted) = adopted {
             claim.ledger().published = Some(adopted.write.clone());
         }
-        if !self.is_mid_commit && adopted.is_none_or(|adopted| adopted.is_done) {
+        let is_incomplete = self.is_mid_commit || adopted.is_some_and(|adopted| !adopted.is_done);
+        if !is_incomplete {
             return Ok(());
         }
         let chain = Chain::new(&claim, *limit);
@@ -170,27 +178,6 @@ impl DestinationCheck {
             completed => completed,
         }
     }
-
-    /// Notes the destination for the next commits. Returns that of the last commit, if it was another.
-    pub(crate) fn note_destination(
-        &mut self,
-        context: &OpenContext,
-        client: &ClientName,
-        last: Option<&LastCommitted>,
-    ) -> Option<EarlierDestination> {
-        let current = context.sink.capabilities().described().join(", ");
-        let current = beginning(&current, MAX_DESTINATION_BYTES).to_owned();
-        let destination = std::mem::replace(&mut self.lineage.destination, current.clone());
-        if destination.is_empty() || current.is_empty() || destination == current || self.lineage.previous.is_none() {
-            return None;
-        }
-        let payload = last.and_then(|last| last.payload.as_ref());
-        let position = payload.and_then(|payload| describe_position(payload.as_bytes())).unwrap_or_default();
-        let effect = format!("the output up to {position} is in {destination}; later output goes to {current}");
-        tracing::warn!(%client, "the destination has changed: {}", Escaped(&effect));
-        self.lineage.record(Action::now(context.destination.owner.to_string(), &effect, ""));
-        Some(EarlierDestination { destination, position })
-    }
 }
 
 /// A direct commit is invisible until it lands, and only the fence ends it. So the records are read again after that.
@@ -202,7 +189,7 @@ pub(super) async fn check_after_fence(context: &OpenContext) -> Result<()> {
     }
     let (foreign, _) = destination.retry_claims(*limit, || rivals::find_foreign(&claim, *limit)).await?;
     if !foreign.published.is_empty() {
-        return Err(displaced(context, &claim, foreign).await);
+        return Err(foreign_data_error(context, &claim, foreign).await);
     }
     if let Some(opener) = &settings.opener {
         opener.note_claim();
@@ -218,7 +205,8 @@ fn check_preview(claim: &WriterClaim, repair: &Repair, lists: &[Records]) -> Res
     Err(RuntimeError::Contended { client: claim.client().clone() })
 }
 
-async fn displaced(context: &OpenContext, claim: &WriterClaim, foreign: Foreign) -> RuntimeError {
+/// Foreign data means that this process was replaced, or else that the client's state is not the destination's.
+async fn foreign_data_error(context: &OpenContext, claim: &WriterClaim, foreign: Foreign) -> RuntimeError {
     match context.successor_or_outage(claim.client(), claim.epoch).await {
         Some(error) => error,
         None => context.unknown_data(claim, foreign).await,
@@ -226,33 +214,35 @@ async fn displaced(context: &OpenContext, claim: &WriterClaim, foreign: Foreign)
 }
 
 /// Settles the direct commits of earlier owners. After a new commit, `open` must read the position again.
-pub(super) async fn settle_earlier(context: &OpenContext, opened: &Opened) -> Result<Finished> {
+pub(super) async fn settle_direct_commits(context: &OpenContext, opened: &Opened) -> Result<Finished> {
     let OpenContext { session, destination, authority, settings, limit, .. } = context;
     let Some(claim) = session.claim() else { return Ok(Finished::Done) };
     let repair = context.repair();
-    let unsettled = claim.ledger().take_unsettled();
+    let unsettled = claim.ledger().begin_settling();
     let mut finished = Finished::Done;
     for (id, payload) in unsettled {
         let txn = opened.owner.context(id);
-        let found = match settle(destination, *limit, &txn, &payload).await {
+        let in_sink = match settle(destination, *limit, &txn, &payload).await {
             // The operator has confirmed a repair from what the destination has now.
             Err(error) if error.is_sink_rejection() && repair.is_some() => Outcome::Aborted,
-            found => found?,
+            settled => settled?,
         };
         // This commit became visible after the preview, so the operator confirmed an outdated state.
-        if found == Outcome::Committed && repair.is_some_and(|repair| repair.previewed_output < Some(id)) {
+        if in_sink == Outcome::Committed && repair.is_some_and(|repair| repair.previewed_output < Some(id)) {
             return Err(RuntimeError::Contended { client: txn.client });
         }
-        let recorded = opened.unfinished.iter().find(|txn| txn.txn_id == id).and_then(|txn| txn.state.known());
+        let at_authority = opened.unfinished.iter().find(|txn| txn.txn_id == id).and_then(|txn| txn.state.known());
         let is_accepted = repair.is_some() || settings.accept_unknown_data || settings.accepted_through >= Some(id);
-        match settlement(recorded, found) {
+        match settlement(at_authority, in_sink) {
             // A repair that continues from this commit or a later one commits that position itself.
             Settlement::RecordCommit if !context.is_adopted(id) => {
                 record_commit(&**authority, *limit, &txn).await?;
                 finished = Finished::ReadAgain;
             }
+            // The authority has a commit that the sink lacks.
             Settlement::Missing if repair.is_none() => return Err(missing(&txn, &payload)),
             Settlement::Aborted | Settlement::Missing => withdraw(&claim, id).await,
+            // The sink has a commit that the authority has aborted or does not know.
             Settlement::Unrecorded if !is_accepted => {
                 let fenced = session.successor(&txn.client, txn.epoch).await;
                 return Err(fenced.unwrap_or_else(|| unrecorded(destination, &txn, &payload)));

@@ -109,7 +109,7 @@ pub(crate) async fn replay(
     let result = match payload {
         Some(payload) if !is_recorded => {
             claim.ledger().awaited = predecessor(&payload);
-            claim.ledger().note_decided(id, payload, false);
+            claim.ledger().note_decided(txn, payload);
             Chain::new(&claim, limit).publish(txn, handle).await
         }
         _ => destination.publish_unrecorded(limit, txn, handle).await,

@@ -132,7 +132,7 @@ impl Finisher {
             RecoveryStep::Remove(_) => self.apply_abort(all, key, &txn).await?,
             RecoveryStep::Abort(_) => {
                 self.remaining.insert(reported(key));
-                if !all.context.authority.abort(all.context.limit, &txn).await? {
+                if all.context.authority.abort(all.context.limit, &txn).await? == Outcome::Committed {
                     return Ok(Finished::ReadAgain);
                 }
                 self.apply_abort(all, key, &txn).await?;

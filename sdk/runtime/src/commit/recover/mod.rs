@@ -29,7 +29,7 @@ use ratified_protocol::{ClientName, TxnId};
 pub use self::finish::OpenReport;
 pub(crate) use self::{destination::LACKS_CLAIMS, engine::replay, finish::Finished};
 use self::{
-    destination::{DestinationCheck, check_after_fence, settle_earlier},
+    destination::{DestinationCheck, check_after_fence, settle_direct_commits},
     engine::check_client,
     finish::{Finisher, Unfinished},
 };
@@ -146,7 +146,7 @@ impl Recovery {
         let mut visible = destination.list_visible(*limit, &opened.owner.client).await?;
         if self.is_job() {
             for txn in &opened.unfinished {
-                // A direct commit can be visible before the authority knows that. `settle_earlier` checks it.
+                // A direct commit can be visible before the authority knows that. `settle_direct_commits` checks it.
                 if direct_payload(&**authority, *limit, txn).await?.is_some()
                     && let Some(visible) = &mut visible
                 {
@@ -173,13 +173,13 @@ impl Recovery {
     async fn fence(&mut self, opened: &mut Opened, is_claimed: bool) -> Result<Finished> {
         let context = &self.context;
         if is_claimed {
-            boxed(self.check.claim(context, &self.rules, opened)).await?;
+            boxed(self.check.check_and_claim(context, &self.rules, opened)).await?;
         }
         context.authority.fence_sink(context, &opened.owner).await?;
         if is_claimed {
             boxed(check_after_fence(context)).await?;
         }
-        if self.is_job() { boxed(settle_earlier(context, opened)).await } else { Ok(Finished::Done) }
+        if self.is_job() { boxed(settle_direct_commits(context, opened)).await } else { Ok(Finished::Done) }
     }
 
     /// Checks that the destination has each client's last commit, now that recovery has published it.

@@ -126,10 +126,11 @@ impl Decisions for Coordinator {
         interpret_txn_response(client, id, self.api.with_retry_limit(limit).commit(client, id, &request, None).await)
     }
 
-    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<bool> {
+    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<Outcome> {
         let request = EpochRequest { epoch: Some(txn.epoch) };
         let response = self.api.with_retry_limit(limit).abort(&txn.client, txn.txn_id, &request, None).await;
-        Ok(interpret_abort(&txn.client, txn.txn_id, response)?.is_some())
+        let aborted = interpret_abort(&txn.client, txn.txn_id, response)?;
+        Ok(if aborted.is_some() { Outcome::Aborted } else { Outcome::Committed })
     }
 
     async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<()> {
@@ -186,12 +187,8 @@ impl Fencing for Coordinator {
     ) -> Option<RuntimeError> {
         let item = find_owner(&self.api, client).await.ok()?.filter(|item| item.epoch > epoch)?;
         let this = this.to_string();
-        Some(RuntimeError::Fenced {
-            client: item.client_name,
-            this,
-            current_epoch: Some(item.epoch),
-            owner: item.owner,
-        })
+        let current_epoch = Some(item.epoch);
+        Some(RuntimeError::Fenced { client: item.client_name, this, current_epoch, owner: item.owner })
     }
 
     async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>> {

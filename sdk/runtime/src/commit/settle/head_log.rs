@@ -30,7 +30,7 @@ pub(crate) struct Recorded {
     pub(crate) targets: Vec<String>,
     pub(crate) last: Option<LastCommitted>,
     /// A later direct commit that is not visible, and may still become so.
-    undecided: Option<(TxnId, Payload)>,
+    pub(crate) undecided: Option<(TxnId, Payload)>,
 }
 
 /// How a reader finds the outcome of a direct commit that is not marked as done.
@@ -45,10 +45,6 @@ pub(crate) enum Outcomes {
 impl Recorded {
     pub(crate) fn last_txn(&self) -> Option<TxnId> {
         self.last.as_ref().map(|last| last.txn_id)
-    }
-
-    pub(crate) fn without_undecided(self) -> Self {
-        Self { undecided: None, ..self }
     }
 
     /// The transactions that a coordinator would report as unfinished. Only the last commit can be unpublished.
@@ -147,12 +143,11 @@ impl HeadLog<'_> {
     }
 
     async fn has_committed(&self, txn: TxnId, payload: &Payload, outcomes: Outcomes) -> Result<bool> {
-        if let Outcomes::Settle(limit) = outcomes {
-            return Ok(
-                settle(&self.claim.destination, limit, &self.claim.context(txn), payload).await? == Outcome::Committed
-            );
-        }
-        Ok(self.claim.visible().await?.is_some_and(|visible| visible.contains(&txn)))
+        let claim = self.claim;
+        let Outcomes::Settle(limit) = outcomes else {
+            return Ok(claim.visible().await?.is_some_and(|visible| visible.contains(&txn)));
+        };
+        Ok(settle(&claim.destination, limit, &claim.context(txn), payload).await? == Outcome::Committed)
     }
 
     /// Writes a head, and removes the earlier ones once it is decided: if the listing that follows has no later epoch.

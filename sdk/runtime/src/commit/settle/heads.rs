@@ -50,20 +50,6 @@ impl HeadRecords {
     pub(crate) fn last_commit(&self, client: &ClientName) -> Option<TxnId> {
         self.last_commits.lock().unwrap_or_else(PoisonError::into_inner).get(client).copied()
     }
-
-    /// Writes the head that decides a commit. After an error, only the next owner can tell whether it is decided.
-    async fn decide(&self, claim: &WriterClaim, limit: RetryLimit, txn: &TxnContext, payload: &Payload) -> Result<()> {
-        claim.ledger().continue_after(txn);
-        let attempt = || async {
-            let lists = Chain::new(claim, limit).check().await?;
-            claim.ledger().checked = Some(lists);
-            let commit = HeadCommit { txn: txn.txn_id, payload: payload.clone() };
-            HeadLog { claim }.write_head(self.token, Some(commit)).await
-        };
-        claim.destination.retry_claims(limit, attempt).await?;
-        self.note_commit(&txn.client, txn.txn_id);
-        Ok(())
-    }
 }
 
 #[async_trait]
@@ -80,6 +66,7 @@ impl Decisions for HeadRecords {
         Ok(())
     }
 
+    /// Writes the head that decides a commit. After an error, only the next owner can tell whether it is decided.
     async fn commit(
         &self,
         claim: &WriterClaim,
@@ -92,7 +79,17 @@ impl Decisions for HeadRecords {
         claim.destination.status.until_fewer_than(1).await?;
         // The next owner may adopt the head even if writing it fails here.
         keep_staged();
-        self.decide(claim, RetryLimit::Until(Instant::now() + timeout), txn, payload).await
+        let limit = RetryLimit::Until(Instant::now() + timeout);
+        claim.ledger().set_next_checkpoint(txn);
+        let attempt = || async {
+            let lists = Chain::new(claim, limit).check().await?;
+            claim.ledger().checked_listing = Some(lists);
+            let commit = HeadCommit { txn: txn.txn_id, payload: payload.clone() };
+            HeadLog { claim }.write_head(self.token, Some(commit)).await
+        };
+        claim.destination.retry_claims(limit, attempt).await?;
+        self.note_commit(&txn.client, txn.txn_id);
+        Ok(())
     }
 
     async fn commit_position(
@@ -115,8 +112,8 @@ impl Decisions for HeadRecords {
     }
 
     /// Nobody else can decide a transaction for which its owner has written no head.
-    async fn abort(&self, _: RetryLimit, _: &TxnContext) -> Result<bool> {
-        Ok(true)
+    async fn abort(&self, _: RetryLimit, _: &TxnContext) -> Result<Outcome> {
+        Ok(Outcome::Aborted)
     }
 
     async fn ack(&self, _: RetryLimit, _: &TxnContext, _: Outcome) -> Result<()> {

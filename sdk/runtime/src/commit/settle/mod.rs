@@ -106,8 +106,8 @@ pub(crate) trait Decisions: Fencing {
         epoch: Option<Epoch>,
     ) -> Result<Txn>;
 
-    /// Aborts a transaction. Returns `false` if it is already committed.
-    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<bool>;
+    /// Aborts a transaction. Returns its outcome, which is `Committed` if a commit came first.
+    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<Outcome>;
 
     /// Reports that the sink has applied the outcome, so that the payload is no longer needed.
     async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<()>;

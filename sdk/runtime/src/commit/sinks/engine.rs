@@ -161,7 +161,7 @@ impl DynEngineSink {
         }
         // The engine decides later, but the ledger must account for the transaction and keep its payload for
         // publishing.
-        claim.ledger().note_decided(txn.txn_id, payload, false);
+        claim.ledger().note_decided(&txn, payload);
         self.lineage.wrote(txn.txn_id, &encoded);
         self.transactions.keep_sealed();
         self.transactions.session.observer.pass(Point::Prepared);

@@ -4,14 +4,14 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use ratified_protocol::{ClientName, Labels, TxnId};
+use ratified_protocol::{ClientName, Escaped, Labels, TxnId, beginning, describe_position};
 
 use crate::{
     boxed::boxed,
     commit::{
-        claims::{Chain, rivals},
+        claims::rivals,
         error::{Conflict, Result, RuntimeError},
-        formats::{Envelope, Lineage, Notes},
+        formats::{Action, EarlierDestination, Envelope, Lineage, MAX_DESTINATION_BYTES, Notes},
         metrics::PendingTimer,
         recover::{Finished, OpenReport, Recovery},
         rules::{Acked, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, Progress, RecoveryInput, RecoveryRules},
@@ -74,10 +74,9 @@ impl DynJobSink {
 
     async fn recover(mut recovery: Recovery, client: ClientName) -> Result<Self> {
         let opened = open_client(&mut recovery, &client).await.map_err(|error| recovery.finisher.explain(error))?;
-        let last = opened.last_committed.as_ref();
-        let progress = Progress::resumed(last)?;
+        let progress = Progress::resumed(opened.last_committed.as_ref())?;
         note_targets(&mut recovery, &client)?;
-        let earlier_destination = recovery.check.note_destination(&recovery.context, &client, last);
+        let earlier_destination = note_destination(&mut recovery, &client, &opened);
         let mut lineage = std::mem::take(&mut recovery.check.lineage);
         if let Some(action) = &recovery.context.settings.action {
             lineage.record(action.clone());
@@ -142,8 +141,7 @@ impl DynJobSink {
 
         let Sealed { txn, handle, encoded } = sealed;
         self.lineage.wrote(txn.txn_id, &encoded);
-        // `record` is still set only if the sink's own transaction has replaced the commit records.
-        self.transactions.session.required_claim()?.ledger().note_decided(txn.txn_id, payload, txn.record.is_some());
+        self.transactions.session.required_claim()?.ledger().note_decided(&txn, payload);
         Ok(self.enqueue(txn, Some(handle), encoded, position))
     }
 
@@ -256,7 +254,10 @@ impl DynJobSink {
     /// The position in the destination's record of its last commit. Commits without output leave no record.
     pub(crate) async fn published_position(&mut self) -> Result<Option<Vec<u8>>> {
         let Transactions { session, settings, .. } = &self.transactions;
-        Chain::new(&*session.required_claim()?, settings.open_limit()).published_position().await
+        let claim = session.required_claim()?;
+        let Some(txn) = claim.ledger().published_txn() else { return Ok(None) };
+        let record = claim.destination.retry_claims(settings.open_limit(), || claim.records.commit(txn)).await?;
+        Ok(record.and_then(|record| Envelope::from_payload(&record.payload).ok()?.position))
     }
 
     pub(crate) async fn forget(&mut self) -> Result<()> {
@@ -361,6 +362,24 @@ fn note_targets(recovery: &mut Recovery, client: &ClientName) -> Result<()> {
     let has_coordinator = authority.coordinator().is_some();
     lineage.note_targets(if has_coordinator { &destination.targets } else { &[] });
     Ok(())
+}
+
+/// Notes the destination for the next commits. Returns that of the last commit, if it was another.
+fn note_destination(recovery: &mut Recovery, client: &ClientName, opened: &Opened) -> Option<EarlierDestination> {
+    let lineage = &mut recovery.check.lineage;
+    let current = recovery.context.sink.capabilities().described().join(", ");
+    let current = beginning(&current, MAX_DESTINATION_BYTES).to_owned();
+    let earlier = std::mem::replace(&mut lineage.destination, current.clone());
+    let has_changed = !earlier.is_empty() && !current.is_empty() && earlier != current;
+    if !has_changed || lineage.previous.is_none() {
+        return None;
+    }
+    let payload = opened.last_committed.as_ref().and_then(|last| last.payload.as_ref());
+    let position = payload.and_then(|payload| describe_position(payload.as_bytes())).unwrap_or_default();
+    let effect = format!("the output up to {position} is in {earlier}; later output goes to {current}");
+    tracing::warn!(%client, "the destination has changed: {}", Escaped(&effect));
+    lineage.record(Action::now(recovery.context.destination.owner.to_string(), &effect, ""));
+    Some(EarlierDestination { destination: earlier, position })
 }
 
 /// Opens and recovers the client, again if a prepared transaction turns out to be committed and moves the position.

@@ -130,9 +130,8 @@ impl FlagStore {
     }
 
     async fn put(&self, key: &str, value: impl Serialize) -> Result<()> {
-        let value = serde_json::to_vec(&Stored { version: Version, value })
-            .map_err(SinkError::unusable)
-            .map_err(store_error)?;
+        let encoded = serde_json::to_vec(&Stored { version: Version, value });
+        let value = encoded.map_err(SinkError::unusable).map_err(store_error)?;
         within(self.timeout, self.store.put(key, &value)).await.map_err(store_error)
     }
 

@@ -233,7 +233,7 @@ impl Takeover<'_> {
         let mut found = match log.read(Outcomes::Settle(self.limit)).await {
             // The operator has confirmed a repair from what the destination has now.
             Err(error @ RuntimeError::Sink { .. }) if !error.is_temporary() && self.settings.repair.is_some() => {
-                log.read(Outcomes::Observe).await?.without_undecided()
+                Recorded { undecided: None, ..log.read(Outcomes::Observe).await? }
             }
             found => found?,
         };

@@ -120,14 +120,6 @@ pub(crate) struct Published {
 }
 
 impl Published {
-    /// Turns a commit whose output may be lost into an error with that reason.
-    pub(crate) fn verified(found: Result<Option<Self>, String>) -> Result<Option<Self>, String> {
-        match found {
-            Ok(Some(Self { loss: Some(why), .. })) => Err(why),
-            found => found,
-        }
-    }
-
     /// The state of a client that only the destination still knows.
     pub(crate) fn into_inspection(self) -> Result<Inspection> {
         // The destination's record has no commit time, so 0 stands in.

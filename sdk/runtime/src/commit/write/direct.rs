@@ -56,7 +56,7 @@ pub(crate) async fn commit(transactions: &mut Transactions, sealed: &mut Sealed,
     let claim = session.required_claim()?;
     // The predecessor's records are complete only once it is published.
     session.status.until_fewer_than(1).await?;
-    claim.ledger().continue_after(&sealed.txn);
+    claim.ledger().set_next_checkpoint(&sealed.txn);
     let mut is_recorded = !transactions.has_other_parts();
     if let Some(record) = &mut sealed.txn.record {
         claim.ledger().undecided.insert(sealed.txn.txn_id, payload.clone());
@@ -65,7 +65,7 @@ pub(crate) async fn commit(transactions: &mut Transactions, sealed: &mut Sealed,
         *record = Arc::new((**record).clone().prepared(value, is_recorded).with_sequence(sequence));
     }
 
-    if let Err(error) = prepare(&session, &claim, limit, &sealed.txn, payload).await {
+    if let Err(error) = prepare(&session, limit, &sealed.txn, payload).await {
         transactions.drop_writer();
         withdraw(&claim, sealed.txn.txn_id).await;
         return Err(session.explain_failed_prepare(&sealed.txn, error).await);
@@ -91,16 +91,10 @@ pub(crate) async fn commit(transactions: &mut Transactions, sealed: &mut Sealed,
     }
 }
 
-async fn prepare(
-    session: &Session,
-    claim: &WriterClaim,
-    limit: RetryLimit,
-    txn: &TxnContext,
-    payload: &Payload,
-) -> Result<()> {
+async fn prepare(session: &Session, limit: RetryLimit, txn: &TxnContext, payload: &Payload) -> Result<()> {
     // Without `record`, the writer does not maintain the commit record, so the job writes it before the decision.
     if txn.record.is_none() {
-        announce(claim, limit, txn.txn_id, payload).await?;
+        announce(&*session.required_claim()?, limit, txn.txn_id, payload).await?;
     }
     session.authority.prepare(txn, payload).await
 }
@@ -130,7 +124,7 @@ async fn resolve_failure(
     }
     withdraw(claim, txn.txn_id).await;
     // The destination has aborted. If the authority has a commit all the same, that output is lost.
-    if !transactions.abort_staged(txn, &sealed.handle, limit).await? {
+    if transactions.abort_staged(txn, &sealed.handle, limit).await? == Outcome::Committed {
         return Err(missing(txn, payload));
     }
     Err(RuntimeError::Sink { call: "sink.decide", error: error.with_scope(ErrorScope::Sink) })

@@ -170,7 +170,7 @@ impl Transactions {
         let result = match result {
             Ok(value) => Ok(value),
             Err(error) => {
-                let error = boxed(self.name_record(error)).await;
+                let error = boxed(self.locate_rejected_record(error)).await;
                 let error = boxed(self.unless_fenced(error)).await;
                 self.session.status.fail(self.session.name_owners(error).await);
                 // Every call returns the first error.
@@ -191,7 +191,7 @@ impl Transactions {
             error = fenced;
         }
         match session.claim() {
-            Some(claim) => rivals::unless_displaced(&claim, error).await,
+            Some(claim) => rivals::explain_rejection(&claim, error).await,
             None => error,
         }
     }
@@ -372,17 +372,18 @@ impl Transactions {
         Ok(self.owner.context(self.ids.draw()?))
     }
 
-    /// Returns `false` if a commit has won at the authority. The next `open` then finishes it.
-    pub(crate) async fn abort_staged(&self, txn: &TxnContext, handle: &Handle, limit: RetryLimit) -> Result<bool> {
-        if self.drive.deciding != Deciding::Never && !self.session.authority.abort(limit, txn).await? {
-            return Ok(false);
+    /// Returns `Committed` if a commit has won at the authority. The next `open` then finishes it.
+    pub(crate) async fn abort_staged(&self, txn: &TxnContext, handle: &Handle, limit: RetryLimit) -> Result<Outcome> {
+        let is_registered = self.drive.deciding != Deciding::Never;
+        if is_registered && self.session.authority.abort(limit, txn).await? == Outcome::Committed {
+            return Ok(Outcome::Committed);
         }
         self.session.destination.remove_staged(limit, txn, Some(handle)).await?;
-        if self.drive.deciding != Deciding::Never {
+        if is_registered {
             self.session.authority.ack(limit, txn, Outcome::Aborted).await?;
         }
         self.owner.pending.remove(txn.txn_id).await?;
-        Ok(true)
+        Ok(Outcome::Aborted)
     }
 
     fn writing(&mut self) -> Result<(&mut Box<dyn DynWriter>, &mut OpenTxn)> {
@@ -406,7 +407,7 @@ impl Transactions {
     pub(crate) async fn cancel_reserved(&mut self, limit: RetryLimit) -> Result<()> {
         let Some(txn) = self.reserved.take() else { return Ok(()) };
         self.keep_alive.set(None);
-        if self.session.authority.abort(limit, &txn).await? {
+        if self.session.authority.abort(limit, &txn).await? == Outcome::Aborted {
             self.session.authority.ack(limit, &txn, Outcome::Aborted).await?;
             self.owner.pending.remove(txn.txn_id).await?;
         }

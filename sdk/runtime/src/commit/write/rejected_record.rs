@@ -29,7 +29,7 @@ impl Transactions {
     }
 
     /// Adds the index of the first record that fails after those before it.
-    pub(super) async fn name_record(&mut self, error: RuntimeError) -> RuntimeError {
+    pub(super) async fn locate_rejected_record(&mut self, error: RuntimeError) -> RuntimeError {
         let mut records = std::mem::take(self.kept.get_mut());
         let count = self.records;
         if !error.blames_a_record() || records.is_empty() || records.len() as u64 != count {
