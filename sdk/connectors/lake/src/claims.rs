@@ -102,7 +102,8 @@ impl LakeClaims {
         let mut keys = staging.claim_keys().await?;
         let table = self.target.recent().await?;
         let has_pins = table.as_ref().is_some_and(|table| pins::of(&**table, &self.target.settings).is_some());
-        let pinned = table.as_ref().and_then(|table| pins::decision(&**table, &self.target.settings, &self.client));
+        let pinned =
+            table.as_ref().and_then(|table| pins::stored_decision(&**table, &self.target.settings, &self.client));
         let cleaned = self.remember(|memory| {
             // This process rewrites its missing records only if the table has pins, which shows that a cleaner reaches
             // them. If the table has a newer decision, another process has taken over, and they are obsolete.

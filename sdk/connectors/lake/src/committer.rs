@@ -155,7 +155,7 @@ impl LakeCommitter {
 
         let table = table.clone();
         let hooks = &self.target.settings.hooks;
-        let record = pins::for_append(&self.target, &*table, client, txn);
+        let record = pins::record_for_append(&self.target, &*table, client, txn);
         let layout = note.layout.clone();
         let files = note.files.clone();
         let append = Append { key: staging.key.clone(), txn_id: txn, layout, files, record };

@@ -9,6 +9,5 @@ const MAX_DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10), 
 
 /// Sleeps for a random part of this round's delay, so that competing writers do not retry in step.
 pub(crate) async fn back_off(round: u32) {
-    let delay = MAX_DELAYS.without_jitter(round).mul_f64(rand::random::<f64>());
-    tokio::time::sleep(delay).await;
+    tokio::time::sleep(MAX_DELAYS.without_jitter(round).mul_f64(rand::random::<f64>())).await;
 }

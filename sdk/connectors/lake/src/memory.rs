@@ -134,10 +134,10 @@ impl Memory {
 
 /// What this process has done to the state store since it last [pinned](crate::pins) it.
 #[derive(Default)]
-pub(crate) struct Changes(Mutex<Unpinned>);
+pub(crate) struct SharedPinState(Mutex<PinState>);
 
 #[derive(Default)]
-pub(crate) struct Unpinned {
+pub(crate) struct PinState {
     /// The table has a copy of each object. Cleared by a new object; a removal can wait for the next one.
     pub(crate) is_pinned: bool,
     pub(crate) deleted: BTreeSet<String>,
@@ -145,8 +145,8 @@ pub(crate) struct Unpinned {
     pub(crate) is_unsupported: bool,
 }
 
-impl Changes {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Unpinned> {
+impl SharedPinState {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, PinState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,18 +1,19 @@
 //! Copies of a job's state that the table refers to, so that they survive the removal of orphan files.
 //!
-//! This concerns a job that keeps its state in the destination, if its staging directory is inside a table that offers
-//! [`Pins`]. The staging directory stays authoritative, and a copy is read only once its original is gone.
+//! A job without a coordinator keeps its state in the staging directory. If that is inside an Iceberg table, table
+//! maintenance takes its files for orphans. `claims.rs` therefore calls `save` after it has written a decision. The
+//! staging directory stays authoritative, and a copy is read only once its original is gone.
 //!
 //! * A *decision* is the claim record by which such a job decides a commit, with its position. Their keys sort by age.
-//! * The table stores the newest decision. An append sets it. A decision without an append takes a commit of its own.
-//! * To *pin* an object of the state store is to copy it into the table, before the table gets the next decision.
+//! * The table's *record* is a copy of the newest decision. An append sets it, or else a table commit of its own.
+//! * To *pin* an object of the state store (`state.rs`) is to copy it into the table. That precedes the next record.
 
 use ratified_runtime::{ClientName, SinkError, TxnId, spi::commit_of_decision};
 
 use crate::{
     conflicts::{MAX_ROUNDS, back_off},
     format::{Attempt, Pins, Table},
-    memory::Changes,
+    memory::SharedPinState,
     settings::Settings,
     staging::{self, head_key},
     target::Target,
@@ -33,7 +34,8 @@ fn record(settings: &Settings, client: &ClientName, key: &str, value: &[u8]) -> 
     (record_key(settings, client), format!("{key} {}", String::from_utf8_lossy(value)))
 }
 
-pub(crate) fn decision<'a>(
+/// The key and the value of the decision in the table's record.
+pub(crate) fn stored_decision<'a>(
     table: &'a dyn Table,
     settings: &Settings,
     client: &ClientName,
@@ -43,7 +45,7 @@ pub(crate) fn decision<'a>(
 }
 
 /// The newest decision as a record of the table, if it commits this transaction. The append then stores it.
-pub(crate) fn for_append(
+pub(crate) fn record_for_append(
     target: &Target,
     table: &dyn Table,
     client: &ClientName,
@@ -58,13 +60,13 @@ pub(crate) fn for_append(
 
 /// Pins the state store. Also stores this decision in the table, unless the append of its transaction is about to.
 pub(crate) async fn save(target: &Target, client: &ClientName, key: &str, value: &[u8]) -> Result<(), SinkError> {
-    if target.unpinned.lock().is_unsupported {
+    if target.pin_state.lock().is_unsupported {
         return Ok(());
     }
     match try_save(target, client, key, value).await {
         // The staging directory already has the decision, so the job can run without a copy, unless the table is lost.
         Err(SinkError::Rejected(error)) if !error.is_lost() => {
-            target.unpinned.lock().is_unsupported = true;
+            target.pin_state.lock().is_unsupported = true;
             tracing::warn!(
                 table = %target.format.place(), %error,
                 "the table cannot refer to the job's state, so the removal of orphan files would stop the job; exclude \
@@ -79,31 +81,29 @@ pub(crate) async fn save(target: &Target, client: &ClientName, key: &str, value:
 async fn try_save(target: &Target, client: &ClientName, key: &str, value: &[u8]) -> Result<(), SinkError> {
     let settings = &target.settings;
     let commit = commit_of_decision(value);
-    // If this process has staged the transaction, its append will store the decision; see `for_append`.
-    let is_appended = commit.is_some_and(|txn| target.memories.with(client, |memory| memory.is_prepared(txn)));
+    // If this process has staged the transaction, its append will store the decision; see `record_for_append`.
+    let append_follows = commit.is_some_and(|txn| target.memories.with(client, |memory| memory.is_prepared(txn)));
     let mut table = target.recent().await?.ok_or_else(|| target.missing())?;
     for round in 0..MAX_ROUNDS {
         let Some(pins) = of(&*table, settings) else { return Ok(()) };
-        let attempt = match pin_objects(target, &*table, pins).await? {
-            Some(attempt) => attempt,
+        let stored = stored_decision(&*table, settings, client);
+        // A replaced owner must not overwrite its successor's decision.
+        let is_newer = stored.is_none_or(|(stored_key, _)| stored_key < key);
+        let is_same_commit = stored.and_then(|(_, stored_value)| commit_of_decision(stored_value)) == commit;
+        let needs_record = is_newer && !is_same_commit && !append_follows;
+        match pin_objects(target, &*table, pins).await? {
+            // The table has changed, so the record is left to the next round.
+            Some(Attempt::Applied) => {}
+            Some(Attempt::Conflict) => back_off(round).await,
+            None if !needs_record => return Ok(()),
             None => {
-                let stored = decision(&*table, settings, client);
-                // A replaced owner must not overwrite its successor's decision. The same commit needs no new record.
-                let is_outdated = stored.is_none_or(|(stored, _)| stored < key)
-                    && stored.and_then(|(_, value)| commit_of_decision(value)) != commit;
-                if is_appended || !is_outdated {
-                    return Ok(());
-                }
                 let (name, text) = record(settings, client, key, value);
-                if pins.set_record(&name, &text).await? == Attempt::Applied {
+                match pins.set_record(&name, &text).await? {
                     // The load refreshes the cached table, from which later calls read the record.
-                    return target.find().await.map(drop);
+                    Attempt::Applied => return target.find().await.map(drop),
+                    Attempt::Conflict => back_off(round).await,
                 }
-                Attempt::Conflict
             }
-        };
-        if attempt == Attempt::Conflict {
-            back_off(round).await;
         }
         table = target.load().await?;
     }
@@ -118,11 +118,11 @@ async fn pin_objects(target: &Target, table: &dyn Table, pins: &dyn Pins) -> Res
     // The clients of a sink share its state store. None may decide while another is pinning its objects.
     let _turn = target.commit_lock.lock().await;
     // Set before the listing, so that an object that is written meanwhile clears the flag again.
-    if std::mem::replace(&mut target.unpinned.lock().is_pinned, true) {
+    if std::mem::replace(&mut target.pin_state.lock().is_pinned, true) {
         return Ok(None);
     }
-    let mut retry = Retry(Some(&target.unpinned));
-    let deleted = target.unpinned.lock().deleted.clone();
+    let mut guard = UnpinOnDrop(Some(&target.pin_state));
+    let deleted = target.pin_state.lock().deleted.clone();
     let group = &target.settings.name;
     let (storage, directory) = staging::state_directory(table.storage(), &target.settings)?;
     let pinned = pins.objects(group).await?;
@@ -136,21 +136,21 @@ async fn pin_objects(target: &Target, table: &dyn Table, pins: &dyn Pins) -> Res
     let removed: Vec<_> = pinned.into_iter().filter(|name| deleted.contains(name)).collect();
     let attempt = if added.is_empty() { None } else { Some(pins.replace_objects(group, &removed, added).await?) };
     if attempt == Some(Attempt::Applied) {
-        target.unpinned.lock().deleted.retain(|name| !deleted.contains(name));
+        target.pin_state.lock().deleted.retain(|name| !deleted.contains(name));
     }
     if attempt != Some(Attempt::Conflict) {
-        retry.0 = None;
+        guard.0 = None;
     }
     Ok(attempt)
 }
 
-/// Makes the next decision pin the objects again, also if this attempt is cancelled.
-struct Retry<'a>(Option<&'a Changes>);
+/// Unless it is emptied, this makes the next attempt pin the objects again: after a conflict, error or cancellation.
+struct UnpinOnDrop<'a>(Option<&'a SharedPinState>);
 
-impl Drop for Retry<'_> {
+impl Drop for UnpinOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(changes) = self.0 {
-            changes.lock().is_pinned = false;
+        if let Some(state) = self.0 {
+            state.lock().is_pinned = false;
         }
     }
 }

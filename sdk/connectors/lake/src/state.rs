@@ -30,10 +30,10 @@ impl StateStore for LakeState {
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause> {
         let Directory { storage, path, .. } = self.directory().await?.ok_or_else(|| Cause::new(self.0.missing()))?;
         storage.write(&path.join(name), bytes.into()).await.map_err(Cause::new)?;
-        let mut unpinned = self.0.unpinned.lock();
+        let mut pin_state = self.0.pin_state.lock();
         // `pins::save` then copies the object into the table when the next decision is written.
-        unpinned.is_pinned = false;
-        unpinned.deleted.remove(name);
+        pin_state.is_pinned = false;
+        pin_state.deleted.remove(name);
         Ok(())
     }
 
@@ -41,7 +41,7 @@ impl StateStore for LakeState {
         let Some(Directory { table, storage, path }) = self.directory().await? else { return Ok(None) };
         let found = storage.read(&path.join(name)).await.map_err(Cause::new)?.map(Vec::from);
         match pins::of(&*table, &self.0.settings) {
-            Some(pins) if found.is_none() && !self.0.unpinned.lock().deleted.contains(name) => {
+            Some(pins) if found.is_none() && !self.0.pin_state.lock().deleted.contains(name) => {
                 pins.read_object(&self.0.settings.name, name).await.map_err(Cause::new)
             }
             _ => Ok(found),
@@ -55,8 +55,8 @@ impl StateStore for LakeState {
             objects.iter().filter_map(|object| object.location.filename()).map(str::to_owned).collect();
         if let Some(pins) = pins::of(&*table, &self.0.settings) {
             let pinned = pins.objects(&self.0.settings.name).await.map_err(Cause::new)?;
-            let unpinned = self.0.unpinned.lock();
-            names.extend(pinned.into_iter().filter(|name| !unpinned.deleted.contains(name)));
+            let pin_state = self.0.pin_state.lock();
+            names.extend(pinned.into_iter().filter(|name| !pin_state.deleted.contains(name)));
         }
         Ok(names.into_iter().collect())
     }
@@ -66,7 +66,7 @@ impl StateStore for LakeState {
         storage.delete(vec![path.join(name)]).await.map_err(Cause::new)?;
         if pins::of(&*table, &self.0.settings).is_some() {
             // The table keeps its copy until the next pin. Until then, `get` and `list` must hide that copy.
-            self.0.unpinned.lock().deleted.insert(name.to_owned());
+            self.0.pin_state.lock().deleted.insert(name.to_owned());
         }
         Ok(())
     }

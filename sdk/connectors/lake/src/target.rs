@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, OnceCell};
 
 use crate::{
     format::{Table, TableFormat},
-    memory::{Changes, MAX_TABLE_AGE, Memories},
+    memory::{MAX_TABLE_AGE, Memories, SharedPinState},
     settings::{DEFAULT_NAME, Settings},
 };
 
@@ -31,7 +31,7 @@ pub(crate) struct Target {
     /// Commits of one sink take turns, because all but one of them would conflict. Pinning its state takes a turn too.
     pub(crate) commit_lock: Arc<Mutex<()>>,
     pub(crate) memories: Arc<Memories>,
-    pub(crate) unpinned: Arc<Changes>,
+    pub(crate) pin_state: Arc<SharedPinState>,
 }
 
 impl Target {
@@ -44,7 +44,7 @@ impl Target {
             last_load: Arc::default(),
             commit_lock: Arc::default(),
             memories: Arc::default(),
-            unpinned: Arc::default(),
+            pin_state: Arc::default(),
         }
     }
 
@@ -129,7 +129,7 @@ impl Target {
     /// Loads the table. `None` if it does not exist, and no particular table is expected.
     pub(crate) async fn find(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
         let started = Instant::now();
-        let was_expected = self.expected_id().is_some();
+        let was_expected = self.settings.table_id.is_some() || self.opened_id.get().is_some();
         let loaded = if self.settings.staging_prefix.is_some() {
             self.format.load_with_own_credentials()
         } else {
@@ -165,10 +165,6 @@ impl Target {
             return Ok(());
         }
         Err(loss(format!("{} was recreated: its table id is {found} instead of {expected}", self.format.place())))
-    }
-
-    fn expected_id(&self) -> Option<&String> {
-        self.settings.table_id.as_ref().or(self.opened_id.get())
     }
 
     /// A table that the sink has opened or would have created is a loss, which the job's `seek` command can resolve.

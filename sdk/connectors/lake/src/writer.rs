@@ -74,7 +74,6 @@ impl<R> LakeWriter<R> {
         writers: Arc<()>,
     ) -> Result<Self, SinkError> {
         let layout = table.layout()?;
-        let current = Current::default();
         Ok(Self {
             target,
             table,
@@ -83,7 +82,7 @@ impl<R> LakeWriter<R> {
             convert,
             writers,
             worker: Worker::start()?,
-            current,
+            current: Current::default(),
             staged_bytes: 0,
             is_full: false,
         })

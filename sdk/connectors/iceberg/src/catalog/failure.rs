@@ -67,7 +67,7 @@ impl Failure {
     }
 
     /// Whether the type or the message shows a temporary failure, whatever the status.
-    pub(super) fn names_passing_trouble(&self) -> bool {
+    pub(super) fn says_temporary(&self) -> bool {
         let message = self.message.to_ascii_lowercase();
         TEMPORARY_TYPES.iter().any(|name| self.has_type(name))
             || TEMPORARY_TEXTS.iter().any(|text| message.contains(text))
@@ -89,7 +89,7 @@ impl Failure {
     pub(super) fn remedy(&self) -> Option<&'static str> {
         match self.status {
             408 | 425 | 429 | 500 | 502.. => None,
-            _ if self.names_passing_trouble() => None,
+            _ if self.says_temporary() => None,
             401 | 419 => Some("check the token or the OAuth credentials"),
             403 => Some(
                 "grant the credentials permission for this request; an AWS catalog also needs sigv4() with its service \

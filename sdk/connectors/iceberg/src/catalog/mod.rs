@@ -150,7 +150,7 @@ impl Catalog {
         } else {
             self.send(plain, Certainty::Determinate).await?
         };
-        if response.status == 404 && !response.has_failed(Failure::names_passing_trouble) {
+        if response.status == 404 && !response.has_failed(Failure::says_temporary) {
             // A gateway returns its own 404, without JSON, while it has no route to the catalog.
             let is_unrouted = self.was_found.load(Relaxed) && response.has_failed(|failure| !failure.is_json);
             return if is_unrouted { Err(response.temporary()) } else { Ok(None) };
@@ -160,12 +160,8 @@ impl Catalog {
         metadata.file = metadata_location;
         metadata.normalize();
         let token = config.remove("token");
-        Ok(Some(Loaded {
-            metadata,
-            config: self.config.clone().into_iter().chain(config).collect(),
-            vended: storage_credentials,
-            token,
-        }))
+        let config = self.config.clone().into_iter().chain(config).collect();
+        Ok(Some(Loaded { metadata, config, vended: storage_credentials, token }))
     }
 
     /// Sends a load with a request for credentials, and without it if the catalog refuses them.
@@ -175,7 +171,7 @@ impl Catalog {
             *self.vending() = Vending::Accepted;
         }
         // A catalog that cannot vend, or not to this principal, may fail the whole request.
-        if !matches!(first.status, 400 | 403 | 406 | 422 | 501) || first.has_failed(Failure::names_passing_trouble) {
+        if !matches!(first.status, 400 | 403 | 406 | 422 | 501) || first.has_failed(Failure::says_temporary) {
             return Ok(first);
         }
         let second = self.send(plain, Certainty::Determinate).await?;
@@ -214,9 +210,7 @@ impl Catalog {
             return response.check();
         }
         // A conflict with another request does not show that the table exists.
-        if response.has_failed(Failure::names_passing_trouble)
-            && self.load(Snapshots::Referenced, false).await?.is_none()
-        {
+        if response.has_failed(Failure::says_temporary) && self.load(Snapshots::Referenced, false).await?.is_none() {
             return Err(response.temporary());
         }
         Ok(())
