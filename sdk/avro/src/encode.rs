@@ -163,11 +163,8 @@ impl Encoder<'_> {
                 as_bytes(tree, *logical, *size).and_then(|bytes| self.bytes(&bytes, *size))
             }
             _ => {
-                return Err(Problem::Mismatch(format!(
-                    "the schema has {}, but the value is {}",
-                    node.name(),
-                    tree.kind()
-                )));
+                let why = format!("the schema has {}, but the value is {}", node.name(), tree.kind());
+                return Err(Problem::Mismatch(why));
             }
         };
         let unfit = || format!("the schema's {node} cannot hold {}; change the value or the schema", tree.shown());

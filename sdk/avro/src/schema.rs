@@ -284,13 +284,8 @@ impl Parser {
                 let connect = Logical::of_connect(text(attributes, "connect.name").unwrap_or_default());
                 let is_connect = declared == Logical::None && connect != Logical::None;
                 let logical = if is_connect { connect } else { declared };
-                Node::Integer(Integer {
-                    is_long: name == "long",
-                    logical,
-                    is_connect,
-                    unit: logical,
-                    is_promoted: false,
-                })
+                let is_long = name == "long";
+                Node::Integer(Integer { is_long, logical, is_connect, unit: logical, is_promoted: false })
             }
             "float" => Node::Float,
             "double" => Node::Double,

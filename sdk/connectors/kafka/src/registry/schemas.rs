@@ -289,13 +289,8 @@ impl Schemas {
             }
         };
         let unproven = if let Registered::Avro(schema) = &schema { schema.deciding } else { None };
-        let plan = Plan {
-            topic: message.topic.clone(),
-            part,
-            schema,
-            unproven: Mutex::new(unproven),
-            is_proven: false.into(),
-        };
+        let topic = message.topic.clone();
+        let plan = Plan { topic, part, schema, unproven: Mutex::new(unproven), is_proven: false.into() };
         let mut schemas = self.snapshot(&subjects);
         schemas.plans.entry(id).or_default().push(Arc::new(plan));
         Ok(schemas)

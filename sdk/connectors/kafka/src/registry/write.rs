@@ -131,8 +131,9 @@ impl Framing {
             Some([0, a, b, c, d, ..]) => Some(u32::from_be_bytes([*a, *b, *c, *d])),
             _ => None,
         };
+        let (newest_id, _) = newest;
         let mut chosen = newest.clone();
-        for version in (1..version).rev().take_while(|_| used != Some(newest.0)) {
+        for version in (1..version).rev().take_while(|_| used != Some(newest_id)) {
             let Some(Version { id, .. }) = registry.version(subject, version).await? else { continue };
             let schema = match registry.by_id(id).await?.as_deref() {
                 Some(Registered::Avro(schema)) if self.language == AVRO => Some(schema.clone()),
@@ -142,19 +143,17 @@ impl Framing {
             if used == Some(id) {
                 tracing::info!(
                     subject,
-                    "keys keep schema {id}, which the topic's keys have; the newest is {}",
-                    newest.0
+                    "keys keep schema {id}, which the topic's keys have; the newest is {newest_id}"
                 );
                 return Ok((id, schema));
             } else if schema.is_some() && schema == newest.1 {
                 chosen = (id, schema);
             }
         }
-        if chosen.0 == newest.0 && used != Some(newest.0) {
+        if chosen.0 == newest_id && used != Some(newest_id) {
             tracing::warn!(
                 subject,
-                "keys use schema {}; any that were written with another move to other partitions",
-                newest.0
+                "keys use schema {newest_id}; any that were written with another move to other partitions"
             );
         }
         Ok(chosen)

@@ -172,12 +172,8 @@ impl Admin {
                 }
             }
             let Some(code) = rejection else {
-                tracing::info!(
-                    topic,
-                    partitions = plan.partitions,
-                    replicas = plan.replicas,
-                    "created an internal topic"
-                );
+                let Plan { partitions, replicas, .. } = plan;
+                tracing::info!(topic, partitions, replicas, "created an internal topic");
                 return Ok(());
             };
             rejected = Some(format!("{plan}: {code}"));

@@ -61,10 +61,8 @@ impl Chain {
 }
 
 pub(crate) fn markers_lost(settings: &Settings) -> SinkError {
-    SinkError::lost(format!(
-        "Kafka topic {} was recreated or truncated, so its commit markers are lost",
-        settings.markers()
-    ))
+    let markers = settings.markers();
+    SinkError::lost(format!("Kafka topic {markers} was recreated or truncated, so its commit markers are lost"))
 }
 
 pub(super) fn closed() -> SinkError {

@@ -186,9 +186,7 @@ impl Ends {
     }
 
     pub(super) fn seen(&self, partition: i32, end: i64) {
-        let mut all = self.0.lock();
-        let known = all.entry(partition).or_insert(end);
-        *known = end.max(*known);
+        self.0.lock().entry(partition).and_modify(|known| *known = end.max(*known)).or_insert(end);
     }
 
     pub(super) fn forget(&self) {

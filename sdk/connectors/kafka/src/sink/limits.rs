@@ -117,9 +117,8 @@ impl ProducerLimits {
 pub(super) fn too_large(record_bytes: u64, max_bytes: u64) -> SinkError {
     let limit = format!("exceeds max_transaction_bytes ({max_bytes})");
     if record_bytes > max_bytes {
-        return SinkError::invalid_record(format!(
-            "a record of {record_bytes} bytes {limit}; shorten it or raise the limit"
-        ));
+        let why = format!("a record of {record_bytes} bytes {limit}; shorten it or raise the limit");
+        return SinkError::invalid_record(why);
     }
     SinkError::capacity(format!("the transaction {limit}; checkpoint more often or raise the limit"))
 }

@@ -127,7 +127,7 @@ impl MarkerLog {
         let (_, first_open) = reader.ends(partition)?;
         self.first_open = first_open;
         let stable = first_open.min(end);
-        reader.read_range(partition, from..stable, |message| Ok(take(&mut self.state, &self.owner, message)?))?;
+        reader.read_range(partition, from..stable, |message| Ok(apply(&mut self.state, &self.owner, message)?))?;
         self.state.passed(stable);
         if stable == end { Ok(Reached::End) } else { self.read_uncommitted(settings, end) }
     }
@@ -142,7 +142,7 @@ impl MarkerLog {
         if end <= from {
             return Ok(());
         }
-        reader.read_past(partition, end, from..i64::MAX, |message| Ok(take(&mut self.state, &self.owner, message)?))
+        reader.read_past(partition, end, from..i64::MAX, |message| Ok(apply(&mut self.state, &self.owner, message)?))
     }
 
     fn read_committed(
@@ -153,7 +153,7 @@ impl MarkerLog {
         wait: Duration,
     ) -> Result<(), Stop> {
         reader.read((&settings.markers(), self.owner.partition()), self.state.read_to(), wait, |message| {
-            take(&mut self.state, &self.owner, message)?;
+            apply(&mut self.state, &self.owner, message)?;
             Ok(stop_if(match until {
                 Until::Barrier(barrier) => message.offset() >= barrier,
                 Until::Committed { txn_id, .. } => self.state.is_committed(txn_id),
@@ -164,17 +164,17 @@ impl MarkerLog {
 
     fn read_uncommitted(&mut self, settings: &Settings, end: i64) -> Result<Reached, Stop> {
         let markers = settings.markers();
-        let mut tail = Vec::new();
+        let mut records = Vec::new();
         settings.readers.uncommitted.read(|reader| {
             reader.read_range((&markers, self.owner.partition()), self.state.read_to()..end, |message| {
                 if let Some(key) = message.key().filter(|key| key.starts_with(self.owner.as_str().as_bytes())) {
-                    tail.push((message.offset(), key.to_vec(), message.payload().map(<[u8]>::to_vec)));
+                    records.push((message.offset(), key.to_vec(), message.payload().map(<[u8]>::to_vec)));
                 }
                 Ok(())
             })
         })?;
-        let taken = take_tail(&mut self.state, &self.owner, &tail, end);
-        taken.map_err(|why| SinkError::unusable(format!("Kafka topic {markers}: {why}")).into())
+        let applied = apply_uncommitted(&mut self.state, &self.owner, &records, end);
+        applied.map_err(|why| SinkError::unusable(format!("Kafka topic {markers}: {why}")).into())
     }
 
     /// Searches the uncompacted markers. They can prove an old commit of release 35a2bae, which kept no id range.
@@ -182,7 +182,7 @@ impl MarkerLog {
         let mut older = OwnerState::default();
         let reader = Reader::open(&settings.brokers)?;
         reader.read((&settings.markers(), self.owner.partition()), 0, settings.marker_timeout(), |message| {
-            take(&mut older, &self.owner, message)?;
+            apply(&mut older, &self.owner, message)?;
             Ok(stop_if(older.is_committed(txn_id) || older.read_to() >= self.state.read_to()))
         })?;
         Ok(older.is_committed(txn_id))
@@ -192,10 +192,10 @@ impl MarkerLog {
 /// An offset, a key and a value.
 type Record = (i64, Vec<u8>, Option<Vec<u8>>);
 
-/// Takes the records that were read uncommitted up to `end`. A marker without a receipt may have been aborted.
-fn take_tail(state: &mut OwnerState, owner: &Owner, tail: &[Record], end: i64) -> Result<Reached, String> {
+/// Applies the records that were read uncommitted up to `end`. A marker without a receipt may have been aborted.
+fn apply_uncommitted(state: &mut OwnerState, owner: &Owner, records: &[Record], end: i64) -> Result<Reached, String> {
     let receipt = owner.receipt().into_bytes();
-    let receipts = tail.iter().filter(|(_, key, _)| *key == receipt);
+    let receipts = records.iter().filter(|(_, key, _)| *key == receipt);
     let confirmed: BTreeSet<i64> =
         receipts.filter_map(|(.., value)| serde_json::from_slice(value.as_deref()?).ok()).collect();
     let is_unconfirmed = |(offset, key, _): &Record| key == owner.as_str().as_bytes() && !confirmed.contains(offset);
@@ -204,10 +204,10 @@ fn take_tail(state: &mut OwnerState, owner: &Owner, tail: &[Record], end: i64) -
     };
     // A staged commit also writes tombstones, which may be aborted with its marker. They look like those outside its
     // Kafka transaction, so no record can be applied yet.
-    if tail.iter().any(|record| is_unconfirmed(record) && !is_direct(record)) {
+    if records.iter().any(|record| is_unconfirmed(record) && !is_direct(record)) {
         return Ok(Reached::Unfinished);
     }
-    for record @ (offset, key, value) in tail {
+    for record @ (offset, key, value) in records {
         if !is_unconfirmed(record) {
             state.apply(owner, *offset, Some(key), value.as_deref())?;
         } else if confirmed.last().is_none_or(|last| last < offset) {
@@ -221,9 +221,9 @@ fn take_tail(state: &mut OwnerState, owner: &Owner, tail: &[Record], end: i64) -
     Ok(Reached::End)
 }
 
-fn take(state: &mut OwnerState, owner: &Owner, message: &BorrowedMessage<'_>) -> Result<(), SinkError> {
-    let taken = state.apply(owner, message.offset(), message.key(), message.payload());
-    taken.map_err(|why| SinkError::unusable(format!("Kafka topic {}: {why}", message.topic())))
+fn apply(state: &mut OwnerState, owner: &Owner, message: &BorrowedMessage<'_>) -> Result<(), SinkError> {
+    let applied = state.apply(owner, message.offset(), message.key(), message.payload());
+    applied.map_err(|why| SinkError::unusable(format!("Kafka topic {}: {why}", message.topic())))
 }
 
 #[cfg(test)]
@@ -247,7 +247,7 @@ mod tests {
             (vec![record(3, first)], (Reached::Unfinished, vec![], 0)),
         ] {
             let mut state = OwnerState::default();
-            let reached = take_tail(&mut state, &owner, &tail, 10).unwrap();
+            let reached = apply_uncommitted(&mut state, &owner, &tail, 10).unwrap();
             assert_eq!((reached, state.committed_ids(), state.read_to()), expected);
         }
     }

@@ -256,14 +256,10 @@ impl OwnerState {
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
     begins: BTreeMap<Vec<u8>, i64>,
-    read_to: i64,
+    pub(super) read_to: i64,
 }
 
 impl Unfinished {
-    pub(super) fn read_to(&self) -> i64 {
-        self.read_to
-    }
-
     pub(super) fn apply(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
         self.read_to = self.read_to.max(offset.saturating_add(1));
         let Some(key) = key.filter(|key| key.contains(&b' ') && !key.ends_with(b" .")) else { return };

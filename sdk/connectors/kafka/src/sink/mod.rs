@@ -212,13 +212,8 @@ impl KafkaSink {
     }
 
     fn committer_with(&self, layout: Arc<Layout>) -> KafkaCommitter {
-        KafkaCommitter::new(
-            self.settings.clone(),
-            layout,
-            self.plain.clone(),
-            self.sweeper.clone(),
-            self.owners.clone(),
-        )
+        let Self { settings, plain, sweeper, owners } = self.clone();
+        KafkaCommitter::new(settings, layout, plain, sweeper, owners)
     }
 
     /// Checks the topics, and the permission to write claims. Any use of the transactional id would fence its owner.

@@ -160,7 +160,8 @@ impl SharedPlain {
 
     pub(super) fn get(&self) -> Result<Arc<PlainProducer>, SinkError> {
         let mut current = self.current.lock();
-        if let Some(plain) = current.as_ref().filter(|plain| plain.is_usable()) {
+        // An idempotent producer never recovers from a fatal error, such as lost sequence numbers.
+        if let Some(plain) = current.as_ref().filter(|plain| plain.producer.client().fatal_error().is_none()) {
             return Ok(plain.clone());
         }
         let plain = Arc::new(PlainProducer::open(&self.brokers)?);
@@ -191,11 +192,6 @@ impl PlainProducer {
             .connect(&config, Reports::default(), ThreadedProducer::client)
             .map_err(|error| determinate_error("create a Kafka producer", &error))?;
         Ok(Self { producer: AutoClose::new(producer) })
-    }
-
-    /// An idempotent producer never recovers from a fatal error, such as lost sequence numbers.
-    fn is_usable(&self) -> bool {
-        self.producer.client().fatal_error().is_none()
     }
 
     /// Repeats `request`, which uses another client of these brokers, until its first response. Only this producer's

@@ -1,5 +1,10 @@
-//! Copies a committed transaction's staged rows into a Kafka transaction, followed by the commit marker that proves it.
-//! The caller commits that Kafka transaction. All calls block.
+//! One attempt of `Link::publish` to make a staged transaction's rows visible, after the decision to commit it.
+//!
+//! 1. Begin a Kafka transaction, and copy the rows into it from their file or the staging topic.
+//! 2. If it could also publish *leftovers*, which are rows whose abort Kafka has missed, abort it and repeat step 1.
+//! 3. Add the commit marker, and delete the begin note. The caller then commits the Kafka transaction.
+//!
+//! All calls block.
 
 use std::{collections::BTreeMap, mem, thread, time::Instant};
 
@@ -48,9 +53,9 @@ pub(super) struct Publication<'a> {
     timestamps: Timestamps,
     /// The handle's topics with their numbers of partitions.
     targets: Vec<(&'a str, i32)>,
-    /// The start of a row whose remaining bytes have not been read yet.
-    rest: Vec<u8>,
-    sent: u64,
+    /// Staged bytes arrive in pieces, which can end within a row. This is the start of that row.
+    partial_row: Vec<u8>,
+    sent_rows: u64,
     checksum: crc32fast::Hasher,
 }
 
@@ -75,120 +80,129 @@ impl<'a> Publication<'a> {
             targets.push((topic.as_str(), partitions));
         }
         let checksum = crc32fast::Hasher::new();
-        Ok(Self { settings, reader, txn, handle, timestamps, targets, rest: Vec::new(), sent: 0, checksum })
+        Ok(Self { settings, reader, txn, handle, timestamps, targets, partial_row: Vec::new(), sent_rows: 0, checksum })
     }
 
     /// Sends everything and waits for the brokers to have it. The Kafka transaction is left open.
     ///
-    /// `earlier` is set in a job that checks for lost output. The marker then lists those offsets and the new ones.
+    /// `verified` is set in a job that checks for lost output. It has the offsets of the earlier output that the last
+    /// check has found intact. The marker then lists those and the new ones.
     pub(super) fn send(
         mut self,
         producer: &mut Transactional,
         owner: &Owner,
         state: &OwnerState,
-        earlier: Option<&Outputs>,
+        verified: Option<&Outputs>,
     ) -> Result<(), Stop> {
-        let partition = owner.partition();
         let note_key = owner.note_key(self.txn.txn_id);
-        let (mut marker, pruned) = state.marker_with(self.txn.txn_id);
-        // Kafka can miss an abort, and this commit would then publish those rows too. Such rows can come from an
-        // earlier attempt to publish, which removes its transaction from `begun_here`. In a job that sets `earlier`,
-        // they can also come from a direct commit.
-        let is_first_attempt = |txn_id: &_| self.settings.begun_here.contains(owner, *txn_id);
-        let is_checked = earlier.is_some() || !state.open_ids().iter().chain([&self.txn.txn_id]).all(is_first_attempt);
-        if is_checked {
-            self.send_checked_rows(producer, &note_key, &state.marker.outputs, earlier.unwrap_or(&Outputs::default()))?;
+        // A job that checks for lost output may also have made direct commits, whose aborts can leave rows too.
+        let may_have_leftovers = verified.is_some() || self.may_follow_failed_attempt(owner, state);
+        let mut outputs = verified.cloned().unwrap_or_default();
+        if may_have_leftovers {
+            self.send_rows_and_repair(producer, &note_key, &state.marker.outputs, &outputs)?;
         } else {
             self.send_rows(producer, &note_key)?;
         }
-        marker.outputs = earlier.cloned().unwrap_or_default();
-        if earlier.is_some() {
+        if verified.is_some() {
             let reader = self.settings.readers.uncommitted.for_queries()?;
-            // The commit is decided. The job's next check reports a loss.
-            let _loss = marker.outputs.record(&reader, producer.take_row_offsets())?;
+            // The commit is decided, so a loss must not fail it. The job's next check reports the loss.
+            let _loss = outputs.record(&reader, producer.take_row_offsets())?;
         }
+        let (mut marker, obsolete_aborts) = state.marker_with(self.txn.txn_id);
+        marker.outputs = outputs;
         let marker = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         // The marker goes first: a reader of uncommitted records must see it before the tombstones that depend on it.
-        producer.send_marker(partition, owner.as_str(), Some(&marker)).map_err(|error| self.failed(producer, error))?;
-        for key in pruned.into_iter().map(|txn_id| owner.abort_record(txn_id)).chain([note_key]) {
-            producer.send_marker(partition, &key, None).map_err(|error| self.failed(producer, error))?;
+        let partition = owner.partition();
+        producer
+            .send_marker(partition, owner.as_str(), Some(&marker))
+            .map_err(|error| self.classify(producer, error))?;
+        for key in obsolete_aborts.into_iter().map(|txn_id| owner.abort_record(txn_id)).chain([note_key]) {
+            producer.send_marker(partition, &key, None).map_err(|error| self.classify(producer, error))?;
         }
-        producer.flush().map_err(|error| self.failed(producer, error))?;
+        producer.flush().map_err(|error| self.classify(producer, error))?;
         producer.check_coordinator().map_err(|error| Stop::Uncertain(error.to_string()))
     }
 
-    /// Sends and flushes the rows, until no partition can have open rows of an aborted transaction. `committed` has the
-    /// offsets of the last commit, and `guarded` those whose loss stops the job.
-    fn send_checked_rows(
+    /// Whether any process may have tried to publish this transaction, or another open one. `begun_here` has only the
+    /// transactions that this process has begun and has not yet tried to publish.
+    fn may_follow_failed_attempt(&self, owner: &Owner, state: &OwnerState) -> bool {
+        let mut unpublished = state.open_ids().into_iter().chain([self.txn.txn_id]);
+        unpublished.any(|txn_id| !self.settings.begun_here.contains(owner, txn_id))
+    }
+
+    /// Sends and flushes the rows, until no partition can have leftovers. `committed` has the offsets of the last
+    /// commit, and `verified` those whose loss stops the job.
+    fn send_rows_and_repair(
         &mut self,
         producer: &mut Transactional,
         key: &str,
         committed: &Outputs,
-        guarded: &Outputs,
+        verified: &Outputs,
     ) -> Result<(), Stop> {
         for _ in 0..repair::MAX_CHECKS {
             self.send_rows(producer, key)?;
-            producer.flush().map_err(|error| self.failed(producer, error))?;
-            if !repair::abort_if_needed(producer, self.settings, committed, guarded, repair::GRACE)? {
+            producer.flush().map_err(|error| self.classify(producer, error))?;
+            let is_aborted = repair::abort_if_needed(producer, self.settings, committed, verified, repair::GRACE)?;
+            if !is_aborted {
                 return Ok(());
             }
         }
         Err(repair::unrepaired().into())
     }
 
+    /// Begins the Kafka transaction and copies the rows. In the staging topic, their records have the key `key`.
     fn send_rows(&mut self, producer: &mut Transactional, key: &str) -> Result<(), Stop> {
-        let has_one_partition = matches!(self.targets[..], [(_, 1)]);
-        producer.begin(!has_one_partition).map_err(|error| self.failed(producer, error))?;
-        self.sent = 0;
+        let has_several_partitions = !matches!(self.targets[..], [(_, 1)]);
+        producer.begin(has_several_partitions).map_err(|error| self.classify(producer, error))?;
+        self.sent_rows = 0;
         self.checksum.reset();
         let reader = self.reader;
         let handle = self.handle;
         match &handle.staged {
             None => {}
-            Some(Staged::File { path }) => spool::read(path.as_ref(), |piece| self.take(producer, piece))?,
+            Some(Staged::File { path }) => spool::read(path.as_ref(), |piece| self.send_piece(producer, piece))?,
             Some(Staged::Topic { topic, partition, first, last }) => {
                 let from = (topic.as_str(), *partition);
                 reader.check(from, *first, *last)?;
                 reader.read(from, *first, self.settings.brokers.call_timeout(), |message| {
                     // Other transactions stage their rows in the same partition.
                     if message.key() == Some(key.as_bytes()) {
-                        self.take(producer, message.payload().unwrap_or_default())?;
+                        self.send_piece(producer, message.payload().unwrap_or_default())?;
                     }
                     Ok(stop_if(message.offset() >= *last))
                 })?;
             }
         }
-        if self.rest.is_empty() && self.checksum.clone().finalize() == handle.crc32 && self.sent == handle.rows {
-            return Ok(());
-        }
-        Err(self.damaged())
+        let is_complete = self.partial_row.is_empty() && self.sent_rows == handle.rows;
+        if is_complete && self.checksum.clone().finalize() == handle.crc32 { Ok(()) } else { Err(self.damaged()) }
     }
 
     /// Sends the rows that the next piece of staged bytes completes.
-    fn take(&mut self, producer: &mut Transactional, piece: &[u8]) -> Result<(), Stop> {
+    fn send_piece(&mut self, producer: &mut Transactional, piece: &[u8]) -> Result<(), Stop> {
         self.checksum.update(piece);
-        let mut held = mem::take(&mut self.rest);
-        held.extend_from_slice(piece);
-        let mut staged = held.as_slice();
+        let mut bytes = mem::take(&mut self.partial_row);
+        bytes.extend_from_slice(piece);
+        let mut unsent = bytes.as_slice();
+        // Rows without a timestamp or headers are much cheaper to send in a batch for each partition.
         let mut batches = BTreeMap::new();
-        while let Some((row, rest)) = Row::first(staged).map_err(|Damaged| self.damaged())? {
-            let to = (self.topic_of(&row)?, row.partition);
-            let (_, batch) = batches.entry((row.target, row.partition)).or_insert_with(|| (to, Vec::new()));
+        while let Some((row, after_row)) = Row::first(unsent).map_err(|Damaged| self.damaged())? {
+            let topic = self.wait_for_partition(&row)?;
+            let (_, batch) = batches.entry((row.target, row.partition)).or_insert_with(|| (topic, Vec::new()));
             if row.timestamp_ms.is_none() && row.headers.is_empty() {
                 batch.push((row.key, row.value));
             } else {
                 // The partition's earlier rows go first.
-                self.send_batch(producer, to, &mem::take(batch))?;
-                self.send_row(producer, to.0, row)?;
+                self.send_batch(producer, (topic, row.partition), &mem::take(batch))?;
+                self.send_row(producer, topic, row)?;
             }
-            self.sent += 1;
-            staged = rest;
+            self.sent_rows += 1;
+            unsent = after_row;
         }
-        for (to, batch) in batches.into_values() {
-            self.send_batch(producer, to, &batch)?;
+        for ((_, partition), (topic, batch)) in batches {
+            self.send_batch(producer, (topic, partition), &batch)?;
         }
-        held.drain(..held.len() - staged.len());
-        self.rest = held;
+        bytes.drain(..bytes.len() - unsent.len());
+        self.partial_row = bytes;
         Ok(())
     }
 
@@ -196,7 +210,7 @@ impl<'a> Publication<'a> {
         if rows.is_empty() {
             return Ok(());
         }
-        producer.send_batch(to, rows).map_err(|error| self.failed(producer, error))
+        producer.send_batch(to, rows).map_err(|error| self.classify(producer, error))
     }
 
     fn send_row(&self, producer: &mut Transactional, topic: &str, row: Row<'_>) -> Result<(), Stop> {
@@ -206,7 +220,7 @@ impl<'a> Publication<'a> {
             row.timestamp_ms = None;
             row.headers.push((ORIGINAL_TIMESTAMP_HEADER, Some(original.as_bytes())));
         }
-        producer.send_row(topic, &row).map_err(|error| self.failed(producer, error))
+        producer.send_row(topic, &row).map_err(|error| self.classify(producer, error))
     }
 
     /// Uses the limit from when the row was staged. A limit that was lowered since is reported instead.
@@ -215,10 +229,10 @@ impl<'a> Publication<'a> {
         self.timestamps == Timestamps::ReplaceExpired && self.handle.max_age_ms.get(topic).is_some_and(is_expired)
     }
 
-    fn topic_of(&mut self, row: &Row<'_>) -> Result<&'a str, Stop> {
+    /// Returns the row's topic once it has the row's partition. Not every broker knows at once of added partitions.
+    fn wait_for_partition(&mut self, row: &Row<'_>) -> Result<&'a str, Stop> {
         let Some((topic, partitions)) = self.targets.get_mut(row.target) else { return Err(self.damaged()) };
         let mut began = None;
-        // Not every broker knows at once of partitions that were just added.
         while row.partition >= *partitions {
             if began.get_or_insert_with(Instant::now).elapsed() > PROPAGATION_TIMEOUT {
                 return Err(Stop::Failed(SinkError::unusable(format!(
@@ -238,21 +252,18 @@ impl<'a> Publication<'a> {
     }
 
     /// Classifies a failure before the commit of the Kafka transaction. No row of this attempt is visible.
-    fn failed(&self, producer: &Transactional, error: DriverError) -> Stop {
+    fn classify(&self, producer: &Transactional, error: DriverError) -> Stop {
         let (error, topic) = producer.explain(error);
+        // After these errors, the committer fences and reads the markers, which show whether another has published.
         if is_purged(&error) || matches!(kind_of(&error), FailureKind::Fenced | FailureKind::Missing) {
             return Stop::Uncertain(error_text(&error));
         }
         let topic = topic.unwrap_or_else(|| self.handle.targets.join(" or "));
         let failed = determinate_error(&format!("write committed rows to Kafka topic {topic}"), &error);
         // librdkafka reports only InvalidRecord if several records of a batch fail.
-        if matches!(code_of(&error), Some(Code::InvalidTimestamp | Code::InvalidRecord))
-            && self.timestamps == Timestamps::Original
-            && !self.settings.strict_timestamps
-            && !self.handle.max_age_ms.is_empty()
-        {
-            return Stop::Expired(failed);
-        }
-        Stop::Failed(failed)
+        let may_be_expired = matches!(code_of(&error), Some(Code::InvalidTimestamp | Code::InvalidRecord))
+            && !self.handle.max_age_ms.is_empty();
+        let may_replace = self.timestamps == Timestamps::Original && !self.settings.strict_timestamps;
+        if may_be_expired && may_replace { Stop::Expired(failed) } else { Stop::Failed(failed) }
     }
 }

@@ -16,6 +16,9 @@ use ratified_runtime::SinkError;
 use super::{config::Settings, delivered::Partition, markers::Owner, outputs::Outputs, reader::Reader};
 use crate::mutex::Mutex;
 
+/// The offsets of a commit's rows in each partition of one topic.
+type RowOffsets = BTreeMap<i32, Range<i64>>;
+
 /// What this process has read back.
 #[derive(Debug, Default)]
 pub(super) struct ReadBack(Mutex<Known>);
@@ -65,18 +68,13 @@ pub(super) fn check(
     )))
 }
 
-fn aborted(
-    settings: &Settings,
-    topic: &str,
-    mut rows: BTreeMap<i32, Range<i64>>,
-) -> Result<BTreeMap<i32, Range<i64>>, SinkError> {
+fn aborted(settings: &Settings, topic: &str, mut rows: RowOffsets) -> Result<RowOffsets, SinkError> {
     let stable = settings.readers.committed.for_queries()?.ends_of(topic, rows.keys().copied())?;
     rows.retain(|partition, rows| stable.get(partition).is_some_and(|stable| *stable > rows.start));
     if rows.is_empty() {
         return Ok(rows);
     }
-    let starts =
-        |rows: &BTreeMap<i32, Range<i64>>| rows.iter().map(|(partition, rows)| (*partition, rows.start)).collect();
+    let starts = |rows: &RowOffsets| rows.iter().map(|(partition, rows)| (*partition, rows.start)).collect();
     let visible = Reader::open(&settings.brokers)?.has_records_at(topic, starts(&rows))?;
     for (partition, rows) in visible.into_iter().filter_map(|partition| rows.remove_entry(&partition)) {
         settings.read_back.0.lock().starts.insert((topic.to_owned(), partition), rows.start);

@@ -56,12 +56,8 @@ pub(super) struct Delivered {
 
 impl Reports {
     pub(super) fn new(markers: &str, debug_log: Arc<DebugLog>) -> Self {
-        Self {
-            markers: markers.into(),
-            uses_counters: debug_log.transactions.is_missing(),
-            debug_log,
-            ..Self::default()
-        }
+        let uses_counters = debug_log.transactions.is_missing();
+        Self { markers: markers.into(), uses_counters, debug_log, ..Self::default() }
     }
 
     /// Makes later producers use statistics.

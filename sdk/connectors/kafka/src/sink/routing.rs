@@ -136,9 +136,8 @@ impl SharedTarget {
     }
 
     pub(super) fn check(&self, target: &Target, record: &KafkaRecord, now_ms: i64) -> Result<(), SinkError> {
-        target
-            .check(record, now_ms)
-            .map_err(|why| SinkError::invalid_record(format!("Kafka topic {}: {why}", self.name)))
+        let checked = target.check(record, now_ms);
+        checked.map_err(|why| SinkError::invalid_record(format!("Kafka topic {}: {why}", self.name)))
     }
 }
 

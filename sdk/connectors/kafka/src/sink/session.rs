@@ -153,8 +153,7 @@ impl Session {
     /// Queues the records. The order within each partition is kept.
     pub(super) fn send(&mut self, records: &[KafkaRecord], routes: &[Route]) -> Result<(), SinkError> {
         self.settings.step(KafkaStep::Stage);
-        let sent = self.try_send(records, routes);
-        sent.map_err(|error| self.failure(error))?;
+        self.try_send(records, routes).map_err(|error| self.failure(error))?;
         let Some(copy) = self.open.as_mut().and_then(|open| open.copy.as_mut()) else { return Ok(()) };
         let copied = records.iter().zip(routes).try_for_each(|(record, route)| {
             route.partitions.clone().try_for_each(|partition| copy.push(record, route.target, partition))
@@ -214,9 +213,7 @@ impl Session {
 
     /// Waits for the rows, adds the marker, and returns the marker's offset.
     pub(super) fn add_marker(&mut self, txn: &TxnContext) -> Result<i64, SinkError> {
-        let added = self.try_add_marker(txn);
-        self.has_failed |= added.is_err();
-        added
+        self.try_add_marker(txn).inspect_err(|_| self.has_failed = true)
     }
 
     fn try_add_marker(&mut self, txn: &TxnContext) -> Result<i64, SinkError> {

@@ -95,10 +95,8 @@ impl KafkaCommitter {
 
     /// Succeeds if the marker topic proves a direct commit, and otherwise reports a loss.
     pub(super) async fn confirm(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<Committed, SinkError> {
-        match self.find_commit(txn, marker).await? {
-            (_, true) => Ok(Committed::Already),
-            (_, false) => Err(self.no_marker(txn)),
-        }
+        let (_, is_committed) = self.find_commit(txn, marker).await?;
+        if is_committed { Ok(Committed::Already) } else { Err(self.no_marker(txn)) }
     }
 
     /// As `find_commit`, but with one request if the marker was read before. A job calls this inside each checkpoint.

@@ -119,7 +119,7 @@ impl Sweeper {
         // Without its metadata, librdkafka waits up to a second before it fetches from a topic.
         reader.ends((&markers, partition))?;
         let barrier = block_on(self.plain.get()?.write_record((&markers, partition), BARRIER, None))?;
-        let read = reader.read((&markers, partition), unfinished.read_to(), STEP_TIMEOUT, |message| {
+        let read = reader.read((&markers, partition), unfinished.read_to, STEP_TIMEOUT, |message| {
             unfinished.apply(message.offset(), message.key(), message.payload());
             Ok(stop_if(message.offset() >= barrier))
         });

@@ -350,10 +350,8 @@ impl Transactional {
         while let Err(error) = self.producer.abort_transaction(ABORT_STEP) {
             let is_retriable = matches!(&error, DriverError::Transaction(why) if why.is_retriable());
             if !is_retriable || began.elapsed() > ABORT_TIMEOUT.min(self.timeout) {
-                tracing::debug!(
-                    error = error_text(&error),
-                    "cannot abort a Kafka transaction; the next committer will"
-                );
+                let error = error_text(&error);
+                tracing::debug!(error, "cannot abort a Kafka transaction; the next committer will");
                 return false;
             }
             poll(&self.producer, POLL);

@@ -15,7 +15,6 @@ use super::{
     direct::DirectWriter,
     handle::{KafkaHandle, Staged},
     limits::{self, too_large},
-    markers::Owner,
     plain::{Deliveries, PlainProducer, SharedPlain},
     record::{KafkaRecord, now_ms},
     routing::{Layout, Router, find_target, with_sink_scope},
@@ -92,9 +91,16 @@ impl SinkWriter for KafkaWriter {
             .await?;
         self.settings.begun_here.begun(&owner, txn.txn_id);
         let handle = KafkaHandle::new(&self.settings.name, noted_at);
+        let area = if let Some(root) = self.settings.directory() {
+            StagingArea::File(SpoolFile::create(root, spool::path(root, &owner, txn.txn_id)).await?)
+        } else {
+            let topic = self.settings.staging_topic();
+            let key = owner.note_key(txn.txn_id).into_bytes();
+            StagingArea::Topic { plain, topic, partition: owner.partition(), key, deliveries: Arc::default(), begin }
+        };
         let open = Open {
             handle: handle.clone(),
-            area: self.destination(txn, &owner, plain, begin).await?,
+            area,
             rows: Vec::new(),
             checksum: crc32fast::Hasher::new(),
             targets: vec![None; self.layout.targets.len()],
@@ -201,21 +207,6 @@ impl KafkaWriter {
         }
         self.current.take_open(txn).map_err(with_sink_scope)?;
         self.current.put(Err(error))
-    }
-
-    async fn destination(
-        &self,
-        txn: &TxnContext,
-        owner: &Owner,
-        plain: Arc<PlainProducer>,
-        begin: i64,
-    ) -> Result<StagingArea, SinkError> {
-        if let Some(root) = self.settings.directory() {
-            return Ok(StagingArea::File(SpoolFile::create(root, spool::path(root, owner, txn.txn_id)).await?));
-        }
-        let topic = self.settings.staging_topic();
-        let key = owner.note_key(txn.txn_id).into_bytes();
-        Ok(StagingArea::Topic { plain, topic, partition: owner.partition(), key, deliveries: Arc::default(), begin })
     }
 
     /// Returns the lowest offset that the next transaction's staged rows can have. Its begin note stores this, so that
