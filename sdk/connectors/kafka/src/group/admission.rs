@@ -60,7 +60,7 @@ pub(crate) async fn admit<S>(
     if !members.iter().all(identity::is_tagged) {
         offsets.clear();
     }
-    let reset = offsets.into_iter().filter(|(_, offset)| offset.is_of_other_than(false));
+    let reset = offsets.into_iter().filter(|(_, offset)| offset.is_foreign() || offset.is_of_source());
     let reset = reset.map(|(partition, offset)| (partition, offset.next)).collect();
     Ok(Admitted { identity, offsets: GroupOffsets::with_reset(reset), partitions })
 }

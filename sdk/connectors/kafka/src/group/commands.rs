@@ -1,8 +1,10 @@
-//! Runs the operator's commands, such as `seek` and `reset`, on a `KafkaGroup` or a `KafkaSource` that replaces one.
+//! Runs the operator's commands, such as `seek` and `reset`, on a `KafkaGroup` or a `KafkaSource`.
 //!
-//! A command covers the coordinator clients of all partitions, and updates each topic's [plan](super::plan). If the
-//! other kind of source has run more recently under the job's name, a *takeover* is pending. The command then also
-//! covers that kind's clients, the *predecessors*, which hand their positions over.
+//! The two kinds of source store their positions in different coordinator clients: a `KafkaSource` in one, and a group
+//! in one for each partition. This file chooses the clients that a command covers, and the runtime then moves them.
+//!
+//! If the other kind has run more recently under the job's name, a *takeover* is pending. The command then also covers
+//! that kind's clients, the *predecessors*, which hand their positions to this kind's clients, the *successors*.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +19,7 @@ use ratified_runtime::{
 
 use super::{
     errors::{newer_group, newer_source},
-    handover::{Handover, Role, Shared},
+    handover::{Handover, Role, Takeover},
     names::{self, client_name, group_of, parse_client, plan_client},
     pin,
     plan::{Plan, Plans},
@@ -28,51 +30,52 @@ use super::{
 };
 use crate::{
     mutex::Mutex,
-    source::{COMMITTED, Cluster, GroupOffsets, KafkaPosition, KafkaSource, Partition, Settings, Wrap, parse_offsets},
+    source::{
+        COMMITTED, Cluster, GroupOffsets, KafkaPosition, KafkaSource, Partition, Release, Settings, Wrap, parse_offsets,
+    },
 };
 
-/// Collects the coordinator clients of a command, each with the source that computes its new position.
-struct Parts<S> {
+/// The coordinator clients that a command covers.
+struct CoveredClients<S> {
     wrap: Wrap<S>,
-    handover: Handover,
-    parts: Vec<(S, Split)>,
+    takeover: Arc<Takeover>,
+    /// Each client, with the source that computes its new position.
+    sources: Vec<(S, Split)>,
     partitions: BTreeMap<ClientName, Partition>,
-    /// The topics whose plan a `reset` must still clear.
+    /// The plans that no source is responsible for yet. A `reset` clears each through its topic's first partition.
     plans_to_clear: BTreeMap<Arc<str>, (CoordinatorApi, ClientName)>,
 }
 
-impl<S: Source<Position = KafkaPosition>> Parts<S> {
-    fn new(wrap: Wrap<S>, shared: Shared) -> Self {
-        let handover = Handover { shared: Arc::new(shared), ..Handover::default() };
-        Self { wrap, handover, parts: Vec::new(), partitions: BTreeMap::new(), plans_to_clear: BTreeMap::new() }
+impl<S: Source<Position = KafkaPosition>> CoveredClients<S> {
+    fn new(wrap: Wrap<S>, takeover: Takeover) -> Self {
+        let takeover = Arc::new(takeover);
+        Self { wrap, takeover, sources: Vec::new(), partitions: BTreeMap::new(), plans_to_clear: BTreeMap::new() }
     }
 
-    fn clear_plans(&mut self, api: &CoordinatorApi, topics: &[Arc<str>]) -> Result<(), JobError> {
+    fn clear_plans_on_reset(&mut self, api: &CoordinatorApi, topics: &[Arc<str>]) -> Result<(), JobError> {
         for topic in topics {
-            let client = plan_client(&self.handover.shared.group, topic)?;
-            self.plans_to_clear.insert(topic.clone(), (api.clone(), client));
+            self.plans_to_clear.insert(topic.clone(), (api.clone(), plan_client(&self.takeover.group, topic)?));
         }
         Ok(())
     }
 
     fn push(&mut self, mut source: KafkaSource, client: ClientName, role: Role) {
-        source.handover = Handover { role, ..self.handover.clone() };
-        // Only the source of a group's partition has `group_offsets`. The first one of each topic clears its plan.
-        if source.settings.group_offsets.is_some()
-            && let [topic] = &source.settings.topics[..]
-        {
+        source.handover = Handover { role, takeover: self.takeover.clone(), plan: None };
+        let is_group_partition = source.settings.group_offsets.is_some();
+        if is_group_partition && let [topic] = &source.settings.topics[..] {
             source.handover.plan = self.plans_to_clear.remove(topic);
             self.partitions.insert(client.clone(), (topic.clone(), source.settings.split.number.cast_signed()));
         }
-        self.parts.push(((self.wrap)(source), Split::new(client, StopHandle::default())));
+        self.sources.push(((self.wrap)(source), Split::new(client, StopHandle::default())));
     }
 
-    /// Runs the command on the parts in their order, so predecessors must come first. Returns whether it changed any.
+    /// Runs the command on the clients in their order, so predecessors must come first. Returns whether it changed any.
     async fn operate(self, job: &Runner<S>) -> Result<bool, JobError> {
-        job.operate_shared(self.parts, Arc::new(Partitions(self.partitions))).await
+        job.operate_shared(self.sources, Arc::new(Partitions(self.partitions))).await
     }
 }
 
+/// Runs a command on all partitions of a `KafkaGroup`, and on the `KafkaSource` jobs that have used its name.
 pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
     job: Runner<S>,
     source_settings: Settings,
@@ -89,40 +92,54 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
     let roster = roster.with_sources(&job.positions(names::owner())).await?;
     let settings = as_group(&source_settings, &source_settings.group);
     let partitions = all_partitions(&settings, &roster, &command).await.map_err(JobError::Source)?;
-    let mut predecessors = BTreeSet::new();
-    if command == Command::Reset {
-        predecessors.extend(roster.sources(&settings.topics).map(|(client, _)| client.clone()).chain(migrate_from));
-    } else if command != Command::Status {
-        predecessors.extend(roster.newer_sources(&settings.topics));
-        if let Some(client) = predecessors.first() {
-            check_takeover(&job, &command, || newer_source(client))?;
-            // `migrate_from` has no effect once the group has started.
-            if !roster.has_positions(&settings.topics) {
-                predecessors.extend(migrate_from);
-            }
-        }
-    }
+    let predecessors = preceding_sources(&job, &command, &roster, &settings.topics, migrate_from)?;
     if command != Command::Status {
         reject_members(&settings).await?;
     }
+    // A partition that has never committed moves from the start in its topic's plan.
     let is_move = matches!(command, Command::Seek(_) | Command::Accept | Command::Skip);
     let plans = if is_move { pin::stored(api, &roster, &settings.topics).await? } else { Plans::new() };
+
     let is_pending = !predecessors.is_empty();
-    let mut parts = Parts::new(wrap, Shared { group: roster.group.clone(), is_pending, ..Shared::default() });
-    parts.clear_plans(api, &settings.topics)?;
+    let mut clients = CoveredClients::new(wrap, Takeover { is_pending, ..Takeover::none(&roster.group) });
+    clients.clear_plans_on_reset(api, &settings.topics)?;
     for client in predecessors {
-        parts.push(KafkaSource::with_settings(source_settings.clone()), client, Role::Source);
+        clients.push(KafkaSource::with_settings(source_settings.clone()), client, Role::PredecessorSource);
     }
     for (topic, number) in partitions {
         let client = parse_client(&client_name(&settings.group, &topic, number))?;
-        let pinned = plans.get(&topic).and_then(|plan| plan.start_of(number));
-        parts.push(KafkaSource::partition(&settings, topic, number, pinned), client, Role::Successor);
+        let start = plans.get(&topic).and_then(|plan| plan.start_of(number));
+        clients.push(KafkaSource::partition(&settings, topic, number, start), client, Role::Successor);
     }
-    if parts.operate(&job).await? && (sets_offsets(&command) || command == Command::Accept) {
+    let is_applied = clients.operate(&job).await?;
+    if is_applied && (sets_offsets(&command) || command == Command::Accept) {
         update_plans(api, &settings, plans, is_pending).await?;
         release_offsets(&source_settings).await;
     }
     Ok(())
+}
+
+/// The clients of `KafkaSource` jobs that a group's command covers: all for `reset`, and else those with newer commits.
+fn preceding_sources<S>(
+    job: &Runner<S>,
+    command: &Command,
+    roster: &Roster,
+    topics: &[Arc<str>],
+    migrate_from: BTreeSet<ClientName>,
+) -> Result<BTreeSet<ClientName>, JobError> {
+    let mut clients = BTreeSet::new();
+    if *command == Command::Reset {
+        clients.extend(roster.sources(topics).map(|(client, _)| client.clone()).chain(migrate_from));
+    } else if *command != Command::Status {
+        clients.extend(roster.newer_sources(topics));
+        let Some(first) = clients.first() else { return Ok(clients) };
+        check_takeover(job, command, newer_source(first))?;
+        // `migrate_from` has no effect once the group has started.
+        if !roster.has_positions(topics) {
+            clients.extend(migrate_from);
+        }
+    }
+    Ok(clients)
 }
 
 /// Runs a command on a `KafkaSource`, and on the partitions of a group that has used its name.
@@ -139,7 +156,8 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     }
     let settings = source.settings.clone();
     if !job.has_coordinator() {
-        source.handover.shared = Arc::new(inherit_output(&job, &settings, &command).await?);
+        // Only the destination can show that a group has run.
+        source.handover.takeover = Arc::new(inherit_output(&job, &settings, &command).await?);
         let is_applied = job.operate(vec![(wrap(source), Split::new(name.clone(), StopHandle::default()))]).await?;
         if is_applied && sets_offsets(&command) {
             release_offsets(&settings).await;
@@ -147,36 +165,30 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
         return Ok(());
     }
     let roster = load_roster(api, group_of(name)).await?;
-    let group = as_group(&settings, &roster.group);
     let own_commit = roster.last_commit(name.as_str());
     // A reset also covers the partitions whose commits are older than this source's.
     let since = if command == Command::Reset { None } else { own_commit };
     let predecessors = group_partitions(&roster, &settings, since);
-    let is_pending = !predecessors.is_empty();
-    let mut shared = Shared { group: roster.group.clone(), is_pending, ..Shared::default() };
-    if is_pending {
-        check_takeover(&job, &command, || newer_group(&roster.group))?;
-        reject_members(&group).await?;
-        let is_newer = |topic: &&Arc<str>| roster.plan_commit(topic) > own_commit;
-        let topics: Vec<_> = settings.topics.iter().filter(is_newer).cloned().collect();
-        shared.plans = pin::stored(api, &roster, &topics).await?;
-    } else if own_commit.is_none() {
-        shared = inherit_output(&job, &settings, &command).await?;
-    }
-    if is_pending {
-        let mut parts = Parts::new(wrap, shared);
-        // A split such as `billing.0` reads only some of the partitions that the plans cover.
-        if name.as_str() == roster.group {
-            parts.clear_plans(api, &settings.topics)?;
-        }
-        for ((topic, number), client) in predecessors {
-            parts.push(KafkaSource::partition(&group, topic, number, None), client, Role::Partition);
-        }
-        parts.push(source, name.clone(), Role::Successor);
-        parts.operate(&job).await?;
-    } else {
-        source.handover = Handover { shared: Arc::new(shared), ..Handover::default() };
+    if predecessors.is_empty() {
+        let takeover = match own_commit {
+            Some(_) => Takeover::none(&roster.group),
+            None => inherit_output(&job, &settings, &command).await?,
+        };
+        source.handover = Handover { takeover: Arc::new(takeover), ..Handover::default() };
         job.run(wrap(source)).await?;
+    } else {
+        check_takeover(&job, &command, newer_group(&roster.group))?;
+        let mut clients = CoveredClients::new(wrap, takeover_from_group(&job, &settings, &roster).await?);
+        // A split such as `billing.0` reads only some of the partitions that the plans cover, so it leaves them.
+        if name.as_str() == roster.group {
+            clients.clear_plans_on_reset(api, &settings.topics)?;
+        }
+        let group = as_group(&settings, &roster.group);
+        for ((topic, number), client) in predecessors {
+            clients.push(KafkaSource::partition(&group, topic, number, None), client, Role::PredecessorPartition);
+        }
+        clients.push(source, name.clone(), Role::Successor);
+        clients.operate(&job).await?;
     }
     // A new commit shows that the command was applied.
     if sets_offsets(&command) && load_roster(api, name.as_str()).await?.last_commit(name.as_str()) != own_commit {
@@ -190,42 +202,49 @@ fn sets_offsets(command: &Command) -> bool {
     matches!(command, Command::Seek(target) if *target != SeekTarget::Initial)
 }
 
+/// Prepares a `KafkaSource` to continue after a group that the coordinator knows.
+async fn takeover_from_group<S>(job: &Runner<S>, settings: &Settings, roster: &Roster) -> Result<Takeover, JobError> {
+    reject_members(&as_group(settings, &roster.group)).await?;
+    let own_commit = roster.last_commit(job.name().as_str());
+    let has_newer_plan = |topic: &&Arc<str>| roster.plan_commit(topic) > own_commit;
+    let topics: Vec<_> = settings.topics.iter().filter(has_newer_plan).cloned().collect();
+    let plans = pin::stored(job.coordinator(), roster, &topics).await?;
+    Ok(Takeover { is_pending: true, plans, ..Takeover::none(&roster.group) })
+}
+
 /// Gives a `KafkaSource` that has never committed the positions of a group that only the destination knows.
-async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Command) -> Result<Shared, JobError> {
+async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Command) -> Result<Takeover, JobError> {
     let group = group_of(job.name());
-    let mut shared = Shared { group: group.to_owned(), ..Shared::default() };
-    // Other commands do not depend on the present position.
-    let is_relative = matches!(
+    let needs_position = matches!(
         command,
         Command::Seek(SeekTarget::At(_) | SeekTarget::Destination | SeekTarget::Initial)
             | Command::Accept
             | Command::Skip
     );
     let positions = job.positions(names::owner());
-    if !is_relative || positions.has_committed(job.name()).await? {
-        return Ok(shared);
+    if !needs_position || positions.has_committed(job.name()).await? {
+        return Ok(Takeover::none(group));
     }
     // A job that has lost its state returns to its own output, which has followed the group's.
     if read_client(&positions, job.name().as_str()).await?.is_some_and(|own| own.position.is_some()) {
-        return Ok(shared);
+        return Ok(Takeover::none(group));
     }
     let output = GroupOutput::read(&positions, group, settings, usize::MAX).await?;
     if !output.exists() {
-        return Ok(shared);
+        return Ok(Takeover::none(group));
     }
+    // Explicit offsets are the remedy that a failed `check_final` names, so they skip these checks.
     let is_explicit = matches!(command, Command::Seek(SeekTarget::At(text)) if text != COMMITTED);
     if !is_explicit {
-        check_takeover(job, command, || newer_group(group))?;
+        check_takeover(job, command, newer_group(group))?;
         reject_members(&as_group(settings, group)).await?;
         output.check_final(group, settings.start).map_err(JobError::Command)?;
     }
-    shared.is_pending = true;
-    shared.positions = Mutex::new(output.into_positions());
-    Ok(shared)
+    Ok(Takeover { is_pending: true, positions: Mutex::new(output.into_positions()), ..Takeover::none(group) })
 }
 
-/// Rejects a command that would use this kind's outdated position during a takeover. `stop` gives the message.
-fn check_takeover<S>(job: &Runner<S>, command: &Command, stop: impl FnOnce() -> String) -> Result<(), JobError> {
+/// Rejects a command that would use this kind's outdated position during a takeover, with `message`.
+fn check_takeover<S>(job: &Runner<S>, command: &Command, message: String) -> Result<(), JobError> {
     match command {
         Command::Reset | Command::Seek(SeekTarget::Start) => Ok(()),
         _ if job.is_stateful() => Err(JobError::Command(
@@ -234,7 +253,7 @@ fn check_takeover<S>(job: &Runner<S>, command: &Command, stop: impl FnOnce() -> 
                 .to_owned(),
         )),
         Command::Seek(target) if !matches!(target, SeekTarget::Destination | SeekTarget::Initial) => Ok(()),
-        _ => Err(JobError::Command(stop())),
+        _ => Err(JobError::Command(message)),
     }
 }
 
@@ -242,18 +261,16 @@ async fn load_roster(api: &CoordinatorApi, group: &str) -> Result<Roster, JobErr
     Ok(Roster::load(api, group).await.map_err(RuntimeError::from)?)
 }
 
+/// The settings from which the sources of a group's partitions are built.
 fn as_group(settings: &Settings, group: &str) -> Settings {
-    let mut settings = settings.clone();
-    settings.group = group.into();
-    settings.group_offsets = Some(GroupOffsets::default());
-    settings
+    Settings { group: group.into(), group_offsets: Some(GroupOffsets::default()), ..settings.clone() }
 }
 
 /// The partitions that exist or have committed. A recreated topic can have fewer than before, which `skip` cannot read.
 async fn all_partitions(settings: &Settings, roster: &Roster, command: &Command) -> Result<BTreeSet<Partition>, Cause> {
-    let mut partitions: BTreeSet<_> = roster.partitions(&settings.topics).map(|(partition, ..)| partition).collect();
-    if *command == Command::Skip {
-        partitions.clear();
+    let mut partitions = BTreeSet::new();
+    if *command != Command::Skip {
+        partitions.extend(roster.partitions(&settings.topics).map(|(partition, ..)| partition));
     }
     for topic in &settings.topics {
         let count = Cluster::connect(settings, topic).await?.count().await?;
@@ -261,7 +278,7 @@ async fn all_partitions(settings: &Settings, roster: &Roster, command: &Command)
     }
     if let Command::Seek(SeekTarget::At(text)) = command
         && let Ok(offsets) = parse_offsets(text)
-        && let Some((topic, number)) = offsets.keys().find(|partition| !partitions.contains(partition))
+        && let Some((topic, number)) = offsets.keys().find(|partition| !partitions.contains(*partition))
     {
         return Err(Cause::new(format!("the job reads no partition {number} of {topic}; check the name and number")));
     }
@@ -306,7 +323,7 @@ async fn update_plans(
 /// Marks the group's offsets as obsolete, so that the next start does not report them.
 async fn release_offsets(settings: &Settings) {
     for topic in &settings.topics {
-        let release = async { Cluster::connect(settings, topic).await?.release_offsets(false).await };
+        let release = async { Cluster::connect(settings, topic).await?.release_offsets(Release::MarkObsolete).await };
         if let Err(error) = release.await {
             tracing::warn!(
                 %topic, %error,

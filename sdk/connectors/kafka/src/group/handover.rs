@@ -16,7 +16,7 @@ use crate::{
 #[derive(Clone, Default)]
 pub(crate) struct Handover {
     pub(super) role: Role,
-    pub(super) shared: Arc<Shared>,
+    pub(super) takeover: Arc<Takeover>,
     /// The plan that this source clears in a `reset`.
     pub(super) plan: Option<(CoordinatorApi, ClientName)>,
 }
@@ -27,13 +27,14 @@ pub(super) enum Role {
     #[default]
     Successor,
     /// A partition of the group that a `KafkaSource` continues.
-    Partition,
+    PredecessorPartition,
     /// A `KafkaSource` that the group continues.
-    Source,
+    PredecessorSource,
 }
 
+/// What all sources of one command know of the other kind.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct Takeover {
     /// The group whose clients were examined.
     pub(super) group: String,
     /// Whether the newest position is with the other kind of source.
@@ -44,9 +45,15 @@ pub(super) struct Shared {
     pub(super) positions: Mutex<Vec<KafkaPosition>>,
 }
 
+impl Takeover {
+    pub(super) fn none(group: &str) -> Self {
+        Self { group: group.to_owned(), ..Self::default() }
+    }
+}
+
 impl Handover {
     pub(crate) fn is_pending(&self) -> bool {
-        self.shared.is_pending
+        self.takeover.is_pending
     }
 
     pub(crate) fn is_predecessor(&self) -> bool {
@@ -55,10 +62,10 @@ impl Handover {
 
     /// A predecessor's move. Its commit fences the client, and finishes its pending transactions.
     pub(crate) fn hand_over(&self, committed: Option<&KafkaPosition>) -> Option<Relocation<KafkaPosition>> {
-        self.shared.positions.lock().extend(committed.iter().flat_map(|position| position.by_topic()).cloned());
-        let group = &self.shared.group;
+        self.takeover.positions.lock().extend(committed.iter().flat_map(|position| position.by_topic()).cloned());
+        let group = &self.takeover.group;
         Some(match self.role {
-            Role::Source => Relocation::forward(
+            Role::PredecessorSource => Relocation::forward(
                 KafkaPosition::moved(committed, group),
                 format!("hands its position to the consumer group {group}"),
             ),
@@ -69,7 +76,7 @@ impl Handover {
     /// Fails if the position has moved to another group than this command covers, whose progress it would lack.
     pub(crate) fn check_return(&self, moved: &KafkaPosition) -> Result<(), Cause> {
         match &moved.moved_to {
-            Some(group) if *group != self.shared.group => Err(Cause::new(format!(
+            Some(group) if *group != self.takeover.group => Err(Cause::new(format!(
                 "this job has moved to the consumer group {group}; to continue after it, name this job {group}, or \
                  {group}.N for split N, and use {TAKE_OVER}"
             ))),
@@ -80,11 +87,11 @@ impl Handover {
     /// The position `own` in one topic, with the predecessors' offsets in place of its own.
     pub(crate) fn inherit(&self, own: Option<&KafkaPosition>, info: &TopicInfo) -> Option<KafkaPosition> {
         let topic = info.origin.topic.as_str();
-        let positions = self.shared.positions.lock();
+        let positions = self.takeover.positions.lock();
         let mut merged = own.cloned();
         for partition in info.ends.keys().copied() {
             let covers = |found: &&KafkaPosition| found.origin.topic == topic && found.origin.split.contains(partition);
-            let planned = || self.shared.plans.get(topic)?.start_of(partition);
+            let planned = || self.takeover.plans.get(topic)?.start_of(partition);
             if let Some(found) = positions.iter().find(covers).map(|found| found.only(partition)).or_else(planned) {
                 merged.get_or_insert_with(|| info.empty_position()).adopt(&found, &info.origin);
             }

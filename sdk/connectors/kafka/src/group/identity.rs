@@ -156,10 +156,8 @@ pub(super) fn is_tagged(member: &GroupMember) -> bool {
 
 /// The members that hold partitions and are not Ratified jobs.
 pub(super) fn foreign(members: &[GroupMember]) -> Vec<&GroupMember> {
-    members
-        .iter()
-        .filter(|member| member.partitions > 0 && member.client_id != UNTAGGED && !is_tagged(member))
-        .collect()
+    let is_foreign = |member: &GroupMember| member.client_id != UNTAGGED && !is_tagged(member);
+    members.iter().filter(|member| member.partitions > 0 && is_foreign(member)).collect()
 }
 
 #[cfg(test)]

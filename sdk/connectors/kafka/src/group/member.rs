@@ -216,10 +216,8 @@ impl Member {
     }
 
     pub(super) async fn next(&mut self) -> Event {
-        self.events
-            .recv()
-            .await
-            .unwrap_or_else(|| Event::Failed(Cause::new("the consumer group's thread has panicked")))
+        let event = self.events.recv().await;
+        event.unwrap_or_else(|| Event::Failed(Cause::new("the consumer group's thread has panicked")))
     }
 
     /// Notifies the group, so that the other workers need not wait for the session timeout.

@@ -267,8 +267,10 @@ impl KafkaGroup {
         let stop = job.stop_handle();
         let starting = async {
             let admitted = admit(&job, &settings, is_bad_deploy).await?;
-            let positions = job.positions(owner.clone());
-            let plans = pin::load_or_create(job.coordinator(), &positions, &settings, &predecessors).await?;
+            let positions = &job.positions(owner.clone());
+            let migrate_from = &predecessors;
+            let planner = pin::Planner { api: job.coordinator(), positions, settings: &settings, migrate_from };
+            let plans = planner.load_or_create().await?;
             Ok::<_, JobError>((admitted, plans))
         };
         let (Admitted { identity, offsets, partitions }, plans) = tokio::select! {

@@ -52,10 +52,8 @@ impl Plan {
             self.start.schemas = self.start.values().max(position.values()).map(ReaderIds::without_ids);
         }
         if seen.len() + unstarted < total as usize {
-            return Err(format!(
-                "migrate_from names {} of the {total} splits of {topic}; list all of them",
-                seen.len()
-            ));
+            let named = seen.len();
+            return Err(format!("migrate_from names {named} of the {total} splits of {topic}; list all of them"));
         }
         Ok(())
     }

@@ -124,10 +124,7 @@ impl Roster {
     }
 
     /// The clients `<group>` and `<group>.<number>` that may have read these topics with a `KafkaSource`.
-    pub(crate) fn sources<'a>(
-        &'a self,
-        topics: &'a [Arc<str>],
-    ) -> impl Iterator<Item = (&'a ClientName, &'a LastCommit)> {
+    pub(crate) fn sources(&self, topics: &[Arc<str>]) -> impl Iterator<Item = (&ClientName, &LastCommit)> {
         self.clients.iter().filter(move |(client, last)| {
             client.as_str() == self.group || last.has_moved() || topics.iter().any(|topic| last.has_read(topic))
         })

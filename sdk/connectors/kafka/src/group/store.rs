@@ -13,17 +13,18 @@ use super::plan::Plan;
 pub(super) type PositionStore = JobSink<NoSink>;
 
 /// Fences the client's other owners. Fails, and leaves the transaction pending, if one needs the real sink to finish.
-pub(super) async fn open(
-    api: &CoordinatorApi,
-    client: ClientName,
-    is_plan: bool,
-) -> Result<PositionStore, RuntimeError> {
-    JobSinkBuilder::new(NoSink { is_plan }, api.clone()).first_start(is_plan).without_output().open(client).await
+pub(super) async fn open_job(api: &CoordinatorApi, client: ClientName) -> Result<PositionStore, RuntimeError> {
+    JobSinkBuilder::new(NoSink { is_plan: false }, api.clone()).first_start(false).without_output().open(client).await
+}
+
+/// Fences the other owners of a plan's client, and creates that client if it is missing.
+pub(super) async fn open_plan(api: &CoordinatorApi, client: ClientName) -> Result<PositionStore, RuntimeError> {
+    JobSinkBuilder::new(NoSink { is_plan: true }, api.clone()).first_start(true).without_output().open(client).await
 }
 
 #[derive(Clone)]
 pub(super) struct NoSink {
-    /// A plan's client is created on demand, and never stages data.
+    /// A plan's client never stages data.
     is_plan: bool,
 }
 
@@ -88,7 +89,7 @@ impl SinkCommitter for NoSink {
 /// Without a plan, the next start creates one.
 pub(super) async fn replace(api: &CoordinatorApi, client: ClientName, plan: Option<&Plan>) -> Result<(), JobError> {
     let position = plan.map(encode_position).transpose()?.unwrap_or_default();
-    Ok(commit(open(api, client, true).await?, &position).await?)
+    Ok(commit(open_plan(api, client).await?, &position).await?)
 }
 
 /// A reset leaves an empty position.

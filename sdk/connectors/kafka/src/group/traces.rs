@@ -61,14 +61,10 @@ impl GroupCheck {
         if let Some(api) = &self.coordinator {
             check_source(api, &self.job, settings).await?;
         }
-        if position.is_some() {
-            return Ok(());
+        if position.is_none() && self.ignores_output(settings).await.map_err(as_cause)? {
+            return Err(Cause::new(newer_group(group_of(&self.job))));
         }
-        match self.ignores_output(settings).await {
-            Ok(false) => Ok(()),
-            Ok(true) => Err(Cause::new(newer_group(group_of(&self.job)))),
-            Err(error) => Err(as_cause(error)),
-        }
+        Ok(())
     }
 
     async fn ignores_output(&self, settings: &Settings) -> Result<bool, JobError> {

@@ -171,7 +171,7 @@ impl<S: Source> Instance<S> {
     /// Runs one turn, in which the first partition leads the others.
     async fn run_together(&self, partitions: &[Partition], stop: &StopHandle) -> Result<(), JobError> {
         let settings = self.settings.only(partitions);
-        let Some((stored, writers)) = self.retrying(stop, || self.begin_turn(&settings, partitions)).await? else {
+        let Some((stored, writers)) = self.retrying(stop, || self.begin_turn(&settings)).await? else {
             return Ok(());
         };
         let Some(lead) = partitions.first() else { return Ok(()) };
@@ -191,13 +191,9 @@ impl<S: Source> Instance<S> {
     }
 
     /// Returns the lead's position, and the followers whose clients have output of their own.
-    async fn begin_turn(
-        &self,
-        settings: &Settings,
-        partitions: &[Partition],
-    ) -> Result<(Stored, Vec<Partition>), JobError> {
+    async fn begin_turn(&self, settings: &Settings) -> Result<(Stored, Vec<Partition>), JobError> {
         let clients = self.clients();
-        let all = clients.take_over(partitions).await?;
+        let all = clients.take_over(&settings.assigned).await?;
         let mut starts = BTreeMap::new();
         for (partition, stored) in &all {
             starts.insert(partition.clone(), stored.position.clone().or(self.start_of(partition)?));

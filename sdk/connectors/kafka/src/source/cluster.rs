@@ -42,6 +42,12 @@ const POLL: Duration = Duration::from_millis(10);
 
 type Consumer = BaseConsumer<EventContext>;
 
+pub(crate) enum Release {
+    MarkObsolete,
+    /// Falls back to `MarkObsolete` if the job lacks the permission.
+    Delete,
+}
+
 /// A consumer of a topic's committed records, whose partitions are assigned by hand. Clones share the consumer.
 ///
 /// Some methods poll the consumer to handle its events, and would discard any record that arrives. Their comments say
@@ -198,9 +204,8 @@ impl Cluster {
         .await
     }
 
-    /// Marks the group's offsets in the split as obsolete. With `deletes`, removes them if the job has that permission.
-    /// Only before reading.
-    pub(crate) async fn release_offsets(&self, deletes: bool) -> Result<(), Cause> {
+    /// Keeps the group's offsets in the split from affecting the job's next start. Only before reading.
+    pub(crate) async fn release_offsets(&self, release: Release) -> Result<(), Cause> {
         let offsets = match self.committed(self.split.partitions(self.count().await?)).await {
             Err(_) if self.is_group_denied() => return Ok(()),
             offsets => offsets?,
@@ -210,7 +215,9 @@ impl Cluster {
         }
         let list = self.stamped(offsets.iter().map(|(partition, offset)| (*partition, offset.next)), RELEASED)?;
         self.blocking(move |Self { consumer, group, timeout, .. }| {
-            if deletes && ffi::delete_offsets(consumer.client(), group, &list, *timeout).is_ok() {
+            if matches!(release, Release::Delete)
+                && ffi::delete_offsets(consumer.client(), group, &list, *timeout).is_ok()
+            {
                 return Ok(());
             }
             let committed = consumer.commit(&list, CommitMode::Sync);

@@ -7,7 +7,7 @@ use ratified_runtime::Cause;
 use super::{
     Cluster, KafkaPosition, Partition, Settings, TopicInfo,
     position::{Origin, Split},
-    topic::accept,
+    topic::check_losses,
 };
 
 /// The position from which to read these partitions. One without a position starts at its oldest record.
@@ -25,7 +25,7 @@ pub(crate) async fn join(
             let origin = Origin { split: Split::only(*number), ..info.origin.clone() };
             let own = TopicInfo { origin, count: info.count, ends: [(*number, *ends)].into(), first: BTreeMap::new() };
             let resolved = KafkaPosition::begin(from, &own).map_err(Cause::new)?;
-            let position = accept(settings, resolved)?;
+            let position = check_losses(settings, resolved)?;
             // The topic is as recent as its oldest partition. One that has read nothing has missed no delete.
             if !position.anchors.is_empty() {
                 joined.caught_up = if joined.anchors.is_empty() {

@@ -52,9 +52,11 @@ impl fmt::Debug for SharedOffsets {
     }
 }
 
+type Consumer = BaseConsumer<Events>;
+
 #[derive(Default)]
 struct Cache {
-    consumer: Option<AutoClose<BaseConsumer<Events>>>,
+    consumer: Option<AutoClose<Consumer>>,
     topics: BTreeMap<Arc<str>, (Instant, KafkaResult<Offsets>)>,
 }
 
@@ -90,18 +92,14 @@ impl Cache {
     }
 }
 
-fn fetch_ends(consumer: &BaseConsumer<Events>, topic: &str) -> KafkaResult<BTreeMap<i32, i64>> {
+fn fetch_ends(consumer: &Consumer, topic: &str) -> KafkaResult<BTreeMap<i32, i64>> {
     // Nothing is assigned, so this only discards connection errors.
     while consumer.poll(Duration::ZERO).is_some() {}
     let count = partitions_of(consumer.client(), topic, TIMEOUT)?.unwrap_or(0);
     list_offsets(consumer, topic, 0..count, Offset::End, TIMEOUT)
 }
 
-fn fetch_assumed(
-    consumer: &BaseConsumer<Events>,
-    topic: &str,
-    ends: &BTreeMap<i32, i64>,
-) -> KafkaResult<BTreeMap<i32, i64>> {
+fn fetch_assumed(consumer: &Consumer, topic: &str, ends: &BTreeMap<i32, i64>) -> KafkaResult<BTreeMap<i32, i64>> {
     let mut offsets = list_offsets(consumer, topic, ends.keys().copied(), Offset::Beginning, TIMEOUT)?;
     let mut list = TopicPartitionList::new();
     for partition in ends.keys() {

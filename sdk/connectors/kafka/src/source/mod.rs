@@ -19,6 +19,7 @@ mod json;
 mod lag;
 mod letters;
 mod message;
+mod offset_committer;
 pub(crate) mod offsets;
 pub(crate) mod position;
 mod probe;
@@ -53,7 +54,7 @@ use ratified_runtime::{
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::{
-    cluster::Cluster,
+    cluster::{Cluster, Release},
     joined::join,
     message::LACKS_HEADERS,
     offsets::{GroupOffsets, parse_offsets, seek_command, unreleased},

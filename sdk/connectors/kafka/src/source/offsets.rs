@@ -29,11 +29,9 @@ impl GroupOffset {
         self.stamp.split(' ').next() != Some(STAMP)
     }
 
-    /// Whether the writer is another program, or the other kind of job, which has separate positions. The caller is a
-    /// `KafkaSource` if `is_source`, and otherwise a `KafkaGroup`.
-    pub(crate) fn is_of_other_than(&self, is_source: bool) -> bool {
-        let is_of_other_kind = if is_source { self.writer().is_some() } else { self.stamp == STAMP };
-        self.is_foreign() || is_of_other_kind
+    /// Whether a `KafkaSource` has written this offset.
+    pub(crate) fn is_of_source(&self) -> bool {
+        self.stamp == STAMP
     }
 
     /// The coordinator store and the destination of the `KafkaGroup` that wrote this offset.
@@ -68,9 +66,12 @@ pub(crate) fn parse_offsets(text: &str) -> Result<BTreeMap<Partition, i64>, Stri
 
 /// The offsets of other consumers that are ahead of the job, unless the operator has overridden them.
 pub(super) fn foreign_ahead(offsets: &Committed, position: &KafkaPosition) -> BTreeMap<i32, i64> {
+    let is_source = position.origin.split.is_fixed();
     let mut ahead = BTreeMap::new();
     for (&partition, offset) in offsets {
-        if offset.is_of_other_than(position.origin.split.is_fixed())
+        // A `KafkaSource` and a `KafkaGroup` have separate positions, so each is another consumer to the other.
+        let is_of_other_kind = if is_source { offset.writer().is_some() } else { offset.is_of_source() };
+        if (offset.is_foreign() || is_of_other_kind)
             && position.offset(partition).is_some_and(|next| next < offset.next)
             && position.overridden.get(&partition) != Some(&offset.next)
         {

@@ -110,7 +110,7 @@ impl Progress {
 
     /// Advances to the consumer's own positions, which are also past transaction markers. A position that stayed before
     /// a marker would seem lost once retention has removed that marker.
-    pub(super) fn pass(&mut self, positions: impl IntoIterator<Item = (i32, i64)>) {
+    pub(super) fn pass_markers(&mut self, positions: impl IntoIterator<Item = (i32, i64)>) {
         if self.replaying.is_some() {
             return;
         }
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn a_position_passes_the_ends_of_transactions_and_never_goes_back() {
         let mut progress = at(&[(0, 5), (1, 3)]);
-        progress.pass([(0, 7), (1, 2), (9, 1)]);
+        progress.pass_markers([(0, 7), (1, 2), (9, 1)]);
         assert_eq!(next_offsets(&progress), [(0, 7), (1, 3)]);
     }
 
@@ -205,7 +205,7 @@ mod tests {
         // The last offset before the partition's end is a transaction marker.
         assert_eq!(progress.at_end(1, 4), None);
         assert!(progress.is_over());
-        progress.pass([(0, 9), (1, 9)]);
+        progress.pass_markers([(0, 9), (1, 9)]);
         assert_eq!(next_offsets(&progress), [(0, 3), (1, 4), (2, 0)]);
     }
 
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(progress.wanted(), [(1, 1)]);
         assert!(progress.take(1, 1) && progress.advance_replay());
         assert_eq!(progress.wanted(), [(0, 0)]);
-        progress.pass([(1, 9)]);
+        progress.pass_markers([(1, 9)]);
         assert!(progress.take(0, 0) && progress.advance_replay());
         assert_eq!(progress.wanted(), [(1, 2)]);
         assert_eq!((progress.at_end(1, 2), progress.advance_replay()), (Some(3), false), "a follower lags");

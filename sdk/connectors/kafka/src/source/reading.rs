@@ -13,8 +13,8 @@ use ratified_runtime::{
 };
 
 use super::{
-    Cluster, KafkaMessage, KafkaPosition, KafkaSource, Settings, Start, lag, offsets::Disagreement, position::Split,
-    topic::TopicReader,
+    Cluster, KafkaMessage, KafkaPosition, KafkaSource, Release, Settings, Start, lag, offsets::Disagreement,
+    position::Split, topic::TopicReader,
 };
 
 /// While a backlog remains, a read waits for the next fetch in these steps. A job's idle pause is much longer.
@@ -164,7 +164,7 @@ impl Source for KafkaSource {
             return Ok(());
         }
         for topic in &settings.topics {
-            Cluster::connect(&settings, topic).await?.release_offsets(true).await?;
+            Cluster::connect(&settings, topic).await?.release_offsets(Release::Delete).await?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use ratified_runtime::{
 };
 
 use super::{
-    Cluster, KafkaPosition, KafkaSource, Partition, Settings, Start, StartAt, TopicInfo,
+    Cluster, KafkaPosition, KafkaSource, Partition, Start, StartAt, TopicInfo,
     caught_up::CaughtUp,
     offsets::{foreign_ahead, parse_offsets},
     position::{Ends, Resolved, summarize_losses},
@@ -131,44 +131,41 @@ impl KafkaSource {
         let mut moves = Vec::new();
         for reader in &self.readers {
             let from = committed.and_then(|stored| stored.topic(&reader.topic)).or(reader.pinned.as_ref());
-            moves.extend(past_loss(&self.settings, &reader.topic, from).await?);
+            moves.extend(self.pass_loss_in(&reader.topic, from).await?);
         }
         Ok(combine(moves, committed))
     }
-}
 
-async fn past_loss(
-    settings: &Settings,
-    topic: &Arc<str>,
-    from: Option<&KafkaPosition>,
-) -> Result<Option<Moved>, Cause> {
-    let (cluster, info, Resolved { mut position, mut losses }) = resolve(settings, topic, from).await?;
-    let old_offsets = OldOffsets::find(settings, &cluster, &info, &position).await;
-    if !old_offsets.is_empty() {
-        losses.push(old_offsets.describe(topic));
-        position.caught_up = CaughtUp::ACCEPTED;
+    async fn pass_loss_in(&self, topic: &Arc<str>, from: Option<&KafkaPosition>) -> Result<Option<Moved>, Cause> {
+        let (cluster, info, Resolved { mut position, mut losses }) = resolve(&self.settings, topic, from).await?;
+        let old_offsets = OldOffsets::find(&self.settings, &cluster, &info, &position).await;
+        if !old_offsets.is_empty() {
+            losses.push(old_offsets.describe(topic));
+            position.caught_up = CaughtUp::ACCEPTED;
+        }
+        if losses.is_empty() {
+            return Ok(None);
+        }
+        let mut from = from.cloned();
+        let mut truncated = BTreeMap::new();
+        if let Some(from) = &mut from {
+            truncated = keep_truncated(from, &mut position, &info);
+            // Offsets that no longer exist are not repeated.
+            from.partitions.extend(&truncated);
+        }
+        let (change, repeats) = describe(from.as_ref(), &position);
+        let mut effect = format!("{}, so the job {change}", summarize_losses(&losses));
+        if !truncated.is_empty() {
+            let offsets: Vec<_> =
+                truncated.iter().map(|(partition, next)| format!("{topic}:{partition}={next}")).collect();
+            effect += &format!(
+                ". It continues at {}, without any records that were written before that since the truncation. If you \
+                 know where the log was cut, give those offsets to the seek command instead",
+                offsets.join(",")
+            );
+        }
+        Ok(Some(Moved { position, effect, repeats }))
     }
-    if losses.is_empty() {
-        return Ok(None);
-    }
-    let mut from = from.cloned();
-    let mut truncated = BTreeMap::new();
-    if let Some(from) = &mut from {
-        truncated = keep_truncated(from, &mut position, &info);
-        // Offsets that no longer exist are not repeated.
-        from.partitions.extend(&truncated);
-    }
-    let (change, repeats) = describe(from.as_ref(), &position);
-    let mut effect = format!("{}, so the job {change}", summarize_losses(&losses));
-    if !truncated.is_empty() {
-        let offsets: Vec<_> = truncated.iter().map(|(partition, next)| format!("{topic}:{partition}={next}")).collect();
-        effect += &format!(
-            ". It continues at {}, without any records that were written before that since the truncation. If you know \
-             where the log was cut, give those offsets to the seek command instead",
-            offsets.join(",")
-        );
-    }
-    Ok(Some(Moved { position, effect, repeats }))
 }
 
 /// `to` restarts a truncated partition at its oldest record, which would repeat committed output. This keeps the

@@ -20,15 +20,10 @@ pub(super) struct OldOffsets {
 }
 
 impl OldOffsets {
-    pub(super) async fn find(
-        settings: &Settings,
-        cluster: &Cluster,
-        info: &TopicInfo,
-        position: &KafkaPosition,
-    ) -> Self {
+    pub(super) async fn find(settings: &Settings, cluster: &Cluster, info: &TopicInfo, from: &KafkaPosition) -> Self {
         // Only a partition that was read before can have keys to delete.
         let is_before = |partition: &i32, offset: i64| {
-            position.anchors.contains_key(partition) && position.offset(*partition).is_some_and(|next| next < offset)
+            from.anchors.contains_key(partition) && from.offset(*partition).is_some_and(|next| next < offset)
         };
         if !info.ends.iter().any(|(partition, ends)| is_before(partition, ends.high)) {
             return Self::default();
@@ -36,7 +31,7 @@ impl OldOffsets {
         let topic = &info.origin.topic;
         let Some(retention) = settings.retentions.of(&settings.brokers, topic).await else { return Self::default() };
         let Some(oldest) = SystemTime::now().checked_sub(retention) else { return Self::default() };
-        let caught_up = position.caught_up.0.unwrap_or_default();
+        let caught_up = from.caught_up.0.unwrap_or_default();
         if oldest.duration_since(UNIX_EPOCH).map_or(true, |oldest| oldest.as_secs() < caught_up) {
             return Self::default();
         }

@@ -1,9 +1,10 @@
-//! Reads the partitions of one topic, on a consumer of its own. It resolves the job's position at a seek, polls
-//! records, discovers new partitions, and stops if records were lost.
+//! Reads one topic for a `KafkaSource`, on a consumer of its own, and stops if records were lost.
+//!
+//! `seek` opens the consumer at the job's position. Each `read` then looks for new partitions and polls records.
+//! `acknowledge` passes a committed position to the `OffsetCommitter`, which handles the consumer group's offsets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    mem,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -18,24 +19,20 @@ use super::{
     caught_up::CaughtUp,
     consumer::{LogLimiter, cannot, missing},
     message::Arena,
-    offsets::{Committed, GroupOffset, foreign_ahead, other_split, other_start, report_reset, seek_command},
+    offset_committer::{OffsetCommitter, reject_group_job},
+    offsets::other_split,
     position::{Resolved, summarize_losses},
     probe,
     progress::Progress,
     tombstones::OldOffsets,
 };
 use crate::{
-    failure::{FailureKind, error_text, kind_of, shown},
+    failure::{FailureKind, error_text, kind_of},
     ffi,
 };
 
 /// The timeout of a metadata check while reading. It is short because a job that ends waits for it.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a failed check of the group's offsets, which delays reading.
-const OFFSETS_PAUSE: Duration = Duration::from_secs(5 * 60);
-/// Unchanged offsets are committed again after this many discovery intervals, or after `MAX_RECOMMIT_INTERVAL`.
-const RECOMMIT_DISCOVERIES: u32 = 10;
-const MAX_RECOMMIT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const LAG_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct TopicReader {
@@ -52,16 +49,11 @@ pub(super) struct TopicReader {
     pub(super) has_several_partitions: bool,
     /// The end offsets, for the lag.
     ends: BTreeMap<i32, i64>,
-    ends_at: Instant,
+    ends_updated_at: Instant,
     arena: Arena,
-    /// Whether the job has written the group's offsets before. Until then they may be those of a consumer it replaces.
-    owns_offsets: bool,
-    /// The group's offsets when the job resumed, until they are checked.
-    first_offsets: Option<Committed>,
-    checks_offsets_at: Instant,
+    /// The unread offsets of a compacted topic whose tombstones may have expired. A gap in them is a loss.
     old_offsets: OldOffsets,
-    /// The position that was last committed to the group, and when.
-    committed: Option<(KafkaPosition, Instant)>,
+    committer: OffsetCommitter,
 }
 
 struct Open {
@@ -85,6 +77,7 @@ struct Discovery {
 impl TopicReader {
     pub(super) fn new(topic: Arc<str>, settings: Settings) -> Self {
         Self {
+            committer: OffsetCommitter::new(topic.clone(), settings.clone()),
             topic,
             settings,
             progress: Progress::default(),
@@ -94,13 +87,9 @@ impl TopicReader {
             bytes_read: 0,
             has_several_partitions: false,
             ends: BTreeMap::new(),
-            ends_at: Instant::now(),
+            ends_updated_at: Instant::now(),
             arena: Arena::default(),
-            owns_offsets: false,
-            first_offsets: None,
-            checks_offsets_at: Instant::now(),
             old_offsets: OldOffsets::default(),
-            committed: None,
         }
     }
 
@@ -115,46 +104,34 @@ impl TopicReader {
         // A new consumer has nothing that was read ahead.
         self.open = None;
         self.settings = settings.clone();
+        self.committer.settings = settings.clone();
         if stored.is_none() {
-            self.committed = None;
+            self.committer.last_commit = None;
         }
         let (cluster, info, resolved) = resolve(settings, &self.topic, stored.or(self.pinned.as_ref())).await?;
         settings.check_known(&info)?;
-        let is_adopting = stored.is_none() && settings.adopts_group && info.ends.values().any(|ends| ends.high > 0);
-        if is_adopting && cluster.committed(info.ends.keys().copied()).await?.is_empty() {
-            return Err(Cause::new(format!(
-                "consumer group {} has no offsets for {}; correct its name, or use continue_group to read that topic \
-                 from its beginning",
-                settings.group, self.topic
-            )));
-        }
-        let offsets = self.offsets_to_check(&cluster, &info, stored).await?;
+        let offsets = match stored {
+            Some(stored) => self.committer.fetch_to_resume(&cluster, &info, stored).await,
+            None => self.committer.fetch_to_start(&cluster, &info).await?,
+        };
         if stored.is_none() && rejects_group {
-            reject_group(settings, &self.topic, &offsets)?;
+            reject_group_job(settings, &self.topic, &offsets)?;
         }
         self.old_offsets = OldOffsets::find(settings, &cluster, &info, &resolved.position).await;
         let has_losses = !resolved.losses.is_empty();
-        let mut position = accept(settings, resolved)?;
+        let mut position = check_losses(settings, resolved)?;
         if !self.old_offsets.is_empty() && settings.accepts_loss {
             self.old_offsets = OldOffsets::default();
             position.caught_up = CaughtUp::ACCEPTED;
         }
         CaughtUp::start(&mut position);
-        // A resumed job objects only to offsets that others have moved beyond it, and a new job to any other start.
-        let ahead = foreign_ahead(&offsets, &position);
-        let contradicting = if stored.is_some() { ahead.clone() } else { other_start(&offsets, &position) };
-        // The caller either stops now or may ignore these offsets, so they must not stop the job later.
-        position.overridden.extend(ahead);
-        if stored.is_some() && !self.owns_offsets {
-            self.owns_offsets = true;
-            self.first_offsets = Some(offsets);
-        }
+        let contradicting = self.committer.compare(offsets, &mut position, stored);
         // These starts move with time, so a later seek without a position must not resolve them again.
         if stored.is_none() && matches!(settings.start, Start::Latest | Start::Timestamp(_)) {
             self.pinned = Some(position.clone());
         }
-        self.commits_start =
-            has_losses || stored.is_none_or(|stored| stored.partitions.len() < position.partitions.len());
+        let has_new_partitions = stored.is_none_or(|stored| stored.partitions.len() < position.partitions.len());
+        self.commits_start = has_losses || has_new_partitions;
         self.has_several_partitions = info.count.is_some_and(|count| count > 1);
         self.ends = info.end_offsets().collect();
         if !settings.repeats_order {
@@ -168,51 +145,26 @@ impl TopicReader {
         Ok(contradicting)
     }
 
-    /// A job runs without access to its group. Only a first start waits out an outage of the group's coordinator.
-    async fn offsets_to_check(
-        &self,
-        cluster: &Cluster,
-        info: &TopicInfo,
-        stored: Option<&KafkaPosition>,
-    ) -> Result<Committed, Cause> {
-        let is_checked = match stored {
-            Some(stored) => self.may_be_reset(stored),
-            // A `KafkaGroup` checks its offsets when it chooses its start.
-            None => self.settings.group_offsets.is_none() && self.settings.start != Start::GroupOffsets,
-        };
-        if !is_checked || !self.settings.checks_group {
-            return Ok(BTreeMap::new());
-        }
-        match cluster.committed(info.ends.keys().copied()).await {
-            Err(_) if cluster.is_group_denied() => Ok(BTreeMap::new()),
-            Err(error) if stored.is_some() => {
-                warn_unchecked(&self.settings.group, &error);
-                Ok(BTreeMap::new())
-            }
-            found => found,
-        }
-    }
-
     pub(super) async fn read(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
         if self.is_over() {
             return Ok(Vec::new());
         }
-        self.recommit_offsets().await?;
+        self.committer.recommit(self.open.as_ref().map(|open| &open.cluster)).await?;
         if !self.settings.is_bounded {
             self.discover().await?;
         }
-        // librdkafka would continue after a corrupt batch, and so skip it.
-        let records = self.take(max_records).await.inspect_err(|_| self.open = None)?;
+        // Any error closes the consumer, because librdkafka would continue after a corrupt batch, and so skip it.
+        let records = self.poll_batch(max_records).await.inspect_err(|_| self.open = None)?;
         let Some(Open { cluster, .. }) = &self.open else { return Err(not_open()) };
         // Before any record of a recreated topic is returned.
         cluster.check_not_recreated()?;
         if records.len() < max_records {
-            self.progress.pass(cluster.positions()?);
+            self.progress.pass_markers(cluster.positions()?);
         }
-        if !self.settings.is_bounded && self.ends_at.elapsed() >= LAG_INTERVAL {
+        if !self.settings.is_bounded && self.ends_updated_at.elapsed() >= LAG_INTERVAL {
             let partitions = self.progress.position().offsets();
             self.ends.extend(partitions.filter_map(|(partition, _)| Some((partition, cluster.cached_end(partition)?))));
-            self.ends_at = Instant::now();
+            self.ends_updated_at = Instant::now();
         }
         if records.is_empty() {
             self.check_lagging()?;
@@ -243,7 +195,7 @@ impl TopicReader {
 
     /// Makes a job that is reset resolve its start again, as a new process does.
     pub(super) fn forget_start(&mut self) {
-        if self.committed.is_some() && matches!(self.settings.start, Start::Latest | Start::Timestamp(_)) {
+        if self.committer.last_commit.is_some() && matches!(self.settings.start, Start::Latest | Start::Timestamp(_)) {
             self.pinned = None;
         }
     }
@@ -259,71 +211,10 @@ impl TopicReader {
     }
 
     pub(super) async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
-        // A new job's first commit overwrites the group's offsets unchecked, because `seek` has dealt with those.
-        if mem::replace(&mut self.owns_offsets, true) {
-            self.check_offsets(position).await?;
-        }
+        let cluster = self.open.as_ref().map(|open| &open.cluster);
+        self.committer.check(cluster, position).await?;
         self.progress.forget(position);
-        if let Some(offsets) = &self.settings.group_offsets {
-            position.offsets().for_each(|(partition, next)| offsets.set(&self.topic, partition, next));
-        } else if let Some(open) = &self.open {
-            open.cluster.commit_offsets(position);
-            self.committed = Some((position.clone(), Instant::now()));
-        }
-        Ok(())
-    }
-
-    /// The group has no members, so the brokers delete an offset `offsets.retention.minutes` after its last commit.
-    async fn recommit_offsets(&mut self) -> Result<(), Cause> {
-        let interval = (self.settings.discovery * RECOMMIT_DISCOVERIES).min(MAX_RECOMMIT_INTERVAL);
-        let Some((position, committed_at)) = &mut self.committed else { return Ok(()) };
-        if committed_at.elapsed() < interval {
-            return Ok(());
-        }
-        // Before the request, so that a read that is cancelled does not repeat it at once.
-        *committed_at = Instant::now();
-        let position = position.clone();
-        self.check_offsets(&position).await?;
-        if let Some(open) = self.open.as_ref().filter(|open| !open.cluster.is_group_denied()) {
-            open.cluster.commit_offsets(&position);
-        }
-        Ok(())
-    }
-
-    /// Kafka's tool cannot reset a group that has members, so such a job checks only the offsets found at its start.
-    fn may_be_reset(&self, position: &KafkaPosition) -> bool {
-        let Some(found) = &self.settings.group_offsets else { return true };
-        position.offsets().any(|(partition, next)| found.was_reset(&self.topic, partition, next))
-    }
-
-    /// Checks the offsets that `position` will overwrite. Fails if someone has moved them ahead, and warns if back.
-    async fn check_offsets(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
-        let Some(Open { cluster, .. }) = &self.open else { return Ok(()) };
-        let topic = &self.topic;
-        let group = &self.settings.group;
-        let mut offsets = match self.first_offsets.take() {
-            Some(offsets) => offsets,
-            None if !self.may_be_reset(position) || cluster.is_group_denied() => return Ok(()),
-            None if Instant::now() < self.checks_offsets_at => return Ok(()),
-            None => cluster.committed_now(position.partitions.keys().copied()).await.unwrap_or_else(|error| {
-                warn_unchecked(group, &error);
-                self.checks_offsets_at = Instant::now() + OFFSETS_PAUSE;
-                BTreeMap::new()
-            }),
-        };
-        if !foreign_ahead(&offsets, position).is_empty() {
-            // The next seek knows the job's final position, and so the exact command.
-            return Err(Cause::temporary(format!(
-                "another consumer has moved group {group} beyond the job's position"
-            )));
-        }
-        offsets.retain(|partition, offset| offset.is_foreign() && !position.is_before(*partition, offset.next));
-        if offsets.iter().any(|(partition, offset)| position.offset(*partition) != Some(offset.next)) {
-            match &self.settings.group_offsets {
-                Some(found) => found.report_reset(group),
-                None => report_reset(group, offsets.iter().map(|(number, at)| (&**topic, *number, at.next))),
-            }
-        }
+        self.committer.commit(cluster, position);
         Ok(())
     }
 
@@ -351,7 +242,7 @@ impl TopicReader {
             }
             Ok(info) if info.count.is_some() => {
                 discovery.was_missing = false;
-                self.grow(&info)
+                self.add_partitions(&info)
             }
             Ok(_) if discovery.was_missing => Err(missing(&self.topic)),
             Ok(_) => {
@@ -362,8 +253,8 @@ impl TopicReader {
         }
     }
 
-    fn grow(&mut self, info: &TopicInfo) -> Result<(), Cause> {
-        let grown = accept(&self.settings, self.progress.position().grown(info).map_err(Cause::new)?)?;
+    fn add_partitions(&mut self, info: &TopicInfo) -> Result<(), Cause> {
+        let grown = check_losses(&self.settings, self.progress.position().grown(info).map_err(Cause::new)?)?;
         if self.progress.grow(grown)
             && let Some(Open { cluster, started, .. }) = &mut self.open
         {
@@ -374,7 +265,7 @@ impl TopicReader {
     }
 
     /// Handles an error of the consumer. Unreachable brokers are only logged, because librdkafka retries.
-    async fn failed(&mut self, error: DriverError) -> Result<(), Cause> {
+    async fn handle_error(&mut self, error: DriverError) -> Result<(), Cause> {
         let Some(Open { cluster, discovery, warnings, .. }) = &mut self.open else { return Ok(()) };
         let topic = &self.topic;
         let why = error_text(&error);
@@ -382,6 +273,7 @@ impl TopicReader {
         match kind_of(&error) {
             _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Err(unreadable),
             FailureKind::Permanent(_) => {
+                // The error names neither partition nor offset, so a second read looks for them.
                 let located = probe::locate(&self.settings, &self.topic, self.progress.wanted()).await;
                 Err(probe::confirm(&error, unreadable, located.err()))
             }
@@ -391,7 +283,7 @@ impl TopicReader {
                 // The error does not name the partition, so compare all offsets with the position.
                 let info = cluster.fetch_info(&KafkaPosition::default(), METADATA_TIMEOUT).await?;
                 let resolved = KafkaPosition::begin(Some(self.progress.position()), &info).map_err(Cause::new)?;
-                accept(&self.settings, resolved)?;
+                check_losses(&self.settings, resolved)?;
                 if self.settings.brokers.may_read_followers() {
                     // A reassigned replica starts empty. The next seek checks the leader for a truncation.
                     return Err(Cause::temporary(format!(
@@ -412,7 +304,7 @@ impl TopicReader {
     }
 
     /// Polls the records that librdkafka has already fetched, without waiting.
-    async fn take(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
+    async fn poll_batch(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
         let mut batch = Batch::default();
         // The partitions whose leader has changed since their last record was read. They may have been truncated.
         let mut unchecked = KafkaPosition::default();
@@ -427,11 +319,12 @@ impl TopicReader {
                     if self.old_offsets.has_gap(partition, next, message.offset()) {
                         return Err(Cause::lost(self.old_offsets.describe(&self.topic)));
                     }
-                    let is_first = self.progress.take(partition, message.offset())
-                        && batch.push(KafkaMessage::read(&message, &self.topic, &mut self.arena), epoch);
+                    let is_wanted = self.progress.take(partition, message.offset());
+                    let is_first_in_batch =
+                        is_wanted && batch.push(KafkaMessage::read(&message, &self.topic, &mut self.arena), epoch);
                     // librdkafka notices a truncation only after a partition's first record. If that record's leader
                     // epoch is not the anchor's, `probe::truncated` below compares the anchor with the log.
-                    if is_first
+                    if is_first_in_batch
                         && started.insert(partition)
                         && let Some(anchor) = self.progress.position().anchors.get(&partition)
                         && anchor.leader_epoch != epoch
@@ -454,16 +347,18 @@ impl TopicReader {
                     continue;
                 }
             };
-            if self.progress.advance_replay() {
+            let needs_other_partitions = self.progress.advance_replay();
+            if needs_other_partitions {
                 lagging.clear();
                 started.clear();
                 cluster.assign(&self.progress.wanted())?;
             }
             if let Some(error) = failure {
                 batch.empty_polls += 1;
-                self.failed(error).await?;
+                self.handle_error(error).await?;
             }
         }
+        // `read` checks that the topic was not recreated before it returns records or the end.
         if let Some(Open { cluster, .. }) = &self.open
             && (!batch.records.is_empty() || self.progress.is_over())
         {
@@ -479,8 +374,8 @@ impl TopicReader {
     }
 }
 
-/// The position, unless records are lost.
-pub(super) fn accept(settings: &Settings, resolved: Resolved) -> Result<KafkaPosition, Cause> {
+/// Returns the position, unless records are lost and the settings do not accept that.
+pub(super) fn check_losses(settings: &Settings, resolved: Resolved) -> Result<KafkaPosition, Cause> {
     if resolved.losses.is_empty() {
         return Ok(resolved.position);
     }
@@ -516,22 +411,4 @@ pub(super) async fn resolve(
 
 fn not_open() -> Cause {
     Cause::new("the source is not open; call seek first")
-}
-
-fn warn_unchecked(group: &str, error: &Cause) {
-    tracing::warn!(%error, "cannot check whether the offsets of consumer group {group} were changed");
-}
-
-/// Stops a new job whose group has the offsets of a `KafkaGroup` that this coordinator does not know.
-fn reject_group(settings: &Settings, topic: &str, offsets: &Committed) -> Result<(), Cause> {
-    let Some((store, destination)) = offsets.values().find_map(GroupOffset::writer) else { return Ok(()) };
-    Err(Cause::new(format!(
-        "{} has run as a KafkaGroup with coordinator store {store} and destination {destination}, and this job has no \
-         position. If that is another job, give this one another name. If it was stopped gracefully, continue after it \
-         with {}. To read everything, use `seek --to start`",
-        settings.group,
-        seek_command(offsets.iter().map(|(partition, offset)| (topic, *partition, offset.next))),
-        store = shown(store),
-        destination = shown(destination)
-    )))
 }

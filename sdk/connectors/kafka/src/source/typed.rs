@@ -249,7 +249,6 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
                     for record in &records {
                         before.pass(&record.message);
                     }
-
                     self.blocked = Some((before, error.clone()));
                     return if records.is_empty() { Err(error) } else { Ok(Read::Records(records)) };
                 }
