@@ -422,7 +422,7 @@ mod tests {
         all.apply(4, Some(other.as_bytes()), Some(b"7"));
         all.apply(5, Some(b"a"), Some(b"{}"));
         all.apply(6, Some(b"c ."), None);
-        assert_eq!((all.needed_from(9), all.needed_from(2), all.read_to()), (5, 2, 7));
+        assert_eq!((all.needed_from(9), all.needed_from(2), all.read_to), (5, 2, 7));
         all.apply(7, Some(one.as_bytes()), None);
         assert_eq!(all.needed_from(9), 7);
         all.apply(8, Some(one.as_bytes()), Some(b"what?"));
