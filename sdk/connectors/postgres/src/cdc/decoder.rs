@@ -12,7 +12,7 @@ use super::{
     copy_text,
     layout::{Cell, Layout},
     record::{Commit, Text},
-    span::Redo,
+    span::Reread,
     wire::malformed,
 };
 
@@ -196,7 +196,7 @@ impl Definition {
             let Some(value) = tuple.get_column(*index) else { continue };
             if memchr::memmem::find(value.as_bytes(), label.as_bytes()).is_some() {
                 let reason = format!("table {table} uses an enum value that may have been renamed");
-                return Err(Redo::of([table.oid], &reason));
+                return Err(Reread::of([table.oid], &reason));
             }
         }
         let mut out = Vec::with_capacity(tuple.columns.iter().map(|value| value.as_bytes().len() + 3).sum());

@@ -13,8 +13,9 @@ use super::{
     Lsn,
     catalog::Catalog,
     migration::Migration,
+    review::NO_TABLE,
     snapshot::Snapshot,
-    span::{Doubts, Span},
+    span::{ForcedCopies, Span},
     task::Task,
 };
 use crate::sink::mirror::{Notes, Request};
@@ -29,7 +30,7 @@ pub(super) struct Memory {
     pub(super) history: Option<Arc<Catalog>>,
     /// The job committed a migration's position and ended before it applied the migration, so the history is older.
     pub(super) is_history_behind: bool,
-    pub(super) doubts: Doubts,
+    pub(super) forced_copies: ForcedCopies,
     /// The open transaction that a verification waits for.
     pub(super) awaited_xid: Option<u32>,
     /// How often that verification was postponed.
@@ -50,19 +51,19 @@ struct Hold {
 }
 
 impl Memory {
-    /// Also closes its connections. Doubts remain, because they may be the reason for a restart.
+    /// Also closes its connections. Forced copies remain, because they may be the reason for a restart.
     pub(super) fn clear(&mut self) {
-        *self = Self { doubts: std::mem::take(&mut self.doubts), ..Self::default() };
+        *self = Self { forced_copies: std::mem::take(&mut self.forced_copies), ..Self::default() };
     }
 
     /// Returns to the state of the last commit.
     pub(super) async fn restart(&mut self, notes: Option<Notes>, position: Lsn) -> Result<(), Cause> {
         self.clear();
         let Some(notes) = notes else { return Ok(()) };
-        if let Some(tables) = notes.missed(position).await? {
+        if let Some(tables) = notes.missed_copies(position).await? {
             let reason = "the job ended before it had applied a migration";
-            // The doubt with OID 0 forces a span, even if the migration replaced no rows.
-            self.doubts.extend(tables.into_iter().chain([0]).map(|oid| (oid, reason.to_owned())));
+            // `NO_TABLE` forces a span, even if the migration replaced no rows.
+            self.forced_copies.extend(tables.into_iter().chain([NO_TABLE]).map(|oid| (oid, reason.to_owned())));
             self.is_history_behind = true;
         }
         let (history, requests) = notes.load().await?;
@@ -89,7 +90,7 @@ impl Memory {
     }
 
     pub(super) fn finish(&mut self, span: &Span, exported: Option<Box<Snapshot>>) {
-        self.doubts.clear();
+        self.forced_copies.clear();
         self.is_history_behind = false;
         self.awaited_xid = None;
         self.postponements = 0;
@@ -122,7 +123,7 @@ impl Memory {
         let Some(hold) = &mut self.hold else { return Ok(false) };
         let Some((inbox, _)) = &self.inbox else { return Ok(false) };
         let is_awaited =
-            inbox.borrow().iter().any(|request| request.is_verification() && hold.requests.contains(&request.id));
+            inbox.borrow().iter().any(|request| request.is_verification && hold.requests.contains(&request.id));
         let is_late = is_committed && hold.committed_at.get_or_insert_with(Instant::now).elapsed() >= HOLD;
         // A verification removes its request once it has imported the snapshot.
         if let Some(hold) = self.hold.take_if(|_| is_late || !is_awaited) {

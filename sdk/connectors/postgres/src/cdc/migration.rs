@@ -15,7 +15,7 @@ use crate::database::identifier;
 /// new columns, and begin with the rows of the tables that are copied.
 #[derive(Default, PartialEq, Eq)]
 pub(crate) struct Migration {
-    /// Names the [record](crate::sink::mirror::Notes::announce) that the target has until the migration is applied.
+    /// Identifies the record that the target has while the migration is pending.
     pub(crate) id: Uuid,
     /// Set once the sink has made it part of its transaction.
     pub(crate) adopted: OnceLock<()>,
@@ -39,7 +39,7 @@ pub(crate) struct Migration {
 
 impl Migration {
     /// Whether the target keeps all its tables, columns and rows.
-    pub(crate) fn is_quiet(&self) -> bool {
+    pub(crate) fn keeps_target(&self) -> bool {
         let old = self.previous.tables.iter().filter(|table| !table.is_hidden());
         let new = self.current.tables.iter().filter(|table| !table.is_hidden());
         self.replaced.is_empty() && self.requests.is_empty() && old.map(outline).eq(new.map(outline))

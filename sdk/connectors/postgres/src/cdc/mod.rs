@@ -14,7 +14,6 @@
 // * A *member* is a table of the publication, or a partition of one. It is *published* if its changes arrive under its
 //   own name, and *hidden* if they arrive under that of an ancestor.
 // * A table's *file* is its `relfilenode`. A new one is *unexplained* until the stream shows why, as by a truncation.
-// * A *doubt* names a table that must be copied again. One with OID 0 only forces a span to end at a snapshot.
 // * A *gap* is a range of changes that the server cannot send. A position has LSN 0 until its snapshot is complete.
 
 mod attachment;

@@ -1,28 +1,33 @@
-//! Finds the tables whose rows may have changed without row events.
+//! Finds the tables whose rows may have changed without row events in the stream, as after `ALTER COLUMN TYPE`.
 //!
-//! A difference between a position and the catalog is a finding unless the catalog proves that no value changed.
+//! `tracker` and `span` call this after DDL. It compares the *baseline*, which describes the publication at the job's
+//! position, with the present catalog. A difference is a *finding*, unless the catalog or a *proof* (an SQL condition
+//! on the table's rows) shows that no value has changed. A finding makes the job copy the table, or stop.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
+
+use ratified_runtime::Cause;
 
 use super::{
     attachment::Attachment,
     catalog::{Attribute, Catalog, Table},
+    checks,
     known::{Digest, EXPLAINED, Known, KnownTable, UNEXPLAINED, digest},
     mark::Mark,
-    migration::{Scope, widens, within},
+    migration::widens,
+    publication::Control,
+    settings::Settings,
 };
 
+/// An OID that no table has.
+pub(super) const NO_TABLE: u32 = 0;
 /// The rows that are searched for one that a rewrite would have replaced.
 const SAMPLE_ROWS: u32 = 10_000;
 
-/// What is known about the publication at a position.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Baseline {
     pub(super) known: Known,
-    /// Positions of 0.2.0 have none.
+    /// Tells which catalog rows are newer than the position. Positions of 0.2.0 have none.
     pub(super) mark: Option<Mark>,
     /// The full definitions, which only a mirror keeps.
     pub(super) history: Option<Arc<Catalog>>,
@@ -31,29 +36,29 @@ pub(super) struct Baseline {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The stream lacks rows or values.
-    Gap,
+    Incomplete,
     /// The table has a new file, which a truncation in the stream may still explain.
     NewFile,
+    /// The table was dropped, or has left the publication.
     Removed,
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Finding {
     pub(super) kind: Kind,
-    /// Zero stands for all tables.
     pub(super) oid: u32,
     pub(super) text: String,
-    /// No later event has the same digest, so that a token accepts one event only.
+    /// Identifies this change. An operator's `accept` token derives from it, and so accepts no later change.
     pub(super) event: Digest,
-    /// SQL conditions, each of which proves the change harmless.
-    pub(super) proofs: Vec<String>,
-    /// SQL conditions, each of which leaves the decision to the stream, as for [`Kind::NewFile`].
-    pub(super) leads: Vec<String>,
+    /// If one of these holds, the finding is dismissed.
+    proofs: Vec<String>,
+    /// If one of these holds, the finding becomes a [`Kind::NewFile`], which the stream may still explain.
+    weak_proofs: Vec<String>,
 }
 
 impl Finding {
-    pub(super) fn gap(oid: u32, text: String, event: Digest) -> Self {
-        Self { kind: Kind::Gap, oid, text, event, proofs: Vec::new(), leads: Vec::new() }
+    pub(super) fn incomplete(oid: u32, text: String, event: Digest) -> Self {
+        Self { kind: Kind::Incomplete, oid, text, event, proofs: Vec::new(), weak_proofs: Vec::new() }
     }
 
     pub(super) fn new_file(table: &Table) -> Self {
@@ -64,158 +69,192 @@ impl Finding {
         } else {
             "was truncated or rewritten as a single partition"
         };
-        Self::gap(table.oid, format!("table {table} {change}"), digest(&(table.oid, table.file)))
+        Self::incomplete(table.oid, format!("table {table} {change}"), digest(&(table.oid, table.file)))
     }
 }
 
 pub(super) struct Review<'a> {
     pub(super) baseline: &'a Baseline,
     pub(super) catalog: &'a Catalog,
-    /// A finding costs a copy instead of a stop, so only proofs dismiss it.
+    /// A finding costs only a copy. Without this it stops the job, so weaker evidence is enough to dismiss it.
     pub(super) can_copy: bool,
 }
 
 impl Review<'_> {
-    pub(super) fn findings(&self, publication: &str) -> Vec<Finding> {
-        let known = &self.baseline.known;
-        let version = digest(&self.catalog.version);
+    /// The findings that no proof and no option dismisses.
+    pub(super) async fn findings(&self, control: &Control, settings: &Settings) -> Result<Vec<Finding>, Cause> {
+        checks::check_tables(self.catalog, settings).map_err(Cause::new)?;
         let mut findings = Vec::new();
-        if known.version != version {
-            findings.push(Finding::gap(0, format!("publication {publication:?} was altered or replaced"), version));
+        for mut finding in self.differences(&settings.publication.name) {
+            let is_allowed = finding.kind == Kind::Removed && settings.allow_removed_tables;
+            if is_allowed || any_holds(control, &finding.proofs).await? {
+                continue;
+            }
+            if any_holds(control, &finding.weak_proofs).await? {
+                finding.kind = Kind::NewFile;
+            }
+            findings.push(finding);
+        }
+        Ok(findings)
+    }
+
+    /// Whether the publication itself was altered or replaced, which concerns all its tables.
+    pub(super) fn is_publication_altered(&self) -> bool {
+        self.baseline.known.version != digest(&self.catalog.version)
+    }
+
+    fn is_mirror(&self) -> bool {
+        self.baseline.history.is_some()
+    }
+
+    fn differences(&self, publication: &str) -> Vec<Finding> {
+        let known = &self.baseline.known;
+        let mut findings = Vec::new();
+        if self.is_publication_altered() {
+            let text = format!("publication {publication:?} was altered or replaced");
+            findings.push(Finding::incomplete(NO_TABLE, text, digest(&self.catalog.version)));
         }
         for table in &self.catalog.tables {
             match known.tables.get(&table.oid) {
-                None => findings.extend(self.joined(table)),
-                Some(old) => findings.extend(self.moved(table, old).or_else(|| self.rewritten(table, old))),
+                None => findings.extend(self.check_new_member(table)),
+                Some(old) => findings.extend(self.check_membership(table, old).or_else(|| self.check_file(table, old))),
             }
             if let Some(change) = self.changed_values(table) {
                 let columns: Vec<_> = table.columns.iter().map(|column| column.version).collect();
                 let labels = self.catalog.types.iter().flat_map(|kind| kind.labels.iter().flatten());
                 let event = digest(&(table.oid, columns, labels.map(|label| label.version).collect::<Vec<_>>()));
-                findings.push(Finding::gap(table.oid, change, event));
+                findings.push(Finding::incomplete(table.oid, change, event));
             }
-            findings.extend(self.displaced_rows(table));
+            findings.extend(self.check_default_partition(table));
         }
         for (oid, old) in known.tables.iter().filter(|(oid, _)| self.catalog.table(**oid).is_none()) {
             let text = format!("table {} (OID {oid}) was dropped, detached or removed from the publication", old.name);
             let event = digest(&("removed", oid, old.membership));
-            findings.push(Finding { kind: Kind::Removed, ..Finding::gap(*oid, text, event) });
+            findings.push(Finding { kind: Kind::Removed, ..Finding::incomplete(*oid, text, event) });
         }
         findings
     }
 
     /// Whether a catalog row is certain to be as old as the position. A `version` is the row's `xmin`.
-    fn is_old(&self, version: u32) -> bool {
+    fn predates_position(&self, version: u32) -> bool {
         self.baseline.mark.as_ref().is_some_and(|mark| !mark.precedes(version, &self.catalog.reading))
     }
 
-    fn is_new(&self, version: u32) -> bool {
-        self.baseline.mark.is_some() && !self.is_old(version)
+    /// Without a mark, a row neither predates nor postdates the position.
+    fn postdates_position(&self, version: u32) -> bool {
+        self.baseline.mark.is_some() && !self.predates_position(version)
     }
 
-    /// Whether the table is new, or is a member in another way than at the position.
-    fn has_moved(&self, table: &Table) -> bool {
+    /// Whether the table has joined the publication since the position, or has a new parent, filter or column list.
+    pub(super) fn has_new_membership(&self, table: &Table) -> bool {
         self.baseline.known.tables.get(&table.oid).is_none_or(|old| old.membership != digest(&table.membership))
     }
 
-    /// Whether neither the table nor one above it has moved.
-    fn is_old_member(&self, table: &Table) -> bool {
-        !self.catalog.ancestry(table).any(|above| self.has_moved(above))
+    fn is_unchanged_member(&self, table: &Table) -> bool {
+        !self.catalog.ancestry(table).any(|above| self.has_new_membership(above))
     }
 
     /// Whether the table was created as a member, through its parent, its schema or `FOR ALL TABLES`.
-    fn is_born_member(&self, table: &Table) -> bool {
-        let is_by_parent = |parent: &Table| self.is_old_member(parent) || self.is_born_member(parent);
-        let is_by_listing = table.is_listed && table.listed_version.is_none_or(|version| self.is_old(version));
+    fn was_created_as_member(&self, table: &Table) -> bool {
+        let is_by_parent = |parent: &Table| self.is_unchanged_member(parent) || self.was_created_as_member(parent);
+        let is_by_listing =
+            table.is_listed && table.listed_version.is_none_or(|version| self.predates_position(version));
         table.is_created_in_place
             && !table.is_named
             && !self.baseline.known.tables.contains_key(&table.oid)
             && self.catalog.table(table.parent).map_or(is_by_listing, is_by_parent)
     }
 
-    fn joined(&self, table: &Table) -> Option<Finding> {
+    /// A finding if a table may have had rows before it joined the publication. The stream lacks those.
+    fn check_new_member(&self, table: &Table) -> Option<Finding> {
         // The partitions of a partitioned table are examined one by one.
-        if self.is_born_member(table) || (table.is_partitioned && !table.is_named) {
+        if self.was_created_as_member(table) || (table.is_partitioned && !table.is_named) {
             return None;
         }
         let event = digest(&(table.oid, digest(&table.membership)));
-        let mut finding = Finding::gap(table.oid, format!("table {table} joined the publication"), event);
-        // The stream omits the truncation of a hidden partition.
+        let mut finding = Finding::incomplete(table.oid, format!("table {table} joined the publication"), event);
+        // An empty file proves nothing if a hidden partition was truncated, because the stream omits that.
         if !table.is_named && (table.is_published() || table.has_first_file()) {
             finding.proofs.push(format!("pg_relation_size({}::oid) = 0", table.oid));
         }
         if !table.attachment.as_ref().is_some_and(Attachment::may_have_waited) {
-            finding.proofs.extend(self.was_attached_empty(table));
+            finding.proofs.extend(self.proofs_of_empty_attachment(table));
         } else if !self.can_copy {
-            finding.leads = self.was_attached_empty(table);
+            finding.weak_proofs = self.proofs_of_empty_attachment(table);
         }
         Some(finding)
     }
 
     /// The proofs that a partition had no rows when it was attached. A mirror copies the partition instead.
-    fn was_attached_empty(&self, table: &Table) -> Vec<String> {
-        let is_provable = self.baseline.history.is_none()
+    fn proofs_of_empty_attachment(&self, table: &Table) -> Vec<String> {
+        let is_provable = !self.is_mirror()
             && table.has_first_file()
-            && self.catalog.table(table.parent).is_some_and(|parent| self.is_old_member(parent));
+            && self.catalog.table(table.parent).is_some_and(|parent| self.is_unchanged_member(parent));
         let Some(attachment) = table.attachment.as_ref().filter(|_| is_provable) else { return Vec::new() };
         self.catalog.containers(table).filter_map(|rows| attachment.proof(table.oid, &rows)).collect()
     }
 
     /// A finding if the membership of the table or an ancestor has changed, so that the stream may lack some changes.
-    fn moved(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
-        let is_mirror = self.baseline.history.is_some();
+    fn check_membership(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
         // A row filter takes effect when the table's schema leaves the publication.
         let is_still_listed = table.is_listed
             && !table.has_filter
-            && [table.listed_version, table.schema_version].into_iter().flatten().all(|version| self.is_old(version));
+            && [table.listed_version, table.schema_version]
+                .into_iter()
+                .flatten()
+                .all(|version| self.predates_position(version));
         // A mirror attaches a partition only while it is empty.
-        let is_attached = is_mirror && table.parent != 0 && self.has_moved(table);
-        let is_own = table.published_as == 0 || (table.is_published() && old.shape.is_some());
-        if is_still_listed && is_own && !is_attached {
+        let must_attach = self.is_mirror() && table.parent != 0 && self.has_new_membership(table);
+        let is_streamed_as_before = table.published_as == 0 || (table.is_published() && old.shape.is_some());
+        if is_still_listed && is_streamed_as_before && !must_attach {
             return None;
         }
-        let cause = self.catalog.ancestry(table).find(|above| self.has_moved(above))?;
+        let cause = self.catalog.ancestry(table).find(|above| self.has_new_membership(above))?;
         let text =
             format!("table {table} left the publication and returned, or has a new parent, row filter or column list");
-        Some(Finding::gap(table.oid, text, digest(&cause.membership)))
+        Some(Finding::incomplete(table.oid, text, digest(&cause.membership)))
     }
 
-    /// A finding if the table has a new file, unless the stream or another check accounts for that. Without `can_copy`,
-    /// a finding can stop the job, so weaker evidence is accepted than for a job that only has to copy the table.
-    fn rewritten(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
+    /// A finding if the table has a new file, unless the stream or another check accounts for that. `TRUNCATE`,
+    /// `VACUUM FULL` and `CLUSTER` give it one too, but a rewrite by `ALTER TABLE` can change its values.
+    fn check_file(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
         let has_altered_columns = old.versions != KnownTable::versions_of(table);
-        if old.file == table.file || (old.file == EXPLAINED && !(self.can_copy && has_altered_columns)) {
+        let is_explained = old.file == EXPLAINED && !(self.can_copy && has_altered_columns);
+        if old.file == table.file || is_explained {
             return None;
         }
         let mut finding = Finding { kind: Kind::NewFile, ..Finding::new_file(table) };
         if old.file == UNEXPLAINED {
             return Some(finding);
         }
-        // A listed table cannot be unlogged, and the stream has the truncations of a published one.
-        let is_harmless =
-            table.toast_version.is_some_and(|version| self.is_old(version)) || (table.is_named && !has_altered_columns);
-        if (table.is_published() && is_harmless) || !(self.catalog.publishes_truncate || has_altered_columns) {
-            return None;
-        } else if !self.can_copy && has_altered_columns && self.has_new_shape(table.published_as) {
-            // The policy for schema changes decides.
+        // A rewrite replaces the TOAST table. A table that is published by name cannot have been unlogged.
+        let has_same_toast = table.toast_version.is_some_and(|version| self.predates_position(version));
+        let was_not_rewritten = has_same_toast || (table.is_named && !has_altered_columns);
+        // The stream has the truncations of a published table, unless the publication leaves them out on purpose.
+        let is_streamed = table.is_published() && was_not_rewritten;
+        let may_be_omitted_truncation = !self.catalog.publishes_truncate && !has_altered_columns;
+        let is_left_to_schema_policy = !self.can_copy && has_altered_columns && self.has_new_shape(table.published_as);
+        if is_streamed || may_be_omitted_truncation || is_left_to_schema_policy {
             return None;
         }
         // VACUUM FULL and CLUSTER keep the id of each row's transaction. Any other rewrite replaces all of them.
-        let mut proofs = Vec::new();
+        let mut conditions = Vec::new();
         if let Some(mark) = &self.baseline.mark {
-            // The age of a very old frozen row can wrap around.
-            proofs.push(format!("bool_or(age(xmin) > age('{}'::xid) OR age(xmin) < -1000000)", mark.oldest));
+            // Some row is older than the position. The age of a very old frozen row can wrap around.
+            conditions.push(format!("bool_or(age(xmin) > age('{}'::xid) OR age(xmin) < -1000000)", mark.oldest));
         }
         if !self.can_copy && table.is_published() && !has_altered_columns {
-            proofs.push(format!("bool_or(xmin = '{}'::xid) IS NOT TRUE", table.version));
+            // Weaker evidence: no row is from the transaction that last altered the table.
+            conditions.push(format!("bool_or(xmin = '{}'::xid) IS NOT TRUE", table.version));
         }
-        if !proofs.is_empty() {
+        if !conditions.is_empty() {
             let sample = format!("SELECT xmin FROM ONLY {} LIMIT {SAMPLE_ROWS}", table.quoted());
-            finding.proofs.push(format!("SELECT {} FROM ({sample}) AS sample", proofs.join(" OR ")));
+            finding.proofs.push(format!("SELECT {} FROM ({sample}) AS sample", conditions.join(" OR ")));
         }
         // A mirror cannot take the rows of a reloaded partition before the old ones are gone.
-        if self.can_copy && (has_altered_columns || (table.is_hidden() && self.baseline.history.is_some())) {
-            finding.kind = Kind::Gap;
+        let is_mirrored_partition = table.is_hidden() && self.is_mirror();
+        if self.can_copy && (has_altered_columns || is_mirrored_partition) {
+            finding.kind = Kind::Incomplete;
         }
         Some(finding)
     }
@@ -231,22 +270,27 @@ impl Review<'_> {
             return None;
         }
         let last_label = self.baseline.mark.as_ref().map_or(0, |mark| mark.last_label);
-        for kind in table.published_columns().flat_map(|column| self.catalog.types_in(column.type_id.0)) {
-            if kind.labels.iter().flatten().any(|label| label.oid <= last_label && self.is_new(label.version)) {
-                return Some(format!("a value of enum {}, which table {table} uses, was renamed", kind.name));
+        for user_type in table.published_columns().flat_map(|column| self.catalog.types_in(column.type_id.0)) {
+            if user_type
+                .labels
+                .iter()
+                .flatten()
+                .any(|label| label.oid <= last_label && self.postdates_position(label.version))
+            {
+                return Some(format!("a value of enum {}, which table {table} uses, was renamed", user_type.name));
             }
-            if self.baseline.history.is_some() && kind.field_versions.iter().any(|version| self.is_new(*version)) {
-                return Some(format!("type {}, which table {table} uses, was altered", kind.name));
+            if self.is_mirror() && user_type.field_versions.iter().any(|version| self.postdates_position(*version)) {
+                return Some(format!("type {}, which table {table} uses, was altered", user_type.name));
             }
         }
         match &self.baseline.history {
-            Some(history) => self.unproven_definition(table, history).map(|change| format!("table {table} {change}")),
+            Some(history) => self.changed_mirror_values(table, history).map(|change| format!("table {table} {change}")),
             None => self.baseline.known.tables.get(&table.oid)?.replacement(&KnownTable::of(table)),
         }
     }
 
-    /// The rules of a mirror, whose target must get the values that the source gave to existing rows.
-    fn unproven_definition(&self, table: &Table, history: &Catalog) -> Option<String> {
+    /// A mirror is stricter, because its target must get the values that the source gave to existing rows.
+    fn changed_mirror_values(&self, table: &Table, history: &Catalog) -> Option<String> {
         let Some(old) = history.table(table.oid) else {
             let is_original = usize::from(table.last_number) == table.columns.len()
                 && table.columns.iter().all(|column| column.version == table.first_version);
@@ -293,59 +337,24 @@ impl Review<'_> {
     }
 
     /// A mirror's default partition must give up the rows within the bound of a new partition before that is created.
-    fn displaced_rows(&self, table: &Table) -> Option<Finding> {
-        if self.baseline.history.is_none() || !self.has_moved(table) {
+    fn check_default_partition(&self, table: &Table) -> Option<Finding> {
+        if !self.is_mirror() || !self.has_new_membership(table) {
             return None;
         }
         let default = self.catalog.default_beside(table)?;
         let oid = if table.is_hidden() { table.oid } else { default.oid };
-        Some(Finding::gap(oid, format!("table {table} was added beside a default partition"), Digest::default()))
+        Some(Finding::incomplete(oid, format!("table {table} was added beside a default partition"), Digest::default()))
     }
+}
 
-    /// The rows to send again for these findings, by published table.
-    pub(super) fn scopes(&self, findings: &[Finding], keeps_removed: bool) -> BTreeMap<u32, Scope> {
-        let mut scopes = BTreeMap::new();
-        let history = self.baseline.history.as_deref();
-        if let Some(history) = history {
-            let joined = self.catalog.published().filter(|table| history.table(table.oid).is_none());
-            scopes.extend(joined.map(|table| (table.oid, Scope::New)));
-            for old in history.tables.iter().filter(|old| !old.is_published()) {
-                let is_stale = match self.catalog.table(old.oid) {
-                    Some(now) if now.published_as == old.published_as => self.has_moved(now),
-                    _ => !keeps_removed,
-                };
-                if old.is_unknown && !keeps_removed {
-                    // It may have been a partition of any table.
-                    let partitioned = self.catalog.published().filter(|table| table.is_partitioned);
-                    scopes.extend(partitioned.map(|table| (table.oid, Scope::Whole)));
-                } else if old.is_hidden() && is_stale {
-                    self.widen(&mut scopes, old.published_as, history.top_bound(old));
-                }
-            }
-        }
-        for finding in findings.iter().filter(|finding| finding.kind == Kind::Gap) {
-            match self.catalog.table(finding.oid) {
-                None if finding.oid == 0 => {
-                    scopes.extend(self.catalog.published().map(|table| (table.oid, Scope::Whole)));
-                }
-                None => {}
-                Some(table) if table.published_as == 0 => {
-                    self.catalog.storage_of(table.oid).for_each(|part| self.widen(&mut scopes, part.oid, None));
-                }
-                // Only a mirror can replace part of a table.
-                Some(table) => self.widen(&mut scopes, table.published_as, history.and(self.catalog.top_bound(table))),
-            }
-        }
-        scopes
-    }
-
-    /// Adds the partition with this bound, or else the whole table.
-    fn widen(&self, scopes: &mut BTreeMap<u32, Scope>, oid: u32, bound: Option<&str>) {
-        let Some(table) = self.catalog.table(oid).filter(|table| table.is_published()) else { return };
-        let bound = bound.filter(|bound| table.partition_column.is_some() && within(bound, "").is_some());
-        match (scopes.entry(oid).or_insert(Scope::Partitions(BTreeSet::new())), bound) {
-            (Scope::Partitions(bounds), Some(bound)) => drop(bounds.insert(bound.to_owned())),
-            (scope, _) => *scope = Scope::Whole,
+async fn any_holds(control: &Control, conditions: &[String]) -> Result<bool, Cause> {
+    for condition in conditions {
+        match control.is_true(condition).await {
+            Ok(true) => return Ok(true),
+            Err(error) if error.is_temporary() => return Err(error),
+            // The role may lack SELECT, or the table may be gone by now.
+            Ok(false) | Err(_) => {}
         }
     }
+    Ok(false)
 }

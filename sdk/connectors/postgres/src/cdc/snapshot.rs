@@ -162,7 +162,7 @@ impl Snapshot {
                 ..Migration::default()
             };
             if let Some(notes) = settings.mirror.get() {
-                notes.announce(&first, lsn).await?;
+                notes.record_pending(&first, lsn).await?;
             }
             let migration = settings.feeds_mirror().then(|| Arc::new(first));
             // A transaction can commit exactly at the consistent point, and must sort after the snapshot.

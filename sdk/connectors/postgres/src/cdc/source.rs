@@ -28,7 +28,7 @@ use super::{
     settings::Settings,
     slot,
     snapshot::{Initial, Snapshot},
-    span::Redo,
+    span::Reread,
     stream::Stream,
     takeover::{self, JobKey},
     task::Task,
@@ -326,12 +326,12 @@ impl CdcSource {
 
     /// Lets the next read replace a failed stream, or returns the error if the job must handle it.
     async fn recover(&mut self, stream: Box<Stream>, error: Cause) -> Result<Read<Change>, Cause> {
-        let redo = error.as_error().downcast_ref::<Redo>();
-        if let Some(Redo(doubts)) = redo {
-            self.memory.doubts.extend(doubts.clone());
+        let redo = error.as_error().downcast_ref::<Reread>();
+        if let Some(Reread(forced_copies)) = redo {
+            self.memory.forced_copies.extend(forced_copies.clone());
             // The job has to discard what it has read, and may not be the kind that restarts by itself.
             if let Some(notes) = self.settings.mirror.get().filter(|_| stream.is_inside) {
-                notes.request_copies(doubts).await?;
+                notes.request_copies(forced_copies).await?;
             }
         }
         // A successor may have ended the connection. The job must restart to check that, and not race it for the slot.

@@ -28,7 +28,7 @@ use super::{
     settings::Settings,
     slot::{self, Postponed, Slot},
     snapshot::Snapshot,
-    span::{Redo, Repair, Span},
+    span::{Reread, Span, SpanBuilder},
     takeover,
     task::Task,
     tracker::Tracker,
@@ -290,8 +290,8 @@ impl Stream {
         let deadline = Instant::now() + MAX_READ_TIME;
         let had_overlap = self.overlap.is_some();
         let is_postponed = memory.awaited_xid.is_some_and(|xid| !self.tracker.has_passed(xid));
-        let is_due = |request: &Request| !(is_postponed && request.is_verification());
-        let is_requested = !memory.doubts.is_empty() || memory.requests().iter().any(is_due);
+        let is_due = |request: &Request| !(is_postponed && request.is_verification);
+        let is_requested = !memory.forced_copies.is_empty() || memory.requests().iter().any(is_due);
         // The end of a span is delivered before anything else can fail.
         while !self.has_ended() && !self.is_spent {
             let continues = match self.decode_buffered(max_records, is_requested, memory.awaits_migration())? {
@@ -345,7 +345,7 @@ impl Stream {
         if !has_state(&error, &SqlState::UNDEFINED_OBJECT) {
             return Err(error);
         } else if self.settings.feeds_mirror() {
-            return Err(Redo::of(self.tracker.catalog().published().map(|table| table.oid), fact));
+            return Err(Reread::of(self.tracker.catalog().published().map(|table| table.oid), fact));
         }
         Ok(gap(format!("{fact}, and the slot cannot pass that: {error}. Check that this is the job's publication")))
     }
@@ -420,7 +420,7 @@ impl Stream {
                 return Ok(Some(Need::Reading { is_at_horizon: true }));
             }
             // This commit was flushed but not yet visible at the last reading, which may have missed its DDL.
-            Event::Begin(commit) if !self.tracker.covers(commit) && !span.is_some_and(|span| span.is_exact) => {
+            Event::Begin(commit) if !self.tracker.covers(commit) && !span.is_some_and(|span| span.ends_at_snapshot) => {
                 return Ok(Some(Need::Reading { is_at_horizon: false }));
             }
             Event::Begin(_) => self.is_in_transaction = true,
@@ -517,18 +517,19 @@ impl Stream {
     /// job must be able to commit meanwhile.
     fn prepare(&mut self, memory: &Memory) {
         let requests = memory.requests();
-        let can_wait =
-            !self.tracker.needs_span && memory.doubts.is_empty() && requests.iter().all(Request::is_verification);
+        let can_wait = !self.tracker.needs_span
+            && memory.forced_copies.is_empty()
+            && requests.iter().all(|request| request.is_verification);
         let attempts = memory.postponements.min(MAX_SNAPSHOT_WAIT_STEPS);
-        let repair = Repair {
+        let builder = SpanBuilder {
             max_wait: can_wait.then(|| SNAPSHOT_WAIT * (attempts + 1)),
             settings: self.settings.clone(),
             baseline: self.tracker.baseline.clone(),
             start: self.position.lsn,
-            doubts: memory.doubts.clone(),
+            forced_copies: memory.forced_copies.clone(),
             requests,
         };
-        self.stage = Stage::Preparing(Task::spawn(repair.prepare()));
+        self.stage = Stage::Preparing(Task::spawn(builder.build()));
     }
 
     fn enter(&mut self, span: Span, snapshot: Option<Box<Snapshot>>) {
@@ -580,7 +581,7 @@ impl Stream {
         self.tracker.leave()?;
         self.note_progress().await?;
         let Some(span) = self.span.take() else { return Ok(()) };
-        if span.is_exact {
+        if span.ends_at_snapshot {
             self.last_commit = (span.end(), None);
         }
         self.mark_boundary(span.end().max(self.position.lsn))?;

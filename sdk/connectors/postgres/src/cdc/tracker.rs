@@ -25,9 +25,9 @@ use super::{
     memory::Memory,
     publication::{Control, query_json},
     record::Commit,
-    review::{Baseline, Finding, Kind, Review},
+    review::{Baseline, Finding, Kind, NO_TABLE, Review},
     settings::Settings,
-    span::{self, Redo, Span},
+    span::{Reread, Span},
     tokens,
 };
 
@@ -192,17 +192,17 @@ impl Tracker {
             }
             let review =
                 Review { baseline: &self.baseline, catalog: &read.catalog, can_copy: self.settings.copies_tables };
-            let findings = span::findings(&self.control, &self.settings, &review).await?;
-            let (suspects, mut stops): (Vec<_>, Vec<_>) =
+            let findings = review.findings(&self.control, &self.settings).await?;
+            let (unexplained, mut stops): (Vec<_>, Vec<_>) =
                 findings.into_iter().partition(|finding| finding.kind == Kind::NewFile);
             // A rehearsal only looks for the change that `accept` must pass, and a copy needs no `accept`.
             stops.retain(|finding| finding.kind == Kind::Removed || !(self.settings.is_rehearsal && self.can_copy()));
-            if self.settings.copies_tables && stops.iter().any(|finding| finding.kind == Kind::Gap) {
+            if self.settings.copies_tables && stops.iter().any(|finding| finding.kind == Kind::Incomplete) {
                 self.needs_span = true;
                 return Ok(());
             }
             tokens::require_accepted(&self.settings, stops.iter())?;
-            self.baseline.known.follow(&read.catalog, &suspects.iter().map(|finding| finding.oid).collect());
+            self.baseline.known.follow(&read.catalog, &unexplained.iter().map(|finding| finding.oid).collect());
             self.is_dirty = true;
         }
         self.baseline.mark = Some(Mark::of(&read.catalog, &read.reading));
@@ -250,11 +250,11 @@ impl Tracker {
     /// Adopts the state at the end of a span, before any of its records is delivered.
     pub(super) fn enter(&mut self, span: &Span) {
         let catalog = &span.catalog;
-        self.baseline.known.follow(catalog, &span.suspects);
+        self.baseline.known.follow(catalog, &span.unexplained);
         if self.is_mirror() {
             for table in &catalog.tables {
                 let mut known = KnownTable::of(table);
-                if span.suspects.contains(&table.oid) && !span.is_copied(table.published_as) {
+                if span.unexplained.contains(&table.oid) && !span.is_copied(table.published_as) {
                     known.file = UNEXPLAINED;
                 }
                 self.baseline.known.tables.insert(table.oid, known);
@@ -290,7 +290,7 @@ impl Tracker {
     pub(super) async fn extend(&mut self) -> Result<(), Cause> {
         let reading = self.read().await?.reading;
         if reading.fingerprint != self.latest.reading.fingerprint {
-            return Err(Redo::of([0], "the source was altered again"));
+            return Err(Reread::of([NO_TABLE], "the source was altered again"));
         }
         self.latest.reading = Reading { flushed: self.horizon(), ..reading };
         Ok(())
@@ -322,7 +322,7 @@ impl Tracker {
         Ok(())
     }
 
-    /// Fails for an unexplained file: with a `Redo` if the job can copy the table, or else until it is accepted.
+    /// Fails for an unexplained file: with a `Reread` if the job can copy the table, or else until it is accepted.
     fn require_explained(&self, tables: &[&Table]) -> Result<(), Cause> {
         if self.settings.is_rehearsal && self.can_copy() {
             return Ok(());
@@ -330,8 +330,8 @@ impl Tracker {
         let unexplained = tables.iter().filter(|table| self.baseline.known.has_unexplained_file(table.oid));
         let findings: Vec<_> = unexplained.map(|table| Finding::new_file(table)).collect();
         if !findings.is_empty() && self.can_copy() {
-            let doubts = findings.into_iter().map(|finding| (finding.oid, finding.text)).collect();
-            return Err(Cause::temporary(Redo(doubts)));
+            let forced_copies = findings.into_iter().map(|finding| (finding.oid, finding.text)).collect();
+            return Err(Cause::temporary(Reread(forced_copies)));
         }
         tokens::require_accepted(&self.settings, findings.iter())
     }
@@ -384,7 +384,7 @@ impl Tracker {
         let old = start.history.as_ref().and_then(|history| history.table(table.oid)).unwrap_or(table);
         let Some((layout, converted)) = Layout::of(relation, old, table, &catalog, start.mark.as_ref()) else {
             let reason = format!("the stream has rows of table {table} with columns or a key that it no longer has");
-            return Err(Redo::of([table.oid], &reason));
+            return Err(Reread::of([table.oid], &reason));
         };
         let migration = span.and_then(|span| span.migration.clone());
         let table = Arc::new(TableSchema { migration, ..self.control.describe(&converted, &catalog).await? });
@@ -401,8 +401,8 @@ impl Tracker {
         if !self.is_mirror() || is_kept || tables.any(|table| table.published_as == root) {
             return Ok(());
         }
-        let doubted: BTreeSet<_> = [root, partition].into_iter().filter(|oid| !is_copied(*oid)).collect();
-        if doubted.is_empty() { Ok(()) } else { Err(Redo::of(doubted, "a partition was attached and removed again")) }
+        let copies: BTreeSet<_> = [root, partition].into_iter().filter(|oid| !is_copied(*oid)).collect();
+        if copies.is_empty() { Ok(()) } else { Err(Reread::of(copies, "a partition was attached and removed again")) }
     }
 
     pub(super) fn note_truncation(&mut self, oid: u32, xid: Option<u32>) {

@@ -61,7 +61,7 @@ pub(super) async fn commit(
         // The server returns this error whether the transaction was committed, rolled back, lost or never prepared.
         // Only the commit marker distinguishes them.
         Err(failure) if failure.is(&SqlState::UNDEFINED_OBJECT) => {
-            if markers::is_there(session, settings, txn).await? {
+            if markers::exists(session, settings, txn).await? {
                 return Ok(Committed::Already);
             }
             let marker = settings.own("marker");

@@ -15,9 +15,9 @@ use super::{
     control, direct,
     fence::Owners,
     handle::{Method, PostgresHandle, Staging},
-    identity, ledger,
-    markers::{self, Pruner},
+    identity, ledger, markers,
     pool::Pool,
+    pruning::Pruner,
     seen::SeenCommits,
 };
 use crate::database::Session;
@@ -118,7 +118,7 @@ impl SinkCommitter for PostgresCommitter {
         let mut lease = self.lease().await?;
         for earlier in lease.seen().unconfirmed(&txn.client) {
             let earlier = TxnContext::new(txn.client.clone(), earlier, txn.epoch);
-            markers::verify_seen(lease.session(), settings, &earlier).await?;
+            markers::require_seen(lease.session(), settings, &earlier).await?;
         }
         lease.seen().confirm(&txn.client);
         let committed = match handle.method {
@@ -130,7 +130,7 @@ impl SinkCommitter for PostgresCommitter {
         // old, so it must not count as the client's latest commit, which is what `published` adds to `found`.
         if committed == Committed::Now || handle.is_direct() {
             lease.seen().published(&txn.client, txn.txn_id);
-            lease.state.pruner.committed(&lease.connected.session, settings, txn).await;
+            lease.state.pruner.after_commit(&lease.connected.session, settings, txn).await;
         } else {
             lease.seen().found(&txn.client, txn.txn_id);
         }
@@ -153,7 +153,7 @@ impl SinkCommitter for PostgresCommitter {
         // Without a handle the staging method is unknown, so both are tried.
         commit::abort(&lease.connected, settings, txn).await?;
         ledger::abort(lease.session(), settings, txn).await?;
-        if markers::is_there(lease.session(), settings, txn).await? {
+        if markers::exists(lease.session(), settings, txn).await? {
             let marker = settings.own("marker");
             return Err(SinkError::rejected(format!(
                 "{} of {} was aborted, but its marker in {marker} shows that it was committed outside the job. \
@@ -205,14 +205,14 @@ impl SinkCommitter for PostgresCommitter {
             return Ok(());
         }
         let mut lease = self.lease().await?;
-        let marker = markers::verify(lease.session(), settings, txn).await?;
+        let marker = markers::require_this_or_newer(lease.session(), settings, txn).await?;
         // The tables that had rows at that commit, and have since been dropped, renamed or hidden in the search path.
-        let displaced = identity::displaced_since(&lease.connected, settings, txn).await?;
+        let replaced = identity::replaced_since(&lease.connected, settings, txn).await?;
         // `marker` is a newer transaction if this one's was pruned. A later connection must still have it.
         lease.seen().found(&txn.client, marker);
         lease.release();
         // A job drops the handle to waive this check: an operator has accepted a loss, or the output has moved.
-        if handle.is_some() { identity::check(displaced, settings, txn).await } else { Ok(()) }
+        if handle.is_some() { identity::check(replaced, settings, txn).await } else { Ok(()) }
     }
 
     /// # Errors

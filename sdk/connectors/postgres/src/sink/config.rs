@@ -19,7 +19,7 @@ use super::{
     handle::Staging,
     keyed::{Contention, Dropped},
     names::SinkId,
-    replaced::Displaced,
+    replaced::ReplacedTable,
     table::Table,
 };
 use crate::database::{Database, qualified};
@@ -71,7 +71,7 @@ pub(super) trait MirrorHooks: Send + Sync {
     async fn check_target(&self, settings: &Settings) -> Result<(), SinkError>;
 
     /// Keeps only the tables whose replacement has lost rows.
-    async fn keep_losses(&self, displaced: &mut Vec<Displaced>, settings: &Settings) -> Result<(), SinkError>;
+    async fn retain_lost(&self, replaced: &mut Vec<ReplacedTable>, settings: &Settings) -> Result<(), SinkError>;
 }
 
 type Watch = Arc<dyn Fn(PostgresStep) + Send + Sync>;

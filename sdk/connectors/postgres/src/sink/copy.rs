@@ -200,6 +200,11 @@ impl Line {
         })
     }
 
+    pub(super) async fn send_and_finish(&mut self, copy: &str, rows: Bytes) -> Result<u64, Failure> {
+        self.send(copy, rows).await?;
+        self.finish().await
+    }
+
     async fn start(&mut self, copy: &str) -> Result<Pin<Box<CopyInSink<Bytes>>>, Failure> {
         let session = &self.connected.session;
         let started = async {

@@ -9,7 +9,7 @@ use super::{
     connect::Connected,
     fence,
     identity::FilledTables,
-    markers, record,
+    markers, pruning, record,
     table::Table,
 };
 use crate::database::{Failure, Session, literal};
@@ -47,7 +47,7 @@ pub(super) async fn mark<E: From<Failure>>(
     settings.step(PostgresStep::Prepare);
     let (checked, marked, recorded) = join3(
         connected.session.run("check deferred constraints", "SET CONSTRAINTS ALL IMMEDIATE"),
-        markers::try_write(&connected.session, settings, txn),
+        markers::write_if_absent(&connected.session, settings, txn),
         OptionFuture::from(filled.map(|filled| filled.record(connected, settings, txn))),
     )
     .await;
@@ -74,8 +74,8 @@ pub(super) fn not_marked(txn: &TxnContext) -> SinkError {
 
 /// Finds the marker of a transaction that the job has decided.
 pub(super) async fn confirm(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<Committed, SinkError> {
-    let is_there = markers::is_there(session, settings, txn).await?;
-    if is_there { Ok(Committed::Already) } else { Err(markers::missing_commit(settings, txn)) }
+    let is_marked = markers::exists(session, settings, txn).await?;
+    if is_marked { Ok(Committed::Already) } else { Err(markers::missing_commit(settings, txn)) }
 }
 
 /// Ends the transaction if it is still open, and returns its outcome. `written_in` is the `origin` in its handle.
@@ -89,7 +89,7 @@ pub(super) async fn settle(
     let TxnContext { client, txn_id, .. } = txn;
     if origin(connected, settings).await? != written_in {
         // A copy of the marker still proves the commit, but its absence here proves nothing.
-        if markers::is_there(session, settings, txn).await? {
+        if markers::exists(session, settings, txn).await? {
             return Ok(Outcome::Committed);
         }
         return Err(SinkError::unusable(format!(
@@ -103,13 +103,13 @@ pub(super) async fn settle(
     fence::await_own(session, settings, txn).await?;
     fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
     // The unique key waits for a transaction that holds this marker. A SELECT would miss it.
-    if !markers::try_write(session, settings, txn).await? {
+    if !markers::write_if_absent(session, settings, txn).await? {
         // A session that was ended while it waited for a synchronous standby leaves its commit unreplicated.
-        markers::touch(session, settings, txn).await?;
+        markers::rewrite(session, settings, txn).await?;
         session.end("confirm the commit", "COMMIT").await?;
         return Ok(Outcome::Committed);
     }
-    let may_be_pruned = markers::may_be_pruned(session, settings, txn).await?;
+    let may_be_pruned = pruning::may_be_pruned(session, settings, txn).await?;
     session.end("roll back the trial marker", "ROLLBACK").await?;
     if may_be_pruned {
         return Err(SinkError::unusable(format!(

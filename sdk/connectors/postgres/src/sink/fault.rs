@@ -1,4 +1,8 @@
-//! Whether a row or its table is to blame for an error. A bad row can become a dead letter; a bad table stops the job.
+//! Decides whether a server error is the fault of a row or of its table.
+//!
+//! The writer calls this for each failed write. The result is the error's scope: `Record` or `Reference` lets the row
+//! become a dead letter, and `Sink` stops the job. An error is *ambiguous* if it could be either, as when a trigger
+//! raises it. It then counts as the row's only if the table accepts another row of the same transaction.
 
 use ratified_runtime::{ErrorScope, SinkError, spi::Certainty};
 use tokio_postgres::error::{DbError, SqlState};
@@ -17,9 +21,8 @@ pub(super) type Classify = fn(Failure, &Target, &Settings) -> Fault;
 #[derive(Debug)]
 pub(super) struct Fault {
     pub(super) error: SinkError,
-    /// The error may be the row's or the table's, as when a trigger raises it. It counts as the row's only if these
-    /// targets, given by index, accept other rows of the same transaction.
-    pub(super) doubted_tables: Vec<usize>,
+    /// For an ambiguous error, the indexes of the targets that must accept another row.
+    pub(super) ambiguous_targets: Vec<usize>,
     /// The row of the COPY statement, from 0.
     pub(super) row: Option<usize>,
     /// The column that rejected a value, and may reject all of them.
@@ -44,11 +47,11 @@ impl From<Failure> for Fault {
 
 impl Fault {
     fn new(error: SinkError) -> Self {
-        Self { error, doubted_tables: Vec::new(), row: None, column: None, is_repeatable: false, violated_key: None }
+        Self { error, ambiguous_targets: Vec::new(), row: None, column: None, is_repeatable: false, violated_key: None }
     }
 
-    pub(super) fn doubtful(error: SinkError, table: usize) -> Self {
-        Self { doubted_tables: vec![table], ..Self::new(error) }
+    pub(super) fn ambiguous(error: SinkError, table: usize) -> Self {
+        Self { ambiguous_targets: vec![table], ..Self::new(error) }
     }
 
     pub(super) fn at_record(self, index: usize) -> Self {
@@ -61,22 +64,22 @@ impl Fault {
         let mut targets: Vec<_> = targets.into_iter().collect();
         let scope = scope_of(error, &targets);
         let row = copy_line(error).and_then(|(line, _)| line.checked_sub(1));
-        let error = SinkError::from(failure).with_scope(scope.unwrap_or(ErrorScope::Record));
-        if scope.is_some() {
-            return Self { row, ..Self::new(error) };
+        if scope != ErrorScope::Unknown {
+            return Self { row, ..Self::new(SinkError::from(failure).with_scope(scope)) };
         }
-        // A trigger is the likeliest source of an error that does not show its scope.
+        let error = SinkError::from(failure).with_scope(ErrorScope::Record);
+        // A trigger is the likeliest source of an ambiguous error.
         if targets.iter().any(|target| target.behaviour.has_triggers) {
             targets.retain(|target| target.behaviour.has_triggers);
         }
-        Self { row, doubted_tables: targets.iter().map(|target| target.index).collect(), ..Self::new(error) }
+        Self { row, ambiguous_targets: targets.iter().map(|target| target.index).collect(), ..Self::new(error) }
     }
 
     pub(super) fn of_target(failure: Failure, target: &Target, _: &Settings) -> Self {
         Self::of(failure, [target])
     }
 
-    /// Like [`of`](Self::of), for an error that may become a dead letter.
+    /// Like [`of`](Self::of), but also finds the column or key, and words the message for a dead letter.
     pub(super) fn of_row(failure: Failure, target: &Target, settings: &Settings) -> Self {
         let Some(error) = rejection(&failure) else { return failure.into() };
         let (line, rest) = copy_line(error).unwrap_or_default();
@@ -97,7 +100,7 @@ impl Fault {
         let violated_key =
             if *code == SqlState::UNIQUE_VIOLATION { constraint(error).map(str::to_owned) } else { None };
         let fault = Self::of(failure, [target]);
-        let is_repeatable = is_of_the_values && fault.doubted_tables.is_empty() && !target.behaviour.has_triggers;
+        let is_repeatable = is_of_the_values && fault.ambiguous_targets.is_empty() && !target.behaviour.has_triggers;
         let error = SinkError::rejected(message).with_scope(fault.error.scope());
         Self { error, column: column.cloned(), is_repeatable, violated_key, ..fault }
     }
@@ -112,11 +115,26 @@ impl Fault {
              allow_skipped_rows(true)",
             target.table
         );
-        match target.behaviour.may_route {
+        Err(if target.behaviour.may_route {
             // The row may be stored elsewhere, so it is not a dead letter.
-            true => Err(SinkError::unusable(message).into()),
-            false if target.behaviour.skips_on_content => Err(SinkError::invalid_record(message).into()),
-            false => Err(Self::doubtful(SinkError::invalid_record(message), target.index)),
+            SinkError::unusable(message).into()
+        } else if target.behaviour.skips_on_content {
+            SinkError::invalid_record(message).into()
+        } else {
+            Self::ambiguous(SinkError::invalid_record(message), target.index)
+        })
+    }
+
+    /// The error to report once this fault has rolled the database transaction back.
+    pub(super) fn after_rollback(self) -> SinkError {
+        match self.error {
+            // The database transaction is gone, so repeating this call alone cannot help.
+            SinkError::Retry { after, cause, .. } => {
+                SinkError::Retry { after, certainty: Certainty::Indeterminate, cause }
+            }
+            // No later row can show that the table accepts rows, so an ambiguous error counts as the table's.
+            error if !self.ambiguous_targets.is_empty() => error.with_scope(ErrorScope::Sink),
+            error => error,
         }
     }
 }
@@ -126,45 +144,59 @@ fn rejection(failure: &Failure) -> Option<&DbError> {
     if failure.certainty().is_none() { failure.db_error() } else { None }
 }
 
-/// `None` if the error alone does not show whether the row or the table is wrong.
-fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
-    let code = error.code();
-    let is_about_data = code.code().starts_with(DATA_CLASS) || code.code().starts_with(CONSTRAINT_CLASS);
-    let named = targets.iter().filter(|target| is_about(error, target));
-    // A table has further targets for deletes and for partial rows.
-    let owner = named.max_by_key(|target| target.filled.len());
-    let is_in_value = copy_line(error).is_some_and(|(_, rest)| rest.starts_with(", column "));
-    let runs_code = targets.iter().any(|target| target.behaviour.has_triggers || target.behaviour.has_defaults);
-    let is_keyed = targets.iter().any(|target| target.keyed.is_some());
+fn is_about_data(error: &DbError) -> bool {
+    [DATA_CLASS, CONSTRAINT_CLASS].iter().any(|class| error.code().code().starts_with(class))
+}
+
+/// `Unknown` means that the error is ambiguous.
+fn scope_of(error: &DbError, targets: &[&Target]) -> ErrorScope {
     let is_raised = error.routine() == Some("exec_stmt_raise");
+    if is_raised && (is_about_data(error) || is_validation(error, targets)) {
+        return ErrorScope::Record;
+    }
+    let is_keyed = targets.iter().any(|target| target.keyed.is_some());
     let is_in_function = error.where_().is_some_and(|context| context.contains("PL/pgSQL"));
-    let is_too_large = *code == SqlState::PROGRAM_LIMIT_EXCEEDED;
-    let may_be_of_a_child =
-        chunk(error).is_some() || targets.iter().any(|target| !target.behaviour.children.is_empty());
-    let is_of_another_table = owner.is_none() && error.table().is_some() && !may_be_of_a_child;
-    match *code {
-        _ if is_raised && (is_about_data || is_validation(error, targets)) => Some(ErrorScope::Record),
+    match *error.code() {
         // An update or delete of a row that another table refers to.
         SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION if is_keyed && !is_in_function => {
-            Some(ErrorScope::Record)
+            return ErrorScope::Record;
         }
-        SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED => Some(ErrorScope::Sink),
+        SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED => return ErrorScope::Sink,
         // A missing partition is a check violation without a constraint.
-        SqlState::CHECK_VIOLATION if error.constraint().is_none() => Some(ErrorScope::Sink),
-        _ if owner.is_some() && (is_about_data || is_too_large) => scope_of_constraint(error, owner?),
-        // A trigger failed to write to another table, such as an audit log whose sequence trails its rows.
-        SqlState::NOT_NULL_VIOLATION | SqlState::UNIQUE_VIOLATION if is_of_another_table => Some(ErrorScope::Sink),
+        SqlState::CHECK_VIOLATION if error.constraint().is_none() => return ErrorScope::Sink,
+        _ => {}
+    }
+    // A table has further targets for deletes and for partial rows. The one with the most columns stands for it.
+    let named = targets.iter().filter(|target| is_about(error, target)).max_by_key(|target| target.filled.len());
+    let is_too_large = *error.code() == SqlState::PROGRAM_LIMIT_EXCEEDED;
+    match named {
+        Some(target) if is_about_data(error) || is_too_large => scope_of_constraint(error, target),
+        None if is_failed_side_write(error, targets) => ErrorScope::Sink,
+        _ if is_invalid_value(error, targets) => ErrorScope::Record,
+        _ if is_about_data(error) || is_too_large => ErrorScope::Unknown,
+        _ if error.code().code().starts_with(PLPGSQL_CLASS) => ErrorScope::Unknown,
+        _ => ErrorScope::Sink,
+    }
+}
+
+/// Whether a trigger failed to write to a table that is no target, such as an audit log whose sequence trails its rows.
+fn is_failed_side_write(error: &DbError, targets: &[&Target]) -> bool {
+    let may_be_of_child = chunk(error).is_some() || targets.iter().any(|target| !target.behaviour.children.is_empty());
+    let is_violation = matches!(*error.code(), SqlState::NOT_NULL_VIOLATION | SqlState::UNIQUE_VIOLATION);
+    is_violation && error.table().is_some() && !may_be_of_child
+}
+
+/// Whether the error must come from a value that the sink has sent, and not from a trigger or a default.
+fn is_invalid_value(error: &DbError, targets: &[&Target]) -> bool {
+    let names_column = copy_line(error).is_some_and(|(_, rest)| rest.starts_with(", column "));
+    // A keyed statement casts its values, and a failed cast names no column. A trial repeats the rows through COPY.
+    let is_failed_cast = error.where_().is_none() && targets.iter().any(|target| target.keyed.is_some());
+    let runs_code = targets.iter().any(|target| target.behaviour.has_triggers || target.behaviour.has_defaults);
+    match *error.code() {
         // Some types report bad input as a syntax error or an exceeded limit.
-        SqlState::SYNTAX_ERROR | SqlState::PROGRAM_LIMIT_EXCEEDED | SqlState::STATEMENT_TOO_COMPLEX if is_in_value => {
-            Some(ErrorScope::Record)
-        }
-        // A failed cast does not name its column. A trial repeats the rows through COPY, which does.
-        _ if is_keyed && error.where_().is_none() && (is_about_data || *code == SqlState::SYNTAX_ERROR) => {
-            Some(ErrorScope::Record)
-        }
-        _ if is_about_data && (is_in_value || !runs_code) => Some(ErrorScope::Record),
-        _ if is_about_data || is_too_large || code.code().starts_with(PLPGSQL_CLASS) => None,
-        _ => Some(ErrorScope::Sink),
+        SqlState::SYNTAX_ERROR => names_column || is_failed_cast,
+        SqlState::PROGRAM_LIMIT_EXCEEDED | SqlState::STATEMENT_TOO_COMPLEX => names_column,
+        _ => is_about_data(error) && (names_column || is_failed_cast || !runs_code),
     }
 }
 
@@ -177,6 +209,7 @@ fn is_about(error: &DbError, target: &Target) -> bool {
     !target.behaviour.has_triggers || target.behaviour.children.iter().any(is_sibling)
 }
 
+/// The TimescaleDB chunk that the error names, if any.
 fn chunk(error: &DbError) -> Option<&str> {
     error.table().filter(|table| hypertable::is_chunk(error.schema().unwrap_or_default(), table))
 }
@@ -195,16 +228,16 @@ fn is_validation(error: &DbError, targets: &[&Target]) -> bool {
         && matches!(targets, [target] if target.behaviour.raises_on_content)
 }
 
-fn scope_of_constraint(error: &DbError, target: &Target) -> Option<ErrorScope> {
+fn scope_of_constraint(error: &DbError, target: &Target) -> ErrorScope {
     let is_among = |name: &str, names: &[String]| names.iter().any(|other| other == name);
     let is_unrelated = constraint(error).is_some_and(|name| is_among(name, &target.behaviour.unrelated_constraints));
     match *error.code() {
-        // A trigger or a generation expression may derive the column from the record.
-        _ if error.column().is_some_and(|column| !is_among(column, &target.filled)) => None,
-        _ if is_unrelated && target.behaviour.has_triggers => None,
-        _ if is_unrelated => Some(ErrorScope::Sink),
-        SqlState::FOREIGN_KEY_VIOLATION => Some(ErrorScope::Reference),
-        _ => Some(ErrorScope::Record),
+        // The record does not fill the columns, but a trigger or a generation expression may derive them from it.
+        _ if error.column().is_some_and(|column| !is_among(column, &target.filled)) => ErrorScope::Unknown,
+        _ if is_unrelated && target.behaviour.has_triggers => ErrorScope::Unknown,
+        _ if is_unrelated => ErrorScope::Sink,
+        SqlState::FOREIGN_KEY_VIOLATION => ErrorScope::Reference,
+        _ => ErrorScope::Record,
     }
 }
 
@@ -214,15 +247,4 @@ fn copy_line(error: &DbError) -> Option<(usize, &str)> {
     let (_, rest) = error.where_()?.lines().find(|line| line.starts_with("COPY "))?.split_once(", line ")?;
     let (digits, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
     Some((digits.parse().ok()?, rest))
-}
-
-/// The error to report for a fault that has rolled the database transaction back.
-pub(super) fn ends_the_transaction(fault: Fault) -> SinkError {
-    match fault.error {
-        // The database transaction is gone, so repeating this call alone cannot help.
-        SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },
-        // No later row can show that a doubted table accepts rows, so the table is blamed.
-        error if !fault.doubted_tables.is_empty() => error.with_scope(ErrorScope::Sink),
-        error => error,
-    }
 }

@@ -1,4 +1,4 @@
-//! Notices that a table with rows was displaced: recreated, swapped by a rename, or hidden in the search path.
+//! Notices that a table with rows was replaced: recreated, swapped by a rename, or hidden in the search path.
 //!
 //! A transaction records the OIDs of those tables whenever they differ from the last record. A dump and restore changes
 //! the OIDs but keeps the rows, so a record counts only in the cluster, database and control table that it was written
@@ -13,12 +13,12 @@ use std::collections::BTreeSet;
 use ratified_runtime::{Cause, ClientName, SinkError, TxnContext, spi::CauseExt as _};
 use tokio_postgres::types::Type;
 
-pub(super) use super::replaced::Displaced;
 use super::{
     config::Settings,
     connect::Connected,
     control::or_empty,
     notes::{Kind, NOT_STAGED},
+    replaced::ReplacedTable,
     targets::Target,
 };
 use crate::database::{Failure, Session, TypedValues, literal, value_at};
@@ -121,7 +121,7 @@ impl IntactTables {
 
     /// Removes the tables that the open transaction has since dropped or renamed from the records. A migration without
     /// rows is no commit of the job, so it writes no record of its own.
-    pub(super) async fn forget_displaced(mut self, session: &Session, settings: &Settings) -> Result<(), Failure> {
+    pub(super) async fn forget_replaced(mut self, session: &Session, settings: &Settings) -> Result<(), Failure> {
         let present = BTreeSet::from_iter(Self::read(session, settings).await?.0);
         self.0.retain(|oid| !present.contains(oid));
         if self.0.is_empty() {
@@ -158,13 +158,13 @@ fn last_record(settings: &Settings) -> String {
 }
 
 /// The tables in the record of this transaction that their names no longer refer to.
-pub(super) async fn displaced_since(
+pub(super) async fn replaced_since(
     connected: &Connected,
     settings: &Settings,
     txn: &TxnContext,
-) -> Result<Vec<Displaced>, Failure> {
+) -> Result<Vec<ReplacedTable>, Failure> {
     // `present` looks each recorded OID up by index. A table is returned if that OID no longer has its name, or if the
-    // program names it without a schema ($3) and the search path finds another. The columns are those of `Displaced`.
+    // program names it without a schema ($3) and the search path finds another. Each row is a `ReplacedTable`.
     let sql = format!(
         "WITH stored AS MATERIALIZED (SELECT parts::jsonb AS note {}) SELECT t.schema, t.name, nspname::text, \
          relname::text, (SELECT n.nspname::text FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
@@ -184,30 +184,30 @@ pub(super) async fn displaced_since(
     let unqualified: Vec<&str> = unqualified.map(|table| table.name.as_str()).collect();
     let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&id, Type::UUID), (&unqualified, Type::TEXT_ARRAY)];
     let rows = connected.session.query_typed(doing, &sql, values).await;
-    or_empty(rows)?.iter().map(|row| Displaced::of(row).map_err(|error| Failure::new(doing, error))).collect()
+    or_empty(rows)?.iter().map(|row| ReplacedTable::of(row).map_err(|error| Failure::new(doing, error))).collect()
 }
 
-/// Fails if the program still writes to the name of a displaced table, whose successor lacks the earlier rows.
+/// Fails if the program still writes to the name of a replaced table, whose successor lacks the earlier rows.
 pub(super) async fn check(
-    mut displaced: Vec<Displaced>,
+    mut replaced: Vec<ReplacedTable>,
     settings: &Settings,
     txn: &TxnContext,
 ) -> Result<(), SinkError> {
     match &settings.mirrored {
-        Some(mirror) if !displaced.is_empty() => mirror.keep_losses(&mut displaced, settings).await?,
-        _ => displaced.retain(|old| old.diverts_rows(&settings.tables)),
+        Some(mirror) if !replaced.is_empty() => mirror.retain_lost(&mut replaced, settings).await?,
+        _ => replaced.retain(|old| old.diverts_rows(&settings.tables)),
     }
-    if displaced.is_empty() {
+    if replaced.is_empty() {
         return Ok(());
     }
     let remedy = if settings.is_mirror() {
         ". To copy it again, use pg-mirror's copy command or MirrorSink::copy_again"
-    } else if displaced.iter().any(|old| old.hidden_by.is_some()) {
+    } else if replaced.iter().any(|old| old.hidden_by.is_some()) {
         ". To continue in the original table, specify its schema in the job"
     } else {
         ""
     };
-    let fact = displaced.iter().map(Displaced::describe).collect::<Vec<_>>().join(" and ");
+    let fact = replaced.iter().map(ReplacedTable::describe).collect::<Vec<_>>().join(" and ");
     let TxnContext { txn_id, client, .. } = txn;
     let text = format!("{fact} after commit {txn_id} of {client}, so the destination lacks the rows up to that commit");
     Err(SinkError::Rejected(Cause::lost(text + remedy).with_summary(fact + remedy)))

@@ -101,7 +101,7 @@ pub(super) async fn commit(session: &Session, settings: &Settings, txn: &TxnCont
     settings.step(PostgresStep::Commit);
     fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
     // The marker's unique key waits for a concurrent committer, so only one of them moves the rows.
-    let is_new = match markers::try_write(session, settings, txn).await {
+    let is_new = match markers::write_if_absent(session, settings, txn).await {
         Err(failure) if control::is_missing(&failure) => return Err(lost(settings, txn)),
         written => written?,
     };

@@ -19,8 +19,8 @@ use super::{
     direct, fence,
     handle::Staging,
     ledger,
-    markers::Pruner,
     pool::Pool,
+    pruning::Pruner,
     stall::StallWatch,
 };
 use crate::database::Failure;
@@ -123,7 +123,7 @@ impl Lines {
         self.settings.stall_extension_ms.store(0, Relaxed);
         // With a commit record, the committer returns early and prunes nothing.
         if txn.record.is_some() {
-            self.pruner.committed(line.session(), &self.settings, txn).await;
+            self.pruner.after_commit(line.session(), &self.settings, txn).await;
         }
         self.release(line);
         Ok(())

@@ -40,6 +40,7 @@ mod new_columns;
 mod notes;
 mod order;
 mod pool;
+mod pruning;
 mod record;
 mod replaced;
 mod row;
@@ -289,21 +290,5 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
 impl<R: Send + 'static> SinkRecordHooks<R> for PostgresSink<R> {
     fn record_size(&self, record: &R) -> Option<RecordSize> {
         self.mapping.batches.as_ref().map(|batches| (batches.size)(record))
-    }
-}
-
-#[cfg(feature = "cdc")]
-#[async_trait]
-impl config::MirrorHooks for mirror::Mirrored {
-    fn notes_key(&self, settings: &Settings) -> String {
-        self.key(settings)
-    }
-
-    async fn check_target(&self, settings: &Settings) -> Result<(), SinkError> {
-        mirror::check_target(settings, self).await
-    }
-
-    async fn keep_losses(&self, tables: &mut Vec<replaced::Displaced>, settings: &Settings) -> Result<(), SinkError> {
-        mirror::keep_losses(tables, settings, self).await
     }
 }

@@ -11,7 +11,7 @@ use super::{
     config::Settings,
     connect::{COMMITTER, connect},
     encode::Problem,
-    fault::ends_the_transaction,
+    fault::Fault,
     table::MAX_COLUMNS,
 };
 use crate::database::{checked_name, identifier};
@@ -96,7 +96,7 @@ impl NewFields {
     async fn alter(&self, settings: &Settings, index: usize) -> Result<String, SinkError> {
         let table = settings.tables.get(index).ok_or_else(|| SinkError::unusable("the sink has no table"))?;
         // The rows are already rolled back, so repeating only the current call cannot help.
-        let must_abort = |error: SinkError| ends_the_transaction(error.into());
+        let must_abort = |error: SinkError| Fault::from(error).after_rollback();
         let session = connect(settings, COMMITTER).await.map_err(must_abort)?.session;
         let existing = Column::read_all(&session, table).await.map_err(must_abort)?;
         // `IF NOT EXISTS` alone would take the lock even after another worker has added the column.

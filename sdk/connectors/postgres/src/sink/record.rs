@@ -75,7 +75,7 @@ pub(super) async fn check_tables(
 ) -> Result<(), SinkError> {
     let Some(previous) = txn.record.as_ref().and_then(|record| record.predecessor()) else { return Ok(()) };
     let previous = TxnContext::new(txn.client.clone(), previous, txn.epoch);
-    identity::check(identity::displaced_since(connected, settings, &previous).await?, settings, &previous).await
+    identity::check(identity::replaced_since(connected, settings, &previous).await?, settings, &previous).await
 }
 
 /// Applies the record's changes, if the transaction has one.

@@ -6,7 +6,7 @@ use super::table::Table;
 
 /// A recorded table that its name no longer refers to.
 #[derive(Debug)]
-pub(super) struct Displaced {
+pub(super) struct ReplacedTable {
     pub(super) schema: String,
     pub(super) name: String,
     /// Its present schema and name, unless it was dropped.
@@ -15,7 +15,7 @@ pub(super) struct Displaced {
     pub(super) hidden_by: Option<String>,
 }
 
-impl Displaced {
+impl ReplacedTable {
     pub(super) fn of(row: &Row) -> Result<Self, tokio_postgres::Error> {
         let renamed_to = row.try_get::<_, Option<String>>(2)?.zip(row.try_get(3)?);
         Ok(Self { schema: row.try_get(0)?, name: row.try_get(1)?, renamed_to, hidden_by: row.try_get(4)? })

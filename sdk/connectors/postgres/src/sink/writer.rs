@@ -10,7 +10,6 @@ use ratified_runtime::{
 };
 use tokio::time::Instant;
 
-pub(super) use super::fault::ends_the_transaction;
 use super::{
     catalog::Fingerprint,
     config::{PostgresStep, Settings},
@@ -189,8 +188,7 @@ impl<R: Send + 'static> WriterRecordHooks for PostgresWriter<R> {
         let open = self.current.take_open(txn)?;
         let mut open = self.started(open, txn, handle).await?;
         let tried = open.try_write(&mut self.encoder, records).await;
-        let tried = self.store_stage(Stage::Open(Some(open)), tried)?;
-        Ok(self.count_accepted(tried))
+        self.store_stage(Stage::Open(Some(open)), tried).map(|tried| self.count_accepted(tried))
     }
 
     async fn try_write_except(
@@ -203,8 +201,7 @@ impl<R: Send + 'static> WriterRecordHooks for PostgresWriter<R> {
         let open = self.current.take_open(txn)?;
         let mut open = self.started(open, txn, handle).await?;
         let tried = open.try_write_except(&mut self.encoder, records, rejected).await;
-        let tried = self.store_stage(Stage::Open(Some(open)), tried)?;
-        Ok(self.count_accepted(tried))
+        self.store_stage(Stage::Open(Some(open)), tried).map(|tried| self.count_accepted(tried))
     }
 
     async fn undo_write(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
@@ -399,7 +396,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
 
     /// Makes `stage` the state of the transaction if the call has succeeded, and otherwise its error.
     fn store_stage<T>(&mut self, stage: Stage<Open, u64>, result: Result<T, Fault>) -> Result<T, SinkError> {
-        let result = result.map_err(ends_the_transaction);
+        let result = result.map_err(Fault::after_rollback);
         self.current.put(result.as_ref().map(|_| stage).map_err(Clone::clone))?;
         result
     }

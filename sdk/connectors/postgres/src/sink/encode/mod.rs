@@ -250,7 +250,7 @@ impl<R: 'static> Encoder<R> {
         fill(&mut row).map_err(|cause| SinkError::invalid_record(format!("a row for {table}: {cause}")))?;
         row.end(table.columns.len()).map_err(|why| {
             let error = SinkError::invalid_record(format!("a row for {table}: {why}"));
-            if matches!(why, RowError::Width { .. }) { Fault::doubtful(error, index) } else { error.into() }
+            if matches!(why, RowError::Width { .. }) { Fault::ambiguous(error, index) } else { error.into() }
         })
     }
 

@@ -7,12 +7,12 @@ use tokio_postgres::{Row, error::SqlState, types::FromSqlOwned};
 
 use super::{
     Comparison, MirrorSink, Verification,
-    jobs::carry_jobs,
-    settings::{connect_aside, target_error},
+    jobs::move_jobs,
+    settings::{connect_separately, target_error},
 };
 use crate::{
     cdc::{Published, catalog::Catalog},
-    database::{Failure, Session, literal},
+    database::{Failure, Session, literal, value_at},
 };
 
 /// The schemas that have some of tables `$1`, or no table at all.
@@ -116,22 +116,22 @@ impl MirrorSink {
                 "table {table} of the source was written during the cutover; stop all writes, and repeat it"
             )));
         }
-        let target = connect_aside(&self.settings().map_err(target_error)?).await.map_err(target_error)?;
+        let target = connect_separately(&self.settings().map_err(target_error)?).await.map_err(target_error)?;
         let (catalog, _) = &published;
         let oids: Vec<_> = catalog.tables.iter().map(|table| table.oid).collect();
         let known = [&oids[..], &catalog.control_tables].concat();
         cutover.sequences = advance_sequences(session, &target, &oids).await?;
         let extra = &self.mirrored.policy.extra_columns;
-        (cutover.outdated, cutover.missing) = differences(session, &target, catalog, extra).await?;
+        compare_definitions(session, &target, catalog, extra, &mut cutover).await?;
         cutover.unpublished = texts(&session.query("list the source's tables", OTHER_TABLES, &[&known]).await?)?;
-        Box::pin(carry_jobs(session, &target, catalog, &mut cutover)).await?;
+        Box::pin(move_jobs(session, &target, catalog, &mut cutover)).await?;
         session.run("end the source's snapshot", "COMMIT").await?;
         Ok(cutover)
     }
 }
 
 pub(super) fn get<T: FromSqlOwned>(row: &Row, index: usize) -> Result<T, Failure> {
-    row.try_get(index).map_err(|error| Failure::new("prepare the cutover", error))
+    value_at(row, index, "prepare the cutover")
 }
 
 pub(super) fn texts(rows: &[Row]) -> Result<Vec<String>, Failure> {
@@ -175,12 +175,12 @@ async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -
         let value: i64 = state.first().map_or(Ok(0), |row| get(row, 0))?;
         let is_called: bool = state.first().map_or(Ok(false), |row| get(row, 1))?;
         let is_ascending = get(&row, 3)?;
-        let behind = if is_ascending { "<" } else { ">" };
+        let before = if is_ascending { "<" } else { ">" };
         // A sequence with other bounds is listed among the definitions.
         for own in texts(&target.query("find a sequence", COUNTERPARTS, &[&name, &table, &column, &value]).await?)? {
             let set = format!(
                 "SELECT setval({}, {value}, {is_called}) FROM {own} \
-                 WHERE last_value {behind} {value} OR last_value = {value} AND NOT is_called",
+                 WHERE last_value {before} {value} OR last_value = {value} AND NOT is_called",
                 literal(&own)
             );
             with_grant(target, &set, "set a sequence of the target", &format!("SELECT, UPDATE ON SEQUENCE {own}"))
@@ -202,13 +202,14 @@ pub(super) async fn with_grant(session: &Session, sql: &str, doing: &str, grant:
     }
 }
 
-/// The outdated and the missing definitions of the target.
-async fn differences(
+/// Adds the outdated and the missing definitions of the target to the report.
+async fn compare_definitions(
     source: &Session,
     target: &Session,
     catalog: &Catalog,
     extra_columns: &[String],
-) -> Result<(Vec<Definition>, Vec<Definition>), Failure> {
+    cutover: &mut Cutover,
+) -> Result<(), Failure> {
     let doing = "compare the definitions";
     let sql = include_str!("definitions.sql");
     let tables: Vec<_> = catalog.tables.iter().filter(|table| !table.is_hidden()).map(|table| table.quoted()).collect();
@@ -218,8 +219,7 @@ async fn differences(
     let present = target.query(doing, sql, &[&tables, &schemas, &extra_columns]).await?;
     let wanted_keys: HashSet<_> = texts(&wanted)?.into_iter().collect();
     let present_keys: HashSet<_> = texts(&present)?.into_iter().collect();
-    let mut outdated = Vec::new();
-    let mut missing = Vec::new();
+    let Cutover { outdated, missing, .. } = cutover;
     for row in &wanted {
         if !present_keys.contains(&get::<String>(row, 0)?) {
             missing.push(Definition { name: get(row, 1)?, statement: get(row, 2)? });
@@ -232,5 +232,5 @@ async fn differences(
             outdated.push(own);
         }
     }
-    Ok((outdated, missing))
+    Ok(())
 }

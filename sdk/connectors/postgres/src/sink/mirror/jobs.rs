@@ -1,4 +1,6 @@
-//! Copies the control tables of the jobs that write to a mirror's source, so that they can continue in the target.
+//! The part of a cutover that moves other Ratified jobs, which write to the mirror's source, to its target.
+//!
+//! Their markers, owners and notes are in control tables, which no publication includes, so this copies them.
 
 use std::collections::BTreeMap;
 
@@ -19,30 +21,29 @@ const DOING: &str = "copy the state of the source's jobs";
 const TABLES: &str = "SELECT nspname::text, relname::text, \
      EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'nonce') \
      FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = ANY ($1::oid[]) ORDER BY 1, 2";
+const JOB_TABLES: [&str; 3] = ["marker", "owner", "staged"];
 const ROWS_AT_ONCE: usize = 1000;
 /// A row of state has up to 6 MB.
 const STATE_ROWS_AT_ONCE: usize = 8;
 
-/// A client of one sink.
-struct Writer {
+struct SinkClient {
     sink: String,
     client: String,
-    /// The newest commit.
-    last: Option<String>,
+    last_commit: Option<String>,
 }
 
-impl Writer {
+impl SinkClient {
     fn of(row: &Row) -> Result<Self, Failure> {
-        Ok(Self { sink: get(row, 0)?, client: get(row, 1)?, last: get(row, 2)? })
+        Ok(Self { sink: get(row, 0)?, client: get(row, 1)?, last_commit: get(row, 2)? })
     }
 
     /// Selects its rows in `marker` and `owner`.
-    fn rows(&self) -> String {
+    fn row_filter(&self) -> String {
         format!("sink = {} AND client = {}", literal(&self.sink), literal(&self.client))
     }
 
     /// Selects its rows in `staged`. The claim of a process stays behind.
-    fn notes(&self) -> String {
+    fn note_filter(&self) -> String {
         let kinds = Kind::ALL.map(|kind| literal(&kind.named(&self.sink, &self.client)));
         // A partition's client is named `<job>.<partition>`, and the job's choice is stored under `<job>`.
         let choice = literal(&Kind::Deletes.named(&self.sink, &self.client));
@@ -60,7 +61,7 @@ struct Schema<'a> {
     name: &'a str,
 }
 
-pub(super) async fn carry_jobs(
+pub(super) async fn move_jobs(
     source: &Session,
     target: &Session,
     catalog: &Catalog,
@@ -80,11 +81,10 @@ pub(super) async fn carry_jobs(
     target.begin("SET LOCAL application_name = 'ratified-cutover'").await?;
     for (name, mut tables) in schemas {
         let schema = Schema { source, target, name: &name };
-        let has_jobs =
-            tables.extract_if(.., |table| ["marker", "owner", "staged"].contains(&table.as_str())).count() == 3;
-        let has_moved = has_jobs && schema.carry_writers(catalog, cutover).await?;
+        let has_jobs = tables.extract_if(.., |table| JOB_TABLES.contains(&table.as_str())).count() == JOB_TABLES.len();
+        let is_target_ahead = has_jobs && schema.copy_clients(catalog, cutover).await?;
         for table in tables {
-            schema.carry_table(&table, has_moved, cutover).await?;
+            schema.copy_table(&table, is_target_ahead, cutover).await?;
         }
     }
     target.end(DOING, "COMMIT").await
@@ -106,7 +106,7 @@ impl Schema<'_> {
         with_grant(self.source, sql, "read the control tables of the source", &privileges).await
     }
 
-    fn writers(&self) -> String {
+    fn clients_query(&self) -> String {
         format!(
             "SELECT sink, client, (SELECT txn_id::text FROM {} m WHERE (m.sink, m.client) = (o.sink, o.client) \
              ORDER BY m.txn_id DESC LIMIT 1) FROM {} o ORDER BY client, sink",
@@ -115,38 +115,41 @@ impl Schema<'_> {
         )
     }
 
-    /// Returns whether one of the writers has already committed in the target.
-    async fn carry_writers(&self, catalog: &Catalog, cutover: &mut Cutover) -> Result<bool, Failure> {
-        let writers: Vec<_> = self.read(&self.writers()).await?.iter().map(Writer::of).collect::<Result<_, _>>()?;
+    /// Returns whether one of the clients has already committed in the target.
+    async fn copy_clients(&self, catalog: &Catalog, cutover: &mut Cutover) -> Result<bool, Failure> {
+        let writers: Vec<_> =
+            self.read(&self.clients_query()).await?.iter().map(SinkClient::of).collect::<Result<_, _>>()?;
         if !self.is_in_target(&self.table("staged")).await? {
             self.target.run(DOING, &control_tables(self.name)).await?;
         }
-        let present = self.target.query(DOING, &self.writers(), &[]).await?;
-        let present: Vec<_> = present.iter().map(Writer::of).collect::<Result<_, _>>()?;
-        let mut has_moved = false;
+        let present = self.target.query(DOING, &self.clients_query(), &[]).await?;
+        let present: Vec<_> = present.iter().map(SinkClient::of).collect::<Result<_, _>>()?;
+        let mut is_target_ahead = false;
         for writer in writers {
-            let is_ahead = |other: &Writer| other.rows() == writer.rows() && other.last > writer.last;
+            let is_ahead = |other: &SinkClient| {
+                other.row_filter() == writer.row_filter() && other.last_commit > writer.last_commit
+            };
             // The job already runs in the target. Its older state from the source would make it repeat commits.
             if present.iter().any(is_ahead) {
-                has_moved = true;
+                is_target_ahead = true;
             } else if let Some(table) = self.unpublished_table(&writer, catalog).await? {
                 cutover.left_jobs.push(format!("{}, which writes to the unpublished table {table}", writer.client));
             } else {
                 self.check_finished(&writer).await?;
-                for (table, rows) in [("marker", writer.rows()), ("owner", writer.rows()), ("staged", writer.notes())] {
-                    self.replace(&self.table(table), &rows).await?;
-                }
+                self.replace(&self.table("marker"), &writer.row_filter()).await?;
+                self.replace(&self.table("owner"), &writer.row_filter()).await?;
+                self.replace(&self.table("staged"), &writer.note_filter()).await?;
                 cutover.jobs.push(writer.client);
             }
         }
         cutover.jobs.dedup();
-        // A name identifies the content of these rows.
+        // The name of such a row identifies its content, so one that the target has is equal.
         self.copy(&self.table("staged"), "sink IN ('state:', 'deleted:')", STATE_ROWS_AT_ONCE).await?;
-        Ok(has_moved)
+        Ok(is_target_ahead)
     }
 
     /// A table whose rows the target lacks. The job's position would claim that it has them.
-    async fn unpublished_table(&self, writer: &Writer, catalog: &Catalog) -> Result<Option<String>, Failure> {
+    async fn unpublished_table(&self, writer: &SinkClient, catalog: &Catalog) -> Result<Option<String>, Failure> {
         let sql = format!(
             "SELECT c.oid, c.oid::regclass::text, ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid) \
                  UNION SELECT relid::oid FROM pg_partition_tree(c.oid)) \
@@ -167,9 +170,9 @@ impl Schema<'_> {
     }
 
     /// Staged rows, whose `id` is positive, are not mirrored. They may belong to a commit that is decided.
-    async fn check_finished(&self, writer: &Writer) -> Result<(), Failure> {
+    async fn check_finished(&self, writer: &SinkClient) -> Result<(), Failure> {
         let staged = self.table("staged");
-        let rows = writer.rows();
+        let rows = writer.row_filter();
         let sql = format!(
             "SELECT FROM {staged} WHERE {rows} AND id > 0 UNION ALL SELECT FROM pg_prepared_xacts \
              WHERE database = current_database() AND starts_with(gid, {}) AND starts_with(reverse(gid), reverse({}))",
@@ -183,13 +186,13 @@ impl Schema<'_> {
         Err(Failure::permanent(DOING, why))
     }
 
-    /// Copies a table of deleted keys or of decisions. With `has_moved`, a job writes to the target, whose rows stay.
-    async fn carry_table(&self, name: &str, has_moved: bool, cutover: &mut Cutover) -> Result<(), Failure> {
+    /// Copies a table of deleted keys or of decisions. If a job already writes to the target, its rows stay.
+    async fn copy_table(&self, name: &str, is_target_ahead: bool, cutover: &mut Cutover) -> Result<(), Failure> {
         let table = self.table(name);
-        if !self.is_in_target(&table).await? && !self.create(name).await? {
+        if !self.is_in_target(&table).await? && !self.try_create(name).await? {
             cutover.missing.push(Definition { name: format!("table {}.{name}", self.name), statement: None });
             Ok(())
-        } else if has_moved || !name.starts_with("deleted_") {
+        } else if is_target_ahead || !name.starts_with("deleted_") {
             self.copy(&table, "true", ROWS_AT_ONCE).await
         } else {
             self.replace(&table, "true").await
@@ -197,7 +200,7 @@ impl Schema<'_> {
     }
 
     /// Returns `false` if the target lacks the schema or the type of a column.
-    async fn create(&self, name: &str) -> Result<bool, Failure> {
+    async fn try_create(&self, name: &str) -> Result<bool, Failure> {
         const IS_POSSIBLE: &str = "SELECT bool_and(to_regtype(name) IS NOT NULL) AND to_regnamespace($2) IS NOT NULL \
              FROM unnest($1::text[]) AS name";
         let found = self.source.query_one(DOING, include_str!("control_table.sql"), &[&self.table(name)]).await?;

@@ -1,6 +1,11 @@
-//! Runs a migration in the target, or tells the operator what to run.
+//! Applies a migration to the target, or stops the job with the statements that an operator must run.
+//!
+//! `reconcile` plans the steps. The mirror's options then decide for each whether the job runs it, skips it or stops.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use ratified_runtime::{Cause, SinkError};
 use tokio_postgres::error::SqlState;
@@ -9,14 +14,14 @@ use super::{
     Notes,
     model::Model,
     reconcile::{Changes, Need, Step, reconcile},
-    settings::{Mirrored, Policy, connect_aside, source_error},
+    settings::{Mirrored, Policy, connect_separately, source_error},
 };
 use crate::{
     cdc::{
         catalog::Catalog,
         migration::{Migration, Scope},
     },
-    database::{Failure, Session},
+    database::{Failure, Session, value_at},
     sink::config::Settings,
 };
 
@@ -31,19 +36,28 @@ enum Verdict {
 }
 
 impl Policy {
-    /// `need` is the option that allows a step. `migration.token` is set while removed tables await `accept`.
     fn verdict(&self, need: Need, migration: &Migration) -> Verdict {
-        let passes_removal = self.follows_schema || self.follows_drops || migration.token.is_none();
+        let awaits_accept = migration.token.is_some();
+        let may_keep_removed = self.follows_schema || self.follows_drops || !awaits_accept;
         match need {
             Need::Nothing => Verdict::Run,
             Need::AddColumns if self.adds_columns => Verdict::Run,
             Need::AddColumns | Need::FollowSchema | Need::Optional if self.follows_schema => Verdict::Run,
-            Need::FollowDrops | Need::OptionalDrop | Need::Removal(true) if self.follows_drops => Verdict::Run,
+            Need::FollowDrops | Need::OptionalDrop | Need::DroppedTable if self.follows_drops => Verdict::Run,
             Need::Optional | Need::OptionalDrop => Verdict::Skip,
-            Need::Removal(_) if passes_removal => Verdict::Skip,
+            Need::DroppedTable | Need::UnpublishedTable if may_keep_removed => Verdict::Skip,
             _ => Verdict::Stop,
         }
     }
+}
+
+/// What the open transaction has done to the target so far.
+#[derive(Default)]
+pub(super) struct Effects {
+    /// Another connection cannot see those changes.
+    has_altered_types: bool,
+    /// The quoted names of the tables that have received rows, or got a new name.
+    pub(super) filled_tables: BTreeSet<String>,
 }
 
 pub(super) struct Migrator {
@@ -67,7 +81,7 @@ impl Migrator {
         let needed: Vec<_> =
             migration.current.tables.iter().flat_map(|table| &table.prerequisites).map(|needed| &needed.name).collect();
         let row = session.query_one(doing, include_str!("model.sql"), &[&schemas, &names, &types, &needed]).await?;
-        let json = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+        let json = value_at(&row, 0, doing)?;
         let model: Model = serde_json::from_str(json).map_err(|error| Failure::permanent(doing, error.to_string()))?;
         let mut changes = reconcile(migration, &model, policy);
         if policy.follows_schema {
@@ -76,7 +90,11 @@ impl Migrator {
         for step in changes.steps.iter_mut().filter(|step| policy.verdict(step.need, migration) != Verdict::Skip) {
             // A guard that finds a row shows that the step would discard data.
             if let Some(guard) = &step.guard
-                && session.query_opt("look for rows in the target", guard, &[]).await.map_err(without_access)?.is_some()
+                && session
+                    .query_opt("look for rows in the target", guard, &[])
+                    .await
+                    .map_err(explain_denied_access)?
+                    .is_some()
             {
                 step.need = if migration.is_first { Need::Operator } else { Need::FollowDrops };
             }
@@ -84,8 +102,8 @@ impl Migrator {
         Ok(changes)
     }
 
-    /// Checks before the first snapshot that the target has the tables or may get them. Returns whether it has all.
-    pub(super) async fn check_start(&self, session: &Session, current: Arc<Catalog>) -> Result<bool, SinkError> {
+    /// Checks before the first snapshot that the target has the tables or may get them. Returns the steps it needs.
+    pub(super) async fn check_start(&self, session: &Session, current: Arc<Catalog>) -> Result<Vec<Step>, SinkError> {
         let replaced = current.published().map(|table| (table.oid, Scope::Whole)).collect();
         let migration = Migration { current, is_first: true, replaced, ..Migration::default() };
         let mut changes = self.plan(session, &migration).await?;
@@ -93,90 +111,92 @@ impl Migrator {
         changes.steps.retain(|step| step.guard.is_none());
         self.require_allowed(&changes.steps, &migration)?;
         let verdict = |step: &Step| self.mirrored.policy.verdict(step.need, &migration);
-        Ok(changes.steps.iter().all(|step| step.need == Need::Nothing || verdict(step) == Verdict::Skip))
+        changes.steps.retain(|step| step.need != Need::Nothing && verdict(step) != Verdict::Skip);
+        Ok(changes.steps)
     }
 
+    /// Fails with instructions for an operator if the options forbid a step, or if an object blocks one.
     pub(super) fn require_allowed(&self, steps: &[Step], migration: &Migration) -> Result<(), SinkError> {
         let policy = &self.mirrored.policy;
-        let with = |verdict| steps.iter().filter(move |step| policy.verdict(step.need, migration) == verdict);
-        let stops: Vec<_> = with(Verdict::Stop).collect();
+        let steps_to = |verdict| steps.iter().filter(move |step| policy.verdict(step.need, migration) == verdict);
+        let stops: Vec<_> = steps_to(Verdict::Stop).collect();
         let blocked: Vec<_> =
-            with(Verdict::Run).chain(with(Verdict::Stop)).filter(|step| !step.obstacles.is_empty()).collect();
+            steps_to(Verdict::Run).chain(steps_to(Verdict::Stop)).filter(|step| !step.obstacles.is_empty()).collect();
         if stops.is_empty() && blocked.is_empty() {
             return Ok(());
         }
-        let has = |is_wanted: fn(Need) -> bool| stops.iter().any(|step| is_wanted(step.need));
+        let stops_for = |is_wanted: fn(Need) -> bool| stops.iter().any(|step| is_wanted(step.need));
         let mut options = Vec::new();
-        if has(|need| matches!(need, Need::AddColumns | Need::FollowSchema | Need::Removal(_))) {
+        if stops_for(|need| matches!(need, Need::AddColumns | Need::FollowSchema) || need.is_removal()) {
             options.push("follow_schema(true) (--follow-schema)");
         }
-        if has(|need| need == Need::FollowDrops) {
+        if stops_for(|need| need == Need::FollowDrops) {
             options.push("follow_drops(true) (--follow-drops)");
         }
         let mut remedy = if !blocked.is_empty() {
             "Views, triggers or policies of the target are in the way; the statements drop them, so recreate them \
              afterwards. "
                 .to_owned()
-        } else if has(|need| need == Need::Operator) {
+        } else if stops_for(|need| need == Need::Operator) {
             String::new()
         } else {
             format!("Set {} to let the job do this. ", options.join(" and "))
         };
-        if let Some(token) = migration.token.as_ref().filter(|_| has(|need| matches!(need, Need::Removal(_)))) {
+        if let Some(token) = migration.token.as_ref().filter(|_| stops_for(Need::is_removal)) {
             remedy +=
                 &format!("To keep removed tables, use `accept` or resume with accept({token:?}) (--accept {token}). ");
         }
         let is_shown = |step: &&Step| match step.need {
             Need::Nothing => false,
-            Need::Removal(_) | Need::OptionalDrop => policy.verdict(step.need, migration) != Verdict::Skip,
+            need if need.is_removal() || need == Need::OptionalDrop => policy.verdict(need, migration) != Verdict::Skip,
             _ => true,
         };
         let reasons = stops.iter().chain(&blocked).map(|step| step.reason.as_str()).collect();
-        Err(stop(reasons, &remedy, &steps.iter().filter(is_shown).collect::<Vec<_>>()))
+        Err(operator_error(reasons, &remedy, &steps.iter().filter(is_shown).collect::<Vec<_>>()))
     }
 
-    /// Alters the target in the open transaction, and returns the new names of renamed tables. `is_altered` records
-    /// whether that transaction has altered a type, which another connection cannot see. This call updates it.
+    /// Alters the target in the open transaction, and records the migration there.
     pub(super) async fn apply(
         &self,
         session: &Session,
         migration: &Migration,
-        is_altered: &mut bool,
-    ) -> Result<Vec<String>, SinkError> {
+        effects: &mut Effects,
+    ) -> Result<(), SinkError> {
         let mut changes = self.plan(session, migration).await?;
         if let Err(error) = self.require_allowed(&changes.steps, migration) {
             changes.include_optional();
-            // The source may revert its change after the operator has followed it. The doubt must outlast that.
+            // The copies are stored as requests, in case the source reverts a change that the operator has followed.
             for (&oid, scope) in &migration.replaced {
                 if *scope == Scope::Whole && migration.previous.table(oid).is_some() {
-                    changes.unproven.insert(oid, "the job stopped before it could copy the table".to_owned());
+                    changes.copies.insert(oid, "the job stopped before it could copy the table".to_owned());
                 }
             }
-            self.notes.request_copies(&changes.unproven).await.map_err(source_error)?;
+            self.notes.request_copies(&changes.copies).await.map_err(source_error)?;
             return Err(error);
-        } else if !changes.unproven.is_empty() {
-            return Err(self.copy_and_retry(&changes.unproven).await);
+        } else if !changes.copies.is_empty() {
+            return Err(self.copy_and_retry(&changes.copies).await);
         }
         let verdict = |step: &&Step| self.mirrored.policy.verdict(step.need, migration);
         let (separate, steps): (Vec<_>, Vec<_>) =
             changes.steps.iter().filter(|step| verdict(step) == Verdict::Run).partition(|step| step.is_separate);
         // Separate steps commit first, on another connection, and stay if the job's transaction fails.
         if !separate.is_empty() {
-            if *is_altered {
+            if effects.has_altered_types {
                 let reason = "a type changed twice within one commit; the job resumes with both changes";
                 return Err(SinkError::determinate(reason));
             }
-            run(&connect_aside(&self.settings).await?, &separate).await?;
+            run(&connect_separately(&self.settings).await?, &separate).await?;
         }
-        *is_altered |= steps.iter().any(|step| step.sql.starts_with("ALTER TYPE"));
+        effects.has_altered_types |= steps.iter().any(|step| step.sql.starts_with("ALTER TYPE"));
         run(session, &steps).await?;
         for step in changes.steps.iter().filter(|step| verdict(step) == Verdict::Skip) {
-            if matches!(step.need, Need::Removal(_)) && step.sql.starts_with("DROP TABLE") {
+            if step.need.is_removal() && step.sql.starts_with("DROP TABLE") {
                 tracing::warn!(reason = step.reason, "the target keeps a table that is no longer mirrored");
             }
         }
         self.notes.record(session, migration).await?;
-        Ok(changes.renamed)
+        effects.filled_tables.extend(changes.renamed);
+        Ok(())
     }
 
     /// Makes the job start again from its last commit, with a copy of these tables.
@@ -189,7 +209,7 @@ impl Migrator {
     }
 }
 
-fn without_access(failure: Failure) -> SinkError {
+fn explain_denied_access(failure: Failure) -> SinkError {
     if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
         return failure.into();
     }
@@ -208,13 +228,17 @@ async fn run(session: &Session, steps: &[&Step]) -> Result<(), SinkError> {
             return Err(SinkError::unusable(format!("{reason}. Remove that cause in the target, and restart the job")));
         }
         let shown: Vec<_> = steps.iter().copied().filter(|other| other.need != Need::Nothing).collect();
-        return Err(stop(vec![&reason], "The job's role must own the tables and types that it alters. ", &shown));
+        return Err(operator_error(
+            vec![&reason],
+            "The job's role must own the tables and types that it alters. ",
+            &shown,
+        ));
     }
     Ok(())
 }
 
-/// An error that ends with the statements for an operator.
-pub(super) fn stop(mut reasons: Vec<&str>, remedy: &str, steps: &[&Step]) -> SinkError {
+/// Stops the job. The error ends with the steps as a script that an operator can paste.
+pub(super) fn operator_error(mut reasons: Vec<&str>, remedy: &str, steps: &[&Step]) -> SinkError {
     reasons.dedup();
     let omitted = reasons.len().saturating_sub(MAX_REASONS);
     let more = if omitted > 0 { format!("; and {omitted} more") } else { String::new() };

@@ -1,8 +1,9 @@
-//! Applies captured changes to the tables of the same names in another database.
+//! The sink that keeps a *target* database equal to the published tables of a *source* database.
 //!
 //! * A *migration* takes the target from the source's `previous` definitions to its `current` ones. It arrives with the
 //!   changes that follow DDL, and can include a *copy*, which replaces a table's rows from a new snapshot.
 //! * The *history* is the source's definitions as of the last commit. A *version* is the `TableSchema` of a change.
+//! * A *published* table's changes arrive under its own name, and a *hidden* partition's under that of an ancestor.
 
 mod cutover;
 mod jobs;
@@ -29,15 +30,11 @@ use ratified_runtime::{
 };
 
 pub(crate) use self::notes::{Notes, Request};
-use self::settings::Policy;
+use self::settings::{Mirrored, Policy};
 pub use self::{
     cutover::{Cutover, Definition},
     verify::{Comparison, Verification},
     writer::MirrorWriter,
-};
-pub(super) use self::{
-    settings::Mirrored,
-    target::{check_target, keep_losses},
 };
 use super::{DEFAULT_SCHEMA, PostgresCommitter, PostgresHandle, config::Settings, names::SinkId, services};
 use crate::{

@@ -1,4 +1,4 @@
-//! The target's tables and types. Planning changes a copy, so that each statement can rely on those before it.
+//! The target's catalog, as `model.sql` reads it. `reconcile` edits a copy, so that each step sees the earlier ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,22 +12,23 @@ use crate::database::qualified;
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(super) struct Model {
     /// By OID. A planned table gets a number above all OIDs.
-    pub(super) tables: BTreeMap<u64, Stored>,
-    pub(super) types: BTreeMap<String, StoredType>,
+    pub(super) tables: BTreeMap<u64, TargetTable>,
+    pub(super) types: BTreeMap<String, TargetType>,
     pub(super) schemas: BTreeSet<String>,
     pub(super) prerequisites: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-pub(super) struct Stored {
+pub(super) struct TargetTable {
     pub(super) schema: String,
     pub(super) name: String,
     pub(super) parents: Vec<u64>,
     pub(super) is_partition: bool,
     pub(super) partition_key: String,
     pub(super) bound: String,
-    pub(super) columns: Vec<StoredColumn>,
-    pub(super) rules: Vec<Rule>,
+    pub(super) columns: Vec<TargetColumn>,
+    /// Constraints and unique indexes, not rewrite rules.
+    pub(super) rules: Vec<Constraint>,
     pub(super) dependents: Vec<Dependent>,
 }
 
@@ -57,7 +58,7 @@ pub(super) enum DependentKind {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-pub(super) struct StoredColumn {
+pub(super) struct TargetColumn {
     pub(super) name: String,
     pub(super) type_name: String,
     pub(super) generated: Option<String>,
@@ -68,7 +69,7 @@ pub(super) struct StoredColumn {
 
 /// A constraint or a unique index.
 #[derive(Debug, Clone, Default, Deserialize)]
-pub(super) struct Rule {
+pub(super) struct Constraint {
     pub(super) name: String,
     pub(super) is_constraint: bool,
     pub(super) is_primary: bool,
@@ -78,13 +79,13 @@ pub(super) struct Rule {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-pub(super) struct StoredType {
+pub(super) struct TargetType {
     pub(super) basis: String,
     pub(super) labels: Vec<String>,
     pub(super) fields: Vec<(String, String)>,
 }
 
-impl Stored {
+impl TargetTable {
     pub(super) fn key(&self) -> (&str, &str) {
         (&self.schema, &self.name)
     }
@@ -102,7 +103,7 @@ impl Stored {
         format!("{}{}", if self.partition_key.is_empty() { "ONLY " } else { "" }, self.quoted())
     }
 
-    pub(super) fn column(&self, name: &str) -> Option<&StoredColumn> {
+    pub(super) fn column(&self, name: &str) -> Option<&TargetColumn> {
         self.columns.iter().find(|column| column.name == name)
     }
 
@@ -117,18 +118,18 @@ impl Model {
     }
 
     /// An unknown id gives a table without columns.
-    pub(super) fn get(&self, id: u64) -> &Stored {
-        static MISSING: LazyLock<Stored> = LazyLock::new(Stored::default);
+    pub(super) fn get(&self, id: u64) -> &TargetTable {
+        static MISSING: LazyLock<TargetTable> = LazyLock::new(TargetTable::default);
         self.tables.get(&id).unwrap_or(&MISSING)
     }
 
-    pub(super) fn insert(&mut self, table: Stored) -> u64 {
+    pub(super) fn insert(&mut self, table: TargetTable) -> u64 {
         let id = self.tables.keys().next_back().map_or(0, |last| *last).max(u32::MAX.into()) + 1;
         self.tables.insert(id, table);
         id
     }
 
-    pub(super) fn children(&self, id: u64) -> impl Iterator<Item = (u64, &Stored)> {
+    pub(super) fn children(&self, id: u64) -> impl Iterator<Item = (u64, &TargetTable)> {
         self.tables.iter().filter(move |(_, table)| table.parents.contains(&id)).map(|(id, table)| (*id, table))
     }
 
@@ -142,24 +143,24 @@ impl Model {
         self.tables.retain(|member, _| !family.contains(member));
     }
 
-    pub(super) fn edit(&mut self, id: u64, edit: impl FnOnce(&mut Stored)) {
+    pub(super) fn edit(&mut self, id: u64, edit: impl FnOnce(&mut TargetTable)) {
         if let Some(table) = self.tables.get_mut(&id) {
             edit(table);
         }
     }
 
-    pub(super) fn edit_family(&mut self, id: u64, edit: impl Fn(&mut Stored)) {
+    pub(super) fn edit_family(&mut self, id: u64, edit: impl Fn(&mut TargetTable)) {
         self.family(id).into_iter().for_each(|member| self.edit(member, &edit));
     }
 
-    pub(super) fn edit_column(&mut self, id: u64, name: &str, edit: impl Fn(&mut StoredColumn)) {
+    pub(super) fn edit_column(&mut self, id: u64, name: &str, edit: impl Fn(&mut TargetColumn)) {
         self.edit_family(id, |table| table.columns.iter_mut().filter(|column| column.name == name).for_each(&edit));
     }
 
     /// The highest table from which this one has the column. Only that one can alter it.
-    pub(super) fn owner(&self, id: u64, column: &str) -> u64 {
+    pub(super) fn column_owner(&self, id: u64, column: &str) -> u64 {
         let parent = self.get(id).parents.iter().find(|parent| self.get(**parent).column(column).is_some());
-        parent.map_or(id, |parent| self.owner(*parent, column))
+        parent.map_or(id, |parent| self.column_owner(*parent, column))
     }
 
     pub(super) fn rename_type(&mut self, old: &str, new: &str) {

@@ -37,6 +37,7 @@ impl NetChanges {
     /// Adds a change, and returns its estimated memory. An insert has no `old_key`, and a delete no `values`.
     pub(super) fn add(&mut self, key: &[usize], old_key: Option<Vec<u8>>, values: Option<Vec<u8>>) -> usize {
         let mut bytes = OVERHEAD_BYTES + old_key.iter().chain(&values).map(Vec::len).sum::<usize>();
+        // A change of a row that is already buffered continues that row's entry.
         let found = old_key.as_ref().and_then(|old_key| self.live.remove_entry(old_key));
         let index = found.as_ref().map_or(self.rows.len(), |(_, index)| *index);
         if found.is_none() {

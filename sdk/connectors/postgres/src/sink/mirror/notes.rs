@@ -1,5 +1,7 @@
-//! A mirror's records in the target's control table `staged`: the source's definitions as of the last commit,
-//! migrations that are pending, and requests to the job. The column `client` has the kind of record.
+//! A mirror's records in the target's control table `staged`, through which its source, its sink and commands talk.
+//!
+//! The column `client` has the kind of record: the history, a pending migration, a request to the job for a copy or a
+//! verification, or the job's response to the latter, which names an exported snapshot.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -8,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{
-    migrate::Migrator,
+    migrate::{Effects, Migrator},
     reconcile::Need,
-    settings::{Mirrored, act_as_replica, connect_aside, target_error},
+    settings::{Mirrored, act_as_replica, connect_separately, target_error},
 };
 use crate::{
     cdc::{Lsn, catalog::Catalog, migration::Migration},
     database::{Failure, Session},
     sink::{
-        config::Settings,
+        config::{MirrorHooks as _, Settings},
         connect::{COMMITTER, connect},
         control::{self, or_empty},
         identity::IntactTables,
@@ -41,8 +43,8 @@ pub(crate) struct Request {
     /// The table's OID in the source. Zero only asks for a snapshot.
     pub(crate) table: u32,
     pub(crate) reason: String,
-    #[serde(default)]
-    exports: bool,
+    #[serde(default, rename = "exports")]
+    pub(crate) is_verification: bool,
     /// The process in the source of the verification that waits for the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) requester: Option<i32>,
@@ -60,26 +62,17 @@ struct Pending {
 impl Request {
     fn new(table: u32, reason: &str) -> Self {
         let reason = reason.to_owned();
-        Self { id: Uuid::new_v4(), has_response: false, table, reason, exports: false, requester: None }
+        Self { id: Uuid::new_v4(), has_response: false, table, reason, is_verification: false, requester: None }
     }
 
     pub(super) fn verification(requester: Option<i32>) -> Self {
-        Self { exports: true, requester, ..Self::new(0, "a verification was requested") }
-    }
-
-    /// Cancels a verification whose requester is gone. The next migration removes the request, and exports nothing.
-    pub(crate) fn withdraw(&mut self) {
-        self.exports = false;
-    }
-
-    pub(crate) fn is_verification(&self) -> bool {
-        self.exports
+        Self { is_verification: true, requester, ..Self::new(0, "a verification was requested") }
     }
 }
 
 #[derive(Clone)]
 pub(crate) struct Notes {
-    pub(super) settings: Arc<Settings>,
+    settings: Arc<Settings>,
     mirrored: Arc<Mirrored>,
     key: String,
 }
@@ -92,11 +85,15 @@ impl fmt::Debug for Notes {
 
 impl Notes {
     pub(super) fn new(settings: Arc<Settings>, mirrored: &Mirrored) -> Self {
-        Self { key: mirrored.key(&settings), mirrored: Arc::new(mirrored.clone()), settings }
+        Self { key: mirrored.notes_key(&settings), mirrored: Arc::new(mirrored.clone()), settings }
     }
 
-    async fn connect(&self) -> Result<Session, Cause> {
-        connect_aside(&self.settings).await.map_err(target_error)
+    fn migrator(&self) -> Migrator {
+        Migrator::new(self.settings.clone(), &self.mirrored)
+    }
+
+    pub(super) async fn connect(&self) -> Result<Session, Cause> {
+        connect_separately(&self.settings).await.map_err(target_error)
     }
 
     async fn read(&self, session: &Session, kind: &str) -> Result<Vec<(Uuid, String)>, Failure> {
@@ -168,15 +165,13 @@ impl Notes {
 
     /// Records a migration at once if it leaves the target as it is, and returns whether it does. The history may then
     /// be ahead of the last commit.
-    pub(crate) async fn pass_quietly(&self, migration: &Migration) -> Result<bool, Cause> {
-        let mirrored = &self.mirrored;
-        if mirrored.policy.follows_schema || !migration.is_quiet() {
+    pub(crate) async fn record_if_target_unchanged(&self, migration: &Migration) -> Result<bool, Cause> {
+        if self.mirrored.policy.follows_schema || !migration.keeps_target() {
             return Ok(false);
         }
         let session = self.connect().await?;
-        let changes =
-            Migrator::new(self.settings.clone(), mirrored).plan(&session, migration).await.map_err(target_error)?;
-        if !changes.unproven.is_empty() || changes.steps.iter().any(|step| step.need != Need::Optional) {
+        let changes = self.migrator().plan(&session, migration).await.map_err(target_error)?;
+        if !changes.copies.is_empty() || changes.steps.iter().any(|step| step.need != Need::Optional) {
             return Ok(false);
         }
         or_empty(self.write_history(&session, &migration.current).await)?;
@@ -185,42 +180,42 @@ impl Notes {
 
     /// Records, outside the job's transaction, that a migration is pending. Applying it removes the record, so the
     /// source can tell whether a commit has done that.
-    pub(crate) async fn announce(&self, migration: &Migration, end: Lsn) -> Result<(), Cause> {
+    pub(crate) async fn record_pending(&self, migration: &Migration, end: Lsn) -> Result<(), Cause> {
         let pending = Pending { end, tables: migration.replaced.keys().copied().collect() };
         let content = serde_json::to_string(&pending).map_err(Cause::new)?;
         Ok(or_empty(self.insert(&self.connect().await?, PENDING, migration.id, &content).await)?)
     }
 
     /// If the job has committed a position past a migration that the target lacks, the tables whose rows that replaces.
-    pub(crate) async fn missed(&self, committed: Lsn) -> Result<Option<Vec<u32>>, Cause> {
+    pub(crate) async fn missed_copies(&self, committed: Lsn) -> Result<Option<Vec<u32>>, Cause> {
         let notes = self.read(&self.connect().await?, PENDING).await?;
         let pending = notes.iter().filter_map(|(_, json)| serde_json::from_str::<Pending>(json).ok());
         let missed = pending.filter(|pending| pending.end <= committed).map(|pending| pending.tables);
         Ok(missed.reduce(|all, tables| [all, tables].concat()))
     }
 
-    /// Applies an announced migration that no commit has applied.
+    /// Applies a pending migration that no commit has applied.
     pub(crate) async fn apply_unless_applied(&self, migration: &Migration) -> Result<(), Cause> {
-        Box::pin(self.apply_aside(migration, true)).await.map_err(target_error)
+        Box::pin(self.apply_separately(migration, Some(migration.id))).await.map_err(target_error)
     }
 
     /// Prepares the target for an initial snapshot that has no rows to carry its migration.
     pub(crate) async fn start_without_rows(&self, migration: &Migration) -> Result<(), Cause> {
-        Box::pin(self.apply_aside(migration, false)).await.map_err(target_error)
+        Box::pin(self.apply_separately(migration, None)).await.map_err(target_error)
     }
 
-    async fn apply_aside(&self, migration: &Migration, is_announced: bool) -> Result<(), SinkError> {
-        let mirrored = &self.mirrored;
+    /// Applies a migration in a transaction of its own. Does nothing if the record `if_pending` is gone.
+    async fn apply_separately(&self, migration: &Migration, if_pending: Option<Uuid>) -> Result<(), SinkError> {
         let mut session = connect(&self.settings, COMMITTER).await?.session;
         act_as_replica(&mut session).await?;
         control::ensure(&session, &self.settings).await?;
         session.allow_slow_calls(&self.settings.database).await?;
         session.begin("").await?;
         // The row's lock also keeps a replaced process from applying the migration after its successor.
-        if !is_announced || self.remove(&session, migration.id).await? {
+        if if_pending.is_none() || self.remove(&session, migration.id).await? {
             let intact = IntactTables::read(&session, &self.settings).await?;
-            Migrator::new(self.settings.clone(), mirrored).apply(&session, migration, &mut false).await?;
-            intact.forget_displaced(&session, &self.settings).await?;
+            self.migrator().apply(&session, migration, &mut Effects::default()).await?;
+            intact.forget_replaced(&session, &self.settings).await?;
         }
         Ok(session.end(DOING, "COMMIT").await?)
     }
@@ -238,15 +233,16 @@ impl Notes {
         Ok(())
     }
 
-    /// Records a migration as part of the job's transaction.
+    /// Stores a migration's history in the open transaction. Removes the requests that it fulfils, and old responses.
     pub(super) async fn record(&self, session: &Session, migration: &Migration) -> Result<(), Failure> {
         let requests = self.requests(session).await?;
-        let is_done = |request: &&Request| {
-            request.has_response || migration.requests.contains(&request.id) || (migration.is_first && !request.exports)
+        let is_fulfilled = |request: &Request| {
+            migration.requests.contains(&request.id) || (migration.is_first && !request.is_verification)
         };
-        for request in requests.iter().filter(is_done) {
+        for request in requests.iter().filter(|request| request.has_response || is_fulfilled(request)) {
             self.remove(session, request.id).await?;
-            if let Some(name) = migration.exported.as_ref().filter(|_| request.exports && !request.has_response) {
+            if let Some(name) = migration.exported.as_ref().filter(|_| request.is_verification && !request.has_response)
+            {
                 self.insert(session, RESPONSE, request.id, name).await?;
             }
         }

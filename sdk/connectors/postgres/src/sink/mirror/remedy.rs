@@ -1,4 +1,7 @@
-//! Explains why a target did not take a row, and finds the statements or the copy that fix it.
+//! Turns a failed write to the target into the error that leads to its repair. `table_writer` calls this.
+//!
+//! The error is temporary if the job can repair the table by copying it again. Otherwise it stops the job, with the
+//! statements that an operator must run.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,9 +9,9 @@ use ratified_runtime::SinkError;
 use tokio_postgres::error::{DbError, SqlState};
 
 use super::{
-    migrate::{Migrator, stop},
+    migrate::{Migrator, operator_error},
     reconcile::{Changes, Need, Step},
-    settings::{connect_aside, source_error},
+    settings::{connect_separately, source_error},
 };
 use crate::{
     cdc::{
@@ -20,10 +23,10 @@ use crate::{
 
 const COPY_COMMAND: &str = "use pg-mirror's copy command or MirrorSink::copy_again";
 /// The statement that drops constraint or unique index `$2` of table `$1`, in the parent if it is inherited.
-const DROP_RULE: &str = "WITH index AS (SELECT coalesce(pg_partition_root(indexrelid)::oid, indexrelid) AS oid FROM \
-    pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = to_regclass($1) AND relname = $2) SELECT format('ALTER \
-    TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname) FROM pg_constraint WHERE contype <> 'f' AND conindid IN \
-    (TABLE index) OR contype = 'c' AND conname = $2 AND coninhcount = 0 AND conrelid IN (SELECT \
+const DROP_CONSTRAINT: &str = "WITH index AS (SELECT coalesce(pg_partition_root(indexrelid)::oid, indexrelid) AS oid \
+    FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = to_regclass($1) AND relname = $2) SELECT \
+    format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname) FROM pg_constraint WHERE contype <> 'f' \
+    AND conindid IN (TABLE index) OR contype = 'c' AND conname = $2 AND coninhcount = 0 AND conrelid IN (SELECT \
     pg_partition_ancestors(to_regclass($1))) UNION ALL SELECT format('DROP INDEX %s', oid::regclass) FROM index LIMIT \
     1";
 /// The statement that drops the own or inherited primary key of table `$1`, if that has column `$2`.
@@ -41,37 +44,37 @@ fn is_copied(version: &TableSchema) -> bool {
     version.migration.as_ref().is_some_and(|migration| migration.replaced.get(&version.oid) == Some(&Scope::Whole))
 }
 
-fn shape(table: &TableSchema) -> (String, Vec<(&str, &str)>) {
+fn name_and_columns(table: &TableSchema) -> (String, Vec<(&str, &str)>) {
     (table.to_string(), table.columns.iter().map(|column| (&*column.name, &*column.type_name)).collect())
 }
 
 impl Migrator {
     /// Finds out why a target table did not fit, although no migration is pending that the job knows of.
     pub(super) async fn explain_mismatch(&self, version: &TableSchema, mismatch: String) -> SinkError {
-        let (migration, mut changes) = match self.drift().await {
-            Ok(drift) => drift,
+        let (migration, mut changes) = match self.plan_against_source().await {
+            Ok(planned) => planned,
             Err(error) => return error,
         };
         let now = migration.current.table(version.oid).map(|table| TableSchema::of(table, &migration.current));
         // DDL has run since this change was read. The job retries from its last commit, and then finds the migration.
-        if now.is_none_or(|now| shape(&now) != shape(version)) {
+        if now.is_none_or(|now| name_and_columns(&now) != name_and_columns(version)) {
             return SinkError::determinate(format!("{mismatch}; the source's table has just been altered"));
         }
         // The job may not fix the target, so the error lists statements for an operator, optional ones included.
-        // Tables whose rows are then in doubt (`unproven`) get a stored request, which copies them after the restart.
+        // Those can invalidate rows, so stored requests make the job copy such tables after the restart.
         if let Err(error) = self.require_allowed(&changes.steps, &migration) {
             changes.include_optional();
-            return self.notes.request_copies(&changes.unproven).await.map_or_else(source_error, |()| error);
+            return self.notes.request_copies(&changes.copies).await.map_or_else(source_error, |()| error);
         }
-        changes.unproven.insert(version.oid, mismatch);
-        self.copy_and_retry(&changes.unproven).await
+        changes.copies.insert(version.oid, mismatch);
+        self.copy_and_retry(&changes.copies).await
     }
 
     /// How the target's committed schema differs from the source's present one.
-    async fn drift(&self) -> Result<(Migration, Changes), SinkError> {
+    async fn plan_against_source(&self) -> Result<(Migration, Changes), SinkError> {
         let current = Arc::new(self.mirrored.catalog().await?);
         let migration = Migration { previous: current.clone(), current, ..Migration::default() };
-        let changes = self.plan(&connect_aside(&self.settings).await?, &migration).await?;
+        let changes = self.plan(&connect_separately(&self.settings).await?, &migration).await?;
         Ok((migration, changes))
     }
 
@@ -80,32 +83,34 @@ impl Migrator {
         let is_about_rows = |error: &&DbError| ["22", "23"].iter().any(|class| error.code().code().starts_with(class));
         let Some(error) = failure.db_error().filter(is_about_rows) else { return failure.into() };
         let reason = format!("the target rejects a row of table {version}: {failure}");
-        let explained = async {
-            let mut unproven = self.require_optional_steps(version, &reason).await?;
-            let is_duplicate = failure.is(&SqlState::UNIQUE_VIOLATION);
-            // A migration gives the target the source's present keys, NOT NULLs, types and partitions. Changes from
-            // before the DDL may not fit those, such as a duplicate that was deleted before a key was added. All but
-            // the key fail without a constraint name. The job adds no CHECK to a table, so that is the operator's.
-            let may_be_outdated = version.migration.is_some() && (is_duplicate || error.constraint().is_none());
-            // A copy skips those old changes. A second copy helps only if a type has changed.
-            match self.relaxation(version, error).await? {
-                Some(sql) if is_copied(version) || !may_be_outdated => {
-                    let hint = format!("If something else has written to the table, {COPY_COMMAND}. ");
-                    let step = Step::new(Need::Operator, sql, String::new());
-                    Ok(stop(vec![&reason], if is_duplicate { &hint } else { "" }, &[&step]))
-                }
-                None if is_copied(version) && !self.has_newer_types(version).await? => Ok(SinkError::unusable(
-                    format!("{reason}. Alter the target so that it takes the row, and restart the job"),
-                )),
-                // The table was not copied, and the row may be outdated or there is no constraint to drop, as for an
-                // invalid value. Or it was copied, there is no constraint to drop, and a type has changed since.
-                _ => {
-                    unproven.insert(version.oid, reason.clone());
-                    Ok(self.copy_and_retry(&unproven).await)
-                }
+        self.remedy(version, error, &reason).await.unwrap_or_else(|error| error)
+    }
+
+    /// `Ok` is the error that explains the rejection, and `Err` one that came up first.
+    async fn remedy(&self, version: &TableSchema, error: &DbError, reason: &str) -> Result<SinkError, SinkError> {
+        let mut copies = self.require_optional_steps(version, reason).await?;
+        let is_duplicate = *error.code() == SqlState::UNIQUE_VIOLATION;
+        // A migration gives the target the source's present keys, NOT NULLs, types and partitions. Changes from before
+        // the DDL may not fit those, such as a duplicate that was deleted before a key was added. All but the key fail
+        // without a constraint name. The job adds no CHECK to a table, so that is the operator's.
+        let may_predate_ddl = version.migration.is_some() && (is_duplicate || error.constraint().is_none());
+        // A copy skips those old changes. A second copy helps only if a type has changed.
+        let copy_may_help = may_predate_ddl && !is_copied(version);
+        match self.statement_to_drop_constraint(version, error).await? {
+            Some(sql) if !copy_may_help => {
+                let hint = format!("If something else has written to the table, {COPY_COMMAND}. ");
+                let step = Step::new(Need::Operator, sql, String::new());
+                Ok(operator_error(vec![reason], if is_duplicate { &hint } else { "" }, &[&step]))
             }
-        };
-        explained.await.unwrap_or_else(|error| error)
+            None if is_copied(version) && !self.has_newer_types(version).await? => Ok(SinkError::unusable(format!(
+                "{reason}. Alter the target so that it takes the row, and restart the job"
+            ))),
+            // The row may predate the DDL, or there is no constraint to drop, as for an invalid value.
+            _ => {
+                copies.insert(version.oid, reason.to_owned());
+                Ok(self.copy_and_retry(&copies).await)
+            }
+        }
     }
 
     /// Whether a type has changed since the copy's snapshot. A query in an old snapshot still prints values with the
@@ -125,25 +130,28 @@ impl Migrator {
     ) -> Result<BTreeMap<u32, String>, SinkError> {
         // The failed transaction is rolled back, so its migration is still to be done.
         let mut changes = match &version.migration {
-            Some(migration) => self.plan(&connect_aside(&self.settings).await?, migration).await?,
-            None => self.drift().await?.1,
+            Some(migration) => self.plan(&connect_separately(&self.settings).await?, migration).await?,
+            None => self.plan_against_source().await?.1,
         };
         changes.include_optional();
         if self.mirrored.policy.follows_schema || changes.steps.iter().all(|step| step.need != Need::Optional) {
-            return Ok(changes.unproven);
+            return Ok(changes.copies);
         }
-        self.notes.request_copies(&changes.unproven).await.map_err(source_error)?;
+        self.notes.request_copies(&changes.copies).await.map_err(source_error)?;
         let is_shown = |step: &&Step| matches!(step.need, Need::Optional | Need::FollowSchema | Need::AddColumns);
         let steps: Vec<_> = changes.steps.iter().filter(is_shown).collect();
         let reasons = [reason].into_iter().chain(steps.iter().map(|step| step.reason.as_str())).collect();
-        Err(stop(reasons, "Set follow_schema(true) (--follow-schema) to let the job do this. ", &steps))
+        Err(operator_error(reasons, "Set follow_schema(true) (--follow-schema) to let the job do this. ", &steps))
     }
 
-    /// The statement that removes the violated constraint.
-    async fn relaxation(&self, version: &TableSchema, error: &DbError) -> Result<Option<String>, SinkError> {
+    async fn statement_to_drop_constraint(
+        &self,
+        version: &TableSchema,
+        error: &DbError,
+    ) -> Result<Option<String>, SinkError> {
         let find = async |sql: &str, table: &str, name: &str| {
             let row =
-                connect_aside(&self.settings).await?.query_opt("find a constraint", sql, &[&table, &name]).await?;
+                connect_separately(&self.settings).await?.query_opt("find a constraint", sql, &[&table, &name]).await?;
             Ok::<_, SinkError>(row.and_then(|row| row.try_get::<_, String>(0).ok()))
         };
         let named = |name: Option<&str>| name.map(|name| qualified(error.schema(), name));
@@ -154,7 +162,7 @@ impl Migrator {
             (None, Some(domain), ..) => Some(format!("ALTER DOMAIN {domain} DROP NOT NULL")),
             (Some(table), _, Some(name), _) => {
                 let plain = || format!("ALTER TABLE {table} DROP CONSTRAINT {}", identifier(name));
-                Some(find(DROP_RULE, &table, name).await?.unwrap_or_else(plain))
+                Some(find(DROP_CONSTRAINT, &table, name).await?.unwrap_or_else(plain))
             }
             (.., Some(column)) => {
                 let table = qualified(Some(&version.schema), &version.name);

@@ -29,18 +29,13 @@ pub(super) struct Policy {
 
 /// The part of a sink's settings that only a mirror has.
 #[derive(Debug, Clone)]
-pub(in crate::sink) struct Mirrored {
+pub(super) struct Mirrored {
     pub(super) publication: Publication,
     pub(super) slot: String,
     pub(super) policy: Policy,
 }
 
 impl Mirrored {
-    /// The value of `sink` in the mirror's [records](super::notes).
-    pub(in crate::sink) fn key(&self, settings: &Settings) -> String {
-        format!("mirror:{}:{}", settings.sink.as_str(), self.slot)
-    }
-
     /// The source's present definitions.
     pub(super) async fn catalog(&self) -> Result<Catalog, SinkError> {
         self.publication.catalog().await.map_err(source_error)
@@ -48,7 +43,7 @@ impl Mirrored {
 }
 
 /// A connection to the target, outside the job's transaction.
-pub(super) async fn connect_aside(settings: &Settings) -> Result<Session, SinkError> {
+pub(super) async fn connect_separately(settings: &Settings) -> Result<Session, SinkError> {
     let mut session = connect(settings, COMMITTER).await?.session;
     session.extend_prelude(SETTINGS);
     Ok(session)

@@ -1,4 +1,6 @@
-//! Checks a target table against one version of its source table, and applies changes of that version.
+//! Buffers the changes of one table, and applies them to the target with a few statements.
+//!
+//! A `TableWriter` serves one version of the source's table. Creating it checks that the target's table fits.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,7 +14,7 @@ use super::{
 };
 use crate::{
     cdc::{Change, Operation, TableSchema},
-    database::{Failure, Session},
+    database::{Failure, Session, value_at},
     sink::{
         Staging,
         columns::Column,
@@ -24,17 +26,16 @@ use crate::{
     },
 };
 
-/// A target table and its buffered changes.
-pub(super) struct Plan {
+pub(super) struct TableWriter {
     pub(super) version: Arc<TableSchema>,
     pub(super) table: Table,
     /// The columns that identify a row: the key, or else all under a full identity. Empty without a replica identity.
     key: Vec<usize>,
     pub(super) statements: Statements,
-    /// Some partitions were copied. The statements skip the changes of their rows, so missing rows are no error.
-    is_partial: bool,
-    /// A buffered change lacks its key.
-    is_incomplete: bool,
+    /// The statements skip changes of the copied partitions' rows, so missing rows are no error.
+    has_copied_partitions: bool,
+    /// An update or delete has arrived for a table without a replica identity.
+    lacks_key: bool,
     changes: NetChanges,
 }
 
@@ -48,8 +49,17 @@ struct Batches {
     inserts: Vec<u8>,
 }
 
+enum Applied {
+    All,
+    MissingRows { found: u64, expected: u64 },
+}
+
 /// The target's column for each of the source's, or else a description of the mismatch.
-fn counterparts<'a>(version: &TableSchema, target: &'a [Column], extra: &[String]) -> Result<Vec<&'a Column>, String> {
+fn target_columns<'a>(
+    version: &TableSchema,
+    target: &'a [Column],
+    extra: &[String],
+) -> Result<Vec<&'a Column>, String> {
     let is_sent = |own: &Column| version.columns.iter().any(|column| column.name == own.name);
     if let Some(own) = target.iter().find(|own| !is_sent(own) && !own.is_generated && !extra.contains(&own.name)) {
         return Err(format!("table {version} has no column {:?} in the source", own.name));
@@ -64,7 +74,7 @@ fn counterparts<'a>(version: &TableSchema, target: &'a [Column], extra: &[String
     version.columns.iter().map(find).collect()
 }
 
-impl Plan {
+impl TableWriter {
     pub(super) async fn new(
         migrator: &Migrator,
         session: &Session,
@@ -79,11 +89,11 @@ impl Plan {
             let mismatch = format!("table {version} does not exist in the target");
             return Err(Box::pin(migrator.explain_mismatch(version, mismatch)).await);
         };
-        let filled = match counterparts(version, &columns, &migrator.mirrored.policy.extra_columns) {
+        let filled = match target_columns(version, &columns, &migrator.mirrored.policy.extra_columns) {
             Ok(filled) => filled,
             Err(mismatch) => return Err(Box::pin(migrator.explain_mismatch(version, mismatch)).await),
         };
-        let is_partitioned = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+        let is_partitioned = value_at(&row, 0, doing)?;
         let own_rows = if is_partitioned { table.quoted() } else { format!("ONLY {table}") };
         let is_key =
             |column: &crate::cdc::Column| if version.has_full_identity { column.is_key } else { column.is_identity };
@@ -96,6 +106,7 @@ impl Plan {
         fitness::check(session, &table, Staging::Prepared).await?;
         let indexes = Index::read_all(session, &table).await?;
         let extra = columns.iter().filter(|own| !own.is_generated && !table.columns.contains(&own.name)).collect();
+        // The copy of a partition already includes the changes that the stream has for it.
         let outside_copy = |prefix: &str| {
             let migration = version.migration.as_ref()?;
             let copied =
@@ -110,9 +121,9 @@ impl Plan {
             Err(_) if table.key.is_empty() => (layout.by_whole_row(), Vec::new()),
             Err(error) => return Err(error),
         };
-        let is_partial = outside_copy("").is_some();
+        let has_copied_partitions = outside_copy("").is_some();
         let changes = NetChanges::default();
-        Ok(Self { version: version.clone(), table, key, statements, is_partial, is_incomplete: false, changes })
+        Ok(Self { version: version.clone(), table, key, statements, has_copied_partitions, lacks_key: false, changes })
     }
 
     /// Buffers a change from the stream, and returns its estimated memory.
@@ -130,7 +141,7 @@ impl Plan {
             }
             Operation::Snapshot | Operation::Insert => None,
             Operation::Update | Operation::Delete => {
-                self.is_incomplete |= self.key.is_empty();
+                self.lacks_key |= self.key.is_empty();
                 before.or(after.as_deref()).map(|row| text::project(row, &self.key))
             }
         };
@@ -144,10 +155,10 @@ impl Plan {
         for row in changes.rows {
             match (row.stored_key, row.values) {
                 (Some(key), Some(values)) if self.statements.replace.is_some() => {
-                    let stays = self.statements.update.is_some() && key == text::project(&values, &self.key);
+                    let is_in_place = self.statements.update.is_some() && key == text::project(&values, &self.key);
                     let marks = text::cells(&values).map(|cell| if cell == text::UNCHANGED { b'u' } else { b'-' });
                     let mask = has_unchanged(&values).then(|| marks.collect::<Vec<_>>());
-                    let batch = if stays { &mut batches.updates } else { &mut batches.replacements };
+                    let batch = if is_in_place { &mut batches.updates } else { &mut batches.replacements };
                     push(batch, &[&key, b"\t", &values, b"\t", mask.as_deref().unwrap_or(text::NULL), b"\n"]);
                 }
                 (_, Some(values)) if has_unchanged(&values) => return None,
@@ -166,16 +177,18 @@ impl Plan {
 
     pub(super) async fn flush(&mut self, line: &mut Line, migrator: &Migrator) -> Result<(), SinkError> {
         let changes = std::mem::take(&mut self.changes);
-        let version = self.version.clone();
-        let Some(batches) = self.batches(changes).filter(|_| !self.is_incomplete) else {
+        let Some(batches) = self.batches(changes).filter(|_| !self.lacks_key) else {
+            let version = &self.version;
             let reason = format!(
                 "the source did not send a key or a large value of table {version}; a full replica identity avoids that"
             );
             return Err(Box::pin(migrator.copy_and_retry(&BTreeMap::from([(version.oid, reason)]))).await);
         };
         match self.apply(line, batches).await {
-            Ok(None) => Ok(()),
-            Ok(Some((found, sent))) => Err(Box::pin(migrator.explain_missing_rows(&version, found, sent)).await),
+            Ok(Applied::All) => Ok(()),
+            Ok(Applied::MissingRows { found, expected }) => {
+                Err(Box::pin(migrator.explain_missing_rows(&self.version, found, expected)).await)
+            }
             Err(failure) => Err(self.explain(migrator, failure).await),
         }
     }
@@ -187,8 +200,7 @@ impl Plan {
         }
     }
 
-    /// Returns the numbers of found and expected rows if some were missing.
-    async fn apply(&self, line: &mut Line, batches: Batches) -> Result<Option<(u64, u64)>, Failure> {
+    async fn apply(&self, line: &mut Line, batches: Batches) -> Result<Applied, Failure> {
         let Statements { insert, truncate, delete, update, replace, .. } = &self.statements;
         if batches.is_truncated {
             line.queue(truncate.clone());
@@ -199,13 +211,12 @@ impl Plan {
         statements.retain(|(_, rows)| !rows.is_empty());
         let expected: u64 = statements.iter().map(|(_, rows)| text::lines(rows).count() as u64).sum();
         let found: u64 = line.execute(&statements).await.map_err(|(_, failure)| failure)?.iter().sum();
-        if found != expected && !self.is_partial {
-            return Ok(Some((found, expected)));
+        if found != expected && !self.has_copied_partitions {
+            return Ok(Applied::MissingRows { found, expected });
         }
         if !batches.inserts.is_empty() {
-            line.send(insert, batches.inserts.into()).await?;
-            line.finish().await?;
+            line.send_and_finish(insert, batches.inserts.into()).await?;
         }
-        Ok(None)
+        Ok(Applied::All)
     }
 }

@@ -2,17 +2,21 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use ratified_runtime::SinkError;
 
 use super::{
     Notes,
     migrate::Migrator,
-    settings::{Mirrored, connect_aside, source_error},
+    settings::{Mirrored, connect_separately, source_error},
 };
 use crate::{
     cdc::Publication,
-    database::{Failure, Session},
-    sink::{config::Settings, identity::Displaced},
+    database::{Failure, Session, value_at},
+    sink::{
+        config::{MirrorHooks, Settings},
+        replaced::ReplacedTable,
+    },
 };
 
 pub(super) async fn check_not_source(session: &Session, publication: &Publication) -> Result<(), SinkError> {
@@ -20,14 +24,6 @@ pub(super) async fn check_not_source(session: &Session, publication: &Publicatio
         return Err(SinkError::unusable("the target is the source database itself; correct the target URL"));
     }
     Ok(())
-}
-
-/// Checks that the database is another one than the source, and has every published table or may get it.
-pub(in crate::sink) async fn check_target(settings: &Settings, mirrored: &Mirrored) -> Result<(), SinkError> {
-    let session = connect_aside(settings).await?;
-    check_not_source(&session, &mirrored.publication).await?;
-    let catalog = Arc::new(mirrored.catalog().await?);
-    Migrator::new(Arc::new(settings.clone()), mirrored).check_start(&session, catalog).await.map(drop)
 }
 
 /// Checks the published tables that the target has. A backlog may still create or change the others.
@@ -39,29 +35,40 @@ pub(super) async fn check_permissions(settings: &Settings, mirrored: &Mirrored) 
          FROM unnest($1::text[]) AS name WHERE NOT (has_table_privilege(to_regclass(name), 'INSERT') \
          AND has_table_privilege(to_regclass(name), 'UPDATE') AND has_table_privilege(to_regclass(name), 'DELETE')) \
          HAVING count(*) > 0";
-    let found = connect_aside(settings).await?.query_opt(doing, query, &[&names]).await;
+    let found = connect_separately(settings).await?.query_opt(doing, query, &[&names]).await;
     let Some(row) = found.map_err(Failure::into_determinate)? else { return Ok(()) };
-    let grant: String = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+    let grant: String = value_at(&row, 0, doing)?;
     Err(SinkError::unusable(format!("the role cannot write to the mirror's target; run {grant}")))
 }
 
-/// `displaced` has the target tables that were dropped or renamed since they got rows. This keeps those that lost data.
-/// A table is exempt if it will be copied again, or if the source has made the same change.
-pub(in crate::sink) async fn keep_losses(
-    displaced: &mut Vec<Displaced>,
-    settings: &Settings,
-    mirrored: &Mirrored,
-) -> Result<(), SinkError> {
-    let catalog = mirrored.catalog().await?;
-    let (history, requests) = Notes::new(Arc::new(settings.clone()), mirrored).load().await.map_err(source_error)?;
-    let find = |schema: &str, name: &str| catalog.published().find(|table| table.key() == (schema, name));
-    displaced.retain(|old| {
-        let Some(table) = find(&old.schema, &old.name) else { return false };
-        let is_new =
-            history.as_ref().is_some_and(|history| history.table(table.oid).is_none_or(|was| !was.is_published()));
-        !is_new
-            && requests.iter().all(|request| request.table != table.oid)
-            && old.renamed_to.as_ref().is_none_or(|(schema, name)| find(schema, name).is_none())
-    });
-    Ok(())
+#[async_trait]
+impl MirrorHooks for Mirrored {
+    fn notes_key(&self, settings: &Settings) -> String {
+        format!("mirror:{}:{}", settings.sink.as_str(), self.slot)
+    }
+
+    /// The database must be another one than the source, and have every published table or be allowed to get it.
+    async fn check_target(&self, settings: &Settings) -> Result<(), SinkError> {
+        let session = connect_separately(settings).await?;
+        check_not_source(&session, &self.publication).await?;
+        let catalog = Arc::new(self.catalog().await?);
+        Migrator::new(Arc::new(settings.clone()), self).check_start(&session, catalog).await.map(drop)
+    }
+
+    /// A table has lost nothing if it will be copied again, or if the source has made the same change.
+    async fn retain_lost(&self, replaced: &mut Vec<ReplacedTable>, settings: &Settings) -> Result<(), SinkError> {
+        let catalog = self.catalog().await?;
+        let (history, requests) = Notes::new(Arc::new(settings.clone()), self).load().await.map_err(source_error)?;
+        let find = |schema: &str, name: &str| catalog.published().find(|table| table.key() == (schema, name));
+        replaced.retain(|old| {
+            let Some(table) = find(&old.schema, &old.name) else { return false };
+            let is_new =
+                history.as_ref().is_some_and(|history| history.table(table.oid).is_none_or(|was| !was.is_published()));
+            let is_requested = requests.iter().any(|request| request.table == table.oid);
+            let is_renamed_in_source =
+                old.renamed_to.as_ref().is_some_and(|(schema, name)| find(schema, name).is_some());
+            !(is_new || is_requested || is_renamed_in_source)
+        });
+        Ok(())
+    }
 }

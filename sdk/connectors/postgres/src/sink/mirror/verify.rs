@@ -11,10 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::error::SqlState;
 use uuid::Uuid;
 
-use super::{
-    MirrorSink, Notes, Request,
-    settings::{connect_aside, target_error},
-};
+use super::{MirrorSink, Notes, Request, settings::target_error};
 use crate::{
     cdc::{Inspection, Published, catalog::Table},
     database::{Failure, Session, identifier},
@@ -92,11 +89,11 @@ impl MirrorSink {
     pub async fn verify(&self, mut progress: impl FnMut(&Comparison, usize) + Send) -> Result<Verification, Cause> {
         let notes = self.notes().map_err(target_error)?;
         let source = self.inspect_source().await?;
-        let target = connect_aside(&notes.settings).await.map_err(target_error)?;
-        let (catalog, filters) = match Box::pin(begin_with_job(&notes, &source, &target)).await? {
+        let target = notes.connect().await?;
+        let (catalog, filters) = match Box::pin(begin_snapshots_with_job(&notes, &source, &target)).await? {
             Some(begun) => begun,
             None => {
-                freeze(&target).await?;
+                begin_target_snapshot(&target).await?;
                 let begun = source.begin(None).await?;
                 if self.inspect_source().await?.has_backlog().await? {
                     return Err(Cause::new(
@@ -160,34 +157,38 @@ impl MirrorSink {
     }
 }
 
-/// Takes both snapshots with the help of the job. Returns `None` if that is not running.
-async fn begin_with_job(notes: &Notes, source: &Inspection, target: &Session) -> Result<Option<Published>, Cause> {
+/// Returns `None` if the job is not running.
+async fn begin_snapshots_with_job(
+    notes: &Notes,
+    source: &Inspection,
+    target: &Session,
+) -> Result<Option<Published>, Cause> {
     if !source.is_job_running().await? {
         return Ok(None);
     }
-    let aside = connect_aside(&notes.settings).await.map_err(target_error)?;
+    let requests = notes.connect().await?;
     let request = Request::verification(source.pid().await?);
-    notes.add(&aside, &request).await?;
+    notes.add(&requests, &request).await?;
     let begun = async {
-        let Some(exported) = await_snapshot(notes, source, &aside, request.id).await? else { return Ok(None) };
-        freeze(target).await?;
+        let Some(exported) = await_snapshot(notes, source, &requests, request.id).await? else { return Ok(None) };
+        begin_target_snapshot(target).await?;
         let begun = source.begin(Some(&exported)).await;
         begun.map(Some).map_err(|error| Cause::temporary(format!("the job has moved on; verify again: {error}")))
     };
     let begun = begun.await;
-    notes.remove(&aside, request.id).await.map_err(Failure::into_cause).and(begun)
+    notes.remove(&requests, request.id).await.map_err(Failure::into_cause).and(begun)
 }
 
 async fn await_snapshot(
     notes: &Notes,
     source: &Inspection,
-    aside: &Session,
+    requests: &Session,
     id: Uuid,
 ) -> Result<Option<String>, Cause> {
     let mut seen_at = Instant::now();
     let mut logged_at = Instant::now();
     loop {
-        if let Some(name) = notes.response(aside, id).await? {
+        if let Some(name) = notes.response(requests, id).await? {
             return Ok(Some(name));
         } else if source.is_job_running().await? {
             seen_at = Instant::now();
@@ -202,8 +203,7 @@ async fn await_snapshot(
     }
 }
 
-/// Takes the target's snapshot.
-async fn freeze(target: &Session) -> Result<(), Cause> {
+async fn begin_target_snapshot(target: &Session) -> Result<(), Cause> {
     target.begin_repeatable_read("SET LOCAL idle_in_transaction_session_timeout = 0").await.map_err(Failure::into_cause)
 }
 

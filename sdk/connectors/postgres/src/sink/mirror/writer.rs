@@ -1,10 +1,9 @@
-//! Writes a mirror's changes to one transaction: the snapshot by COPY, and the stream in windows of net changes.
+//! Writes a mirror's changes to one database transaction.
+//!
+//! Snapshot rows are sent by COPY. Changes from the stream are buffered in one `TableWriter` per table, and applied
+//! when the buffers are full, before a migration, and at the commit.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    fmt,
-    sync::Arc,
-};
+use std::{collections::HashMap, fmt, sync::Arc};
 
 use async_trait::async_trait;
 use futures_util::future::{OptionFuture, join};
@@ -13,17 +12,22 @@ use ratified_runtime::{
     spi::{Current, Stage, WriterHooks, WriterRecordHooks},
 };
 
-use super::{migrate::Migrator, settings::act_as_replica, table_writer::Plan, target};
+use super::{
+    migrate::{Effects, Migrator},
+    settings::act_as_replica,
+    table_writer::TableWriter,
+    target,
+};
 use crate::{
     cdc::{Change, Operation, TableSchema, migration::Migration},
     sink::{
-        PostgresHandle, commit, connect::WRITER, control, copy::Line, direct, identity::FilledTables, lines::Lines,
-        pool::Pool, record, writer::ends_the_transaction,
+        PostgresHandle, commit, connect::WRITER, control, copy::Line, direct, fault::Fault, identity::FilledTables,
+        lines::Lines, pool::Pool, record,
     },
 };
 
 /// The estimated memory of buffered changes at which they are applied.
-const WINDOW_BYTES: usize = 8 * 1024 * 1024;
+const MAX_BUFFERED_BYTES: usize = 8 * 1024 * 1024;
 
 /// The writer of a [`MirrorSink`](crate::MirrorSink).
 pub struct MirrorWriter {
@@ -32,8 +36,8 @@ pub struct MirrorWriter {
     lines: Lines,
     /// The settings of each transaction.
     prelude: String,
-    /// What the last transaction has left for the next.
-    known: Known,
+    /// Passes from one transaction to the next.
+    tables: Tables,
     current: Current<Box<Transaction>, ()>,
     staged_bytes: u64,
 }
@@ -63,14 +67,15 @@ impl MirrorWriter {
         let marker = format!("SELECT FROM {} WHERE sink = $1 LIMIT 1", migrator.settings.own("marker"));
         let is_first =
             session.query_opt("find a commit marker", &marker, &[&migrator.settings.sink.as_str()]).await?.is_none();
-        if is_first && migrator.check_start(session, catalog.clone()).await? {
+        if is_first && migrator.check_start(session, catalog.clone()).await?.is_empty() {
+            // Opening a table checks its columns, key and permissions.
             for table in catalog.published() {
-                Plan::new(&migrator, session, &Arc::new(TableSchema::of(table, &catalog))).await?;
+                TableWriter::new(&migrator, session, &Arc::new(TableSchema::of(table, &catalog))).await?;
             }
         }
         let lines = Lines::new(migrator.settings.clone(), pool, connected);
-        let known = Known::default();
-        Ok(Self { migrator, filled, lines, prelude, known, current: Current::default(), staged_bytes: 0 })
+        let tables = Tables::default();
+        Ok(Self { migrator, filled, lines, prelude, tables, current: Current::default(), staged_bytes: 0 })
     }
 
     async fn start(&mut self, txn: &TxnContext) -> Result<(Line, PostgresHandle), SinkError> {
@@ -89,7 +94,7 @@ impl MirrorWriter {
     }
 
     fn store_stage(&mut self, stage: Result<Stage<Box<Transaction>, ()>, SinkError>) -> Result<(), SinkError> {
-        self.current.put(stage.map_err(|error| ends_the_transaction(error.into())))
+        self.current.put(stage.map_err(|error| Fault::from(error).after_rollback()))
     }
 }
 
@@ -106,13 +111,12 @@ impl SinkWriter for MirrorWriter {
         let transaction = Transaction {
             migrator: self.migrator.clone(),
             line,
-            known: std::mem::take(&mut self.known),
+            tables: std::mem::take(&mut self.tables),
             unchecked: Some(txn.clone()),
-            window_bytes: 0,
+            buffered_bytes: 0,
             copying: None,
             snapshot_rows: Vec::new(),
-            has_altered_types: false,
-            used: BTreeSet::new(),
+            effects: Effects::default(),
         };
         self.current.begin(txn, Box::new(transaction));
         Ok(handle)
@@ -132,7 +136,7 @@ impl SinkWriter for MirrorWriter {
             if let Err(error) = transaction.prepare(txn, &mut self.filled).await {
                 return self.store_stage(Err(error));
             }
-            self.known = transaction.known;
+            self.tables = transaction.tables;
             self.lines.prepared(transaction.line, txn);
         }
         self.store_stage(Ok(Stage::Prepared(())))
@@ -176,29 +180,26 @@ impl WriterRecordHooks for MirrorWriter {
     }
 }
 
-/// The plans of the tables that have had changes since the last migration.
+/// The writers of the tables that have had changes since the last migration.
 #[derive(Default)]
-struct Known {
-    plans: Vec<Plan>,
-    /// The index of each plan, by the address of the version that it holds.
+struct Tables {
+    writers: Vec<TableWriter>,
+    /// The index of each writer, by the address of the version that it holds.
     by_version: HashMap<usize, usize>,
-    /// The last migration that was applied.
-    migration: Option<Arc<Migration>>,
+    last_migration: Option<Arc<Migration>>,
 }
 
 struct Transaction {
     migrator: Arc<Migrator>,
     line: Line,
-    known: Known,
+    tables: Tables,
     /// The transaction, until `check_tables` has verified that no table was recreated since the previous commit.
     unchecked: Option<TxnContext>,
-    window_bytes: usize,
-    /// The plan whose snapshot is being copied.
+    buffered_bytes: usize,
+    /// The index of the writer whose snapshot rows are being copied.
     copying: Option<usize>,
     snapshot_rows: Vec<u8>,
-    has_altered_types: bool,
-    /// The quoted names of the tables that have received rows.
-    used: BTreeSet<String>,
+    effects: Effects,
 }
 
 fn address(version: &Arc<TableSchema>) -> usize {
@@ -208,99 +209,107 @@ fn address(version: &Arc<TableSchema>) -> usize {
 impl Transaction {
     async fn write(&mut self, changes: &[Change]) -> Result<(), SinkError> {
         for change in changes {
-            let index = match self.known.by_version.get(&address(change.table())) {
+            let index = match self.tables.by_version.get(&address(change.table())) {
                 Some(index) => *index,
-                None => match Box::pin(self.adopt(change)).await? {
-                    Some(index) => index,
-                    None => continue,
-                },
+                None => {
+                    Box::pin(self.migrate(change.table())).await?;
+                    // This record only carries the migration.
+                    if change.operation() == Operation::Alter {
+                        continue;
+                    }
+                    Box::pin(self.open_table(change.table())).await?
+                }
             };
             let snapshot_row = change.after().filter(|_| change.operation() == Operation::Snapshot);
             let copying = snapshot_row.map(|_| index);
-            if self.copying != copying || self.window_bytes >= WINDOW_BYTES {
+            if self.copying != copying || self.buffered_bytes >= MAX_BUFFERED_BYTES {
                 self.flush().await?;
                 self.copying = copying;
             }
             let Some(row) = snapshot_row else {
-                let plan = self.known.plans.get_mut(index);
-                let plan = plan.ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
-                self.window_bytes += plan.add(change);
+                let writer = self.tables.writers.get_mut(index);
+                let writer = writer.ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
+                self.buffered_bytes += writer.add(change);
                 continue;
             };
             self.snapshot_rows.extend_from_slice(row.copy_text());
             self.snapshot_rows.push(b'\n');
             if self.snapshot_rows.len() >= self.migrator.settings.buffer_bytes {
-                self.send_snapshot(false).await?;
+                self.send_snapshot_rows().await?;
             }
         }
         Ok(())
     }
 
-    /// Applies the change's migration, and returns the index of the plan for its version, if it has rows to write.
-    async fn adopt(&mut self, change: &Change) -> Result<Option<usize>, SinkError> {
-        let version = change.table();
-        if let Some(migration) = &version.migration
-            && !self.known.migration.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, migration))
-        {
-            self.flush().await?;
-            self.line.close_statements();
-            self.known = Known::default();
-            // Afterwards, the migration's own changes would look like a loss.
-            if let Some(txn) = self.unchecked.take() {
-                record::check_tables(&self.line.connected, &self.migrator.settings, &txn).await?;
-            }
-            self.used.extend(self.migrator.apply(self.line.session(), migration, &mut self.has_altered_types).await?);
-            self.known.migration = Some(migration.clone());
-            // The source holds back later transactions until this is set.
-            migration.adopted.get_or_init(|| ());
+    /// Applies the migration that a version carries, unless that is done.
+    async fn migrate(&mut self, version: &TableSchema) -> Result<(), SinkError> {
+        let Some(migration) = &version.migration else { return Ok(()) };
+        if self.tables.last_migration.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, migration)) {
+            return Ok(());
         }
-        if change.operation() == Operation::Alter {
-            return Ok(None);
+        self.flush().await?;
+        self.line.close_statements();
+        self.tables = Tables::default();
+        // Afterwards, the migration's own changes would look like a loss.
+        if let Some(txn) = self.unchecked.take() {
+            record::check_tables(&self.line.connected, &self.migrator.settings, &txn).await?;
         }
-        let index =
-            self.known.plans.iter().position(|plan| plan.version.oid == version.oid).unwrap_or(self.known.plans.len());
-        self.known.by_version.retain(|_, plan| *plan != index);
-        match self.known.plans.get_mut(index) {
-            Some(plan) if plan.version == *version => plan.version = version.clone(),
+        self.migrator.apply(self.line.session(), migration, &mut self.effects).await?;
+        self.tables.last_migration = Some(migration.clone());
+        // The source holds back later transactions until this is set.
+        migration.adopted.get_or_init(|| ());
+        Ok(())
+    }
+
+    /// Returns the index of the writer for a version. It replaces the writer of another version of the same table.
+    async fn open_table(&mut self, version: &Arc<TableSchema>) -> Result<usize, SinkError> {
+        let writers = &self.tables.writers;
+        let index = writers.iter().position(|writer| writer.version.oid == version.oid).unwrap_or(writers.len());
+        self.tables.by_version.retain(|_, other| *other != index);
+        match self.tables.writers.get_mut(index) {
+            // Holding the new version keeps its address from being reused.
+            Some(writer) if writer.version == *version => writer.version = version.clone(),
             _ => {
                 self.flush().await?;
-                let plan = Plan::new(&self.migrator, self.line.session(), version).await?;
-                self.used.insert(plan.table.quoted());
-                match self.known.plans.get_mut(index) {
-                    Some(previous) => *previous = plan,
-                    None => self.known.plans.push(plan),
+                let writer = TableWriter::new(&self.migrator, self.line.session(), version).await?;
+                self.effects.filled_tables.insert(writer.table.quoted());
+                match self.tables.writers.get_mut(index) {
+                    Some(previous) => *previous = writer,
+                    None => self.tables.writers.push(writer),
                 }
             }
         }
-        self.known.by_version.insert(address(version), index);
-        Ok(Some(index))
+        self.tables.by_version.insert(address(version), index);
+        Ok(index)
     }
 
-    async fn send_snapshot(&mut self, is_last: bool) -> Result<(), SinkError> {
-        let Some(plan) = self.copying.and_then(|index| self.known.plans.get(index)) else { return Ok(()) };
-        let capacity = if is_last { 0 } else { self.snapshot_rows.capacity() };
-        let rows = std::mem::replace(&mut self.snapshot_rows, Vec::with_capacity(capacity));
-        let mut sent = self.line.send(&plan.statements.copy, rows.into()).await;
-        if is_last && sent.is_ok() {
-            sent = self.line.finish().await.map(drop);
-        }
-        let Err(failure) = sent else { return Ok(()) };
-        Err(plan.explain(&self.migrator, failure).await)
+    async fn send_snapshot_rows(&mut self) -> Result<(), SinkError> {
+        let Some(writer) = self.copying.and_then(|index| self.tables.writers.get(index)) else { return Ok(()) };
+        let empty = Vec::with_capacity(self.snapshot_rows.capacity());
+        let rows = std::mem::replace(&mut self.snapshot_rows, empty);
+        let Err(failure) = self.line.send(&writer.statements.copy, rows.into()).await else { return Ok(()) };
+        Err(writer.explain(&self.migrator, failure).await)
     }
 
+    /// Ends the COPY of snapshot rows, and applies all buffered changes.
     async fn flush(&mut self) -> Result<(), SinkError> {
-        self.send_snapshot(true).await?;
-        for plan in &mut self.known.plans {
-            plan.flush(&mut self.line, &self.migrator).await?;
+        if let Some(writer) = self.copying.and_then(|index| self.tables.writers.get(index)) {
+            let rows = std::mem::take(&mut self.snapshot_rows);
+            if let Err(failure) = self.line.send_and_finish(&writer.statements.copy, rows.into()).await {
+                return Err(writer.explain(&self.migrator, failure).await);
+            }
+        }
+        for writer in &mut self.tables.writers {
+            writer.flush(&mut self.line, &self.migrator).await?;
         }
         self.copying = None;
-        self.window_bytes = 0;
+        self.buffered_bytes = 0;
         Ok(())
     }
 
     async fn prepare(&mut self, txn: &TxnContext, filled: &mut FilledTables) -> Result<(), SinkError> {
         self.flush().await?;
-        std::mem::take(&mut self.used).iter().for_each(|table| filled.add(table));
+        std::mem::take(&mut self.effects.filled_tables).iter().for_each(|table| filled.add(table));
         self.line.close_statements();
         let connected = &self.line.connected;
         let settings = &self.migrator.settings;

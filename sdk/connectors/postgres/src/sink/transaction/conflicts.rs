@@ -34,17 +34,16 @@ const PIECE_RECORDS: usize = 1024;
 /// The rows that are converted and sent at once, so that the server starts early.
 const SENT_ROWS: usize = 256;
 
-/// Whether a transaction looks for duplicates in advance.
 #[derive(Default)]
-pub(super) enum Sifting {
+pub(super) enum DuplicateSearch {
     #[default]
     Unplanned,
-    Planned(Arc<Probe>),
+    Planned(Arc<KeyLookup>),
     Off,
 }
 
 /// The query for the rows of a target whose key exists.
-pub(super) struct Probe {
+pub(super) struct KeyLookup {
     table: usize,
     index: String,
     /// Whether each filled column is part of the key.
@@ -52,7 +51,7 @@ pub(super) struct Probe {
     query: String,
 }
 
-impl Probe {
+impl KeyLookup {
     /// `None` unless the index is a plain one on columns that records fill.
     async fn plan(session: &Session, table: &Table, target: &Target, name: String) -> Result<Option<Self>, SinkError> {
         let indexes = Index::read_all(session, table).await?;
@@ -110,7 +109,7 @@ impl Probe {
 
 /// The progress of one batch.
 #[derive(Default)]
-struct Sifted {
+struct Progress {
     /// The size of the rows that were sent.
     bytes: usize,
     /// The other rows, each with the index of its record.
@@ -138,20 +137,20 @@ impl Transaction {
         self.begin_batch().await?;
         self.trial.get_or_insert_default();
         let rows = self.rows;
-        let sifted = self.sift(encoder, records, table, index).await;
+        let progress = self.write_without_duplicates(encoder, records, table, index).await;
         // `send` has counted the rows, but a trial counts its accepted rows only when it ends.
         self.rows = rows;
         self.buffers.take();
         self.buffered_bytes = 0;
-        match sifted {
-            Ok(Some(sifted)) => {
-                self.accept_batch(table, records.len() - sifted.rejected.len());
-                *rejected = sifted.rejected;
-                Ok(Tried::Accepted { bytes: sifted.bytes })
+        match progress {
+            Ok(Some(progress)) => {
+                self.accept_batch(table, records.len() - progress.rejected.len());
+                *rejected = progress.rejected;
+                Ok(Tried::Accepted { bytes: progress.bytes })
             }
             Err(fault) if !matches!(fault.error, SinkError::Rejected(_)) => Err(fault),
             _ => {
-                self.sifting = Sifting::Off;
+                self.duplicate_search = DuplicateSearch::Off;
                 self.copying = None;
                 // The trial meets the same error again, and a broken connection too.
                 let _ = self.line.finish().await;
@@ -162,7 +161,10 @@ impl Transaction {
 
     /// The records' target and its unique index that was violated last. `None` if the order of rows has other effects.
     fn violated_key<R: 'static>(&self, encoder: &mut Encoder<R>, records: &mut [R]) -> Option<(usize, String)> {
-        if records.len() < MIN_BINARY_ROWS || self.stage_id.is_some() || matches!(self.sifting, Sifting::Off) {
+        if records.len() < MIN_BINARY_ROWS
+            || self.stage_id.is_some()
+            || matches!(self.duplicate_search, DuplicateSearch::Off)
+        {
             return None;
         }
         let (table, index) = self.settings.violated_key.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
@@ -181,19 +183,20 @@ impl Transaction {
         records: &mut [R],
         table: usize,
         index: String,
-    ) -> Result<Option<Sifted>, Fault> {
+    ) -> Result<Option<Progress>, Fault> {
         let targets = self.targets.clone();
         let target = targets.get(table)?;
         self.line.run_queued().await?;
-        if let (Sifting::Unplanned, Some(declared)) = (&self.sifting, encoder.tables.get(table)) {
-            let probe = Probe::plan(self.line.session(), declared, target, index).await?;
-            self.sifting = probe.map_or(Sifting::Off, |probe| Sifting::Planned(probe.into()));
+        if let (DuplicateSearch::Unplanned, Some(declared)) = (&self.duplicate_search, encoder.tables.get(table)) {
+            let lookup = KeyLookup::plan(self.line.session(), declared, target, index).await?;
+            self.duplicate_search =
+                lookup.map_or(DuplicateSearch::Off, |lookup| DuplicateSearch::Planned(lookup.into()));
         }
-        let probe = match &self.sifting {
-            Sifting::Planned(probe) if probe.table == table => probe.clone(),
+        let lookup = match &self.duplicate_search {
+            DuplicateSearch::Planned(lookup) if lookup.table == table => lookup.clone(),
             _ => return Ok(None),
         };
-        let mut sifted = Sifted::default();
+        let mut progress = Progress::default();
         for (number, piece) in records.chunks_mut(PIECE_RECORDS).enumerate() {
             let placed = self.buffer_batch(encoder, piece).await?;
             // Each record must be one row of this target.
@@ -201,15 +204,15 @@ impl Transaction {
                 return Ok(None);
             }
             let Some((_, rows)) = self.buffers.take().pop() else { return Ok(None) };
-            let key_wires = probe.is_key.iter().map(|is_key| is_key.then_some(Wire::Text));
+            let key_wires = lookup.is_key.iter().map(|is_key| is_key.then_some(Wire::Text));
             let Some(keys) = Array::of_rows(&rows.bytes, key_wires) else { return Ok(None) };
-            let mut is_suspect = probe.repeats(&rows.bytes);
+            let mut is_suspect = lookup.repeats(&rows.bytes);
             self.finish_copy().await?;
-            probe.run(self.line.session(), keys, &mut is_suspect).await?;
-            self.send_others(target, rows.bytes.into(), &is_suspect, number * PIECE_RECORDS, &mut sifted).await?;
+            lookup.run(self.line.session(), keys, &mut is_suspect).await?;
+            self.send_others(target, rows.bytes.into(), &is_suspect, number * PIECE_RECORDS, &mut progress).await?;
         }
         self.finish_copy().await?;
-        Ok(self.confirm(&probe, target, &mut sifted).await?.then_some(sifted))
+        Ok(self.confirm(&lookup, target, &mut progress).await?.then_some(progress))
     }
 
     /// Sends the rows that are no suspects. The first row is of this record.
@@ -219,7 +222,7 @@ impl Transaction {
         rows: Bytes,
         is_suspect: &[bool],
         first: usize,
-        sifted: &mut Sifted,
+        progress: &mut Progress,
     ) -> Result<(), Fault> {
         let mut unsent = 0..0;
         let mut count = 0;
@@ -227,7 +230,7 @@ impl Transaction {
             let next = unsent.end + line.len() + 1;
             if *is_own_suspect {
                 // A slice would keep the whole piece in memory.
-                sifted.suspects.push((first + row, Bytes::copy_from_slice(&rows.slice(unsent.end..next))));
+                progress.suspects.push((first + row, Bytes::copy_from_slice(&rows.slice(unsent.end..next))));
             } else {
                 unsent.end = next;
                 count += 1;
@@ -235,7 +238,7 @@ impl Transaction {
             if *is_own_suspect || count == SENT_ROWS || row + 1 == is_suspect.len() {
                 if count > 0 {
                     let run = rows.slice(unsent);
-                    sifted.bytes += run.len();
+                    progress.bytes += run.len();
                     self.note_accepted(target, &run);
                     self.send(target.index, run, count).await?;
                 }
@@ -246,19 +249,19 @@ impl Transaction {
         Ok(())
     }
 
-    /// Whether the server rejects every suspect because of the probed key.
-    async fn confirm(&mut self, probe: &Probe, target: &Target, sifted: &mut Sifted) -> Result<bool, Fault> {
-        if sifted.suspects.is_empty() {
+    /// Whether the server rejects every suspect because of the looked-up key.
+    async fn confirm(&mut self, lookup: &KeyLookup, target: &Target, progress: &mut Progress) -> Result<bool, Fault> {
+        if progress.suspects.is_empty() {
             return Ok(true);
         }
         self.line.queue("SAVEPOINT suspect".to_owned());
-        for (record, row) in std::mem::take(&mut sifted.suspects) {
+        for (record, row) in std::mem::take(&mut progress.suspects) {
             let Err(fault) = self.try_run(target, row, 1).await else { return Ok(false) };
-            let is_of_the_row = fault.error.scope() == ErrorScope::Record && fault.doubted_tables.is_empty();
-            if !is_of_the_row || fault.violated_key.as_ref() != Some(&probe.index) {
+            let is_of_the_row = fault.error.scope() == ErrorScope::Record && fault.ambiguous_targets.is_empty();
+            if !is_of_the_row || fault.violated_key.as_ref() != Some(&lookup.index) {
                 return Err(fault);
             }
-            sifted.rejected.push((record, fault.error));
+            progress.rejected.push((record, fault.error));
             self.line.queue("ROLLBACK TO suspect".to_owned());
         }
         self.line.queue("RELEASE suspect".to_owned());

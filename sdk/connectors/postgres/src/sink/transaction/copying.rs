@@ -85,8 +85,7 @@ impl Transaction {
 
     /// Ends a binary COPY, and returns the number of rows that it stored.
     pub(super) async fn finish_binary(&mut self) -> Result<u64, Failure> {
-        self.line.send("", Bytes::from_static(binary::COPY_TRAILER)).await?;
-        self.line.finish().await
+        self.line.send_and_finish("", Bytes::from_static(binary::COPY_TRAILER)).await
     }
 
     pub(super) async fn finish_copy(&mut self) -> Result<(), Fault> {

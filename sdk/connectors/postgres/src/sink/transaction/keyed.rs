@@ -34,7 +34,7 @@ impl Transaction {
                 statements.report_dropped(&counts, &self.settings);
                 Ok(())
             }
-            Err((index, failure)) => Err(self.blame(failure, statements.target(index), classify).await),
+            Err((index, failure)) => Err(self.classify(failure, statements.target(index), classify).await),
         }
     }
 
@@ -67,7 +67,7 @@ impl Transaction {
             self.finish_applying().await?;
             match sent {
                 Ok(sent) => self.sent = Some((target.index, sent)),
-                Err(failure) => return Err(self.blame(failure, Some(target), Fault::of_target).await),
+                Err(failure) => return Err(self.classify(failure, Some(target), Fault::of_target).await),
             }
         }
         Ok(())
@@ -76,11 +76,11 @@ impl Transaction {
     pub(super) async fn finish_applying(&mut self) -> Result<(), Fault> {
         let Some((table, sent)) = self.sent.take() else { return Ok(()) };
         let Err(failure) = self.line.finish_statement(sent).await else { return Ok(()) };
-        Err(self.blame(failure, self.targets.tables.get(table), Fault::of_target).await)
+        Err(self.classify(failure, self.targets.tables.get(table), Fault::of_target).await)
     }
 
     /// Names the other transactions if a lock has timed out, and otherwise classifies the failure.
-    pub(super) async fn blame(&self, failure: Failure, target: Option<&Target>, classify: Classify) -> Fault {
+    pub(super) async fn classify(&self, failure: Failure, target: Option<&Target>, classify: Classify) -> Fault {
         self.settings.contention.note(&failure);
         let Some(target) = target else { return failure.into() };
         let blocked = locks::name_blockers(&self.settings, &target.table, &failure).await;

@@ -142,9 +142,8 @@ impl Transaction {
                     Ok(count) => counts.push(count),
                     // A temporary failure, such as a deadlock, fails the transaction as on the ordinary path.
                     Err(failure) if failure.certainty().is_some() => {
-                        return Err(self
-                            .blame(failure, statements.target(index), |failure, _, _| failure.into())
-                            .await);
+                        let target = statements.target(index);
+                        return Err(self.classify(failure, target, |failure, _, _| failure.into()).await);
                     }
                     Err(failure) if is_about_the_statement(&failure) => return Ok(Attempt::Unsupported),
                     Err(_) => return Ok(Attempt::Declined),

@@ -62,7 +62,7 @@ pub(super) struct Trial {
     /// The last batch, unless it is to be rolled back. That waits for the next statement, to save a round trip.
     last: Option<Vec<Run>>,
     /// By target, an error that counts as the record's only if that target accepts another row.
-    doubts: BTreeMap<usize, SinkError>,
+    ambiguous: BTreeMap<usize, SinkError>,
     suspects: Suspects,
     /// The target, text and error of the last invalid row. A job then tries that row alone, which needs no request.
     invalid: Option<(usize, Vec<u8>, SinkError)>,
@@ -81,8 +81,8 @@ impl Trial {
         (self.is_screening != Some(true)).then_some("RELEASE batch; SAVEPOINT batch")
     }
 
-    fn check_doubts(&self) -> Result<(), SinkError> {
-        match self.doubts.iter().find(|(table, _)| self.accepted.iter().all(|run| run.table != **table)) {
+    fn check_ambiguous(&self) -> Result<(), SinkError> {
+        match self.ambiguous.iter().find(|(table, _)| self.accepted.iter().all(|run| run.table != **table)) {
             Some((_, SinkError::Rejected(cause))) => Err(SinkError::unusable(format!(
                 "{cause}; the table accepted no row of this checkpoint, so the records are not treated as invalid. Fix \
                  the table or the job. A trigger that validates rows should RAISE with ERRCODE 'check_violation'"
@@ -120,7 +120,7 @@ impl Transaction {
                 Ok(Tried::Accepted { bytes })
             }
             Err(fault) if fault.error.scope() != ErrorScope::Sink => {
-                trial.doubts.extend(fault.doubted_tables.iter().map(|table| (*table, fault.error.clone())));
+                trial.ambiguous.extend(fault.ambiguous_targets.iter().map(|table| (*table, fault.error.clone())));
                 // A job retries a missing reference after later inputs. A keyed row would then overwrite their changes,
                 // so its error gets the final scope `Record`.
                 let is_final = self.settings.is_keyed();
@@ -256,8 +256,8 @@ impl Transaction {
             return Ok(());
         }
         self.settings.step(PostgresStep::Copy);
-        let sent = self.line.send(&format!("{} WHERE {filter}", target.copy()), bytes.clone()).await;
-        let Err(failure) = sent.and(self.line.finish().await) else { return Ok(()) };
+        let copy = format!("{} WHERE {filter}", target.copy());
+        let Err(failure) = self.line.send_and_finish(&copy, bytes.clone()).await else { return Ok(()) };
         let fault = Fault::of_row(failure, target, &self.settings);
         if !matches!(fault.error, SinkError::Rejected(_)) {
             // The filter may be the cause, and a supervised job would then retry forever.
@@ -285,8 +285,7 @@ impl Transaction {
             if matches!(fault.error, SinkError::Rejected(_)) {
                 // This COPY stores nothing, but names the row and column of a value that cannot be parsed.
                 self.line.queue("ROLLBACK TO batch".to_owned());
-                let sent = self.line.send(&format!("{} WHERE false", target.copy()), bytes).await;
-                sent.and(self.line.finish().await).map_err(classify)?;
+                self.line.send_and_finish(&format!("{} WHERE false", target.copy()), bytes).await.map_err(classify)?;
             }
             Err(fault)
         })
@@ -305,16 +304,14 @@ impl Transaction {
             self.send_binary(target, tuples, true).await?;
             self.finish_binary().await?
         } else {
-            self.line.send(&target.copy(), bytes).await?;
-            self.line.finish().await?
+            self.line.send_and_finish(&target.copy(), bytes).await?
         };
         Ok((count as u64).saturating_sub(stored))
     }
 
     /// COPY does not support row security, so the rows pass through the staging table.
     async fn insert_staged(&mut self, target: &Target, bytes: &[u8], count: usize, id: i64) -> Result<u64, Failure> {
-        self.line.send(&target.copy_to_stage(&self.settings), numbered(bytes, id, self.rows)).await?;
-        self.line.finish().await?;
+        self.line.send_and_finish(&target.copy_to_stage(&self.settings), numbered(bytes, id, self.rows)).await?;
         let mut span = Span::default();
         span.extend(self.rows..self.rows + count as u64);
         let session = self.line.session();
@@ -352,7 +349,7 @@ impl Transaction {
         Box::pin(async move {
             let Some(mut trial) = self.trial.take() else { return Ok(()) };
             let end_of_batch = trial.next_batch();
-            trial.check_doubts()?;
+            trial.check_ambiguous()?;
             let is_ledger = self.stage_id.is_some();
             let sends_again = is_ledger || trial.is_screening == Some(true);
             let end = match end_of_batch {

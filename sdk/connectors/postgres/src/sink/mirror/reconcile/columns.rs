@@ -1,4 +1,4 @@
-//! The columns of one table.
+//! Plans the steps that give one target table the columns of its source table.
 
 use std::collections::BTreeSet;
 
@@ -9,25 +9,25 @@ use crate::{
         migration::widens,
     },
     database::{identifier, literal},
-    sink::mirror::model::{DependentKind, StoredColumn},
+    sink::mirror::model::{DependentKind, TargetColumn},
 };
 
-impl StoredColumn {
+impl TargetColumn {
     pub(super) fn of(column: &Attribute) -> Self {
         let generated = column.generated.clone().filter(|_| !column.is_published);
         Self { name: column.name.clone(), type_name: column.type_name.clone(), generated, ..Self::default() }
     }
 }
 
-/// Whether the target gets a column: it is published, or can be computed from published ones.
-pub(super) fn is_carried(table: &Table, column: &Attribute) -> bool {
+/// Whether a column is published, or can be computed from published ones.
+pub(super) fn belongs_in_target(table: &Table, column: &Attribute) -> bool {
     let is_complete = || table.columns.iter().all(|other| other.is_published || other.generated.is_some());
     column.is_published || (column.generated.is_some() && is_complete())
 }
 
 pub(super) fn definition(column: &Attribute) -> String {
     let collation = column.collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default();
-    let generated = StoredColumn::of(column).generated.map(|clause| format!(" {clause}")).unwrap_or_default();
+    let generated = TargetColumn::of(column).generated.map(|clause| format!(" {clause}")).unwrap_or_default();
     format!("{} {}{collation}{generated}", identifier(&column.name), column.type_name)
 }
 
@@ -53,7 +53,7 @@ impl Reconciler<'_> {
                 continue;
             };
             let name = identifier(&column.name);
-            let owner = self.model.owner(id, &column.name);
+            let owner = self.model.column_owner(id, &column.name);
             if stored.generated.is_some() {
                 let reason = format!("column {name} of table {table} is generated only in the target");
                 // PostgreSQL rejects DROP EXPRESSION for a table with two levels of partitions or children.
@@ -73,16 +73,16 @@ impl Reconciler<'_> {
 
     /// The changes that need an empty table, or the other columns.
     pub(super) fn finish_columns(&mut self, table: &Table, id: u64) {
-        for column in table.columns.iter().filter(|column| is_carried(table, column)) {
+        for column in table.columns.iter().filter(|column| belongs_in_target(table, column)) {
             let name = identifier(&column.name);
             let Some(stored) = self.model.get(id).column(&column.name).cloned() else {
                 if !column.is_published {
                     let root = self.model.partition_root(id);
                     let reason = format!("table {table} has no column {name} in the target");
-                    self.provide(Need::Optional, table, &[column.number]);
+                    self.create_prerequisites(Need::Optional, table, &[column.number]);
                     let action = format!("ADD COLUMN IF NOT EXISTS {}", definition(column));
                     self.alter(Need::Optional, root, &action, reason);
-                    self.model.edit_family(root, |stored| stored.columns.push(StoredColumn::of(column)));
+                    self.model.edit_family(root, |stored| stored.columns.push(TargetColumn::of(column)));
                 }
                 continue;
             };
@@ -97,17 +97,17 @@ impl Reconciler<'_> {
                 self.alter(Need::Optional, id, &format!("ALTER COLUMN {name} DROP NOT NULL"), reason);
                 self.model.edit_column(id, &column.name, |stored| stored.is_not_null = false);
             }
-            self.fill(table, id, column);
+            self.fill_added_column(table, id, column);
         }
     }
 
     /// Gives a column a type that may not hold its values. Its default and indexes are kept if they suit that type.
-    fn convert(&mut self, table: &Table, id: u64, column: &Attribute, stored: &StoredColumn) {
+    fn convert(&mut self, table: &Table, id: u64, column: &Attribute, stored: &TargetColumn) {
         let name = identifier(&column.name);
         let kind = &column.type_name;
         let reason = type_reason(table, column, stored);
-        let owner = self.model.owner(id, &column.name);
-        self.empty(Need::FollowSchema, owner, &reason);
+        let owner = self.model.column_owner(id, &column.name);
+        self.delete_rows(Need::FollowSchema, owner, &reason);
         let mut action = format!("ALTER COLUMN {name} TYPE {kind} USING {name}::text::{kind}");
         if !(stored.is_identity && ["smallint", "integer", "bigint"].contains(&kind.as_str())) {
             action = format!("ALTER COLUMN {name} DROP IDENTITY IF EXISTS, ALTER COLUMN {name} DROP DEFAULT, {action}");
@@ -138,9 +138,9 @@ impl Reconciler<'_> {
     fn retype(&mut self, table: &Table, id: u64, column: &Attribute, action: &str) {
         let stored = self.model.get(id).column(&column.name);
         let reason = stored.map(|stored| type_reason(table, column, stored)).unwrap_or_default();
-        let owner = self.model.owner(id, &column.name);
+        let owner = self.model.column_owner(id, &column.name);
         let is_widened = !action.contains(" USING ");
-        self.clear_way(Need::FollowSchema, owner, &reason, |dependent| {
+        self.drop_dependents(Need::FollowSchema, owner, &reason, |dependent| {
             dependent.column.as_ref() == Some(&column.name)
                 && (!is_widened || matches!(dependent.kind, DependentKind::View | DependentKind::Clause))
         });
@@ -149,8 +149,8 @@ impl Reconciler<'_> {
     }
 
     fn drop_column(&mut self, need: Need, id: u64, name: &str, reason: String) {
-        let owner = self.model.owner(id, name);
-        self.clear_way(need, owner, &reason, |dependent| {
+        let owner = self.model.column_owner(id, name);
+        self.drop_dependents(need, owner, &reason, |dependent| {
             dependent.column.as_deref() == Some(name) && dependent.kind != DependentKind::Index
         });
         self.alter(need, owner, &format!("DROP COLUMN {}", identifier(name)), reason.clone());
@@ -197,7 +197,7 @@ impl Reconciler<'_> {
             let is_untouched = self.original.get(id).column(now).is_none();
             match (self.model.get(id).column(was), self.model.get(id).column(now)) {
                 (Some(_), None) => {
-                    let owner = self.model.owner(id, was);
+                    let owner = self.model.column_owner(id, was);
                     let action = format!("RENAME COLUMN {} TO {}", identifier(was), identifier(now));
                     self.alter(Need::FollowSchema, owner, &action, reason);
                     self.model.edit_column(owner, was, |stored| stored.name.clone_from(now));
@@ -212,7 +212,7 @@ impl Reconciler<'_> {
                 }
                 // After several renames by hand, a name may have the values of another column.
                 (None, Some(_)) if renamed.len() == 1 || is_untouched => {}
-                (_, Some(_)) => self.doubt(id, &reason),
+                (_, Some(_)) => self.require_copy(id, &reason),
                 (None, None) => {}
             }
         }
@@ -254,24 +254,24 @@ impl Reconciler<'_> {
             None if is_built_in => String::new(),
             None => " DEFAULT NULL".to_owned(),
         };
-        self.provide(need, table, &[column.number]);
+        self.create_prerequisites(need, table, &[column.number]);
         self.alter(need, root, &format!("ADD COLUMN {}{default}", definition(column)), reason.clone());
         if initial.is_some() {
             self.alter(need, root, &format!("ALTER COLUMN {name} DROP DEFAULT"), reason.clone());
         }
         if !self.is_added(table, column) && self.old(table).is_some() {
-            self.doubt(id, &reason);
+            self.require_copy(id, &reason);
         }
         let mut lacking = self.model.family(root);
         lacking.retain(|member| self.model.get(*member).column(&column.name).is_none());
         for member in lacking {
-            self.model.edit(member, |stored| stored.columns.push(StoredColumn::of(column)));
+            self.model.edit(member, |stored| stored.columns.push(TargetColumn::of(column)));
             self.added.insert((member, column.name.clone()), initial.map(str::to_owned));
         }
     }
 
     /// Gives existing rows the source's value in an added column. An operator's default may have given them another.
-    fn fill(&mut self, table: &Table, id: u64, column: &Attribute) {
+    fn fill_added_column(&mut self, table: &Table, id: u64, column: &Attribute) {
         if !table.is_published() || !column.is_published || self.is_replaced(table) {
             return;
         }
@@ -280,7 +280,7 @@ impl Reconciler<'_> {
         let planned = self.added.get(&(id, column.name.clone()));
         if !self.is_added(table, column) {
             if planned.is_some() {
-                self.changes.unproven.insert(table.oid, format!("table {table} has no column {name} in the target"));
+                self.changes.copies.insert(table.oid, format!("table {table} has no column {name} in the target"));
             }
         } else if planned.is_none_or(|planned| planned.as_deref() != initial) {
             // A cast to a domain would check NULL against its constraints, even if no row needs it.
@@ -294,7 +294,7 @@ impl Reconciler<'_> {
     }
 }
 
-fn type_reason(table: &Table, column: &Attribute, stored: &StoredColumn) -> String {
+fn type_reason(table: &Table, column: &Attribute, stored: &TargetColumn) -> String {
     let Attribute { name, type_name: kind, .. } = column;
     let own = &stored.type_name;
     format!("column {name:?} of table {table} has type {kind} in the source, but {own} in the target")

@@ -1,11 +1,10 @@
-//! Plans the statements that take a target to the source's definitions.
+//! Plans the statements that take a target to the source's definitions. It does no I/O; `migrate` runs the plan.
 //!
-//! The plan starts from the target as it is, so an operator may have made any of the changes already. A table whose
-//! values the plan cannot preserve is unproven, and must be copied.
+//! The plan starts from the target as it is, so an operator may have made any of the changes already. It also lists the
+//! tables whose values it cannot preserve, which must be copied again.
 //!
 //! Here and in the submodules, a `table` is the source's, and an `id` identifies a table of the target's [`Model`].
-//! `original` is the target before the plan, and `model` is the target after the steps so far. A table is *published*
-//! if its changes arrive under its own name, and is a *hidden* partition if they arrive under that of an ancestor.
+//! `original` is the target before the plan, and `model` is the target after the steps so far.
 
 mod columns;
 mod partitions;
@@ -39,9 +38,17 @@ pub(super) enum Need {
     FollowDrops,
     /// Like `FollowDrops`, but without the option the statement is left out.
     OptionalDrop,
-    /// Drops a table that has left the mirror. `true` if the source has dropped it too.
-    Removal(bool),
+    /// Drops a table that the source has dropped. Only `follow_drops` runs it.
+    DroppedTable,
+    /// Drops a table that has only left the publication. The job never runs it.
+    UnpublishedTable,
     Operator,
+}
+
+impl Need {
+    pub(super) fn is_removal(self) -> bool {
+        matches!(self, Self::DroppedTable | Self::UnpublishedTable)
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -66,10 +73,10 @@ impl Step {
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     pub(super) steps: Vec<Step>,
-    /// By source OID, why a table that is not being copied must be.
-    pub(super) unproven: BTreeMap<u32, String>,
-    /// Like `unproven`, if the optional steps are run.
-    optionally_unproven: BTreeMap<u32, String>,
+    /// The tables that must be copied, beyond those that the migration copies: the reasons by source OID.
+    pub(super) copies: BTreeMap<u32, String>,
+    /// Like `copies`, if the optional steps are run.
+    optional_copies: BTreeMap<u32, String>,
     /// The quoted new names of renamed tables.
     pub(super) renamed: Vec<String>,
 }
@@ -77,7 +84,7 @@ pub(super) struct Changes {
 impl Changes {
     /// Notes that the optional steps are run too, by the job or by an operator.
     pub(super) fn include_optional(&mut self) {
-        self.unproven.append(&mut self.optionally_unproven);
+        self.copies.append(&mut self.optional_copies);
     }
 }
 
@@ -91,7 +98,7 @@ struct Reconciler<'a> {
     original: &'a Model,
     model: Model,
     changes: Changes,
-    /// The source OIDs of the tables whose rows `empty` has already deleted.
+    /// The source OIDs of the tables whose rows `delete_rows` has already deleted.
     emptied: BTreeSet<u32>,
     /// The obstacles of the next step.
     obstacles: Vec<String>,
@@ -115,14 +122,15 @@ pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) 
         obstacles: Vec::new(),
         added: BTreeMap::new(),
     };
+    // Parents come before their partitions and children.
     let mut tables: Vec<_> = current.tables.iter().collect();
     tables.sort_by_cached_key(|table| (current.ancestry(table).count(), depth(current, table)));
     let (hidden, named): (Vec<_>, Vec<_>) = tables.into_iter().partition(|table| table.is_hidden());
     plan.create_types();
     plan.rename_tables();
-    plan.drop_rules(&named);
+    plan.drop_constraints(&named);
     plan.detach_partitions();
-    plan.detach_strays();
+    plan.detach_extra_partitions();
     plan.remove_tables();
     named.iter().for_each(|table| plan.drop_superseded(table));
     // Widening a column validates its foreign keys, so it comes before any table is emptied.
@@ -142,7 +150,7 @@ pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) 
     for table in hidden {
         plan.create_partition(table);
     }
-    current.published().for_each(|table| plan.discard_rows(table));
+    current.published().for_each(|table| plan.delete_replaced_rows(table));
     plan.changes
 }
 
@@ -162,8 +170,8 @@ impl<'a> Reconciler<'a> {
         self.changes.steps.push(Step { guard, obstacles, ..Step::new(need, sql, reason) });
     }
 
-    /// Prepares the next step, which the chosen dependents of this table and those below it would block.
-    fn clear_way(&mut self, need: Need, id: u64, reason: &str, is_in_way: impl Fn(&Dependent) -> bool) {
+    /// Drops the chosen dependents of this table and those below it, or makes them obstacles of the next step.
+    fn drop_dependents(&mut self, need: Need, id: u64, reason: &str, is_in_way: impl Fn(&Dependent) -> bool) {
         let mut found = BTreeSet::new();
         for member in self.model.family(id) {
             for dependent in self.model.get(member).dependents.iter().filter(|dependent| is_in_way(dependent)) {
@@ -180,9 +188,8 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// Prepares the next step to drop a table.
-    fn clear_table(&mut self, need: Need, id: u64, reason: &str) {
-        self.clear_way(need, id, reason, |dependent| {
+    fn drop_table_dependents(&mut self, need: Need, id: u64, reason: &str) {
+        self.drop_dependents(need, id, reason, |dependent| {
             matches!(dependent.kind, DependentKind::View | DependentKind::Reference)
         });
     }
@@ -217,22 +224,22 @@ impl<'a> Reconciler<'a> {
         self.current.published().filter(|table| names.contains(&table.key())).collect()
     }
 
-    /// Notes that the target's values in this table and those below it cannot be trusted.
-    fn doubt(&mut self, id: u64, reason: &str) {
+    /// Notes that the values in this table and those below it cannot be trusted.
+    fn require_copy(&mut self, id: u64, reason: &str) {
         for table in self.published_in(id) {
             if !self.is_replaced(table) {
-                self.changes.unproven.insert(table.oid, reason.to_owned());
+                self.changes.copies.insert(table.oid, reason.to_owned());
             }
         }
     }
 
     /// Deletes the rows that the next step would reject.
-    fn empty(&mut self, need: Need, id: u64, reason: &str) {
+    fn delete_rows(&mut self, need: Need, id: u64, reason: &str) {
         for table in self.published_in(id) {
             if !self.is_replaced(table) {
-                let Changes { unproven, optionally_unproven, .. } = &mut self.changes;
-                let unproven = if need == Need::Optional { optionally_unproven } else { unproven };
-                unproven.insert(table.oid, reason.to_owned());
+                let Changes { copies, optional_copies, .. } = &mut self.changes;
+                let copies = if need == Need::Optional { optional_copies } else { copies };
+                copies.insert(table.oid, reason.to_owned());
             }
             let Some(stored) = self.model.find(table.key()) else { continue };
             if self.emptied.insert(table.oid) {
@@ -242,7 +249,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Deletes the rows that the migration sends again. Rows that were never mirrored get a guard.
-    fn discard_rows(&mut self, table: &Table) {
+    fn delete_replaced_rows(&mut self, table: &Table) {
         let Some(scope) = self.migration.replaced.get(&table.oid) else { return };
         let Some(id) = self.model.find(table.key()) else { return };
         let delete = format!("DELETE FROM {}", self.model.get(id).own_rows());
@@ -251,13 +258,14 @@ impl<'a> Reconciler<'a> {
         }
         // The target's rows are the mirror's own if the table had this name before, was renamed to it, or is missing
         // from the history. Deleting those needs no guard, unless they include removed partitions that must be kept.
-        let is_moved = self.old(table).is_some_and(|old| {
+        let is_renamed = self.old(table).is_some_and(|old| {
             self.model.find(old.key()).is_none_or(|other| other == id) || self.current_names.contains(&old.key())
         });
-        let is_unnamed = self.previous.table(table.oid).is_some_and(|old| old.is_unknown);
+        let lacks_history = self.previous.table(table.oid).is_some_and(|old| old.is_unknown);
+        let has_mirrored_rows = self.previous_names.contains(&table.key()) || is_renamed || lacks_history;
         let reason = if self.migration.keeps_removed && table.is_partitioned && !self.migration.is_first {
             format!("table {table} must be copied again, which discards the rows of its removed partitions")
-        } else if !(self.previous_names.contains(&table.key()) || is_moved || is_unnamed) {
+        } else if !has_mirrored_rows {
             format!("table {table} is not empty in the target")
         } else {
             return self.push(Need::Nothing, delete, String::new());

@@ -1,4 +1,4 @@
-//! Partitions. One that is published under its root is matched by its bound, since its name does not route rows.
+//! Plans the steps that detach, attach and create partitions. A hidden partition is matched by its bound, not its name.
 
 use super::{Need, Reconciler, Step};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
         migration::within,
     },
     database::{identifier, literal, qualified},
-    sink::mirror::model::{DependentKind, Stored},
+    sink::mirror::model::{DependentKind, TargetTable},
 };
 
 /// Runs a statement without the foreign keys to a table. The backlog may still hold the deletes that satisfy them.
@@ -80,22 +80,22 @@ impl Reconciler<'_> {
             let is_dropped = old.is_hidden() && self.migration.dropped.contains(&old.oid);
             if is_dropped && !self.current_names.contains(&stored.key()) {
                 let sql = format!("DROP TABLE {}", stored.quoted());
-                self.clear_table(Need::OptionalDrop, id, &reason);
+                self.drop_table_dependents(Need::OptionalDrop, id, &reason);
                 self.push(Need::OptionalDrop, sql, reason);
             }
         }
     }
 
     /// Detaches the partitions that the source detached while their table was not published.
-    pub(super) fn detach_strays(&mut self) {
+    pub(super) fn detach_extra_partitions(&mut self) {
         let current = self.current;
         for table in current.tables.iter().filter(|table| self.previous.table(table.oid).is_none()) {
             let may_detach = !self.migration.is_first && !self.migration.keeps_removed;
-            let is_same_table = |id: &u64| self.follows(table, *id) || self.gets_partitions(table, *id);
+            let is_same_table = |id: &u64| self.is_partitioned_like(table, *id) || self.gets_partitions(table, *id);
             let Some(id) = self.counterpart(current, table).filter(|id| may_detach && is_same_table(id)) else {
                 continue;
             };
-            let is_stray = |child: &Stored| {
+            let is_stray = |child: &TargetTable| {
                 !current.tables.iter().any(|part| part.parent == table.oid && part.bound == child.bound)
             };
             let strays: Vec<_> =
@@ -112,7 +112,7 @@ impl Reconciler<'_> {
             };
             let reason = format!("table {table} is a partition only in the target");
             if root.is_published() {
-                self.doubt(id, &reason);
+                self.require_copy(id, &reason);
             }
             self.detach(Need::FollowSchema, id, reason);
         }
@@ -124,7 +124,7 @@ impl Reconciler<'_> {
         let Some(id) = self.model.find(root.key()) else { return };
         let Some(stored) = self.original.tables.get(&id) else { return };
         // An operator has detached it already, unless the target is partitioned in another way.
-        if self.follows(root, id) {
+        if self.is_partitioned_like(root, id) {
             return;
         }
         let column = root.partition_column.and_then(|number| root.column(number));
@@ -135,8 +135,7 @@ impl Reconciler<'_> {
         self.changes.steps.insert(0, Step { guard, ..Step::new(Need::Nothing, format!("DELETE {rows}"), reason) });
     }
 
-    /// Whether a target table is partitioned like this one.
-    fn follows(&self, table: &Table, id: u64) -> bool {
+    fn is_partitioned_like(&self, table: &Table, id: u64) -> bool {
         let key = &self.model.get(id).partition_key;
         let has_key = !key.is_empty()
             && (*key == table.partition_key || self.old(table).is_some_and(|old| old.partition_key == *key));
@@ -160,11 +159,15 @@ impl Reconciler<'_> {
         let Some(source) = self.current.table(table.parent) else { return };
         let Some(parent) = self.model.find(source.key()) else { return };
         let is_replaced = self.current.storage_of(table.oid).all(|part| self.is_replaced(part));
-        if self.model.get(id).is_partition || !self.follows(source, parent) || !is_replaced || self.migration.is_first {
+        if self.model.get(id).is_partition
+            || !self.is_partitioned_like(source, parent)
+            || !is_replaced
+            || self.migration.is_first
+        {
             return;
         }
         let reason = format!("table {table} is a partition only in the source");
-        self.empty(Need::FollowSchema, id, &reason);
+        self.delete_rows(Need::FollowSchema, id, &reason);
         // A table that was detached earlier may have generated columns that its parent has since lost.
         for column in self.model.get(id).columns.clone() {
             if column.generated.is_some() && self.model.get(parent).column(&column.name).is_none() {
@@ -202,7 +205,7 @@ impl Reconciler<'_> {
     pub(super) fn create_partition(&mut self, table: &Table) {
         let Some(source) = self.current.table(table.parent) else { return };
         let Some(parent) = self.counterpart(self.current, source) else { return };
-        if self.counterpart(self.current, table).is_some() || !self.follows(source, parent) {
+        if self.counterpart(self.current, table).is_some() || !self.is_partitioned_like(source, parent) {
             return;
         }
         let mut name = table.name.clone();
@@ -233,7 +236,7 @@ impl Reconciler<'_> {
         let quoted = qualified(Some(&table.schema), name);
         let sql = format!("CREATE TABLE {quoted} PARTITION OF {} {}{partitioning}", above.quoted(), table.bound);
         self.push(need, sql, reason.to_owned());
-        self.model.insert(Stored {
+        self.model.insert(TargetTable {
             schema: table.schema.clone(),
             name: name.to_owned(),
             parents: vec![parent],
@@ -250,7 +253,7 @@ impl Reconciler<'_> {
         let existed = |id: &u64| self.original.tables.contains_key(id);
         let default = self.model.children(parent).find(|(id, child)| child.bound == DEFAULT_BOUND && existed(id));
         let Some((id, default)) = default else { return };
-        let Some(condition) = self.copied_range(table) else { return self.empty(need, id, reason) };
+        let Some(condition) = self.copied_range(table) else { return self.delete_rows(need, id, reason) };
         self.push(need, format!("DELETE FROM {} WHERE {condition}", default.quoted()), reason.to_owned());
     }
 

@@ -4,8 +4,8 @@ use super::{Need, Reconciler, Step};
 use crate::{cdc::catalog::Table, database::literal};
 
 impl Reconciler<'_> {
-    /// Prepares the step that creates these columns. Zero stands for the table itself.
-    pub(super) fn provide(&mut self, need: Need, table: &Table, columns: &[u16]) {
+    /// Adds the steps that must precede the creation of these columns. Zero stands for the table itself.
+    pub(super) fn create_prerequisites(&mut self, need: Need, table: &Table, columns: &[u16]) {
         for needed in table.prerequisites.iter().filter(|needed| columns.contains(&needed.column)) {
             if !self.model.prerequisites.insert(needed.name.clone()) {
                 continue;

@@ -1,17 +1,17 @@
-//! The names, existence and keys of tables.
+//! Plans the steps that rename, drop and create tables, and that drop and add their constraints.
 
 use std::collections::BTreeSet;
 
 use super::{
     Need, Reconciler,
-    columns::{definition, is_carried},
+    columns::{belongs_in_target, definition},
 };
 use crate::{
     cdc::catalog::{Attribute, Table},
     database::identifier,
     sink::{
         columns::list,
-        mirror::model::{Rule, Stored, StoredColumn},
+        mirror::model::{Constraint, TargetColumn, TargetTable},
     },
 };
 
@@ -30,7 +30,7 @@ impl<'a> Reconciler<'a> {
                 (Some(id), None) => self.rename_table(id, table, &reason),
                 // After several renames by hand, a name may have the rows of another table.
                 (None, Some(_)) if count == 1 => {}
-                (_, Some(id)) if table.is_published() => self.doubt(id, &reason),
+                (_, Some(id)) if table.is_published() => self.require_copy(id, &reason),
                 _ => {}
             }
         }
@@ -66,7 +66,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Drops the constraints that the source has dropped, because its rows may now violate them.
-    pub(super) fn drop_rules(&mut self, tables: &[&Table]) {
+    pub(super) fn drop_constraints(&mut self, tables: &[&Table]) {
         let mut dropped = Vec::new();
         for (table, id) in tables.iter().filter_map(|table| Some((table, self.model.find(table.key())?))) {
             let before = self.predecessors(table).flat_map(|old| &old.constraints);
@@ -83,7 +83,7 @@ impl<'a> Reconciler<'a> {
             let table = self.model.get(id).clone();
             let name = identifier(&rule.name);
             let reason = format!("the source no longer has constraint {name} of table {}.{}", table.schema, table.name);
-            self.clear_way(Need::Optional, id, &reason, |dependent| dependent.rule.as_ref() == Some(&rule.name));
+            self.drop_dependents(Need::Optional, id, &reason, |dependent| dependent.rule.as_ref() == Some(&rule.name));
             if rule.is_constraint {
                 self.alter(Need::Optional, id, &format!("DROP CONSTRAINT IF EXISTS {name}"), reason);
             } else {
@@ -102,7 +102,8 @@ impl<'a> Reconciler<'a> {
     }
 
     pub(super) fn remove_tables(&mut self) {
-        let mut groups = [Need::FollowSchema, Need::Removal(true), Need::Removal(false)].map(|need| (need, Vec::new()));
+        let mut groups =
+            [Need::FollowSchema, Need::DroppedTable, Need::UnpublishedTable].map(|need| (need, Vec::new()));
         let is_gone = |old: &&Table| !old.is_hidden() && !self.current_names.contains(&old.key());
         for old in self.previous.tables.iter().filter(is_gone) {
             let Some(id) = self.model.find(old.key()) else { continue };
@@ -110,8 +111,8 @@ impl<'a> Reconciler<'a> {
                 // Its rows are copied under the new name.
                 Some(_) => (Need::FollowSchema, "has another name in the source"),
                 None if self.migration.keeps_removed => continue,
-                None if self.migration.dropped.contains(&old.oid) => (Need::Removal(true), "was dropped in the source"),
-                None => (Need::Removal(false), "was removed from the publication"),
+                None if self.migration.dropped.contains(&old.oid) => (Need::DroppedTable, "was dropped in the source"),
+                None => (Need::UnpublishedTable, "was removed from the publication"),
             };
             // Dropping a parent would also drop the mirrored tables below it.
             if self.model.family(id).iter().any(|below| self.current_names.contains(&self.model.get(*below).key())) {
@@ -122,11 +123,11 @@ impl<'a> Reconciler<'a> {
             }
         }
         for (need, tables) in groups.into_iter().filter(|(_, tables)| !tables.is_empty()) {
-            tables.iter().for_each(|(id, reason)| self.clear_table(need, *id, reason));
+            tables.iter().for_each(|(id, reason)| self.drop_table_dependents(need, *id, reason));
             let (ids, reasons): (Vec<_>, Vec<_>) = tables.into_iter().unzip();
             let names = list(ids.iter().map(|id| self.model.get(*id).quoted()));
             self.push(need, format!("DROP TABLE IF EXISTS {names}"), reasons.join("; "));
-            // A `Removal` step may be skipped, so its tables stay in the model.
+            // The other two steps may be skipped, so their tables stay in the model.
             self.model.tables.retain(|id, _| need != Need::FollowSchema || !ids.contains(id));
         }
     }
@@ -146,7 +147,7 @@ impl<'a> Reconciler<'a> {
         if differs && stored.partition_key == old.partition_key {
             let need = if self.migration.keeps_removed { Need::FollowDrops } else { Need::FollowSchema };
             let reason = format!("table {table} was replaced in the source by one that is partitioned in another way");
-            self.clear_table(need, id, &reason);
+            self.drop_table_dependents(need, id, &reason);
             self.push(need, format!("DROP TABLE {}", table.quoted()), reason);
             self.model.remove_family(id);
         }
@@ -191,7 +192,7 @@ impl<'a> Reconciler<'a> {
                 None => self.create_table(table, &reason),
             };
         if table.is_published() && !self.is_replaced(table) {
-            self.changes.unproven.insert(table.oid, reason);
+            self.changes.copies.insert(table.oid, reason);
         }
         Some(id)
     }
@@ -210,7 +211,7 @@ impl<'a> Reconciler<'a> {
     }
 
     fn create_table(&mut self, table: &Table, reason: &str) -> u64 {
-        let columns: Vec<_> = table.columns.iter().filter(|column| is_carried(table, column)).collect();
+        let columns: Vec<_> = table.columns.iter().filter(|column| belongs_in_target(table, column)).collect();
         let clause = |column: &&Attribute| {
             format!("{}{}", definition(column), if column.is_not_null { " NOT NULL" } else { "" })
         };
@@ -225,19 +226,23 @@ impl<'a> Reconciler<'a> {
         let names = list(parents.iter().map(|parent| self.model.get(*parent).quoted()));
         let inherits = if parents.is_empty() { String::new() } else { format!(" INHERITS ({names})") };
         let mut sql = format!("CREATE TABLE {} ({}){inherits}{partitioning}", table.quoted(), list(own.map(clause)));
-        self.provide(Need::FollowSchema, table, &Vec::from_iter(columns.iter().map(|column| column.number).chain([0])));
+        self.create_prerequisites(
+            Need::FollowSchema,
+            table,
+            &Vec::from_iter(columns.iter().map(|column| column.number).chain([0])),
+        );
         let mut rules = Vec::new();
         // An extension creates its tables itself, with keys and rows.
         if table.prerequisites.iter().any(|needed| needed.has_table) {
             let key = columns.iter().filter(|column| column.is_key()).map(|column| column.name.clone());
-            rules.push(Rule { is_key: true, columns: key.collect(), ..Rule::default() });
+            rules.push(Constraint { is_key: true, columns: key.collect(), ..Constraint::default() });
             sql = format!("DELETE FROM {}", table.own_rows());
         }
         self.push(Need::FollowSchema, sql, reason.to_owned());
-        let stored = |column: &Attribute| StoredColumn { is_not_null: column.is_not_null, ..StoredColumn::of(column) };
+        let stored = |column: &Attribute| TargetColumn { is_not_null: column.is_not_null, ..TargetColumn::of(column) };
         let columns = columns.into_iter().map(stored).collect();
-        let named = Stored { schema: table.schema.clone(), name: table.name.clone(), ..Stored::default() };
-        self.model.insert(Stored { parents, partition_key, columns, rules, ..named })
+        let named = TargetTable { schema: table.schema.clone(), name: table.name.clone(), ..TargetTable::default() };
+        self.model.insert(TargetTable { parents, partition_key, columns, rules, ..named })
     }
 
     pub(super) fn add_key(&mut self, table: &Table, id: u64) {
@@ -265,14 +270,14 @@ impl<'a> Reconciler<'a> {
             if is_new { "does not exist".to_owned() } else { format!("has no unique index on exactly ({names})") };
         let reason = format!("table {table} {lack} in the target");
         if !is_new && self.published_in(id).iter().all(|table| self.is_replaced(table)) {
-            self.empty(need, id, &reason);
+            self.delete_rows(need, id, &reason);
         }
         if is_primary {
             self.alter(need, id, &format!("ADD PRIMARY KEY ({names})"), reason);
         } else {
             self.push(need, format!("CREATE UNIQUE INDEX ON {} ({names})", table.quoted()), reason);
         }
-        let rule = Rule { is_primary, is_key: true, columns, ..Rule::default() };
+        let rule = Constraint { is_primary, is_key: true, columns, ..Constraint::default() };
         self.model.edit(id, |stored| stored.rules.push(rule.clone()));
         self.model.edit_family(id, |stored| stored.rules.extend(stored.is_partition.then(|| rule.clone())));
     }

@@ -1,4 +1,4 @@
-//! Enums, domains, ranges and composite types.
+//! Plans the steps that create, rename and alter enums, domains, ranges and composite types.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::{Need, Reconciler, Step};
 use crate::{
     cdc::catalog::{Label, UserType},
     database::{identifier, literal, qualified},
-    sink::{columns::list, mirror::model::StoredType},
+    sink::{columns::list, mirror::model::TargetType},
 };
 
 /// An array, a multirange or a table's row type has no definition of its own.
@@ -23,10 +23,10 @@ impl Reconciler<'_> {
             for kind in self.current.types_in(column.type_id.0).into_iter().filter(|kind| seen.insert(kind.oid)) {
                 let mut stored = self.model.types.get(&kind.name).cloned();
                 let has_replaced_part = kind.parts.iter().any(|part| replaced.contains(part));
-                if has_replaced_part || stored.as_ref().is_some_and(|stored| self.is_another(kind, stored)) {
+                if has_replaced_part || stored.as_ref().is_some_and(|stored| self.needs_replacing(kind, stored)) {
                     replaced.insert(kind.oid);
                     if stored.take().is_some() && has_definition(kind) {
-                        self.set_aside(kind);
+                        self.free_type_name(kind);
                     }
                 }
                 match (stored, &kind.labels, &kind.fields) {
@@ -66,7 +66,7 @@ impl Reconciler<'_> {
     }
 
     /// Whether the target's type of this name would change values, or sort them in another order than a new enum does.
-    fn is_another(&self, kind: &UserType, stored: &StoredType) -> bool {
+    fn needs_replacing(&self, kind: &UserType, stored: &TargetType) -> bool {
         let labels: Vec<_> = kind.labels.iter().flatten().map(|label| &label.text).collect();
         let is_new = self.previous.types.iter().any(|old| old.name == kind.name && old.oid != kind.oid);
         let in_target = stored.labels.iter().filter(|text| labels.contains(text));
@@ -74,8 +74,8 @@ impl Reconciler<'_> {
         kind.basis != stored.basis || (self.policy.follows_schema && is_new && !has_same_order)
     }
 
-    /// Frees a type's name. The columns that have the type then get the new one.
-    fn set_aside(&mut self, kind: &UserType) {
+    /// Renames the target's type. The columns that have it then get the new one.
+    fn free_type_name(&mut self, kind: &UserType) {
         let aside = format!("replaced_by_{}", kind.oid);
         let reason = format!("type {} has another definition in the target", kind.name);
         self.push(Need::FollowSchema, format!("ALTER TYPE {} RENAME TO {aside}", kind.name), reason);
@@ -123,12 +123,12 @@ impl Reconciler<'_> {
         // The stream may have a new value under an earlier name, which the target would take for a leftover one.
         let has_grown = !old.is_empty() && labels.iter().any(|label| old.iter().all(|was| was.oid != label.oid));
         if has_grown && !stored.iter().all(is_used) {
-            self.doubt_users(kind, &format!("enum {name} has other values in the target"));
+            self.copy_tables_using(kind, &format!("enum {name} has other values in the target"));
         }
     }
 
     /// The text of a composite value has its fields in order, without names.
-    fn match_fields(&mut self, kind: &UserType, fields: &[(String, String)], stored: &StoredType) {
+    fn match_fields(&mut self, kind: &UserType, fields: &[(String, String)], stored: &TargetType) {
         let name = &kind.name;
         let reason = format!("type {} has other fields in the target", kind.name);
         let pairs = || fields.iter().zip(&stored.fields);
@@ -151,15 +151,15 @@ impl Reconciler<'_> {
             let sql = format!("ALTER TYPE {name} ADD ATTRIBUTE {} {kind} CASCADE", identifier(field));
             self.push(Need::FollowSchema, sql, reason.clone());
         }
-        self.doubt_users(kind, &reason);
+        self.copy_tables_using(kind, &reason);
     }
 
-    fn doubt_users(&mut self, kind: &UserType, reason: &str) {
+    fn copy_tables_using(&mut self, kind: &UserType, reason: &str) {
         let current = self.current;
         for table in current.published() {
             let mut kinds = table.published_columns().flat_map(|column| current.types_in(column.type_id.0));
             if !self.is_replaced(table) && kinds.any(|used| used.oid == kind.oid) {
-                self.changes.unproven.insert(table.oid, reason.to_owned());
+                self.changes.copies.insert(table.oid, reason.to_owned());
             }
         }
     }
