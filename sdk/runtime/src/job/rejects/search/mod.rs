@@ -14,10 +14,10 @@
 //!
 //! The outputs of a stateful transform are rejected one by one instead; see `outputs.rs`.
 
-mod blame;
 mod outputs;
 mod pass;
 mod replay;
+mod stop;
 mod stride;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};

@@ -6,7 +6,7 @@
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
-use super::{Interrupt, Search, blame::is_of_sink, stride::Stride};
+use super::{Interrupt, Search, stop::is_of_sink, stride::Stride};
 use crate::{
     commit::{RuntimeError, WriterCall},
     connector::erased::{Batch, Portion, Slots},
