@@ -230,7 +230,7 @@ impl Attempt<'_> {
         if self.has_input_ended {
             return Ok(Flow::End(Ended::EndOfInput));
         }
-        // `skip` has passed its input, and leaves the rest to the job's next run.
+        // `skip` has skipped its input, and leaves the rest to the job's next run.
         if self.has_skip_finished() {
             return Ok(Flow::End(Ended::Stopped));
         }
@@ -251,7 +251,7 @@ impl Attempt<'_> {
         self.plan.config.allowance.as_ref().is_some_and(|allowance| {
             let inputs = self.rejects.inputs.ordinal(0) + self.checkpoints.open.records_in;
             let has_boundaries = !self.rejects.inputs.can_repeat.in_parts() || allowance.ignores_boundaries();
-            self.mark.is_source_boundary && allowance.is_used_up(&self.mark, inputs, has_boundaries)
+            self.mark.is_source_boundary && allowance.should_end(&self.mark, inputs, has_boundaries)
         })
     }
 
@@ -260,7 +260,7 @@ impl Attempt<'_> {
             Some(feed) => Ok(feed),
             closed => {
                 // Encoded blocks can be neither collected nor cut to another size.
-                let sends_whole_batches = self.plan.config.reads_ahead && !self.policy.collects();
+                let sends_whole_batches = self.plan.config.reads_ahead && !self.policy.collects;
                 let format = if sends_whole_batches { self.checkpoints.sink().sink().block_format() } else { None };
                 Ok(closed.insert(Feed::start(&self.plan, self.rejects.inputs.fork(), &self.rejects.status(), format)?))
             }

@@ -16,7 +16,7 @@ use crate::{
     job::{
         Ended, JobError,
         progress::Totals,
-        rejects::{Checkpoints as _, Commit, Timing},
+        rejects::{Checkpoints as _, Commit, Searched, Timing},
         state::Saved,
     },
 };
@@ -93,9 +93,9 @@ impl Attempt<'_> {
         self.checkpoints.sink().notes().sample.clone_from(&self.mark.sample);
         let writing = if sealed.rejects.is_rejecting() {
             let _paused = self.feed()?.pause().await;
-            let has_committed = boxed(self.rejects.search(&mut self.checkpoints, &self.mark, totals, timing)).await?;
+            let searched = boxed(self.rejects.search(&mut self.checkpoints, &self.mark, totals, timing)).await?;
             // The sink has rejected every input of a job that has never accepted one, so it waits as above.
-            if !has_committed {
+            if searched == Searched::Postponed {
                 return Ok(());
             }
             sent_at.elapsed()

@@ -278,10 +278,10 @@ impl<'d> Checkpointer<'d> {
             return error;
         }
         // Another copy of the job can cause these errors: its rows conflict, and its cleanup removes this snapshot.
-        let may_be_displaced =
+        let may_be_fenced =
             matches!(error, JobError::Rejected(_) | JobError::TooManyRejected { .. } | JobError::State(_));
-        let displaced = if may_be_displaced { self.runtime.displacement().await } else { None };
-        let error = match displaced.map_or(error, JobError::Runtime) {
+        let fenced = if may_be_fenced { self.runtime.displacement().await } else { None };
+        let error = match fenced.map_or(error, JobError::Runtime) {
             JobError::Runtime(error) => self.runtime.fail(error).await.into(),
             JobError::Rejected(rejection) => {
                 self.runtime.fail(rejection.error.clone()).await;

@@ -113,10 +113,10 @@ impl Feed {
         block_format: Option<AnyBlockFormat>,
     ) -> Result<Self, JobError> {
         let Plan { config, source, traits, .. } = *plan;
+        let mut pace = Pace::new(config, traits.step.concurrency, rejects.splitting.is_batched());
         // The last read may have counted single rows instead of batches.
-        let first_read = if source.splits_records { 0 } else { plan.read_size.get() };
-        let pace = Pace::new(config, traits.step.concurrency, rejects.splitting.is_batched());
-        let pace = Arc::new(pace.starting_at(first_read));
+        pace.first_read = if source.splits_records { 0 } else { plan.read_size.get() };
+        let pace = Arc::new(pace);
         pace.follow(rejects);
 
         let mut reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), plan.stop.clone());

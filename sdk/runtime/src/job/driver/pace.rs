@@ -51,9 +51,9 @@ pub(super) struct Pace {
     max_records: usize,
     max_bytes: usize,
     /// The inputs that keep an async transform busy; 1 for any other.
-    min_records: usize,
+    pub(super) min_records: usize,
     /// The size from which reads start to double.
-    first_read: usize,
+    pub(super) first_read: usize,
     by_input_bytes: AtomicUsize,
     by_output_bytes: AtomicUsize,
     by_time: AtomicUsize,
@@ -86,11 +86,6 @@ impl Pace {
             needs_copies: true.into(),
             takes_blocks: false.into(),
         }
-    }
-
-    pub(super) const fn starting_at(mut self, records: usize) -> Self {
-        self.first_read = records;
-        self
     }
 
     pub(super) fn set_rejecting(&self, is_rejecting: bool) {
@@ -127,10 +122,6 @@ impl Pace {
         let wanted = doubled.min(by_rejections).min(by_time).min(by_bytes).max(self.min_records);
         // The first reads add up to one full batch, which keeps checkpoints at round numbers.
         wanted.min(if read < self.max_records { self.max_records - read } else { self.max_records })
-    }
-
-    pub(super) fn min_records(&self) -> usize {
-        self.min_records
     }
 
     pub(super) fn read(&self, inputs: usize, bytes: usize) {

@@ -221,7 +221,7 @@ impl Producer for Reader {
         };
         let Some((mut info, mut records)) = first else { return Ok(None) };
         let deadline = Instant::now() + COMBINE_TIME;
-        while (1..self.pace.min_records()).contains(&info.count)
+        while (1..self.pace.min_records).contains(&info.count)
             && self.deferred.is_none()
             && Instant::now() < deadline
             && self.max_read() > 1

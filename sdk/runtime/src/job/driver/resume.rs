@@ -111,7 +111,7 @@ impl<'d> Attempt<'d> {
             recent,
             is_first_load,
         );
-        // A slow start follows retries that have not helped, and `skip` must name the input that it passes.
+        // A slow start follows retries that have not helped, and `skip` must name the input that it skips.
         rejects.locates_blockage = driver.starts_slowly || config.allowance.is_some();
         let mut policy =
             CheckpointPolicy::new(config, &runtime.sink().capabilities(), capabilities.is_bounded, Instant::now());

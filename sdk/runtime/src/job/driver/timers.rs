@@ -68,7 +68,7 @@ impl Attempt<'_> {
             None => self.is_tick_due(),
         };
         // `skip` has done its work, and a rejected output of the timer would make it fail without its report.
-        if self.plan.config.allowance.as_ref().is_some_and(|allowance| allowance.has_passed()) {
+        if self.plan.config.allowance.as_ref().is_some_and(|allowance| allowance.has_skipped()) {
             return Ok(());
         }
         // The call commits the state, which must not include uncommitted inputs.

@@ -77,7 +77,7 @@ impl Attempt<'_> {
     async fn send(&mut self, records: Batch, has_sizes: bool) -> Result<(), JobError> {
         let reads_ahead = self.plan.config.reads_ahead;
         let sink = self.checkpoints.sink();
-        let is_collecting = self.policy.collects() && !sink.is_open();
+        let is_collecting = self.policy.collects && !sink.is_open();
         // A batch that was read ahead already has a suitable size.
         if reads_ahead && self.unsent.is_empty() && !is_collecting {
             self.unsent = records;

@@ -1,4 +1,10 @@
-//! What the `skip` command allows one run of the ordinary driver to pass, and when that run ends.
+//! The state of one run of the driver under the operator's command `skip`, which gets a job past a failing input.
+//!
+//! The command first runs *rehearsals*, which abort every checkpoint, to find the inputs that fail. It *lists* those in
+//! `Permissions`. The real run then skips them and commits. An `Allowance` tells the transform and the search whether
+//! they may skip an input, records what they have skipped, and tells the driver when to end the run.
+//!
+//! Inputs are identified by their ordinal. A timer's call has the ordinal `TIMER`, which sorts last.
 
 use std::{
     collections::BTreeMap,
@@ -14,17 +20,19 @@ use crate::job::{
     rejection::{Blamed, TIMER},
 };
 
-/// How long a source must be idle to count as caught up: without lag, with an unknown or small one, with a large one.
-const IDLE_TIMES: [Duration; 3] = [Duration::from_millis(100), Duration::from_secs(3), Duration::from_secs(10)];
+/// How long a source must be idle to count as caught up.
+const IDLE_WITHOUT_LAG: Duration = Duration::from_millis(100);
+const IDLE_WITH_SMALL_OR_UNKNOWN_LAG: Duration = Duration::from_secs(3);
+const IDLE_WITH_LARGE_LAG: Duration = Duration::from_secs(10);
 const LARGE_LAG_BYTES: u64 = 1 << 20;
 /// A job stops within one checkpoint of its last commit, which may have been several times as large as a first one.
 const REHEARSED_CHECKPOINTS: u64 = 6;
 const MIN_REHEARSED_INPUTS: u64 = 10_000;
-/// An input that has stopped the job is already there. A rehearsal that has waited this long for a trickle of input has
-/// passed it, if it has also taken as many checkpoints as the job could have needed.
+/// The input that stopped the job is already in the source. So a rehearsal need not wait longer for a slow source, once
+/// it has taken as many checkpoints as the job could have needed to reach that input.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const CHECKPOINTS_OF_TRICKLE: u64 = 2;
-/// After the passed inputs, this many are read singly, because a larger read can include the source's next
+/// After the skipped inputs, this many are read singly, because a larger read can include the source's next
 /// transactions. The rest of a longer transaction, such as a snapshot, is read at full speed.
 const MAX_SINGLE_READS: u64 = 10_000;
 
@@ -32,7 +40,7 @@ const MAX_SINGLE_READS: u64 = 10_000;
 pub(in crate::job) struct Permissions {
     /// These inputs bypass the transform, or lose their rejected outputs.
     pub(in crate::job) inputs: Vec<Arc<Blamed>>,
-    /// From this input on, the first that fails is passed, with all others that fail before the next boundary.
+    /// From this input on, the first that fails is skipped, with all others that fail before the next boundary.
     pub(in crate::job) failures_from: Option<u64>,
     /// A temporary error counts as such a failure.
     pub(in crate::job) passes_temporary: bool,
@@ -47,7 +55,7 @@ impl Permissions {
         self.inputs.is_empty() && self.failures_from.is_none() && !self.exceeds_budget
     }
 
-    /// Whether a run with this many inputs has passed the place of each that is known to fail.
+    /// Whether a run with this many inputs has read every input that is known to fail.
     fn all_precede(&self, inputs: u64) -> bool {
         let mut ordinals = self.inputs.iter().map(|input| input.ordinal).chain(self.failures_from);
         ordinals.all(|ordinal| ordinal < inputs || ordinal == TIMER)
@@ -73,32 +81,22 @@ pub(in crate::job) struct Allowance {
 #[derive(Debug, Default)]
 struct Progress {
     /// By ordinal.
-    passed: BTreeMap<u64, Passed>,
+    skipped: BTreeMap<u64, Skipped>,
+    /// Under `exceeds_budget`, the run ends at the first checkpoint within the budget after one that exceeded it.
     has_exceeded_budget: bool,
     is_within_budget_again: bool,
     aborted_checkpoints: u64,
     idle_since: Option<Instant>,
-    /// The time spent waiting for the source.
-    waited: Duration,
+    waited_for_source: Duration,
 }
 
 #[derive(Debug)]
-struct Passed {
+struct Skipped {
     letters: Vec<DeadLetter>,
     /// It is one of `Permissions::inputs`, or a timer's call. Otherwise it has failed after `failures_from`.
     is_listed: bool,
-    /// The letters are those of its rejected outputs.
+    /// The input has reached the transform, and only its rejected outputs are skipped.
     is_by_output: bool,
-}
-
-impl Passed {
-    fn input(letter: DeadLetter, is_listed: bool) -> Self {
-        Self { letters: vec![letter], is_listed, is_by_output: false }
-    }
-
-    fn outputs(is_listed: bool) -> Self {
-        Self { letters: Vec::new(), is_listed, is_by_output: true }
-    }
 }
 
 impl Allowance {
@@ -118,35 +116,38 @@ impl Allowance {
     }
 
     /// The size of the read that starts at this input. Reading singly lets the run end at the first boundary after a
-    /// passed input.
+    /// skipped input.
     pub(in crate::job) fn max_read(&self, ordinal: u64) -> usize {
         let Permissions { inputs, failures_from, .. } = &self.permissions;
-        let listed = inputs.iter().map(|input| input.ordinal).min().filter(|_| !self.is_far_after_passed(ordinal));
-        let first = listed.into_iter().chain(*failures_from).min().unwrap_or(u64::MAX);
-        usize::try_from(first.saturating_sub(ordinal)).unwrap_or(usize::MAX).max(1)
+        let first_listed = inputs.iter().map(|input| input.ordinal).min();
+        let first_listed = if self.is_far_after_skipped(ordinal) { None } else { first_listed };
+        let singly_from = first_listed.unwrap_or(u64::MAX).min(failures_from.unwrap_or(u64::MAX));
+        usize::try_from(singly_from.saturating_sub(ordinal)).unwrap_or(usize::MAX).max(1)
     }
 
-    fn is_far_after_passed(&self, ordinal: u64) -> bool {
-        let last = self.progress().passed.range(..TIMER).next_back().map(|(last, _)| *last);
-        self.has_passed() && last.is_none_or(|last| ordinal.saturating_sub(last) > MAX_SINGLE_READS)
+    fn is_far_after_skipped(&self, ordinal: u64) -> bool {
+        let last = self.progress().skipped.range(..TIMER).next_back().map(|(last, _)| *last);
+        self.has_skipped() && last.is_none_or(|last| ordinal.saturating_sub(last) > MAX_SINGLE_READS)
     }
 
-    pub(super) fn may_fail(&self, ordinal: u64) -> bool {
+    pub(super) fn may_skip_failure(&self, ordinal: u64) -> bool {
         self.permissions.failures_from.is_some_and(|first| first <= ordinal)
     }
 
     /// The letter that replaces this input, if it is listed. An input that is listed only for its rejected outputs gets
     /// none, because it must still reach the state.
-    pub(super) fn bypass(&self, ordinal: u64, letter: &DeadLetter) -> Option<DeadLetter> {
+    pub(super) fn skip_if_listed(&self, ordinal: u64, letter: &DeadLetter) -> Option<DeadLetter> {
         let listed = self.permissions.inputs.iter().find(|input| input.is(ordinal, letter))?;
         if listed.is_output {
-            self.progress().passed.entry(ordinal).or_insert(Passed::outputs(true));
+            let skipped = Skipped { letters: Vec::new(), is_listed: true, is_by_output: true };
+            self.progress().skipped.entry(ordinal).or_insert(skipped);
             return None;
         }
         let mut letter = letter.clone().or_position(&listed.letter.position);
         letter.reason.clone_from(&listed.letter.reason);
         while listed.is_letter_rejected && letter.shorten() {}
-        self.progress().passed.insert(ordinal, Passed::input(letter.clone(), true));
+        let skipped = Skipped { letters: vec![letter.clone()], is_listed: true, is_by_output: false };
+        self.progress().skipped.insert(ordinal, skipped);
         Some(letter)
     }
 
@@ -155,8 +156,9 @@ impl Allowance {
         self.permissions.inputs.iter().any(|input| input.is_consumed_output && input.is(ordinal, letter))
     }
 
-    pub(super) fn pass(&self, ordinal: u64, letter: DeadLetter) {
-        self.progress().passed.insert(ordinal, Passed::input(letter, false));
+    pub(super) fn skip_input(&self, ordinal: u64, letter: DeadLetter) {
+        let skipped = Skipped { letters: vec![letter], is_listed: false, is_by_output: false };
+        self.progress().skipped.insert(ordinal, skipped);
     }
 
     /// A first rehearsal fires timers to see whether they stop the job. Otherwise they are left to the job's next run.
@@ -168,48 +170,49 @@ impl Allowance {
         is_wanted && !self.ignores_boundaries()
     }
 
-    /// Whether the rejected outputs of this input, or of a timer's call (ordinal `TIMER`), may be passed. An input that
-    /// no rehearsal has listed qualifies only in the real run, and only as the first thing that this run passes.
-    pub(super) fn may_pass_outputs(&self, ordinal: u64) -> bool {
-        let passed = &self.progress().passed;
-        match passed.get(&ordinal) {
-            Some(passed) => passed.is_by_output,
-            None if ordinal == TIMER && self.permissions.passes_timers => passed.is_empty(),
+    /// Whether the rejected outputs of this input, or of a timer's call, may be skipped. An input that no rehearsal
+    /// has listed qualifies only in the real run, and only as the first thing that this run skips.
+    pub(super) fn may_skip_outputs(&self, ordinal: u64) -> bool {
+        let skipped = &self.progress().skipped;
+        match skipped.get(&ordinal) {
+            Some(skipped) => skipped.is_by_output,
+            None if ordinal == TIMER && self.permissions.passes_timers => skipped.is_empty(),
             None if ordinal == TIMER => self.fires_timers() && !self.permissions.is_empty(),
-            None => self.rehearsal.is_none() && self.may_fail(ordinal) && passed.is_empty(),
+            None => self.rehearsal.is_none() && self.may_skip_failure(ordinal) && skipped.is_empty(),
         }
     }
 
-    pub(super) fn pass_output(&self, ordinal: u64, letter: DeadLetter) {
-        self.progress().passed.entry(ordinal).or_insert(Passed::outputs(ordinal == TIMER)).letters.push(letter);
+    pub(super) fn skip_output(&self, ordinal: u64, letter: DeadLetter) {
+        let skipped = Skipped { letters: Vec::new(), is_listed: ordinal == TIMER, is_by_output: true };
+        self.progress().skipped.entry(ordinal).or_insert(skipped).letters.push(letter);
     }
 
     /// Drops the letters of a step's or timer's call that is made again.
     pub(super) fn forget_outputs(&self, ordinal: u64) {
-        if let Some(passed) = self.progress().passed.get_mut(&ordinal).filter(|passed| passed.is_by_output) {
-            passed.letters.clear();
+        if let Some(skipped) = self.progress().skipped.get_mut(&ordinal).filter(|skipped| skipped.is_by_output) {
+            skipped.letters.clear();
         }
     }
 
-    /// Whether the real run may pass this input after the sink has rejected it. A rehearsal must report it instead.
-    pub(super) fn may_pass_rejected(&self, ordinal: u64) -> bool {
-        self.rehearsal.is_none() && self.may_fail(ordinal) && !self.progress().passed.contains_key(&ordinal)
+    /// Whether the real run may skip this input after the sink has rejected it. A rehearsal must report it instead.
+    pub(super) fn may_skip_rejected(&self, ordinal: u64) -> bool {
+        self.rehearsal.is_none() && self.may_skip_failure(ordinal) && !self.progress().skipped.contains_key(&ordinal)
     }
 
     /// Forgets the inputs from this one on, which the run gives up or reads again.
     pub(super) fn rewind(&self, ordinal: u64) {
-        self.progress().passed.retain(|passed, _| *passed < ordinal);
+        self.progress().skipped.retain(|skipped, _| *skipped < ordinal);
     }
 
     pub(in crate::job) fn passed(&self) -> Vec<DeadLetter> {
-        self.progress().passed.values().flat_map(|passed| passed.letters.clone()).collect()
+        self.progress().skipped.values().flat_map(|skipped| skipped.letters.clone()).collect()
     }
 
-    /// Whether the run has passed something, including as many listed inputs as `permissions` has.
-    pub(in crate::job) fn has_passed(&self) -> bool {
-        let passed = &self.progress().passed;
+    /// Whether the run has skipped something, including as many listed inputs as `permissions` has.
+    pub(in crate::job) fn has_skipped(&self) -> bool {
+        let skipped = &self.progress().skipped;
         let listed = self.permissions.inputs.len();
-        !passed.is_empty() && passed.values().filter(|passed| passed.is_listed).take(listed).count() == listed
+        !skipped.is_empty() && skipped.values().filter(|skipped| skipped.is_listed).take(listed).count() == listed
     }
 
     pub(super) fn note_budget(&self, is_exceeded: bool) {
@@ -223,34 +226,32 @@ impl Allowance {
     }
 
     pub(in crate::job) fn note_wait(&self, time: Duration) {
-        self.progress().waited += time;
+        self.progress().waited_for_source += time;
     }
 
     pub(in crate::job) fn has_aborted_checkpoints(&self) -> bool {
         self.progress().aborted_checkpoints > 0
     }
 
-    /// Whether the run ends at this boundary, after this many inputs.
-    pub(in crate::job) fn is_used_up(&self, mark: &Mark, inputs: u64, has_boundaries: bool) -> bool {
-        if self.has_passed() {
+    /// Whether the run ends at this mark, after this many inputs. `has_boundaries`: the source has transactions.
+    pub(in crate::job) fn should_end(&self, mark: &Mark, inputs: u64, has_boundaries: bool) -> bool {
+        if self.has_skipped() {
             return true;
         }
         let mut progress = self.progress();
         progress.idle_since = mark.is_idle.then(|| progress.idle_since.unwrap_or_else(Instant::now));
-        let [without_lag, usual, with_lag] = IDLE_TIMES;
         let idle_time = match (mark.progress.lag_records, mark.progress.lag_bytes) {
-            (Some(2..), _) | (_, Some(LARGE_LAG_BYTES..)) => with_lag,
+            (Some(2..), _) | (_, Some(LARGE_LAG_BYTES..)) => IDLE_WITH_LARGE_LAG,
             // The lag of a log is measured in the background, and starts at 0.
-            (Some(0), _) | (None, Some(0)) if !has_boundaries => without_lag,
-            _ => usual,
+            (Some(0), _) | (None, Some(0)) if !has_boundaries => IDLE_WITHOUT_LAG,
+            _ => IDLE_WITH_SMALL_OR_UNKNOWN_LAG,
         };
         let has_seen_enough = progress.aborted_checkpoints >= REHEARSED_CHECKPOINTS && inputs >= MIN_REHEARSED_INPUTS;
         let has_waited_enough = progress.aborted_checkpoints >= CHECKPOINTS_OF_TRICKLE
-            && progress.waited >= LONGEST_WAIT
+            && progress.waited_for_source >= LONGEST_WAIT
             && self.permissions.all_precede(inputs);
-        progress.is_within_budget_again
-            || has_waited_enough
-            || (has_seen_enough && self.permissions.is_empty())
-            || progress.idle_since.is_some_and(|since| since.elapsed() >= idle_time)
+        let has_found_nothing = has_seen_enough && self.permissions.is_empty();
+        let is_caught_up = progress.idle_since.is_some_and(|since| since.elapsed() >= idle_time);
+        progress.is_within_budget_again || has_waited_enough || has_found_nothing || is_caught_up
     }
 }

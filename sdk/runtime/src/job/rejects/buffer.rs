@@ -21,18 +21,26 @@ pub(in crate::job) enum Retention {
 }
 
 impl Retention {
-    /// The retention after a checkpoint. Keeping outputs for twice as many inputs as were rejected with it limits the
-    /// work that rewinds waste. A transform that is not repeatable rewinds only while its buffer overflows.
-    pub(super) fn after(self, inputs: u64, was_rejected: bool, is_repeatable: bool) -> Self {
-        let next = match self {
-            Self::KeepFor(left) if was_rejected => Self::KeepFor(left.max(inputs.saturating_mul(2))),
-            Self::KeepFor(left) => left.checked_sub(inputs).map_or(Self::Rewind, Self::KeepFor),
-            other => other,
-        };
-        if next == Self::Rewind && !is_repeatable { Self::Keep } else { next }
+    /// Keeping outputs for twice as many inputs as the rejected checkpoint had limits the work that rewinds waste. A
+    /// transform that is not repeatable rewinds only while its buffer overflows.
+    pub(super) fn after_rejection(self, inputs: u64, is_repeatable: bool) -> Self {
+        match self {
+            Self::KeepFor(left) => Self::KeepFor(left.max(inputs.saturating_mul(2))),
+            Self::Rewind if is_repeatable => Self::Rewind,
+            _ => Self::Keep,
+        }
+    }
+
+    pub(super) const fn after_clean(self, inputs: u64, is_repeatable: bool) -> Self {
+        match self {
+            Self::KeepFor(left) if left >= inputs => Self::KeepFor(left - inputs),
+            Self::KeepFor(_) | Self::Rewind if is_repeatable => Self::Rewind,
+            _ => Self::Keep,
+        }
     }
 }
 
+#[derive(Default)]
 pub(super) struct ReplayBuffer {
     pub(super) retention: Retention,
     pub(super) outputs: Outputs,
@@ -49,15 +57,7 @@ pub(super) struct ReplayBuffer {
 
 impl ReplayBuffer {
     pub(super) fn new(retention: Retention) -> Self {
-        Self {
-            retention,
-            outputs: Outputs::default(),
-            output_bytes: 0,
-            clean_checkpoints: 0,
-            inputs: 0,
-            record_bytes: 0,
-            retired: VecDeque::new(),
-        }
+        Self { retention, ..Self::default() }
     }
 
     pub(super) fn keep(&mut self, batch: &mut Batch, sent: usize) {

@@ -9,8 +9,7 @@ use super::{RejectsConfig, kinds::kind_of};
 use crate::{
     commit::RuntimeError,
     job::rejection::reason,
-    redact::escaped,
-    redact::{MAX_STORED_BYTES, redacted},
+    redact::{MAX_STORED_BYTES, escaped, redacted},
 };
 
 const WARNING_PERIOD: Duration = Duration::from_secs(10);

@@ -35,26 +35,27 @@ impl Rejects {
     ) -> Result<Option<RecentRejections>, JobError> {
         let load = self.load(timing);
         // A search has postponed this first load, and `first_load` is the size at which to try again.
-        if load == Load::First && timing.ended.is_none() && self.first_load > Some(open.records_in) {
+        let is_too_small = self.first_load.is_some_and(|inputs| open.records_in < inputs);
+        if load == Load::First && timing.ended.is_none() && is_too_small {
             return Ok(None);
         }
         let tally = Tally {
-            inputs: self.budgeted(open.records_in, open.rows_in),
+            inputs: self.inputs_for_budget(open.records_in, open.rows_in),
             rejected: open.rejected,
             has_accepted_output: open.records_out > 0,
             ..Tally::default()
         };
         let by_sink = BTreeMap::new();
         let topics = self.topics(0..open.records_in as usize, &by_sink);
-        self.enforce(self.recent, (tally, topics), &by_sink, load, || self.diverted.1.clone())
+        self.enforce(self.recent, (tally, topics), &by_sink, load, || self.current.diverted_causes.clone())
     }
 
     pub(super) fn topics(&self, inputs: Range<usize>, by_sink: &BTreeMap<usize, RuntimeError>) -> Topics {
-        if self.runs.is_empty() {
+        if self.current.partitions.is_empty() {
             return Topics::default();
         }
-        let diverted = self.diverted.0.iter().filter(|input| !by_sink.contains_key(input));
-        Topics::of(&self.runs, inputs, by_sink.keys().chain(diverted).copied())
+        let diverted = self.current.diverted.iter().filter(|input| !by_sink.contains_key(input));
+        Topics::of(&self.current.partitions, inputs, by_sink.keys().chain(diverted).copied())
     }
 
     /// Returns the counts to store with the commit, `None` to postpone it, or the error that stops the job. `by_sink`
@@ -77,7 +78,7 @@ impl Rejects {
         };
         // The job may have stopped at a smaller checkpoint than `skip` takes.
         if self.config.allowance.is_some() && matches!(verdict, Verdict::Commit(_)) {
-            let rejected: BTreeSet<&usize> = self.diverted.0.iter().chain(by_sink.keys()).collect();
+            let rejected: BTreeSet<&usize> = self.current.diverted.iter().chain(by_sink.keys()).collect();
             let rejected = rejected.into_iter().map(|input| (*input as u64, by_sink.contains_key(input)));
             verdict = budget.find_earlier_stop(recent, tally, rejected).unwrap_or(verdict);
         }
@@ -96,7 +97,7 @@ impl Rejects {
             Verdict::Postpone => Ok(None),
             Verdict::Stop { rejected, records } => {
                 let cause = causes().most_common();
-                let position = self.last_rejected.clone();
+                let position = self.last_letter_position.clone();
                 Err(JobError::TooManyRejected { rejected, records, cause, position })
             }
         }

@@ -34,7 +34,7 @@ type Fetched = (Batch, Option<Position>);
 pub(in crate::job) type LetterOf = fn(&dyn Any, String) -> DeadLetter;
 
 #[derive(Clone)]
-struct Span {
+struct ReadBatch {
     inputs: Range<usize>,
     /// The `max_records` of the first read.
     requested: usize,
@@ -53,14 +53,14 @@ pub(in crate::job) struct Inputs {
     start: Position,
     /// `start` is reached by `seek(None)`.
     is_at_beginning: bool,
-    batches: Vec<Span>,
+    batches: Vec<ReadBatch>,
     /// `Some` for a source that copies its records, and so must not be read twice.
     copies: Option<Batch>,
-    copied_bytes: usize,
+    pub(super) copied_bytes: usize,
     /// Where the last reread ended, so that many rejections in one batch do not each read all of it.
     cursor: Option<(usize, Position)>,
     /// A reread has moved the source, so `release` must seek back to the reader's position.
-    has_rewound: bool,
+    pub(super) has_rewound: bool,
     /// The inputs that this attempt has read before input 0.
     base: u64,
     letter_of: LetterOf,
@@ -141,10 +141,6 @@ impl Inputs {
         &self.start
     }
 
-    pub(super) fn has_rewound(&self) -> bool {
-        self.has_rewound
-    }
-
     /// Returns the copies and the letters that [`push`](Self::push) has taken.
     pub(in crate::job) fn give_back(&mut self, read: &mut ReadInfo) {
         read.copies = self.copies.take().unwrap_or_default();
@@ -155,17 +151,13 @@ impl Inputs {
         self.batches.last().map_or(0, |batch| batch.inputs.end)
     }
 
-    pub(super) fn copied_bytes(&self) -> usize {
-        self.copied_bytes
-    }
-
     /// Registers the next batch. Without `keeps_copies`, its copies are not kept, and a fetch that needs them fails.
     pub(in crate::job) fn push(&mut self, read: &mut ReadInfo, keeps_copies: bool) {
         let first = self.count();
         let inputs = first..first + read.count;
         let end = read.end.position.clone();
         let fingerprints = read.fingerprints.clone();
-        self.batches.push(Span { inputs, requested: read.requested, end, fingerprints, is_verified: false });
+        self.batches.push(ReadBatch { inputs, requested: read.requested, end, fingerprints, is_verified: false });
         let size = |letter: &DeadLetter| size_of::<DeadLetter>() + letter.position.len() + letter.content.len();
         self.copied_bytes += read.letters.iter().map(size).sum::<usize>();
         self.letters.append(&mut read.letters);
@@ -222,7 +214,7 @@ impl Inputs {
     async fn fetch_one(&mut self, input: usize) -> Result<(Batch, Position), Cause> {
         let (records, position) = self.fetch(input..input + 1).await?;
         let position = position.or_else(|| Some(self.batches.get(self.batch_of(input))?.end.clone()));
-        Some(records).filter(|records| !records.is_empty()).zip(position).ok_or_else(differs)
+        Some(records).filter(|records| !records.is_empty()).zip(position).ok_or_else(reread_differs)
     }
 
     /// The rejection of an input, with its position and its dead letter.
@@ -234,7 +226,7 @@ impl Inputs {
                 (record, self.describe(&after).await)
             }
         };
-        let blame = |mut letter: DeadLetter| {
+        let with_reason = |mut letter: DeadLetter| {
             // The source may have put parts of the record there, which `redrive` needs.
             letter.reason.insert_str(0, &DeadLetter::new("", "", redacted(reason(&error), MAX_STORED_BYTES)).reason);
             let identity = if letter.position.is_empty() { Identity::Ordinal } else { Identity::PositionAndContent };
@@ -249,7 +241,7 @@ impl Inputs {
         };
         let letter =
             record.get(0).map_or_else(|| self.letters.get(input).cloned(), |record| Some(self.letter(input, record)));
-        let input = letter.map(blame).map(Arc::new);
+        let input = letter.map(with_reason).map(Arc::new);
         Ok(Rejection { position, error, input })
     }
 
@@ -275,7 +267,7 @@ impl Inputs {
     pub(super) async fn fetch(&mut self, wanted: Range<usize>) -> Result<Fetched, Cause> {
         self.pause().await;
         let index = self.batch_of(wanted.start);
-        let batch = self.batches.get(index).cloned().ok_or_else(differs)?;
+        let batch = self.batches.get(index).cloned().ok_or_else(reread_differs)?;
         let wanted = wanted.start..wanted.end.min(batch.inputs.end);
         let cursor = self.cursor.take().filter(|(at, _)| (batch.inputs.start..=wanted.start).contains(at));
         let (first, from) = cursor.or_else(|| self.batch_end_before(wanted.start)).unwrap_or((0, self.start.clone()));
@@ -292,16 +284,16 @@ impl Inputs {
     }
 
     fn copy(&self, inputs: Range<usize>, from: Position) -> Result<Fetched, Cause> {
-        let (_, source) = self.paused.as_ref().ok_or_else(differs)?;
+        let (_, source) = self.paused.as_ref().ok_or_else(reread_differs)?;
         let dropped = || Cause::new("the checkpoint exceeds replay_buffer_bytes; raise it or lower checkpoint_records");
         let kept = self.copies.as_ref().filter(|copies| inputs.end <= copies.len()).ok_or_else(dropped)?;
         let position = source.advance(&from, kept, inputs.clone());
         let records = source.copy_records(kept, inputs.clone());
-        if records.len() == inputs.len() { Ok((records, position)) } else { Err(differs()) }
+        if records.len() == inputs.len() { Ok((records, position)) } else { Err(reread_differs()) }
     }
 
     /// Seeks to `from` and reads `inputs` again. The first reread of a batch continues to its end, to verify that.
-    async fn reread(&mut self, batch: &Span, inputs: Range<usize>, from: &Position) -> Result<Fetched, Cause> {
+    async fn reread(&mut self, batch: &ReadBatch, inputs: Range<usize>, from: &Position) -> Result<Fetched, Cause> {
         if !self.can_repeat.in_parts() {
             return Err(Cause::new("it has boundaries, and does not implement copy_record"));
         } else if *from == batch.end {
@@ -317,19 +309,19 @@ impl Inputs {
             // A source that skips entries may end elsewhere when it is read in smaller steps.
             self.pause().await.seek(from).await?;
             if !self.ends_as_before(batch, &mut Batch::default(), batch.requested).await? {
-                return Err(differs());
+                return Err(reread_differs());
             }
         }
         if !batch.fingerprints.is_empty() {
             let again = Fingerprints::new(&self.pause().await.record_ids(&records));
             if !batch.fingerprints.matches(inputs.start - batch.inputs.start, records.len(), &again) {
-                return Err(differs());
+                return Err(reread_differs());
             }
         }
         Ok((records, position))
     }
 
-    async fn ends_as_before(&mut self, batch: &Span, records: &mut Batch, min_read: usize) -> Result<bool, Cause> {
+    async fn ends_as_before(&mut self, batch: &ReadBatch, records: &mut Batch, min_read: usize) -> Result<bool, Cause> {
         self.read_until(records, batch.inputs.len(), min_read).await?;
         Ok(records.len() == batch.inputs.len() && self.pause().await.position() == batch.end)
     }
@@ -340,7 +332,7 @@ impl Inputs {
             match self.pause().await.read(min_read.max(count - records.len())).await? {
                 DynRead::Records(more) if !more.is_empty() || Instant::now() < deadline => records.append(more),
                 DynRead::Idle if Instant::now() < deadline => tokio::time::sleep(REREAD_PAUSE).await,
-                _ => return Err(differs()),
+                _ => return Err(reread_differs()),
             }
         }
         Ok(())
@@ -351,7 +343,7 @@ fn within_batch(index: usize, count: usize, end: &str) -> String {
     if count == 1 { end.to_owned() } else { format!("record {} of the {count} that end at {end}", index + 1) }
 }
 
-fn differs() -> Cause {
+fn reread_differs() -> Cause {
     Cause::new(
         "it returned different records from the same position; implement Source::copy_record, or use PagedSource",
     )

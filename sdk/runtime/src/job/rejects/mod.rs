@@ -1,13 +1,15 @@
 //! Everything that happens to rejected inputs: the replay buffer, the search, the budget and the dead-letter sink.
 //!
+//! The driver has one `Rejects` for each attempt. It calls `receive` and `stage` for each batch, and `seal` at a
+//! checkpoint. It then commits and calls `committed_clean`, or calls `search` if the sink has rejected something.
+//!
 //! An unreadable input, or one that a step rejects, is *diverted*: a dead letter replaces it before it reaches the
 //! sink. A rejection by the sink ends the transaction. The rest of the checkpoint is then only collected, and a
-//! [`Search`] stages it again.
+//! [`Search`] stages it again. If the outputs were not kept, the driver first calls `rewind` to read the inputs again.
 //!
 //! Inputs are numbered from 0 in each checkpoint. An *ordinal* counts from the start of the attempt instead. An error's
-//! `staging_scope` says what a permanent failure of a write blames, and is `None` for any other error. A *blockage* is
-//! a temporary failure that one record may cause. An *allowance* exists only under the command `skip`, and lists the
-//! inputs to pass. A *first load* is a job that has never accepted an input.
+//! `staging_scope` says what has caused a permanent failure of a write, and is `None` for any other error. A *blockage*
+//! is a temporary failure that one record may cause. `config.allowance` is set only under the command `skip`.
 
 mod allowance;
 mod budget;
@@ -106,6 +108,24 @@ pub(super) struct Timing {
     pub(super) is_full: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Searched {
+    Committed,
+    /// Nothing is committed, because the budget needs more inputs to decide about a first load.
+    Postponed,
+}
+
+/// What is known about the inputs of the open checkpoint.
+#[derive(Default)]
+struct Current {
+    diverted: BTreeSet<usize>,
+    diverted_causes: Causes,
+    /// The rejected outputs of a stateful transform, by input. Their dead letters have taken their places.
+    rejected_outputs: BTreeMap<usize, Vec<RuntimeError>>,
+    /// Empty if the source has no partitions.
+    partitions: Vec<PartitionRun>,
+}
+
 pub(super) struct Rejects {
     pub(super) inputs: Inputs,
     transformation: Shared<Transformation>,
@@ -117,24 +137,19 @@ pub(super) struct Rejects {
     is_batch_diverted: bool,
     /// While set, outputs are only collected, and a search stages them at the checkpoint. It stays set after a
     /// checkpoint with dead letters, because the next one is likely to have some too.
-    error: Option<RuntimeError>,
-    /// `error` stops the job, so a search only names its input.
-    is_fatal: bool,
-    /// The checkpoint's inputs that were replaced before they reached the sink, and why.
-    diverted: (BTreeSet<usize>, Causes),
-    /// The rejected outputs of a stateful transform, by input. Their dead letters have taken their places.
-    rejected_outputs: BTreeMap<usize, Vec<RuntimeError>>,
-    /// For a channel: the ordinals of the inputs with dead letters that it has yet to learn of, and the reasons.
-    unreported: Vec<(u64, String)>,
-    /// The partitions of the checkpoint's inputs, if the source has any.
-    runs: Vec<PartitionRun>,
-    /// The position of the newest dead letter, for the budget's error.
-    last_rejected: String,
+    sink_error: Option<RuntimeError>,
+    /// `sink_error` stops the job, so a search only names its input.
+    is_error_fatal: bool,
+    current: Current,
+    /// The ordinal and reason of each dead letter that the next `acknowledge` reports to a channel source.
+    unreported_letters: Vec<(u64, String)>,
+    last_letter_position: String,
     recent: RecentRejections,
-    /// Set in a first load: the size of the checkpoint from which a search is worth repeating.
+    /// Set in a *first load*: while the job has never accepted an input. A postponed search is repeated once the
+    /// checkpoint has this many inputs.
     first_load: Option<u64>,
     log: DeadLetterLog,
-    has_replayed: bool,
+    has_warned_of_replay: bool,
     /// A plain retry has not helped, so a search names the input of a blockage.
     pub(super) locates_blockage: bool,
 }
@@ -149,7 +164,8 @@ impl Rejects {
         is_first_load: bool,
     ) -> Self {
         let can_repeat = inputs.can_repeat;
-        let splitting = if !(config.splits_records && can_repeat.by_rewind() && can_repeat.in_parts()) {
+        let can_split = config.splits_records && can_repeat.by_rewind() && can_repeat.in_parts();
+        let splitting = if !can_split {
             Splitting::Unsupported
         } else if config.allowance.is_some() {
             Splitting::Rows
@@ -157,28 +173,24 @@ impl Rejects {
             Splitting::BATCHES
         };
         let rewinds = (traits.step.is_repeatable && can_repeat.by_rewind()) || splitting.is_batched();
-        let buffer = ReplayBuffer::new(if rewinds { Retention::Rewind } else { Retention::Keep });
-        let first_load = is_first_load.then_some(0);
         config.siblings.start_checkpoint();
         Self {
             inputs,
             transformation,
             traits,
             config,
-            buffer,
+            buffer: ReplayBuffer::new(if rewinds { Retention::Rewind } else { Retention::Keep }),
             splitting,
             is_batch_diverted: false,
-            is_fatal: false,
-            error: None,
-            diverted: Default::default(),
-            rejected_outputs: BTreeMap::new(),
-            unreported: Vec::new(),
-            runs: Vec::new(),
-            last_rejected: String::new(),
+            is_error_fatal: false,
+            sink_error: None,
+            current: Current::default(),
+            unreported_letters: Vec::new(),
+            last_letter_position: String::new(),
             recent,
-            first_load,
+            first_load: is_first_load.then_some(0),
             log: DeadLetterLog::default(),
-            has_replayed: false,
+            has_warned_of_replay: false,
             locates_blockage: false,
         }
     }
@@ -190,24 +202,20 @@ impl Rejects {
 
     /// Makes a search stage the checkpoint again, after an outage has ended its transaction.
     pub(super) fn restage(&mut self) {
-        self.error.get_or_insert(RuntimeError::Interrupted);
+        self.sink_error.get_or_insert(RuntimeError::Interrupted);
     }
 
     fn is_batched(&self) -> bool {
         self.splitting.is_batched()
     }
 
-    fn is_split(&self) -> bool {
-        self.splitting == Splitting::Rows
-    }
-
     /// Whether single rows have passed for long enough to return to batches. This becomes true only at a commit.
     fn can_batch_again(&self) -> bool {
-        self.is_split() && self.config.allowance.is_none() && !matches!(self.buffer.retention, Retention::KeepFor(_))
+        let has_recent_rejection = matches!(self.buffer.retention, Retention::KeepFor(_));
+        self.splitting == Splitting::Rows && self.config.allowance.is_none() && !has_recent_rejection
     }
 
-    /// What the budget counts as inputs.
-    fn budgeted(&self, records: u64, rows: u64) -> u64 {
+    fn inputs_for_budget(&self, records: u64, rows: u64) -> u64 {
         if self.is_batched() { rows } else { records }
     }
 
@@ -221,7 +229,7 @@ impl Rejects {
     }
 
     fn replay_bytes(&self) -> usize {
-        self.buffer.bytes().saturating_add(self.inputs.copied_bytes())
+        self.buffer.bytes().saturating_add(self.inputs.copied_bytes)
     }
 
     fn is_buffer_exceeded(&self) -> bool {
@@ -237,8 +245,9 @@ impl Rejects {
         }
     }
 
+    /// Whether the sink's error cannot become a dead letter, so that the checkpoint should end at once.
     fn is_error_urgent(&self) -> bool {
-        self.error.as_ref().is_some_and(|error| {
+        self.sink_error.as_ref().is_some_and(|error| {
             !self.can_divert() || matches!(error.staging_scope(), None | Some(ErrorScope::Sink | ErrorScope::Capacity))
         })
     }
@@ -262,26 +271,26 @@ impl Rejects {
             self.inputs.push(read, !self.is_buffer_exceeded() || self.config.allowance.is_some());
             self.buffer.outputs.counts.append(&emitted.counts);
         }
-        self.runs.append(&mut read.runs);
-        let received = self.budgeted(read.count as u64, read.rows);
-        if written == emitted.records.len() as u64 && emitted.failures.is_empty() {
+        self.current.partitions.append(&mut read.runs);
+        let received = self.inputs_for_budget(read.count as u64, read.rows);
+        let is_clean = written == emitted.records.len() as u64 && emitted.failures.is_empty();
+        if is_clean {
             self.config.siblings.receive(received, 0);
             return Ok(0);
         }
-        let (inputs, causes) = &mut self.diverted;
-        let before = inputs.len();
+        let before = self.current.diverted.len();
         for input in rejected_inputs(emitted, self.traits.find_letters) {
             if let Some(letter) = &input.letter {
-                self.last_rejected.clone_from(&letter.position);
+                self.last_letter_position.clone_from(&letter.position);
             }
-            inputs.insert(first as usize + input.index);
-            causes.note(&input.reason);
+            self.current.diverted.insert(first as usize + input.index);
+            self.current.diverted_causes.note(&input.reason);
             if !self.inputs.can_repeat.after_restart() {
-                self.unreported.push((self.inputs.ordinal(first as usize + input.index), input.reason));
+                self.unreported_letters.push((self.inputs.ordinal(first as usize + input.index), input.reason));
             }
             self.is_batch_diverted |= read.batches.binary_search(&input.index).is_ok();
         }
-        let rejected = (inputs.len() - before) as u64;
+        let rejected = (self.current.diverted.len() - before) as u64;
         self.config.siblings.receive(received, rejected);
         Ok(rejected)
     }
@@ -289,15 +298,15 @@ impl Rejects {
     /// Accounts for the memory of a batch that was sent, and drops the outputs if they no longer fit.
     pub(super) fn account(&mut self, inputs: usize, bytes: usize, record_bytes: usize) {
         self.buffer.account(inputs, bytes, record_bytes);
-        if !self.is_buffering() || (self.is_buffer_exceeded() && !self.needs_outputs() && self.error.is_none()) {
-            self.buffer.outputs.release();
-            // The checkpoint now needs a replay in any case, and a rewind does that in bounded memory.
-            if self.traits.step.may_hide_state()
-                && self.inputs.can_repeat.by_rewind()
-                && self.inputs.copied_bytes() == 0
-            {
-                self.buffer.retention = Retention::Rewind;
-            }
+        let must_keep = self.needs_outputs() || self.sink_error.is_some();
+        if self.is_buffering() && (must_keep || !self.is_buffer_exceeded()) {
+            return;
+        }
+        self.buffer.outputs.release();
+        // Without its outputs, a rejected checkpoint needs a replay in any case. A rewind does that in bounded memory.
+        let reads_inputs_again = self.inputs.can_repeat.by_rewind() && self.inputs.copied_bytes == 0;
+        if self.traits.step.may_hide_state() && reads_inputs_again {
+            self.buffer.retention = Retention::Rewind;
         }
     }
 
@@ -312,61 +321,63 @@ impl Rejects {
         if sent == 0 {
             return Ok(());
         }
-        let staged = if self.error.is_none() { sink.stage(batch, is_last).await } else { Ok(()) };
+        let staged = if self.sink_error.is_none() { sink.stage(batch, is_last).await } else { Ok(()) };
         self.buffer.keep(batch, sent);
-        self.note(sink, staged).await
+        self.defer_error(sink, staged).await
     }
 
     /// Flushes a checkpoint of this many inputs, unless the sink has already rejected it.
     pub(super) async fn seal(&mut self, sink: &mut DynJobSink, inputs: u64) -> Result<(), JobError> {
-        if self.error.is_some() && inputs > 0 {
+        if self.sink_error.is_some() && inputs > 0 {
             return Ok(());
         }
-        self.error = None;
+        self.sink_error = None;
         let sealed = sink.seal().await;
-        self.note(sink, sealed).await
+        self.defer_error(sink, sealed).await
     }
 
     /// Keeps an error that a search can resolve or locate, and discards the transaction. Returns any other error.
-    async fn note(&mut self, sink: &mut DynJobSink, staged: Result<(), RuntimeError>) -> Result<(), JobError> {
+    async fn defer_error(&mut self, sink: &mut DynJobSink, staged: Result<(), RuntimeError>) -> Result<(), JobError> {
         let Err(error) = staged else { return Ok(()) };
-        // Even an error of the sink gets one more attempt if that is safe for the transform: a new writer sees a
-        // changed schema, and `try_write` can distinguish a broken trigger from one that validates rows.
-        let can_repeat = self.buffer.outputs.is_complete()
-            || (self.buffer.retention == Retention::Rewind
-                && (self.traits.step.is_repeatable || self.config.allowance.is_some()));
-        self.is_fatal = error.staging_scope() == Some(ErrorScope::Sink) && !can_repeat;
-        let can_blame = self.is_buffering();
-        let is_searchable =
-            error.staging_scope().is_some() || (self.locates_blockage && can_repeat && error.blockage().is_some());
-        if !self.inputs.can_repeat.in_parts() || !is_searchable || (self.is_fatal && !can_blame) {
+        let may_transform_again = self.traits.step.is_repeatable || self.config.allowance.is_some();
+        let can_stage_again =
+            self.buffer.outputs.is_complete() || (self.buffer.retention == Retention::Rewind && may_transform_again);
+        // Even an error of the whole sink gets one more attempt if possible: a new writer sees a changed schema, and
+        // `try_write` can distinguish a broken trigger from one that validates rows.
+        self.is_error_fatal = error.staging_scope() == Some(ErrorScope::Sink) && !can_stage_again;
+        let is_search_useful = match error.staging_scope() {
+            // Naming the input needs the buffer's record of the inputs.
+            Some(_) if self.is_error_fatal => self.is_buffering(),
+            Some(_) => true,
+            None => self.locates_blockage && can_stage_again && error.blockage().is_some(),
+        };
+        if !self.inputs.can_repeat.in_parts() || !is_search_useful {
             return Err(mark_skippable(error).into());
         }
-        self.error = Some(error);
+        self.sink_error = Some(error);
         Ok(sink.discard().await?)
     }
 
-    /// Commits a checkpoint that the sink has rejected. Returns `false` if the budget postpones it.
+    /// Commits a checkpoint that the sink has rejected.
     pub(super) async fn search(
         &mut self,
         checkpoints: &mut impl Checkpoints,
         end: &Mark,
         open: Totals,
         timing: Timing,
-    ) -> Result<bool, JobError> {
-        let Some(error) = self.error.clone() else { return Ok(true) };
-        self.buffer.retention = self.buffer.retention.after(open.records_in, true, self.traits.step.is_repeatable);
+    ) -> Result<Searched, JobError> {
+        let Some(error) = self.sink_error.clone() else { return Ok(Searched::Committed) };
+        self.buffer.retention = self.buffer.retention.after_rejection(open.records_in, self.traits.step.is_repeatable);
         self.buffer.clean_checkpoints = 0;
         let groups = self.buffer.take_groups();
         let load = self.load(timing);
-        let Some(groups) = Search::new(self, checkpoints, groups, end, open, error).run(load).await? else {
-            return Ok(true);
-        };
-        self.buffer.outputs.grouped = groups;
-        // Waiting for several more inputs would put them into one transaction.
-        self.first_load = Some(if self.config.is_per_input { open.records_in + 1 } else { open.records_in * 2 });
-        self.inputs.release().await.map_err(JobError::Source)?;
-        Ok(false)
+        let searched = Search::new(self, checkpoints, groups, end, open, error).run(load).await?;
+        if searched == Searched::Postponed {
+            // A sink that needs a transaction per input must not wait for several more.
+            self.first_load = Some(if self.config.is_per_input { open.records_in + 1 } else { open.records_in * 2 });
+            self.inputs.release().await.map_err(JobError::Source)?;
+        }
+        Ok(searched)
     }
 
     /// Whether a search can find the outputs of a timer that cause this error.
@@ -386,10 +397,11 @@ impl Rejects {
         let load = if is_only_output { Load::FirstAndComplete } else { Load::Established };
         let groups =
             Groups { by_input: vec![Group { is_present: false, ..Group::new(0, count) }], ..Groups::default() };
-        self.is_fatal = false;
+        self.is_error_fatal = false;
+        // The budget postpones neither of these loads.
         Search::new(self, checkpoints, groups, end, Totals::default(), error).of_timer(firing).run(load).await?;
-        self.error = None;
-        self.rejected_outputs.clear();
+        self.sink_error = None;
+        self.current.rejected_outputs.clear();
         Ok(())
     }
 
@@ -404,11 +416,11 @@ impl Rejects {
     pub(super) fn committed_clean(&mut self, totals: Totals, recent: RecentRejections) {
         if !self.is_batched() {
             let is_repeatable = self.traits.step.is_repeatable;
-            self.buffer.retention = self.buffer.retention.after(totals.records_in, false, is_repeatable);
+            self.buffer.retention = self.buffer.retention.after_clean(totals.records_in, is_repeatable);
         }
         self.splitting = self.splitting.committed();
         self.buffer.clean_checkpoints = self.buffer.clean_checkpoints.saturating_add(1);
-        let causes = mem::take(&mut self.diverted.1);
+        let causes = mem::take(&mut self.current.diverted_causes);
         let topics = self.topics(0..totals.records_in as usize, &BTreeMap::new());
         self.committed(totals, recent, &causes, topics);
     }
@@ -416,17 +428,18 @@ impl Rejects {
     fn committed(&mut self, totals: Totals, recent: RecentRejections, causes: &Causes, topics: Topics) {
         self.recent = recent;
         self.config.siblings.topics().commit(topics, self.config.budget);
-        self.first_load = self.first_load.filter(|_| totals.rejected == totals.records_in).map(|_| 0);
+        let is_still_first_load = self.first_load.is_some() && totals.rejected == totals.records_in;
+        self.first_load = is_still_first_load.then_some(0);
         if !self.config.is_rehearsal() {
-            self.log.committed(&self.config, totals.rejected, &self.last_rejected, causes);
+            self.log.committed(&self.config, totals.rejected, &self.last_letter_position, causes);
         }
     }
 
     /// Tells the source that its input up to this position is visible, and which of it has become dead letters.
     pub(super) async fn acknowledge(&mut self, position: &Position) -> Result<(), JobError> {
         let mut source = self.inputs.source.lock().await;
-        for (index, reason) in self.unreported.drain(..) {
-            source.note_dead_letter(index, reason);
+        for (ordinal, reason) in self.unreported_letters.drain(..) {
+            source.note_dead_letter(ordinal, reason);
         }
         source.acknowledge(position).await.map_err(JobError::Source)
     }
@@ -434,33 +447,29 @@ impl Rejects {
     /// Starts the next checkpoint at this position, after this many more inputs.
     pub(super) async fn restart(&mut self, position: Position, inputs: u64) -> Result<(), JobError> {
         self.buffer.clear();
-        self.runs.clear();
+        self.current = Current::default();
         self.config.siblings.start_checkpoint();
-        self.diverted = Default::default();
-        self.rejected_outputs.clear();
         self.inputs.restart(position, inputs).await.map_err(JobError::Source)
     }
 
     /// Returns the source to the last commit. Outputs are kept from now on, unless they are batches. The reader must
     /// have ended.
     pub(super) async fn rewind(&mut self, open: Totals) -> Result<(), JobError> {
-        if let Some(error) = self.error.clone() {
+        if let Some(error) = self.sink_error.clone() {
             self.warn_of_replay(&error);
         }
-        let inputs = self.budgeted(open.records_in, open.rows_in);
+        let inputs = self.inputs_for_budget(open.records_in, open.rows_in);
         self.splitting = if self.can_batch_again() { Splitting::BATCHES } else { self.splitting.rejected(inputs) };
-        self.inputs.source.lock().await.split_records(self.is_split());
+        self.inputs.source.lock().await.split_records(self.splitting == Splitting::Rows);
         self.inputs.rewind().await.map_err(JobError::Source)?;
         if self.is_error_urgent() || self.is_batched() {
-            // It would end the checkpoint at the first batch. The sink reports it again at the right one.
-            self.error = None;
+            // The error would end the checkpoint at the first batch. The sink reports it again at the right one.
+            self.sink_error = None;
         }
         let keep = Retention::KeepFor(inputs.saturating_mul(2));
         self.buffer = ReplayBuffer::new(if self.is_batched() { Retention::Rewind } else { keep });
-        self.diverted = Default::default();
         self.is_batch_diverted = false;
-        self.rejected_outputs.clear();
-        self.runs.clear();
+        self.current = Current::default();
         self.rewind_allowance();
         Ok(())
     }
@@ -472,7 +481,7 @@ impl Rejects {
     }
 
     fn warn_of_replay(&mut self, error: &RuntimeError) {
-        if !self.traits.step.is_repeatable && !mem::replace(&mut self.has_replayed, true) {
+        if !self.traits.step.is_repeatable && !mem::replace(&mut self.has_warned_of_replay, true) {
             let kind = kinds::kind_of(&error.to_string());
             tracing::warn!(
                 kind,

@@ -54,11 +54,11 @@ impl Rejects {
     pub(in crate::job) fn status(&self) -> RejectsStatus {
         let rewinds = self.buffer.retention == Retention::Rewind;
         let is_skipping = self.config.allowance.is_some();
-        let has_rejected_batch = self.is_batched() && (self.is_batch_diverted || self.error.is_some());
+        let has_rejected_batch = self.is_batched() && (self.is_batch_diverted || self.sink_error.is_some());
         let rejection =
             |error| SinkRejection { is_urgent: self.is_error_urgent(), is_in_doubt: self.is_in_doubt(error) };
         RejectsStatus {
-            rejection: self.error.as_ref().map(rejection),
+            rejection: self.sink_error.as_ref().map(rejection),
             can_divert: self.can_divert(),
             recent: self.recent,
             clean_checkpoints: self.buffer.clean_checkpoints,
@@ -71,7 +71,7 @@ impl Rejects {
             is_stateless: !self.traits.step.is_stateful,
             splitting: self.splitting,
             has_rejected_batch,
-            must_rewind: (rewinds && self.error.is_some()) || has_rejected_batch || self.can_batch_again(),
+            must_rewind: (rewinds && self.sink_error.is_some()) || has_rejected_batch || self.can_batch_again(),
             needs_copies: self.is_buffering() || self.traits.step.is_fallible || is_skipping,
             takes_blocks: rewinds && self.splitting == Splitting::Unsupported && !is_skipping,
         }

@@ -18,8 +18,7 @@ use crate::{
         rejection::{Blamed, FailedAfter, Identity, Rejection, TIMER},
         step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch},
     },
-    redact::escaped,
-    redact::{MAX_STORED_BYTES, redacted},
+    redact::{MAX_STORED_BYTES, escaped, redacted},
 };
 
 pub(in crate::job) struct Transformation {
@@ -76,8 +75,8 @@ impl Transformation {
                 "",
                 redacted(&cause, MAX_STORED_BYTES),
             );
-            match self.allowance.as_ref().filter(|allowance| allowance.may_pass_outputs(TIMER)) {
-                Some(allowance) => allowance.pass_output(TIMER, letter.clone()),
+            match self.allowance.as_ref().filter(|allowance| allowance.may_skip_outputs(TIMER)) {
+                Some(allowance) => allowance.skip_output(TIMER, letter.clone()),
                 None if self.letters.is_some() => {}
                 None => {
                     return Err(JobError::Timer(cause.blaming(Some(Arc::new(Blamed::timer(letter))))));
@@ -116,7 +115,7 @@ impl Transformation {
         Ok(emitted)
     }
 
-    /// Transforms one input, or passes it if a step fails.
+    /// Transforms one input, or skips it if a step fails.
     async fn try_one(
         &mut self,
         allowance: &Allowance,
@@ -129,20 +128,20 @@ impl Transformation {
             result => return result,
         };
         let letter = cause.input().map_or(letter, |blamed| blamed.letter.clone());
-        allowance.pass(inputs.ordinal(input), letter.clone());
+        allowance.skip_input(inputs.ordinal(input), letter.clone());
         let mut emitted = EmittedBatch::default();
         emitted.push(self.replacement(letter));
         Ok(emitted)
     }
 
     /// The outputs that replace an input which the sink has rejected, if `skip` allows that. Later inputs are given up.
-    pub(super) fn pass_rejected(&self, rejection: &Rejection) -> Option<Batch> {
+    pub(super) fn skip_rejected(&self, rejection: &Rejection) -> Option<Batch> {
         let (allowance, input) = self.allowance.as_ref().zip(rejection.input.as_ref())?;
-        if !allowance.may_pass_rejected(input.ordinal) {
+        if !allowance.may_skip_rejected(input.ordinal) {
             return None;
         }
         allowance.rewind(input.ordinal);
-        allowance.pass(input.ordinal, input.letter.clone());
+        allowance.skip_input(input.ordinal, input.letter.clone());
         Some(self.replacement(input.letter.clone()))
     }
 
@@ -155,7 +154,7 @@ impl Transformation {
         Ok((items.from_letter)(input.letter.clone()))
     }
 
-    /// A job without a dead-letter sink drops a passed input.
+    /// A job without a dead-letter sink drops a skipped input.
     fn replacement(&self, letter: DeadLetter) -> Batch {
         self.letters.map(|items| (items.from_letter)(letter)).unwrap_or_default()
     }
@@ -228,12 +227,12 @@ impl Transformation {
         else {
             return Err(error);
         };
-        let Some(allowance) = self.allowance.as_ref().filter(|allowance| allowance.may_pass_outputs(blamed.ordinal))
+        let Some(allowance) = self.allowance.as_ref().filter(|allowance| allowance.may_skip_outputs(blamed.ordinal))
         else {
             let blamed = Blamed { is_output: true, ..Blamed::clone(blamed) };
             return Err(JobError::Transform(cause.clone().blaming(Some(Arc::new(blamed)))));
         };
-        allowance.pass_output(blamed.ordinal, blamed.letter.clone());
+        allowance.skip_output(blamed.ordinal, blamed.letter.clone());
         Ok(())
     }
 
@@ -263,10 +262,10 @@ fn next_exception(
     let has_listed = !allowance.permissions.inputs.is_empty();
     records.iter().enumerate().find_map(|(index, record)| {
         let ordinal = inputs.ordinal(first + index);
-        let may_fail = allowance.may_fail(ordinal);
-        let letter = if has_listed || may_fail { inputs.letter(first + index, record) } else { return None };
-        let listed = allowance.bypass(ordinal, &letter).map(|letter| (index, letter, true));
-        listed.or(may_fail.then_some((index, letter, false)))
+        let may_skip_failure = allowance.may_skip_failure(ordinal);
+        let letter = if has_listed || may_skip_failure { inputs.letter(first + index, record) } else { return None };
+        let listed = allowance.skip_if_listed(ordinal, &letter).map(|letter| (index, letter, true));
+        listed.or(may_skip_failure.then_some((index, letter, false)))
     })
 }
 

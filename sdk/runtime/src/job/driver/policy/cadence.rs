@@ -1,24 +1,16 @@
-//! The times at which a checkpoint is due, and at which its records go to a sink that holds a transaction.
+//! Computes when a checkpoint is due, and when its records go to the sink. `CheckpointPolicy` reports the events.
 //!
-//! * A *prompt* job has a sink that prefers frequent commits, and no configured interval. When its source has caught
-//!   up, it commits 100 ms after the previous commit ended. Any other job waits for the interval.
-//! * Under a backlog, the job commits by size or at the interval. A backlog means full reads, a reported lag, or more
-//!   than about 5 MiB a second.
-//! * If commits are slow, the job works twice as long as a commit takes, up to 10 s. This applies between prompt
-//!   commits and under a backlog.
-//! * Without a configured interval, the job also waits a second for each 64 KiB of state that its last commit wrote, up
-//!   to 1.5 s. Above 768 KiB, it waits a second for each 512 KiB, up to 10 s.
-//! * If the sink holds a transaction, the job collects the output first. It begins the transaction at 256 KiB under a
-//!   backlog, and at 8 MiB in any case. It then commits as soon as the source has caught up.
-//! * If a direct commit is due within 3 ms, the job begins it at the coordinator and keeps collecting. The commit takes
-//!   every batch that has been read by then.
-//! * If dead letters go to files, checkpoints with letters follow that sink's interval after a burst of 30. This limits
-//!   the number of files.
+//! * A *prompt* job has a sink that prefers frequent commits, and no configured interval. It commits soon after its
+//!   source has caught up. Any other job waits for the interval.
+//! * A *backlog* means that the source has more input: reads are full, it reports a lag, or data arrives fast. The job
+//!   then commits only by size or at the interval.
+//! * Slow commits, a large state and frequent dead letters each lengthen the *gap* between two commits.
+//! * Some sinks *hold a transaction* from their first record on. The job *collects* their output in memory first, and
+//!   commits as soon as the source has caught up, so that the transaction stays short.
 //!
-//! A job waits for input with an open transaction only inside a source transaction, or at the end of a backlog. After
-//! 200 ms of such waits in all, it commits, and collects whole checkpoints until the source keeps up again. If the
-//! program sets the size of checkpoints, the first slow one still reaches that size, unless a single wait takes 200 ms,
-//! or a second for a bounded source. A sink with a `write_time` always gets whole checkpoints.
+//! A job waits for input with an open transaction only inside a source transaction, or at the end of a backlog. Once
+//! such waits have used up `wait_left`, the source is *slow*: the job commits, and collects whole checkpoints until the
+//! source keeps up again.
 
 use std::time::Duration;
 
@@ -33,7 +25,7 @@ const MAX_COST_GAP: Duration = Duration::from_secs(10);
 /// The bytes of state that a job writes per second, while that delays its output by at most `SMALL_STATE_GAP`.
 const SMALL_STATE_RATE: f64 = (64 << 10) as f64;
 const SMALL_STATE_GAP: Duration = Duration::from_millis(1500);
-/// The same for larger states.
+/// The bytes per second for a state so large that this rate gives a longer gap.
 const LARGE_STATE_RATE: f64 = (512 << 10) as f64;
 /// A source that should have more input counts as caught up after this time without any.
 const QUIET: Duration = Duration::from_millis(200);
@@ -41,18 +33,19 @@ const QUIET_BOUNDED: Duration = Duration::from_secs(1);
 /// A shorter wait is the time to parse a batch, and not that of a request.
 const MIN_COUNTED_WAIT: Duration = Duration::from_millis(10);
 /// The time that the reader gets to fetch what arrived during the previous commit.
-const REFILL: Duration = Duration::from_millis(2);
+const REFILL_TIME: Duration = Duration::from_millis(2);
 /// A transaction begins at the coordinator up to this long before its checkpoint is due.
-const LEAD: Duration = Duration::from_millis(3);
+const RESERVE_AHEAD: Duration = Duration::from_millis(3);
 /// Short reads are a backlog too if they exceed this rate by `BURST_BYTES`.
 const BACKLOG_BYTES_PER_MS: u128 = 5 << 10;
 const BURST_BYTES: usize = 512 << 10;
 /// The collected output at which a transaction begins under a backlog, and at which it begins in any case.
-const STREAMED_BYTES: u64 = 256 << 10;
+const MIN_STREAMED_BYTES: u64 = 256 << 10;
 pub(super) const MAX_COLLECTED_BYTES: u64 = 8 << 20;
 /// Under a backlog, a transaction also begins at this many records whose size only the sink can tell.
 const MAX_UNSIZED_RECORDS: usize = 64;
-/// This many checkpoints with dead letters may be prompt. After that they follow the dead-letter sink's interval.
+/// This many checkpoints with dead letters may be prompt. Later ones follow the dead-letter sink's interval, which
+/// limits the number of its files.
 const PROMPT_LETTER_COMMITS: u32 = 30;
 
 /// A batch, as far as it shows whether the source has more.
@@ -73,33 +66,43 @@ pub(super) struct Open {
     pub(super) holds_transaction: bool,
 }
 
+/// What the last batch has shown about the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Supply {
+    Backlog,
+    /// The batch was read before the previous commit ended, so more input may have arrived since.
+    Unknown,
+    CaughtUp,
+}
+
 #[derive(Debug)]
 pub(super) struct Cadence {
     interval: Duration,
     is_prompt: bool,
     letter_interval: Duration,
     is_bounded: bool,
+    /// `false` if the program has set the size of checkpoints. Several short waits then do not end a checkpoint.
+    limits_waits: bool,
+    /// A sink with a `write_time` always gets whole checkpoints.
+    always_collects: bool,
+
     /// The end of the previous checkpoint.
     started_at: Instant,
     /// The durations of the last two commits. The shorter counts, so that an outage does not.
     costs: [Duration; 2],
-    /// The pause that pays for the state of the last commit. `None` if the program has set the interval.
+    /// The gap for the size of the state that the last commit wrote. `None` if the program has set the interval.
     state_gap: Option<Duration>,
-    /// When the dead-letter sink would have had its commits at its own interval.
-    letters_paid_at: Instant,
-    input_at: Instant,
-    batch_at: Instant,
-    /// The last batch was read after the previous checkpoint.
-    is_fresh: bool,
-    has_backlog: bool,
-    had_backlog: bool,
-    burst_bytes: usize,
-    /// The time that this checkpoint may still wait for its source before it counts as slow.
-    wait_left: Duration,
-    /// `false` if the program has set the size of checkpoints, which a slow source must not change.
-    limits_waits: bool,
+    /// Each commit with dead letters moves this time ahead by `letter_interval`.
+    letter_schedule: Instant,
+    had_backlog_at_commit: bool,
     was_source_slow: bool,
-    always_collects: bool,
+
+    supply: Supply,
+    last_batch_at: Instant,
+    last_input_at: Instant,
+    /// A leaky bucket: batches fill it, and it drains at `BACKLOG_BYTES_PER_MS`.
+    burst_bytes: usize,
+    wait_left: Duration,
 }
 
 impl Cadence {
@@ -109,20 +112,19 @@ impl Cadence {
             is_prompt: config.is_prompt,
             letter_interval: config.letter_interval,
             is_bounded,
+            limits_waits: config.has_default_sizes,
+            always_collects: config.sink_write_time.is_some(),
             started_at: now,
             costs: [Duration::ZERO; 2],
             state_gap: config.has_default_interval.then_some(Duration::ZERO),
-            letters_paid_at: now,
-            input_at: now,
-            batch_at: now,
-            is_fresh: true,
-            has_backlog: false,
-            had_backlog: config.is_prompt,
+            letter_schedule: now,
+            had_backlog_at_commit: config.is_prompt,
+            was_source_slow: false,
+            supply: Supply::CaughtUp,
+            last_batch_at: now,
+            last_input_at: now,
             burst_bytes: 0,
             wait_left: QUIET,
-            limits_waits: config.has_default_sizes,
-            was_source_slow: false,
-            always_collects: config.sink_write_time.is_some(),
         }
     }
 
@@ -132,26 +134,34 @@ impl Cadence {
     }
 
     pub(super) fn received(&mut self, now: Instant, batch: Arrival) {
-        let drained =
-            usize::try_from((now - self.batch_at).as_micros() * BACKLOG_BYTES_PER_MS / 1000).unwrap_or(usize::MAX);
+        let elapsed = now - self.last_batch_at;
+        let drained = usize::try_from(elapsed.as_micros() * BACKLOG_BYTES_PER_MS / 1000).unwrap_or(usize::MAX);
         self.burst_bytes = self.burst_bytes.saturating_sub(drained).saturating_add(batch.bytes).min(2 * BURST_BYTES);
-        self.has_backlog = self.is_bounded || batch.has_more || (batch.inputs > 0 && self.burst_bytes >= BURST_BYTES);
-        self.is_fresh = batch.read_at >= self.started_at;
-        self.batch_at = now;
+        let is_burst = batch.inputs > 0 && self.burst_bytes >= BURST_BYTES;
+        self.supply = if self.is_bounded || batch.has_more || is_burst {
+            Supply::Backlog
+        } else if batch.read_at < self.started_at {
+            Supply::Unknown
+        } else {
+            Supply::CaughtUp
+        };
+        self.last_batch_at = now;
         if batch.inputs > 0 {
-            self.input_at = now;
+            self.last_input_at = now;
         }
     }
 
     /// When the checkpoint is due, unless another batch arrives first.
     pub(super) fn due_at(&self, open: Open) -> Instant {
-        let when_caught_up = match open {
+        let earliest = match open {
             Open { holds_transaction: true, .. } => self.started_at,
-            Open { may_be_prompt: true, has_letters, .. } if self.is_prompt => self.prompt_at(has_letters),
+            Open { may_be_prompt: true, has_letters: false, .. } if self.is_prompt => self.prompt_at(),
+            Open { may_be_prompt: true, has_letters: true, .. } if self.is_prompt => self.prompt_with_letters_at(),
             _ => self.started_at + self.interval.max(self.state_gap.unwrap_or_default()),
         };
-        let due_at = when_caught_up.max(self.caught_up_at()).min(self.latest());
-        if open.holds_transaction && self.limits_waits { due_at.min(self.batch_at + self.wait_left) } else { due_at }
+        let due_at = earliest.max(self.caught_up_at()).min(self.latest());
+        let is_wait_limited = open.holds_transaction && self.limits_waits;
+        if is_wait_limited { due_at.min(self.last_batch_at + self.wait_left) } else { due_at }
     }
 
     pub(super) fn waited(&mut self, time: Duration) {
@@ -169,7 +179,7 @@ impl Cadence {
     }
 
     pub(super) fn is_imminent(now: Instant, due_at: Instant) -> bool {
-        due_at <= now + LEAD
+        due_at <= now + RESERVE_AHEAD
     }
 
     /// When the checkpoint is due even under a backlog.
@@ -178,10 +188,10 @@ impl Cadence {
     }
 
     fn caught_up_at(&self) -> Instant {
-        match (self.has_backlog, self.is_fresh) {
-            (true, _) => self.input_at + if self.is_bounded { QUIET_BOUNDED } else { QUIET },
-            (false, false) => self.batch_at + REFILL,
-            (false, true) => self.batch_at,
+        match self.supply {
+            Supply::Backlog => self.last_input_at + if self.is_bounded { QUIET_BOUNDED } else { QUIET },
+            Supply::Unknown => self.last_batch_at + REFILL_TIME,
+            Supply::CaughtUp => self.last_batch_at,
         }
     }
 
@@ -190,30 +200,32 @@ impl Cadence {
         by_duration.max(self.state_gap.unwrap_or_default()).min(MAX_COST_GAP)
     }
 
-    fn prompt_at(&self, has_letters: bool) -> Instant {
-        let earliest = self.started_at + PROMPT_GAP.max(self.cost_gap());
-        let credit = self.letter_interval.saturating_mul(PROMPT_LETTER_COMMITS - 1);
-        match self.letters_paid_at.checked_sub(credit) {
-            Some(paid_at) if has_letters => paid_at.max(earliest),
-            _ => earliest,
-        }
+    fn prompt_at(&self) -> Instant {
+        self.started_at + PROMPT_GAP.max(self.cost_gap())
     }
 
-    /// Whether to begin the transaction now. It then commits as soon as the source has caught up.
+    fn prompt_with_letters_at(&self) -> Instant {
+        let allowed_lead = self.letter_interval.saturating_mul(PROMPT_LETTER_COMMITS - 1);
+        self.letter_schedule.checked_sub(allowed_lead).unwrap_or(self.started_at).max(self.prompt_at())
+    }
+
+    /// Whether to stop collecting and begin the transaction. It then commits as soon as the source has caught up.
     pub(super) fn should_begin(&self, now: Instant, collected_bytes: u64, unsized_records: usize) -> bool {
-        let may_commit = self.had_backlog || (self.is_prompt && now >= self.prompt_at(false));
-        let is_large = (collected_bytes >= STREAMED_BYTES && may_commit) || unsized_records >= MAX_UNSIZED_RECORDS;
-        let streams = !(self.always_collects || self.was_source_slow || self.is_source_slow());
-        collected_bytes >= MAX_COLLECTED_BYTES || (is_large && self.has_backlog && streams)
+        // Unless the backlog has outlasted the last commit, the transaction waits until a prompt commit is allowed.
+        let may_commit = self.had_backlog_at_commit || (self.is_prompt && now >= self.prompt_at());
+        let is_large = (collected_bytes >= MIN_STREAMED_BYTES && may_commit) || unsized_records >= MAX_UNSIZED_RECORDS;
+        let collects_whole = self.always_collects || self.was_source_slow || self.is_source_slow();
+        let may_stream = self.supply == Supply::Backlog && !collects_whole;
+        collected_bytes >= MAX_COLLECTED_BYTES || (is_large && may_stream)
     }
 
     /// `cost` is the time that the commit took, without writing its records.
     pub(super) fn committed(&mut self, now: Instant, cost: Duration, has_letters: bool) {
         self.costs = [cost, self.costs[0]];
         self.was_source_slow = self.is_source_slow();
-        self.had_backlog = self.has_backlog && now < self.caught_up_at() + cost;
+        self.had_backlog_at_commit = self.supply == Supply::Backlog && now < self.caught_up_at() + cost;
         if has_letters {
-            self.letters_paid_at = self.letters_paid_at.max(now) + self.letter_interval;
+            self.letter_schedule = self.letter_schedule.max(now) + self.letter_interval;
         }
         self.restart(now);
     }
@@ -296,7 +308,7 @@ mod tests {
 
     #[test]
     fn a_slow_commit_does_not_shrink_the_next_checkpoint_to_one_batch() {
-        assert_eq!(gap(&every(0), 50, |now| row(now - ms(1)), ROWS), REFILL.as_millis());
+        assert_eq!(gap(&every(0), 50, |now| row(now - ms(1)), ROWS), REFILL_TIME.as_millis());
         assert_eq!(gap(&every(0), 50, |now| Arrival { has_more: true, ..row(now) }, ROWS), 100);
     }
 
@@ -308,7 +320,7 @@ mod tests {
             cadence.received(now, Arrival { bytes: 1 << 20, ..row(now) });
             assert_eq!(cadence.due_at(ROWS), now + QUIET);
         }
-        assert!(cadence.should_begin(start, STREAMED_BYTES, 0));
+        assert!(cadence.should_begin(start, MIN_STREAMED_BYTES, 0));
         assert_eq!([1, MAX_UNSIZED_RECORDS].map(|count| cadence.should_begin(start, 0, count)), [false, true]);
     }
 
@@ -352,7 +364,7 @@ mod tests {
 
         cadence.waited(Duration::from_millis(50));
         cadence.committed(at(200), Duration::ZERO, false);
-        assert!(!cadence.should_begin(at(300), STREAMED_BYTES, 100));
+        assert!(!cadence.should_begin(at(300), MIN_STREAMED_BYTES, 100));
         cadence.committed(at(400), Duration::ZERO, false);
         assert!(cadence.should_begin(at(400), 0, 100));
     }

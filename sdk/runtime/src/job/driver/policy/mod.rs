@@ -85,7 +85,8 @@ pub(super) struct CheckpointPolicy<'c> {
     write_limit: Option<WriteLimit>,
     /// Limits a checkpoint after a slow start.
     max_inputs: u64,
-    collects: bool,
+    /// Outputs are collected before they are sent, because the sink holds a transaction once it has any.
+    pub(super) collects: bool,
 }
 
 impl<'c> CheckpointPolicy<'c> {
@@ -181,11 +182,6 @@ impl<'c> CheckpointPolicy<'c> {
         let is_large =
             self.has_reached_size(open) || has_reached_narrowed_size(open) || self.is_replay_buffer_full(open);
         !is_large && self.awaits_evidence(now, open)
-    }
-
-    /// Whether outputs are collected before they are sent, because the sink holds a transaction once it has any.
-    pub(super) const fn collects(&self) -> bool {
-        self.collects
     }
 
     /// Whether to send the collected outputs before the checkpoint is due.

@@ -1,18 +1,17 @@
-//! Commits a checkpoint in which the sink rejects something.
+//! Commits a checkpoint in which the sink rejects something, with a dead letter for each rejected input.
 //!
-//! A *pass* stages a range of inputs in a new transaction. It replaces the inputs that the sink *declines*, which means
-//! rejects without losing the transaction. One pass suffices if the sink implements `try_write` or `check_record`. An
-//! error that does end the transaction is located by bisection, with *probes*: passes over shorter ranges that are then
-//! aborted. Each probe stages all uncommitted inputs before it. When that becomes costly, the search commits those as a
-//! *piece* of the checkpoint, so its work stays proportional to the input.
+//! 1. Stage the inputs in a new transaction. That is a *pass* (`pass.rs`). If the sink *declines* an input, which means
+//!    that it rejects the input and keeps the transaction, the pass stages a dead letter instead. One pass therefore
+//!    suffices if the sink implements `try_write` or `check_record`.
+//! 2. If an error ends the transaction, find its input by bisection, with *probes*: passes over the first inputs that
+//!    are then aborted. Probes omit the known rejections, because each costs several calls. Repeat from step 1.
+//! 3. Run a final pass that includes all dead letters, check the budget, and commit.
 //!
-//! Probes omit the inputs that the sink has already declined, because each rejection costs several calls. The pass that
-//! is committed sends them again.
+//! Each probe stages all uncommitted inputs before the suspect. When that becomes costly, the search commits those as a
+//! *piece* of the checkpoint and starts again with the rest, so its work stays proportional to the input.
 //!
-//! Either way, an input is rejected only if all inputs before it were staged and it then failed. Indexes from the sink
-//! only choose what to try next.
-//!
-//! The outputs of a stateful transform are rejected one by one instead; see `outputs.rs`.
+//! An input is rejected only if all inputs before it were staged and it then failed. Indexes from the sink only choose
+//! what to try next. The outputs of a stateful transform are rejected one by one instead; see `outputs.rs`.
 
 mod outputs;
 mod pass;
@@ -25,7 +24,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    Checkpoints, Commit, Firing, Rejects,
+    Checkpoints, Commit, Firing, Rejects, Searched,
     budget::{Load, Tally},
     causes::Causes,
     outputs::{Group, Groups},
@@ -51,10 +50,11 @@ const FREE_SENDS: usize = 4096;
 const MAX_BISECTED: usize = 1000;
 /// How often a failure may vanish during its bisection before the job stops.
 const MAX_INCONCLUSIVE: u32 = 3;
-/// While the sink accepts nothing and blames no record, the budget is checked after each this many bisections.
+/// While the sink may be broken, the budget is checked after each this many bisections.
 const UNEXPLAINED_PER_BUDGET_CHECK: usize = 100;
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
+/// Why a pass has ended early.
 enum Interrupt {
     /// The sink gave up the transaction.
     Failed(Failure),
@@ -82,33 +82,31 @@ struct Piece {
     inputs: Range<usize>,
     position: Position,
     /// The inputs before this one are known to pass.
-    passing: usize,
+    passing_end: usize,
     /// Inputs that bisection has found.
     bisected: BTreeMap<usize, RuntimeError>,
-    /// The inputs that the last successful probe has rejected. Later probes omit those before `passing`.
+    /// The inputs that the last successful probe has rejected. Later probes omit those before `passing_end`.
     declined: BTreeMap<usize, RuntimeError>,
-    /// Whether passes stage the dead letters of `bisected`. They do not until the search is over, because a sink that
-    /// consumes its records would need new letters for every probe.
+    /// Step 3 has begun, so passes stage the dead letters of `bisected`. Probes do not, because a sink that consumes
+    /// its records would need new letters for every probe.
     is_final: bool,
-    inconclusive: u32,
-    /// The inputs sent since the piece first failed.
-    sent: Option<usize>,
-    /// Ends the job once the piece is committed.
-    stop: Option<JobError>,
+    inconclusive_bisections: u32,
+    inputs_sent_since_failure: Option<usize>,
+    error_after_commit: Option<JobError>,
 }
 
 impl Piece {
     fn new(inputs: Range<usize>, position: Position) -> Self {
         Self {
-            passing: inputs.start,
+            passing_end: inputs.start,
             inputs,
             position,
             bisected: BTreeMap::new(),
             declined: BTreeMap::new(),
             is_final: false,
-            inconclusive: 0,
-            sent: None,
-            stop: None,
+            inconclusive_bisections: 0,
+            inputs_sent_since_failure: None,
+            error_after_commit: None,
         }
     }
 
@@ -119,7 +117,7 @@ impl Piece {
 
     /// The rejections that a provisional pass need not find again. A missing reference may come with later inputs.
     fn known_rejections(&self) -> BTreeMap<usize, RuntimeError> {
-        let declined = self.declined.range(..self.passing.min(self.inputs.end));
+        let declined = self.declined.range(..self.passing_end.min(self.inputs.end));
         let lasting = declined.filter(|(_, error)| error.staging_scope() == Some(ErrorScope::Record));
         lasting.chain(&self.bisected).map(|(input, error)| (*input, error.clone())).collect()
     }
@@ -128,10 +126,8 @@ impl Piece {
 pub(super) struct Search<'a, C> {
     rejects: &'a mut Rejects,
     checkpoints: &'a mut C,
-    /// The end of the checkpoint.
-    end: &'a Mark,
-    /// The counts of the inputs that are not committed yet.
-    open: Totals,
+    checkpoint_end: &'a Mark,
+    uncommitted: Totals,
     /// The transform's outputs, by input.
     groups: Vec<Group>,
     /// The dead letters of rejected inputs, by input.
@@ -142,10 +138,10 @@ pub(super) struct Search<'a, C> {
     /// The inputs that the current pass has rejected.
     rejected: BTreeMap<usize, RuntimeError>,
     /// The end of the inputs that the current pass has sent.
-    reached: usize,
+    sent_end: usize,
     written: Totals,
     /// The transform's state is that before this input. The outputs of later inputs do not follow from that state.
-    transformed: usize,
+    transformed_end: usize,
     /// Dead letters of earlier pieces.
     committed_letters: u64,
     /// The budget's memory before the checkpoint.
@@ -154,7 +150,7 @@ pub(super) struct Search<'a, C> {
     window: Option<usize>,
     /// Set if the search is for a call of the timers, which counts as the only input.
     firing: Option<Firing>,
-    /// A pass ends with this many outputs of this input.
+    /// Set while `outputs.rs` bisects the outputs of one input: that input, and how many of them end the pass.
     partial: Option<(usize, usize)>,
     /// Gives the content of an output for its dead letter.
     services: Services,
@@ -173,11 +169,11 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     ) -> Self {
         Self {
             piece: Piece::new(0..groups.len(), end.position.clone()),
-            transformed: groups.len(),
+            transformed_end: groups.len(),
             recent: rejects.recent,
             letters: BTreeMap::new(),
             rejected: BTreeMap::new(),
-            reached: 0,
+            sent_end: 0,
             written: Totals::default(),
             committed_letters: 0,
             window: None,
@@ -187,8 +183,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
             reported_at: Instant::now(),
             rejects,
             checkpoints,
-            end,
-            open,
+            checkpoint_end: end,
+            uncommitted: open,
             groups,
             slots,
             last_error,
@@ -199,15 +195,18 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         Self { firing: Some(firing), ..self }
     }
 
-    /// Commits every input. If the budget postpones the checkpoint, it commits nothing and returns the outputs.
-    pub(super) async fn run(mut self, load: Load) -> Result<Option<Groups>, JobError> {
+    /// Commits every input, piece by piece. If the budget postpones the checkpoint, its outputs return to the buffer.
+    pub(super) async fn run(mut self, load: Load) -> Result<Searched, JobError> {
         // No record may be blamed for a commit that is not visible yet.
         self.flush_commits().await?;
-        self.blame_without_retry().await?;
+        self.name_input_without_retry().await?;
         loop {
             match self.stage_and_commit(load).await {
-                Ok(true) => {}
-                Ok(false) => return Ok(Some(Groups { by_input: self.groups, slots: self.slots })),
+                Ok(Searched::Committed) => {}
+                Ok(Searched::Postponed) => {
+                    self.rejects.buffer.outputs.grouped = Groups { by_input: self.groups, slots: self.slots };
+                    return Ok(Searched::Postponed);
+                }
                 Err(error) => {
                     let is_blocked = error.blockage().is_some();
                     self.checkpoints.wait_out(error).await?;
@@ -215,15 +214,16 @@ impl<'a, C: Checkpoints> Search<'a, C> {
                     continue;
                 }
             }
-            if self.piece.stop.is_none() && self.piece.inputs.end == self.groups.len() {
-                self.rejects.error = self.rejected.into_values().next();
-                return Ok(None);
+            if self.piece.error_after_commit.is_none() && self.piece.inputs.end == self.groups.len() {
+                // After a rejection, the next checkpoint goes straight to a search.
+                self.rejects.sink_error = self.rejected.into_values().next();
+                return Ok(Searched::Committed);
             }
             self.flush_commits().await?;
-            if let Some(error) = self.piece.stop.take() {
+            if let Some(error) = self.piece.error_after_commit.take() {
                 return Err(error);
             }
-            self.piece = Piece::new(self.piece.inputs.end..self.groups.len(), self.end.position.clone());
+            self.piece = Piece::new(self.piece.inputs.end..self.groups.len(), self.checkpoint_end.position.clone());
         }
     }
 
@@ -234,52 +234,54 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         }
     }
 
-    /// Returns `false` if the budget postpones the piece.
-    async fn stage_and_commit(&mut self, load: Load) -> Result<bool, JobError> {
+    async fn stage_and_commit(&mut self, load: Load) -> Result<Searched, JobError> {
         while let Err(error) = self.stage_piece().await {
-            self.blame(error).await?;
+            // This returns the error, unless the command `skip` may skip the input that causes it.
+            self.name_failing_input(error).await?;
         }
         // The rules of a first load apply only to a piece that is the whole checkpoint.
         let load = if self.piece.inputs.len() == self.groups.len() { load } else { Load::Established };
         let Some(recent) = self.check_budget(self.piece.inputs.end, load)? else {
             self.checkpoints.sink().discard().await?;
-            return Ok(false);
+            return Ok(Searched::Postponed);
         };
-        self.commit_piece(recent).await.map(|()| true)
+        self.commit_piece(recent).await.map(|()| Searched::Committed)
     }
 
     /// Rejects inputs of the piece, or shortens it, until it is staged.
     async fn stage_piece(&mut self) -> Result<(), JobError> {
         loop {
-            let Range { start, end: last } = self.piece.inputs;
+            let Range { start, end: piece_end } = self.piece.inputs;
             let window = self.window.filter(|_| !self.piece.is_final);
-            let end = window.map_or(last, |window| last.min(self.piece.passing + window));
-            let narrowed = match self.probe(start..end).await {
-                Ok(None) if end < last => {
-                    self.piece.passing = end;
+            let end = window.map_or(piece_end, |window| piece_end.min(self.piece.passing_end + window));
+            let has_more_inputs = end < piece_end;
+            let result = match self.probe(start..end).await {
+                Ok(()) if has_more_inputs => {
+                    self.piece.passing_end = end;
                     self.window = window.map(|window| window * 2);
                     Ok(())
                 }
-                Ok(None) if self.piece.is_final || self.piece.bisected.is_empty() => return Ok(()),
-                Ok(None) => {
+                Ok(()) if self.piece.is_final || self.piece.bisected.is_empty() => return Ok(()),
+                // All inputs pass, but the dead letters of `bisected` are not staged yet.
+                Ok(()) => {
                     self.piece.is_final = true;
-                    self.piece.passing = start;
-                    self.check_sink_works(last).await
+                    self.piece.passing_end = start;
+                    self.check_sink_works(piece_end).await
                 }
-                // The missing record may come after the window.
-                Ok(Some(failure)) if end < last && failure.error.staging_scope() == Some(ErrorScope::Reference) => {
+                // The record that an input refers to may come after the window.
+                Err(Interrupt::Failed(failure)) if has_more_inputs && is_missing_reference(&failure.error) => {
                     self.window = None;
                     Ok(())
                 }
-                Ok(Some(failure)) => self.narrow(failure).await,
+                Err(Interrupt::Failed(failure)) => self.handle_lost_transaction(failure).await,
                 Err(interrupt) => Err(interrupt),
             };
-            self.handle(narrowed).await?;
+            self.stop_if_interrupted(result).await?;
         }
     }
 
-    async fn handle(&mut self, narrowed: Result<(), Interrupt>) -> Result<(), JobError> {
-        match narrowed {
+    async fn stop_if_interrupted(&mut self, result: Result<(), Interrupt>) -> Result<(), JobError> {
+        match result {
             Ok(()) => Ok(()),
             Err(Interrupt::Unhandled(input, error)) => self.stop_at(input, error).await,
             Err(Interrupt::Failed(failure)) => Err(failure.error.into()),
@@ -287,32 +289,28 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         }
     }
 
-    /// Runs a pass. `None` means that it is staged, and `Some` that the sink has given up the transaction.
-    async fn probe(&mut self, inputs: Range<usize>) -> Result<Option<Failure>, Interrupt> {
-        let may_omit = self.piece.is_provisional(inputs.end);
-        let rejected = if may_omit { self.piece.known_rejections() } else { self.piece.bisected.clone() };
-        match self.pass_with_rejected(inputs, rejected).await {
-            Err(Interrupt::Failed(failure)) => Ok(Some(failure)),
-            Ok(()) if may_omit => {
-                self.piece.declined.clone_from(&self.rejected);
-                Ok(None)
-            }
-            passed => passed.map(|()| None),
+    /// Runs a pass. Unless that pass may be committed, it omits the known rejections.
+    async fn probe(&mut self, inputs: Range<usize>) -> Result<(), Interrupt> {
+        if !self.piece.is_provisional(inputs.end) {
+            return self.pass(inputs).await;
         }
+        self.pass_with_rejected(inputs, self.piece.known_rejections()).await?;
+        self.piece.declined.clone_from(&self.rejected);
+        Ok(())
     }
 
-    /// Reacts to a lost transaction: shortens the piece, or finds and rejects the input that has caused it.
-    async fn narrow(&mut self, failure: Failure) -> Result<(), Interrupt> {
+    /// Shortens the piece, or finds and rejects the input that has ended the transaction.
+    async fn handle_lost_transaction(&mut self, failure: Failure) -> Result<(), Interrupt> {
         let start = self.piece.inputs.start;
-        self.piece.sent.get_or_insert(0);
+        self.piece.inputs_sent_since_failure.get_or_insert(0);
         if failure.error.staging_scope() == Some(ErrorScope::Capacity) {
             let end = failure.suspect.filter(|input| *input > start).unwrap_or(start.midpoint(failure.end));
             return Ok(self.shorten(end).await?);
         }
         let Some((input, error)) = self.bisect(failure).await? else {
-            self.piece.inconclusive += 1;
-            self.piece.passing = start;
-            let is_hopeless = self.piece.inconclusive >= MAX_INCONCLUSIVE;
+            self.piece.inconclusive_bisections += 1;
+            self.piece.passing_end = start;
+            let is_hopeless = self.piece.inconclusive_bisections >= MAX_INCONCLUSIVE;
             return if is_hopeless { Err(JobError::from(self.last_error.clone()).into()) } else { Ok(()) };
         };
         let may_pass_later = match error.staging_scope() {
@@ -336,29 +334,34 @@ impl<'a, C: Checkpoints> Search<'a, C> {
 
     /// Finds the first input that makes the piece fail. `None`: the failure did not recur.
     async fn bisect(&mut self, mut failure: Failure) -> Result<Option<(usize, RuntimeError)>, Interrupt> {
-        // Bad records often come in runs, so the very next input is the first guess. Later guesses expect the last gap.
-        let mut guess =
-            failure.suspect.or(Some(self.window.map_or(self.piece.passing, |_| failure.end.saturating_sub(1))));
-        while self.piece.passing < failure.end {
-            let passing = self.piece.passing;
+        // Bad records often come in runs, so the next input is the first guess. After a rejection, the window is as
+        // long as the gap before that rejection, so the window's last input is the guess.
+        let expected = if self.window.is_some() { failure.end.saturating_sub(1) } else { self.piece.passing_end };
+        let mut guess = Some(failure.suspect.unwrap_or(expected));
+        while self.piece.passing_end < failure.end {
+            let passing = self.piece.passing_end;
             guess = guess.filter(|input| (passing..failure.end).contains(input));
             let end = guess.unwrap_or(passing.midpoint(failure.end)).max(passing + 1);
-            match self.probe(self.piece.inputs.start..end).await? {
-                None => self.piece.passing = end,
-                Some(found) if found.end == end && end == passing + 1 => return Ok(Some((passing, found.error))),
-                Some(earlier) => failure = earlier,
+            let adds_one_input = end == passing + 1;
+            match self.probe(self.piece.inputs.start..end).await {
+                Ok(()) => self.piece.passing_end = end,
+                Err(Interrupt::Failed(found)) if adds_one_input && found.end == end => {
+                    return Ok(Some((passing, found.error)));
+                }
+                Err(Interrupt::Failed(earlier)) => failure = earlier,
+                Err(interrupt) => return Err(interrupt),
             }
         }
         Ok(None)
     }
 
     async fn reject_bisected(&mut self, input: usize, error: RuntimeError) -> Result<(), Interrupt> {
-        if self.is_divisible(input) {
-            return self.divide(input, error).await;
+        if self.rejects_single_outputs(input) {
+            return self.bisect_outputs(input, error).await;
         } else if !self.rejects.traits.has_letter_sink {
             return Err(Interrupt::Unhandled(input, error));
         }
-        let previous = self.piece.bisected.range(..input).next_back().map(|(previous, _)| previous + 1);
+        let gap_start = self.piece.bisected.range(..input).next_back().map(|(previous, _)| previous + 1);
         // A second rejection is that of the input's dead letter, which nothing can replace.
         if self.piece.bisected.insert(input, error.clone()).is_some() {
             return Err(JobError::Rejected(self.rejection(input, error).await?).into());
@@ -367,22 +370,22 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         let end = input + 1;
         self.rejected.clone_from(&self.piece.bisected);
         if !self.piece.is_final {
-            self.piece.passing = end;
-            let gap = end - previous.unwrap_or(self.piece.inputs.start);
-            self.window = Some(gap).filter(|_| error.staging_scope() != Some(ErrorScope::Reference));
+            self.piece.passing_end = end;
+            let gap = end - gap_start.unwrap_or(self.piece.inputs.start);
+            self.window = (!is_missing_reference(&error)).then_some(gap);
         }
         if found == 1 {
             self.check_sink_works(end).await?;
         }
         let tally = self.tally(end);
-        if found.is_multiple_of(UNEXPLAINED_PER_BUDGET_CHECK) && !tally.is_explained && !tally.has_accepted_output {
+        if found.is_multiple_of(UNEXPLAINED_PER_BUDGET_CHECK) && may_sink_be_broken(tally) {
             self.check_budget(end, Load::Established)?;
         }
         if self.can_shorten()
             && self.should_commit_before(end, tally)
             && let Some(cut) = self.find_cut(end).await?
         {
-            self.cut(cut);
+            self.end_piece_at(cut);
         }
         Ok(())
     }
@@ -390,7 +393,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     fn should_commit_before(&self, end: usize, tally: Tally) -> bool {
         let found = self.piece.bisected.len();
         let accepted = self.accepted_before(end).take(MAX_BISECTED).count();
-        let is_costly = self.piece.sent > Some(FREE_SENDS.max(MAX_SENDS_PER_INPUT * (end - self.piece.inputs.start)));
+        let max_sends = FREE_SENDS.max(MAX_SENDS_PER_INPUT * (end - self.piece.inputs.start));
+        let is_costly = self.piece.inputs_sent_since_failure.is_some_and(|sent| sent > max_sends);
         if self.rejects.config.budget.is_over_share(tally.rejected, tally.inputs) {
             // Later inputs may bring the checkpoint within the budget. A commit now would probably stop the job.
             return found >= MAX_BISECTED || (is_costly && accepted >= MAX_BISECTED);
@@ -407,10 +411,9 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         groups.filter(move |(input, group)| group.count > 0 && !is_rejected(*input)).map(|(input, _)| input)
     }
 
-    /// Stops the job if a sink that has accepted nothing and blamed no record also rejects an empty transaction.
+    /// Stops the job if a sink that may be broken also rejects an empty transaction.
     async fn check_sink_works(&mut self, end: usize) -> Result<(), Interrupt> {
-        let tally = self.tally(end);
-        if tally.is_explained || tally.has_accepted_output {
+        if !may_sink_be_broken(self.tally(end)) {
             return Ok(());
         }
         let sink = self.checkpoints.sink();
@@ -430,49 +433,51 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     async fn shorten(&mut self, end: usize) -> Result<(), JobError> {
         if end != self.piece.inputs.end {
             let cut = self.find_cut(end).await?.ok_or_else(|| self.last_error.clone())?;
-            self.cut(cut);
+            self.end_piece_at(cut);
         }
         Ok(())
     }
 
-    /// `end` and its position, or the batch end before it if the source has no position for `end`.
+    /// Where a shorter piece can end: at `end`, or at the batch end before it if the source has no position for `end`.
     async fn find_cut(&mut self, end: usize) -> Result<Option<(usize, Position)>, JobError> {
         let start = self.piece.inputs.start;
         let inputs = &mut self.rejects.inputs;
-        let cut = inputs.batch_end_before(end).filter(|(at, _)| *at > start);
+        let batch_end = inputs.batch_end_before(end).filter(|(at, _)| *at > start);
+        let is_exact = batch_end.as_ref().is_some_and(|(at, _)| *at == end);
         if end == self.piece.inputs.end {
             return Ok(None);
-        } else if end <= start || !inputs.can_repeat.after_restart() || cut.as_ref().is_some_and(|(at, _)| *at == end) {
-            return Ok(cut);
+        } else if is_exact || end <= start || !inputs.can_repeat.after_restart() {
+            return Ok(batch_end);
         }
+        // Reading the last input again gives the position after it.
         match inputs.fetch(end - 1..end).await {
-            Ok((_, position)) => Ok(position.map(|position| (end, position)).or(cut)),
-            Err(_) if cut.is_some() && !inputs.has_rewound() => Ok(cut),
+            Ok((_, position)) => Ok(position.map(|position| (end, position)).or(batch_end)),
+            Err(_) if batch_end.is_some() && !inputs.has_rewound => Ok(batch_end),
             Err(cause) => Err(self.cannot_reread(&cause)),
         }
     }
 
-    fn cut(&mut self, (end, position): (usize, Position)) {
+    fn end_piece_at(&mut self, (end, position): (usize, Position)) {
         self.piece.inputs.end = end;
         self.piece.position = position;
-        self.piece.stop = None;
+        self.piece.error_after_commit = None;
         self.piece.bisected.retain(|input, _| *input < end);
         if self.rejected_outputs(end).next().is_some() {
             // The transform runs again, and its rejected outputs must be found again.
-            self.piece.passing = self.piece.inputs.start;
+            self.piece.passing_end = self.piece.inputs.start;
             self.piece.is_final = false;
         }
     }
 
     /// The dead letters of the piece before `end`: those of the current pass, and those that never reached the sink.
     fn letters_before(&self, end: usize) -> u64 {
-        let diverted = self.rejects.diverted.0.range(self.piece.inputs.start..end);
+        let diverted = self.rejects.current.diverted.range(self.piece.inputs.start..end);
         (self.rejected.len() + diverted.filter(|input| !self.rejected.contains_key(input)).count()) as u64
     }
 
     fn causes(&self) -> Causes {
         let of_outputs = self.rejected_outputs(self.piece.inputs.end).flat_map(|(_, errors)| errors);
-        self.rejects.diverted.1.clone().with(self.rejected.values().chain(of_outputs))
+        self.rejects.current.diverted_causes.clone().with(self.rejected.values().chain(of_outputs))
     }
 
     /// The counts for the budget. The share covers all pieces so far, but the sink is evaluated by this piece alone.
@@ -505,7 +510,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         let position = self.piece.position.clone();
         // Rows and bytes are known only for the whole checkpoint, so its last piece reports the remainder.
         let (rows_in, bytes_in, description) = match end == self.groups.len() {
-            true => (self.open.rows_in, self.open.bytes_in, self.end.description.clone()),
+            true => (self.uncommitted.rows_in, self.uncommitted.bytes_in, self.checkpoint_end.description.clone()),
             false => (records_in, 0, self.rejects.inputs.describe(&position).await),
         };
         let of_outputs = self.rejected_outputs(end).map(|(_, errors)| errors.len() as u64).sum::<u64>();
@@ -518,7 +523,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         self.checkpoints.commit(Commit { position, description, totals, recent, saved: None }).await?;
         self.note_unreported(end);
         self.committed_letters += rejected;
-        self.open.rows_in = self.open.rows_in.saturating_sub(rows_in);
+        self.uncommitted.rows_in = self.uncommitted.rows_in.saturating_sub(rows_in);
         let causes = self.causes();
         let topics = self.topics(end);
         self.rejects.committed(totals, recent, &causes, topics);
@@ -534,17 +539,26 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         let letters = self.rejected.iter().chain(of_outputs);
         let letters =
             Vec::from_iter(letters.map(|(input, error)| (self.rejects.inputs.ordinal(*input), reason(error))));
-        self.rejects.unreported.extend(letters);
+        self.rejects.unreported_letters.extend(letters);
     }
 
     fn report_progress(&mut self) {
         self.checkpoints.note_progress();
         if self.reported_at.elapsed() >= PROGRESS_PERIOD {
             self.reported_at = Instant::now();
-            let checked = self.reached.max(self.piece.passing);
+            let checked = self.sent_end.max(self.piece.passing_end);
             let records = self.groups.len();
             let kind = super::kinds::kind_of(&self.last_error.to_string());
             tracing::info!(checked, records, kind, "searching a checkpoint for rejected records");
         }
     }
+}
+
+fn is_missing_reference(error: &RuntimeError) -> bool {
+    error.staging_scope() == Some(ErrorScope::Reference)
+}
+
+/// The sink has accepted nothing, and has not said that any record is at fault.
+const fn may_sink_be_broken(tally: Tally) -> bool {
+    !tally.is_explained && !tally.has_accepted_output
 }

@@ -28,46 +28,46 @@ impl<C: Checkpoints> Search<'_, C> {
         if self.firing.is_some() { TIMER } else { self.rejects.inputs.ordinal(input) }
     }
 
-    /// Whether `skip` passes rejected outputs, so that their input still reaches the state.
-    pub(super) fn passes_outputs(&self) -> bool {
+    /// Whether `skip` drops only rejected outputs, so that their input still reaches the state.
+    pub(super) fn skips_outputs(&self) -> bool {
         let ignores_boundaries =
             self.rejects.config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
         self.rejects.traits.output_type.is_some() && !ignores_boundaries
     }
 
-    /// Whether `skip` can pass this input's outputs one by one.
+    /// Whether `skip` can drop this input's outputs one by one.
     pub(super) fn has_own_outputs(&self, input: usize) -> bool {
-        self.passes_outputs()
+        self.skips_outputs()
             && self.groups.get(input).is_some_and(|group| group.is_present || group.count > 1 || self.firing.is_some())
     }
 
-    pub(super) fn is_passed_by_output(&self, input: usize) -> bool {
+    pub(super) fn is_skipped_by_output(&self, input: usize) -> bool {
         let allowance = self.rejects.config.allowance.as_ref();
         self.has_own_outputs(input)
-            && allowance.is_some_and(|allowance| allowance.may_pass_outputs(self.ordinal(input)))
+            && allowance.is_some_and(|allowance| allowance.may_skip_outputs(self.ordinal(input)))
     }
 
     /// Whether this input's rejected outputs are replaced one by one. An only output takes the path of an input.
-    pub(super) fn is_divisible(&self, input: usize) -> bool {
+    pub(super) fn rejects_single_outputs(&self, input: usize) -> bool {
         let traits = &self.rejects.traits;
         let has_several = self.groups.get(input).is_some_and(|group| group.count > 1) || self.firing.is_some();
         let is_diverted = traits.output_type.is_some() && traits.has_letter_sink && has_several;
-        !self.rejected.contains_key(&input) && (is_diverted || self.is_passed_by_output(input))
+        !self.rejected.contains_key(&input) && (is_diverted || self.is_skipped_by_output(input))
     }
 
     /// The errors of the piece's rejected outputs, by their inputs before `end`.
     pub(super) fn rejected_outputs(&self, end: usize) -> impl Iterator<Item = (&usize, &Vec<RuntimeError>)> {
         let start = self.piece.inputs.start;
-        self.rejects.rejected_outputs.range(start..end.max(start))
+        self.rejects.current.rejected_outputs.range(start..end.max(start))
     }
 
     pub(super) fn has_only_letters(&self, input: usize) -> bool {
-        let rejected = self.rejects.rejected_outputs.get(&input).zip(self.groups.get(input));
+        let rejected = self.rejects.current.rejected_outputs.get(&input).zip(self.groups.get(input));
         rejected.is_some_and(|(errors, group)| errors.len() == group.count)
     }
 
     pub(super) fn forget_outputs(&mut self, inputs: Range<usize>) {
-        self.rejects.rejected_outputs.retain(|input, _| !inputs.contains(input));
+        self.rejects.current.rejected_outputs.retain(|input, _| !inputs.contains(input));
         if let Some(allowance) = &self.rejects.config.allowance {
             inputs.for_each(|input| allowance.forget_outputs(self.ordinal(input)));
         }
@@ -88,18 +88,18 @@ impl<C: Checkpoints> Search<'_, C> {
     /// Stages the first `limit` outputs of an input. Dead letters replace those that the sink declines.
     pub(super) async fn stage_outputs(&mut self, input: usize, limit: usize) -> Result<(), Interrupt> {
         self.produce_outputs(&[input]).await?;
-        self.reached = self.reached.max(input + 1);
-        let (mut outputs, count) = self.spread(input);
-        let mut staged = self.sift(input, &mut outputs, (0..count.min(limit)).collect(), true).await;
+        self.sent_end = self.sent_end.max(input + 1);
+        let (mut outputs, count) = self.take_outputs(input);
+        let mut staged = self.stage_or_replace(input, &mut outputs, (0..count.min(limit)).collect(), true).await;
         if let Ok(postponed) = staged {
-            staged = self.sift(input, &mut outputs, postponed, false).await;
+            staged = self.stage_or_replace(input, &mut outputs, postponed, false).await;
         }
         self.store_outputs(input, outputs);
         staged.map(drop)
     }
 
     /// Returns the outputs that were postponed for a missing reference.
-    async fn sift(
+    async fn stage_or_replace(
         &mut self,
         input: usize,
         outputs: &mut Slots,
@@ -141,7 +141,7 @@ impl<C: Checkpoints> Search<'_, C> {
     }
 
     /// Replaces the first output of this input that ends the transaction. The inputs before it are known to pass.
-    pub(super) async fn divide(&mut self, input: usize, mut error: RuntimeError) -> Result<(), Interrupt> {
+    pub(super) async fn bisect_outputs(&mut self, input: usize, mut error: RuntimeError) -> Result<(), Interrupt> {
         let mut passing = 0;
         let mut failing = self.groups.get(input).map_or(0, |group| group.count);
         while passing + 1 < failing && self.is_kept(input) {
@@ -167,7 +167,7 @@ impl<C: Checkpoints> Search<'_, C> {
         if !self.is_kept(input) {
             return Err(unusable(&error, CONSUMED).into());
         }
-        let (mut outputs, _) = self.spread(input);
+        let (mut outputs, _) = self.take_outputs(input);
         let replaced = self.replace(input, &mut outputs, passing, error).await;
         self.store_outputs(input, outputs);
         Ok(replaced?)
@@ -178,7 +178,7 @@ impl<C: Checkpoints> Search<'_, C> {
     }
 
     /// Takes an input's outputs, each in a slot of its own.
-    fn spread(&mut self, input: usize) -> (Slots, usize) {
+    fn take_outputs(&mut self, input: usize) -> (Slots, usize) {
         let records = self.slots.take([input]);
         let mut outputs = Slots::default();
         let count = records.len();
@@ -207,7 +207,7 @@ impl<C: Checkpoints> Search<'_, C> {
         };
         let output = outputs.take([index]);
         let is_dropped = !self.rejects.traits.has_letter_sink;
-        let is_skipped = self.is_passed_by_output(input);
+        let is_skipped = self.is_skipped_by_output(input);
         let mut letter = match output.get(0).map(items.view) {
             Some(Ok(value)) => match self.services.content_of(value) {
                 None if self.firing.is_some() && !is_skipped => return Err(unusable(&error, NOT_SHOWN)),
@@ -220,11 +220,11 @@ impl<C: Checkpoints> Search<'_, C> {
             _ => return Err(JobError::Rejected(rejection)),
         };
         if let Some(allowance) = self.rejects.config.allowance.as_ref().filter(|_| is_skipped) {
-            allowance.pass_output(self.ordinal(input), letter.clone());
+            allowance.skip_output(self.ordinal(input), letter.clone());
         }
         letter.details.is_dropped = is_dropped;
-        self.rejects.last_rejected.clone_from(&letter.position);
-        self.rejects.rejected_outputs.entry(input).or_default().push(error);
+        self.rejects.last_letter_position.clone_from(&letter.position);
+        self.rejects.current.rejected_outputs.entry(input).or_default().push(error);
         outputs.put([single(index)], vec![(items.from_letter)(letter)]);
         Ok(())
     }

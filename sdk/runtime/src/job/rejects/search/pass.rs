@@ -10,8 +10,7 @@ use tokio::time::Instant;
 use super::{Failure, Interrupt, Search, stride::Stride};
 use crate::{
     commit::{RuntimeError, WriterCall},
-    error::MayBeStale,
-    error::{ErrorScope, SinkError},
+    error::{ErrorScope, MayBeStale, SinkError},
     job::{
         JobError,
         progress::Totals,
@@ -23,7 +22,7 @@ use crate::{
 const LETTERS_PER_BUDGET_CHECK: usize = 10_000;
 
 /// A sink that leaves out rejected records gets chunks of this many batches, so that it can encode while it waits.
-const BATCHES_PER_SIFTED_CHUNK: usize = 8;
+const BATCHES_PER_LARGE_CHUNK: usize = 8;
 
 /// A pass may take this many times the sink's write time.
 const OVERDUE_FACTOR: u32 = 2;
@@ -53,7 +52,7 @@ impl<C: Checkpoints> Search<'_, C> {
     ) -> Result<(), Interrupt> {
         self.checkpoints.sink().discard().await.map_err(JobError::from)?;
         self.rejected = rejected;
-        self.reached = inputs.start;
+        self.sent_end = inputs.start;
         self.written = Totals::default();
         self.rewind_state().await?;
         let queue: Vec<_> = inputs.filter(|input| self.piece.is_final || !self.rejected.contains_key(input)).collect();
@@ -105,7 +104,7 @@ impl<C: Checkpoints> Search<'_, C> {
                     rejected.iter().rev().for_each(|(input, _)| queue.push_front(*input));
                     for (input, error) in rejected {
                         self.reject(input, error).await?;
-                        batches = BATCHES_PER_SIFTED_CHUNK;
+                        batches = BATCHES_PER_LARGE_CHUNK;
                     }
                     continue;
                 }
@@ -114,7 +113,7 @@ impl<C: Checkpoints> Search<'_, C> {
             let &[input] = chunk.as_slice() else { continue };
             if may_postpone && error.staging_scope() == Some(ErrorScope::Reference) {
                 postponed.extend(queue.pop_front());
-            } else if self.is_divisible(input) {
+            } else if self.rejects_single_outputs(input) {
                 self.stage_outputs(input, usize::MAX).await?;
                 queue.pop_front();
             } else {
@@ -127,25 +126,26 @@ impl<C: Checkpoints> Search<'_, C> {
 
     /// Ends the piece before this input if the sink may have rejected it because of the transaction's old snapshot.
     async fn check_freshness(&mut self, input: usize, error: &RuntimeError) -> Result<(), Interrupt> {
-        if !error.is_marked::<MayBeStale>() || self.piece.stop.is_some() || !self.can_shorten() {
+        if !error.is_marked::<MayBeStale>() || self.piece.error_after_commit.is_some() || !self.can_shorten() {
             return Ok(());
         }
         let Some((end, _)) = self.find_cut(input).await? else { return Ok(()) };
-        // A capacity error makes `narrow` shorten the piece to `suspect`.
+        // A capacity error makes `handle_lost_transaction` shorten the piece to `suspect`.
         let error = WriterCall::Write.error(SinkError::capacity("a rejected input needs a new snapshot"));
-        Err(Interrupt::Failed(Failure { error, end: self.reached, suspect: Some(end) }))
+        Err(Interrupt::Failed(Failure { error, end: self.sent_end, suspect: Some(end) }))
     }
 
     /// Rejections slow a checkpoint that was sized without them. It is then shortened once, to release its locks.
     fn check_duration(&self, began: Instant, next: usize) -> Result<(), Interrupt> {
         let is_overdue = self.rejects.config.write_time.is_some_and(|time| began.elapsed() > time * OVERDUE_FACTOR);
-        if !is_overdue || self.piece.sent.is_some() || self.piece.stop.is_some() || !self.can_shorten() {
+        let has_failed = self.piece.inputs_sent_since_failure.is_some();
+        if !is_overdue || has_failed || self.piece.error_after_commit.is_some() || !self.can_shorten() {
             return Ok(());
         }
         let cut = self.rejects.inputs.batch_end_before(next).map(|(end, _)| end);
         let Some(end) = cut.filter(|end| *end > self.piece.inputs.start) else { return Ok(()) };
         let error = WriterCall::Write.error(SinkError::capacity("the transaction has exceeded the sink's write time"));
-        Err(Interrupt::Failed(Failure { error, end: self.reached, suspect: Some(end) }))
+        Err(Interrupt::Failed(Failure { error, end: self.sent_end, suspect: Some(end) }))
     }
 
     /// Makes a dead letter stand for the input from now on. If that letter is rejected too, the job stops.
@@ -155,7 +155,7 @@ impl<C: Checkpoints> Search<'_, C> {
         } else if self.rejected.insert(input, error.clone()).is_some() {
             return Err(JobError::Rejected(self.rejection(input, error).await?).into());
         } else if self.rejected.len().is_multiple_of(LETTERS_PER_BUDGET_CHECK) {
-            self.check_budget(self.reached, Load::Established)?;
+            self.check_budget(self.sent_end, Load::Established)?;
         }
         Ok(())
     }
@@ -182,7 +182,7 @@ impl<C: Checkpoints> Search<'_, C> {
 
     async fn try_chunk(&mut self, chunk: &[usize]) -> Result<Tried, Interrupt> {
         self.produce_outputs(chunk).await?;
-        self.reached = chunk.iter().fold(self.reached, |reached, input| reached.max(input + 1));
+        self.sent_end = chunk.iter().fold(self.sent_end, |end, input| end.max(input + 1));
         let mut portions = Vec::with_capacity(chunk.len());
         let mut ends = Vec::with_capacity(chunk.len());
         // The number of leading records that have passed `check_record`. `try_stage` advances it.
@@ -200,17 +200,17 @@ impl<C: Checkpoints> Search<'_, C> {
             return Ok(Tried::Staged(Vec::new()));
         }
         // The sink can leave out a record only if that is all of an input, and its replacement goes to another sink.
-        let may_sift = self.rejects.traits.has_letter_sink && sent == portions.len() && self.firing.is_none();
-        let mut sifted = Vec::new();
+        let may_leave_out = self.rejects.traits.has_letter_sink && sent == portions.len() && self.firing.is_none();
+        let mut left_out = Vec::new();
         let mut records = self.slots.take(portions.iter().filter_map(|portion| portion.slot));
         let find_letters = self.rejects.traits.find_letters;
         let (mut written, _) = measure(self.checkpoints.sink().sink(), find_letters, &records);
         if let Some((_, letter)) = find_letters(&records).last() {
-            self.rejects.last_rejected.clone_from(&letter.position);
+            self.rejects.last_letter_position.clone_from(&letter.position);
         }
-        self.piece.sent = self.piece.sent.map(|sent| sent + chunk.len());
+        self.piece.inputs_sent_since_failure = self.piece.inputs_sent_since_failure.map(|sent| sent + chunk.len());
         let staged =
-            self.checkpoints.sink().try_stage(&mut records, &mut checked, may_sift.then_some(&mut sifted)).await;
+            self.checkpoints.sink().try_stage(&mut records, &mut checked, may_leave_out.then_some(&mut left_out)).await;
         let is_kept = records.len() == sent;
         if is_kept {
             self.slots.put(portions, vec![records]);
@@ -223,14 +223,14 @@ impl<C: Checkpoints> Search<'_, C> {
         // An inner error leaves the transaction usable. An outer one ends it.
         match staged {
             Ok(Ok(())) => {
-                written.records_out -= sifted.len() as u64;
-                written.rows_out -= sifted.len() as u64;
+                written.records_out -= left_out.len() as u64;
+                written.rows_out -= left_out.len() as u64;
                 self.written = self.written + written;
                 let of_input = |(index, error)| {
                     let input = chunk.get(ends.partition_point(|end| *end <= index))?;
                     Some((*input, WriterCall::Write.error(error)))
                 };
-                Ok(Tried::Staged(sifted.into_iter().filter_map(of_input).collect()))
+                Ok(Tried::Staged(left_out.into_iter().filter_map(of_input).collect()))
             }
             Ok(Err(error)) if error.blames_a_record() => {
                 Ok(Tried::Declined { suspect: named_offset(&error, &ends), error })
@@ -247,7 +247,7 @@ impl<C: Checkpoints> Search<'_, C> {
             return Interrupt::Fatal(error.into());
         }
         self.last_error = error.clone();
-        Interrupt::Failed(Failure { error, end: self.reached, suspect })
+        Interrupt::Failed(Failure { error, end: self.sent_end, suspect })
     }
 }
 

@@ -20,8 +20,8 @@ impl<C: Checkpoints> Search<'_, C> {
     pub(super) async fn produce_outputs(&mut self, chunk: &[usize]) -> Result<(), JobError> {
         let end = chunk.iter().max().map_or(0, |last| last + 1);
         for &input in chunk {
-            while self.transformed <= input {
-                self.transformed += self.replay(self.transformed..self.piece.inputs.end).await?;
+            while self.transformed_end <= input {
+                self.transformed_end += self.replay(self.transformed_end..self.piece.inputs.end).await?;
             }
             if self.group(input).is_some_and(|group| group.is_present) {
                 continue;
@@ -57,11 +57,11 @@ impl<C: Checkpoints> Search<'_, C> {
     pub(super) async fn rewind_state(&mut self) -> Result<(), JobError> {
         let Range { start, end } = self.piece.inputs;
         let is_stale = self.rejects.traits.step.is_stateful
-            && (self.transformed > end
-                || self.groups.iter().take(self.transformed).skip(start).any(|group| !group.is_present));
+            && (self.transformed_end > end
+                || self.groups.iter().take(self.transformed_end).skip(start).any(|group| !group.is_present));
         if is_stale {
             self.checkpoints.restore_state().await?;
-            self.transformed = start;
+            self.transformed_end = start;
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ impl<C: Checkpoints> Search<'_, C> {
         let mut rejection = fetched.map_err(|cause| self.cannot_reread(&cause))?;
         if let Some(blamed) = rejection.input.as_mut().map(Arc::make_mut) {
             blamed.is_output = self.has_own_outputs(input);
-            blamed.is_consumed_output = self.passes_outputs() && !blamed.is_output && !self.is_letter(input);
+            blamed.is_consumed_output = self.skips_outputs() && !blamed.is_output && !self.is_letter(input);
         }
         Ok(rejection)
     }

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// `skip` passes a blocked record only after it has failed for this long.
+/// The command `skip` gives up on a blocked record only after it has failed for this long.
 const BLOCKED_FOR: Duration = Duration::from_secs(2);
 const BLOCKED_RETRY: Duration = Duration::from_millis(400);
 
@@ -23,43 +23,38 @@ impl<C: Checkpoints> Search<'_, C> {
     /// Without a dead-letter sink, ends the piece before a rejected input. Under `skip`, it may end after that input.
     pub(super) async fn stop_at(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
         let rejection = self.rejection(input, error).await?;
-        let replacement = self.rejects.transformation.lock().await.pass_rejected(&rejection);
+        let replacement = self.rejects.transformation.lock().await.skip_rejected(&rejection);
         let end = input + usize::from(replacement.is_some());
         if let Some((outputs, group)) = replacement.zip(self.groups.get_mut(input)) {
             *group = Group::new(input, outputs.len());
             self.slots.put([group.portion()], vec![outputs]);
         }
         let stop = JobError::Rejected(rejection);
-        // If the piece cannot end there, it is not committed, so `skip` has passed none of this checkpoint.
+        // If the piece cannot end there, it is not committed, so `skip` has skipped none of this checkpoint.
         if self.shorten(end).await.is_err() {
             self.rejects.rewind_allowance();
             return Err(stop);
         }
-        self.piece.stop = Some(stop);
+        self.piece.error_after_commit = Some(stop);
         Ok(())
     }
 
-    /// Blames an input at once if the error is fatal, or if `skip` has a single input whose output is gone for good.
-    pub(super) async fn blame_without_retry(&mut self) -> Result<(), JobError> {
+    /// Names an input at once if the error is fatal, or if `skip` has a single input whose output is gone for good.
+    pub(super) async fn name_input_without_retry(&mut self) -> Result<(), JobError> {
         let error = self.last_error.clone();
+        if self.rejects.is_error_fatal {
+            self.sent_end = self.groups.len();
+            return self.name_failing_input(error.into()).await;
+        }
         let is_only_suspect =
             self.rejects.skips_without_replay() && matches!(&self.groups[..], [only] if !only.is_present);
-        match (self.rejects.is_fatal, is_only_suspect) {
-            (false, false) => Ok(()),
-            (false, true) => {
-                let rejected = self.reject_bisected(0, error).await;
-                self.handle(rejected).await
-            }
-            (true, _) => {
-                self.reached = self.groups.len();
-                self.blame(error.into()).await
-            }
-        }
+        let rejected = if is_only_suspect { self.reject_bisected(0, error).await } else { Ok(()) };
+        self.stop_if_interrupted(rejected).await
     }
 
     /// Adds the input to an error that the sink reports as its own, if other inputs do not cause it. A row without a
-    /// partition and a blocked record are examples. Succeeds if `skip` may pass that input.
-    pub(super) async fn blame(&mut self, error: JobError) -> Result<(), JobError> {
+    /// partition and a blocked record are examples. Succeeds if `skip` may skip that input.
+    pub(super) async fn name_failing_input(&mut self, error: JobError) -> Result<(), JobError> {
         let needs_only_retry = error.blockage().is_some() && !self.rejects.locates_blockage;
         if !is_of_sink(&error) || needs_only_retry {
             return Err(error);
@@ -73,12 +68,12 @@ impl<C: Checkpoints> Search<'_, C> {
         if found.blockage().is_some() && self.rejects.config.allowance.is_some() && !self.stays_blocked(input).await {
             return Err(error);
         }
-        if self.is_passed_by_output(input) {
-            let divided = self.divide(input, found).await;
-            return self.handle(divided).await;
+        if self.is_skipped_by_output(input) {
+            let replaced = self.bisect_outputs(input, found).await;
+            return self.stop_if_interrupted(replaced).await;
         }
         let ordinal = self.ordinal(input);
-        if self.rejects.config.allowance.as_ref().is_some_and(|allowance| allowance.may_pass_rejected(ordinal)) {
+        if self.rejects.config.allowance.as_ref().is_some_and(|allowance| allowance.may_skip_rejected(ordinal)) {
             return self.stop_at(input, found).await;
         }
         let is_letter_rejected = self.is_letter(input);
@@ -112,13 +107,13 @@ impl<C: Checkpoints> Search<'_, C> {
     }
 
     pub(super) fn is_letter(&self, input: usize) -> bool {
-        self.rejected.contains_key(&input) || self.rejects.diverted.0.contains(&input)
+        self.rejected.contains_key(&input) || self.rejects.current.diverted.contains(&input)
     }
 
     /// `None` if the failure does not recur, or the sink fails whatever it gets.
     async fn first_failing(&mut self) -> Option<(usize, JobError)> {
         let Range { start, end } = self.piece.inputs;
-        let mut failing = self.reached.min(end);
+        let mut failing = self.sent_end.min(end);
         let mut with_outputs =
             self.groups.iter().enumerate().take(end).skip(start).filter(|(_, group)| group.count > 0);
         let (first, _) = with_outputs.next()?;
@@ -141,7 +136,7 @@ impl<C: Checkpoints> Search<'_, C> {
         Some((passing, self.fails(start..(passing + 1).min(end)).await??))
     }
 
-    /// The sink's own error for these inputs, if they cause one. The outer `None` means that the pass was inconclusive.
+    /// Runs a pass, and returns the sink's own error if it causes one. The outer `None` is an unrelated fatal error.
     async fn fails(&mut self, inputs: Range<usize>) -> Option<Option<JobError>> {
         match self.pass(inputs).await {
             Err(Interrupt::Fatal(error)) => {

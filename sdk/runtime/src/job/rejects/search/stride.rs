@@ -1,4 +1,5 @@
-//! How many inputs to try at once, so that each rejection costs few calls and little repeated work.
+//! The *stride* is the number of inputs that a pass sends in one call. It adapts, so that each rejection costs few
+//! calls and little repeated work.
 
 #[derive(Debug)]
 pub(super) struct Stride {

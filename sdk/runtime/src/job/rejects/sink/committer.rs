@@ -1,4 +1,8 @@
-//! Applies a decision to both sinks, the output first. A handle has `letters` only if its transaction staged some.
+//! Commits or aborts a staged transaction in the output sink and then in the dead-letter sink.
+//!
+//! The runtime calls this once the outcome is decided, and again in recovery if a crash came between the two sinks. It
+//! also *inspects* the sinks, to detect output that was lost or restored from a backup. A handle has `letters` only if
+//! its transaction staged dead letters. In a *direct commit*, the output sink's own transaction decides the outcome.
 
 use std::sync::Arc;
 
@@ -23,8 +27,7 @@ pub(super) struct Committer {
 
 #[async_trait]
 impl DynCommitter for Committer {
-    /// For inspections that ask how far the output has come. Dead letters may survive a restore or a removal of the
-    /// output, so they must not count there.
+    /// For inspections. Dead letters may survive a restore or a removal of the output, so they must not count there.
     fn without_letters(&self) -> Option<Arc<dyn DynCommitter>> {
         self.letters.is_some().then(|| Arc::new(Self { output: self.output.clone(), letters: None }) as _)
     }
@@ -36,15 +39,14 @@ impl DynCommitter for Committer {
     async fn commit(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError> {
         let handle: &JobHandle = handle.typed();
         let output = self.output.commit(txn, &handle.output).await?;
-        let Some(part) = &handle.letters else { return Ok(output) };
+        let Some(letter_handle) = &handle.letters else { return Ok(output) };
         let missing = || SinkError::unusable("a pending transaction has dead letters; add the dead-letter sink again");
-        let letters = self.letters.as_ref().ok_or_else(missing)?.commit(txn, part).await?;
+        let letters = self.letters.as_ref().ok_or_else(missing)?.commit(txn, letter_handle).await?;
         // The commit counts as a replay (`Already`) only if neither sink had anything left to publish.
         Ok(if letters == Committed::Now { letters } else { output })
     }
 
-    /// An inspection repeats a commit to learn whether the output has it. It uses `without_letters`, whose `commit`
-    /// would fail for a handle with dead letters.
+    /// An inspection repeats a commit to learn whether the output has it, and ignores the handle's dead letters.
     async fn commit_output(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError> {
         self.output.commit(txn, &handle.typed::<JobHandle>().output).await
     }
@@ -53,12 +55,12 @@ impl DynCommitter for Committer {
         let handle = handle.map(Handle::typed::<JobHandle>);
         let output = self.output.abort(txn, handle.map(|handle| &handle.output)).await;
         let Some(letters) = &self.letters else { return output };
-        // The handle may predate the first dead letter.
-        output.and(letters.abort(txn, handle.and_then(|handle| handle.letters.as_ref())).await)
+        // This runs even if the first abort has failed, or if the handle was stored before the first dead letter.
+        let letters = letters.abort(txn, handle.and_then(|handle| handle.letters.as_ref())).await;
+        output.and(letters)
     }
 
-    /// In a direct commit, the output's own transaction is the decision. Dead letters are always staged and follow that
-    /// decision, so their sink knows no outcome.
+    /// Finds the outcome of an interrupted direct commit. Dead letters are always staged, so only the output knows it.
     async fn settle(&self, txn: &TxnContext, handle: &Handle) -> Result<Option<Outcome>, SinkError> {
         let handle: &JobHandle = handle.typed();
         self.output.settle(txn, &handle.output).await
@@ -74,17 +76,17 @@ impl DynCommitter for Committer {
         Ok(staged)
     }
 
-    /// A listed transaction is at least partly published. If only one sink can list, its ids are still returned, and a
-    /// missing id proves nothing. An empty list of that kind becomes `None` (unknown), because it would claim that
-    /// nothing is published.
+    /// The newest transactions that are published in at least one of the sinks. `None` means unknown.
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
         let output = self.output.list_visible(client).await?;
         let Some(letters) = &self.letters else { return Ok(output) };
-        let lists = [output, letters.list_visible(client).await?];
-        let is_complete = lists.iter().all(Option::is_some);
+        let letters = letters.list_visible(client).await?;
+        let can_both_list = output.is_some() && letters.is_some();
         let mut newest = Newest::default();
-        newest.extend(lists.into_iter().flatten().flatten());
-        Ok(Some(newest.into_ids()).filter(|visible| is_complete || !visible.is_empty()))
+        newest.extend(output.unwrap_or_default().into_iter().chain(letters.unwrap_or_default()));
+        let visible = newest.into_ids();
+        // If only one sink can list, a missing id proves nothing, and an empty list must not claim that none exists.
+        Ok((can_both_list || !visible.is_empty()).then_some(visible))
     }
 
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError> {
@@ -100,8 +102,8 @@ impl DynCommitter for Committer {
         letters.fence(client, epoch).await
     }
 
-    /// The runtime writes its claim and commit records to *guarded* stores, and stops if they go missing. Users delete
-    /// dead letters freely, so that sink's stores are not guarded. They only learn of takeovers and restores.
+    /// The places in which the job records that it owns the destination. It stops if that record vanishes from a
+    /// *guarded* place. Users delete dead letters freely, so their places only learn of takeovers and restores.
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
         let letters = self.letters.iter().flat_map(|letters| letters.claims(client));
         let letters = letters.map(|claims| Claims { is_guarded: false, ..claims });

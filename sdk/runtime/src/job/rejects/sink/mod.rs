@@ -124,13 +124,13 @@ impl DynSink for JobSinks {
 
     async fn writer(&self) -> Result<Box<dyn DynWriter>, SinkError> {
         let letters = self.letter_writer().await?;
-        Ok(Writer::boxed(self.output.writer().await?, self.items, letters, self.job.clone(), false))
+        Ok(Box::new(Writer::new(self, self.output.writer().await?, letters)))
     }
 
     async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn DynWriter>>>, SinkError> {
         let Some(output) = self.output.direct_writer().await? else { return Ok(None) };
         let letters = self.letter_writer().await?;
-        Ok(Some(output.map(|output| Writer::boxed(output, self.items, letters, self.job.clone(), true))))
+        Ok(Some(output.map(|output| Writer::new(self, output, letters).for_direct_commits())))
     }
 
     async fn committer(&self) -> Result<Arc<dyn DynCommitter>, SinkError> {

@@ -1,4 +1,7 @@
-//! Splits each batch between the two sinks, and reassembles it for the driver.
+//! Writes a job's batches, in which each item is an output or a dead letter ("letter"), to the two sinks.
+//!
+//! A batch is split, its outputs are written, and then its letters. It is joined again afterwards, because the driver
+//! may send it again after a rejection. Record indexes in errors are converted to indexes in the whole batch.
 
 use std::any::Any;
 
@@ -6,7 +9,7 @@ use async_trait::async_trait;
 use ratified_protocol::{ClientName, Escaped};
 use thiserror::Error;
 
-use super::handle::JobHandle;
+use super::{JobSinks, handle::JobHandle};
 use crate::{
     connector::{
         SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks as _,
@@ -20,6 +23,8 @@ use crate::{
 
 /// A job commits once it holds this much of dead letters.
 const MAX_HELD_BYTES: usize = 16 << 20;
+
+type LetterWriter = CompositeWriter<DeadLetter>;
 
 /// Rejects an unreadable record in a job without a dead-letter sink.
 #[derive(Debug, Error)]
@@ -40,14 +45,13 @@ fn unreadable(letter: &DeadLetter) -> SinkError {
 }
 
 /// A failure of the dead-letter sink must not be blamed on an input.
-fn of_letters(error: SinkError) -> SinkError {
+fn as_sink_failure(error: SinkError) -> SinkError {
     if error.scope() == ErrorScope::Capacity { error } else { error.with_scope(ErrorScope::Sink) }
 }
 
-/// For a failed write of held letters inside `pre_commit`. The runtime repeats `pre_commit` after a determinate error,
-/// but that write cannot be repeated, so the error becomes indeterminate and ends the transaction. A record index is
-/// removed, because it counts letters. Unlike in `stage`, there is no current batch in which to name a record instead.
-fn ends_transaction(error: SinkError) -> SinkError {
+/// The runtime repeats `pre_commit` after an error that had no effect. The write of held letters cannot be repeated, so
+/// its error must end the transaction instead. A record index is removed, because the letters' batches are gone.
+fn as_unrepeatable(error: SinkError) -> SinkError {
     match error {
         SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },
         permanent => permanent.without_record(),
@@ -56,12 +60,12 @@ fn ends_transaction(error: SinkError) -> SinkError {
 
 /// The context for the dead-letter sink. Only the output sink stores `record`, the commit record, in its transaction.
 /// `is_single_batch` promises that `pre_commit` follows at once, and is only passed on to the output sink.
-fn for_letters(txn: &TxnContext) -> TxnContext {
+fn letter_context(txn: &TxnContext) -> TxnContext {
     TxnContext { record: None, is_single_batch: false, ..txn.clone() }
 }
 
 /// The stored form of a letter, shortened until the sink accepts it. If that does not help, the sink gets all of it.
-fn fitted(writer: &mut CompositeWriter<DeadLetter>, letter: &DeadLetter, txn: &TxnContext) -> DeadLetter {
+fn shorten_to_fit(writer: &mut LetterWriter, letter: &DeadLetter, txn: &TxnContext) -> DeadLetter {
     let mut is_rejected =
         |stored: &DeadLetter| writer.check_record(stored).is_err_and(|error| error.scope() == ErrorScope::Record);
     let whole = letter.stored(txn.txn_id);
@@ -69,15 +73,24 @@ fn fitted(writer: &mut CompositeWriter<DeadLetter>, letter: &DeadLetter, txn: &T
         return whole;
     }
     let mut letter = letter.clone();
-    let mut shorter = std::iter::from_fn(|| letter.shorten().then(|| letter.stored(txn.txn_id)));
-    shorter.find(|stored| !is_rejected(stored)).unwrap_or(whole)
+    while letter.shorten() {
+        let shorter = letter.stored(txn.txn_id);
+        if !is_rejected(&shorter) {
+            return shorter;
+        }
+    }
+    whole
 }
 
-/// Converts an index among the outputs to one in the whole batch.
-fn locate(batch: &Parts, error: SinkError) -> SinkError {
+/// Converts the error's index among the outputs to one in the whole batch.
+fn with_batch_index(batch: &Parts, error: SinkError) -> SinkError {
     let Some(index) = error.record_index() else { return error };
-    error.at_record(batch.indexes.iter().fold(index, |index, letter| index.saturating_add((*letter <= index).into())))
+    let step_over = |index: usize, letter: &usize| if *letter <= index { index.saturating_add(1) } else { index };
+    error.at_record(batch.indexes.iter().fold(index, step_over))
 }
+
+/// As in `try_write`: `Ok(Err(_))` rejects the batch and leaves the transaction usable. `Err(_)` ends the transaction.
+type Tried = Result<Result<(), SinkError>, SinkError>;
 
 enum Call<'a> {
     Write,
@@ -87,67 +100,58 @@ enum Call<'a> {
 
 pub(super) struct Writer {
     output: Box<dyn DynWriter>,
-    letters: Option<CompositeWriter<DeadLetter>>,
+    letters: Option<LetterWriter>,
     job: Option<ClientName>,
     items: ItemType,
     batch: Parts,
-    /// In a direct commit, which the output's own transaction decides, letters wait here for `pre_commit`. Their sink
-    /// may need a connection that this transaction blocks, as in a paused pooler. The PostgreSQL output sink ends that
-    /// deadlock with a rollback (its `stall.rs`), but watches for it only after its own `pre_commit`.
-    held: Option<Held>,
+    /// Set if the output sink commits directly, in a transaction that stays open. Letters then wait for `pre_commit`,
+    /// because their sink may need a connection that the open transaction blocks, as in a paused pooler. The PostgreSQL
+    /// sink detects that deadlock and rolls back, but only after its own `pre_commit`.
+    held: Option<HeldLetters>,
     /// The open transaction has dead letters, held or written.
     has_letters: bool,
     is_output_flushed: bool,
 }
 
 #[derive(Default)]
-struct Held {
+struct HeldLetters {
     letters: Vec<DeadLetter>,
     bytes: usize,
 }
 
 async fn write_letters(
-    writer: &mut CompositeWriter<DeadLetter>,
+    writer: &mut LetterWriter,
     txn: &TxnContext,
     handle: &mut JobHandle,
     letters: &mut Vec<DeadLetter>,
 ) -> Result<(), SinkError> {
     let part = match &mut handle.letters {
         Some(part) => part,
-        absent => absent.insert(writer.begin(txn).await.map_err(of_letters)?),
+        absent => absent.insert(writer.begin(txn).await.map_err(as_sink_failure)?),
     };
-    writer.write_borrowed(txn, part, letters).await.map_err(of_letters)
+    writer.write_borrowed(txn, part, letters).await.map_err(as_sink_failure)
 }
 
 impl Writer {
-    pub(super) fn boxed(
-        output: Box<dyn DynWriter>,
-        items: ItemType,
-        letters: Option<CompositeWriter<DeadLetter>>,
-        job: Option<ClientName>,
-        is_direct: bool,
-    ) -> Box<dyn DynWriter> {
-        let held = is_direct.then(Held::default);
-        Box::new(Self {
+    pub(super) fn new(sinks: &JobSinks, output: Box<dyn DynWriter>, letters: Option<LetterWriter>) -> Self {
+        Self {
             output,
             letters,
-            job,
-            items,
+            job: sinks.job.clone(),
+            items: sinks.items,
             batch: Parts::default(),
-            held,
+            held: None,
             has_letters: false,
             is_output_flushed: false,
-        })
+        }
+    }
+
+    pub(super) fn for_direct_commits(self) -> Box<dyn DynWriter> {
+        Box::new(Self { held: Some(HeldLetters::default()), ..self })
     }
 
     /// Leaves `items` as they were, or empty if the output sink consumed its records.
-    async fn stage_items(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut Handle,
-        items: &mut Batch,
-        call: Call<'_>,
-    ) -> Result<Result<(), SinkError>, SinkError> {
+    async fn stage_items(&mut self, txn: &TxnContext, handle: &mut Handle, items: &mut Batch, call: Call<'_>) -> Tried {
         let count = items.len();
         (self.items.split)(items, &mut self.batch);
         let staged = self.stage(txn, handle.typed_mut(), call).await;
@@ -157,59 +161,60 @@ impl Writer {
         staged
     }
 
-    /// Stages the split batch. Dead letters go last, since they cannot be undone. The inner error rejects the batch and
-    /// leaves the transaction usable. The outer one ends the transaction.
-    async fn stage(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut JobHandle,
-        call: Call<'_>,
-    ) -> Result<Result<(), SinkError>, SinkError> {
-        let batch = &mut self.batch;
+    /// Stages the split batch. Dead letters go last, since they cannot be undone.
+    async fn stage(&mut self, txn: &TxnContext, handle: &mut JobHandle, call: Call<'_>) -> Tried {
+        let Parts { letters, indexes, .. } = &self.batch;
         // The program marked this input with `never_reject`, so the job stops even if it has a dead-letter sink.
-        if let Some(letter) = batch.letters.iter().find(|letter| letter.details.is_forbidden) {
+        if let Some(letter) = letters.iter().find(|letter| letter.details.is_forbidden) {
             return Err(SinkError::unusable(letter.why_forbidden()));
         }
-        let first_letter = batch.indexes.first().copied();
-        // Without a dead-letter sink, a letter rejects the batch, unless `skip` has marked it `is_dropped`. That flag
-        // is never set in a job with such a sink, so the code below writes all letters.
-        let mut kept = batch.letters.iter().zip(&batch.indexes).filter(|(letter, _)| !letter.details.is_dropped);
-        if let (None, Some((letter, index))) = (&self.letters, kept.next()) {
+        // Without a dead-letter sink, a letter rejects the batch, unless the command `skip` has dropped its input.
+        if self.letters.is_none()
+            && let Some((letter, index)) = letters.iter().zip(indexes).find(|(letter, _)| !letter.details.is_dropped)
+        {
             return Ok(Err(unreadable(letter).at_record(*index)));
         }
-        let written = if batch.outputs.is_empty() && first_letter.is_some() {
-            Ok(Ok(()))
-        } else if let Call::Try(rejected) = call {
-            // A record that the sink leaves out becomes a letter in a later call. In [output, letter], that would put
-            // the two letters out of input order. So the sink gets the list only if all letters precede all outputs.
-            let letters = batch.indexes.len();
-            let are_letters_first = batch.indexes.last().is_none_or(|last| last + 1 == letters);
-            let mut rejected = rejected.filter(|_| are_letters_first);
-            let tried =
-                self.output.try_write(txn, &mut handle.output, &mut batch.outputs, rejected.as_deref_mut()).await;
-            rejected.into_iter().flatten().for_each(|(index, _)| *index += letters);
-            tried
-        } else {
-            self.output.write_borrowed(txn, &mut handle.output, &mut batch.outputs).await.map(Ok)
-        };
-        if let Err(error) = written.map_err(|error| locate(batch, error))? {
-            return Ok(Err(locate(batch, error)));
+        match self.stage_outputs(txn, &mut handle.output, call).await {
+            Ok(Ok(())) => self.stage_letters(txn, handle).await.map(Ok),
+            Ok(Err(rejection)) => Ok(Err(with_batch_index(&self.batch, rejection))),
+            Err(error) => Err(with_batch_index(&self.batch, error)),
         }
-        let Some((writer, index)) = self.letters.as_mut().zip(first_letter) else { return Ok(Ok(())) };
-        let txn = &for_letters(txn);
+    }
+
+    async fn stage_outputs(&mut self, txn: &TxnContext, handle: &mut Handle, call: Call<'_>) -> Tried {
+        let letters = self.batch.indexes.len();
+        if self.batch.outputs.is_empty() && letters > 0 {
+            return Ok(Ok(()));
+        }
+        let Call::Try(rejected) = call else {
+            return self.output.write_borrowed(txn, handle, &mut self.batch.outputs).await.map(Ok);
+        };
+        // A record that the sink leaves out becomes a letter in a later call. In [output, letter], that would put the
+        // two letters out of input order. So the sink gets the list only if all letters precede all outputs.
+        let are_letters_first = self.batch.indexes.last().is_none_or(|last| last + 1 == letters);
+        let mut rejected = rejected.filter(|_| are_letters_first);
+        let tried = self.output.try_write(txn, handle, &mut self.batch.outputs, rejected.as_deref_mut()).await;
+        rejected.into_iter().flatten().for_each(|(index, _)| *index += letters);
+        tried
+    }
+
+    async fn stage_letters(&mut self, txn: &TxnContext, handle: &mut JobHandle) -> Result<(), SinkError> {
+        let batch = &mut self.batch;
+        let (Some(writer), Some(&first_index)) = (&mut self.letters, batch.indexes.first()) else { return Ok(()) };
+        let txn = &letter_context(txn);
         self.has_letters = true;
         for letter in &mut batch.letters {
             letter.details.job.clone_from(&self.job);
         }
-        let mut stored: Vec<_> = batch.letters.iter().map(|letter| fitted(writer, letter, txn)).collect();
+        let mut stored: Vec<_> = batch.letters.iter().map(|letter| shorten_to_fit(writer, letter, txn)).collect();
         if let Some(held) = &mut self.held {
             let size = |letter: &DeadLetter| size_of::<DeadLetter>() + letter.content.len() + letter.reason.len();
             held.bytes += stored.iter().map(size).sum::<usize>();
             held.letters.append(&mut stored);
-            return Ok(Ok(()));
+            return Ok(());
         }
         // The error's own index counts letters, so it is replaced with the batch index of the first letter.
-        write_letters(writer, txn, handle, &mut stored).await.map(Ok).map_err(|error| error.at_record(index))
+        write_letters(writer, txn, handle, &mut stored).await.map_err(|error| error.at_record(first_index))
     }
 }
 
@@ -218,7 +223,7 @@ impl DynWriter for Writer {
     async fn begin(&mut self, txn: &TxnContext) -> Result<Handle, SinkError> {
         self.has_letters = false;
         self.is_output_flushed = false;
-        self.held = self.held.as_ref().map(|_| Held::default());
+        self.held = self.held.as_ref().map(|_| HeldLetters::default());
         Ok(Handle::new(JobHandle { output: self.output.begin(txn).await?, letters: None }))
     }
 
@@ -249,9 +254,9 @@ impl DynWriter for Writer {
 
     fn accepts_all(&mut self, records: &mut Batch) -> bool {
         (self.items.split)(records, &mut self.batch);
-        // Also true if no such sink is needed. `false` rejects nothing: the caller then uses `check_record` on each.
-        let has_letter_sink = self.letters.is_some() || self.batch.letters.is_empty();
-        let accepts = has_letter_sink && self.output.accepts_all(&mut self.batch.outputs);
+        // `false` rejects nothing: the caller then uses `check_record` on each record.
+        let accepts_letters = self.letters.is_some() || self.batch.letters.is_empty();
+        let accepts = accepts_letters && self.output.accepts_all(&mut self.batch.outputs);
         (self.items.join)(&mut self.batch, records);
         accepts
     }
@@ -294,14 +299,16 @@ impl DynWriter for Writer {
             self.output.pre_commit(txn, &mut handle.output).await?;
             self.is_output_flushed = true;
         }
-        let (Some(writer), txn) = (&mut self.letters, &for_letters(txn)) else { return Ok(()) };
-        if let Some(mut held) = self.held.as_mut().map(std::mem::take).filter(|held| !held.letters.is_empty()) {
-            // The output's transaction is open. The flag makes a `Direct` sink skip a read that could wait for it.
+        let Some(writer) = &mut self.letters else { return Ok(()) };
+        let txn = &letter_context(txn);
+        let mut held = self.held.as_mut().map(std::mem::take).unwrap_or_default();
+        if !held.letters.is_empty() {
+            // The flag makes the dead-letter sink omit a read that could wait for the output's open transaction.
             let beside = TxnContext { is_beside_decider: true, ..txn.clone() };
-            write_letters(writer, &beside, handle, &mut held.letters).await.map_err(ends_transaction)?;
+            write_letters(writer, &beside, handle, &mut held.letters).await.map_err(as_unrepeatable)?;
         }
         let Some(part) = &mut handle.letters else { return Ok(()) };
-        writer.pre_commit(txn, part).await.map_err(of_letters)
+        writer.pre_commit(txn, part).await.map_err(as_sink_failure)
     }
 
     async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError> {
