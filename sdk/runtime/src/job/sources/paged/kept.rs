@@ -17,14 +17,14 @@ pub(super) struct Fetched<R, P> {
     pub(super) has_more: bool,
 }
 
-pub(super) struct Kept<R, P> {
+pub(super) struct PageCache<R, P> {
     pages: VecDeque<Fetched<R, P>>,
     /// How many of them have been read.
     read: usize,
     bytes: usize,
 }
 
-impl<R, P: PartialEq> Kept<R, P> {
+impl<R, P: PartialEq> PageCache<R, P> {
     pub(super) const fn new() -> Self {
         Self { pages: VecDeque::new(), read: 0, bytes: 0 }
     }
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn pages_are_kept_until_they_are_acknowledged_or_too_large() {
-        let mut kept = Kept::<(), u8>::new();
+        let mut kept = PageCache::<(), u8>::new();
         for cursor in 0..10 {
             kept.push(Fetched { start: cursor, end: cursor + 1, records: Vec::new(), bytes: 10 << 20, has_more: true });
             kept.next().unwrap();

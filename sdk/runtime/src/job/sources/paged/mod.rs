@@ -1,4 +1,8 @@
-//! A paged API, or a stream of pages, as the source of a job.
+//! Sources for an API that is read page by page (here), and for a live stream of pages (`stream/`).
+//!
+//! `read` fetches a page, and `page.rs` decides which of its records are new. The page then stays in a cache until it
+//! is committed, so that a restarted attempt gets the same records. A sink that needs a transaction per input gets one
+//! record at a time, through the splitter.
 
 mod cursor;
 mod digest;
@@ -18,9 +22,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use self::{
-    kept::Kept,
+    kept::PageCache,
     page::{Outcome, Repeats},
-    parts::Parts,
+    parts::PageSplitter,
 };
 use crate::{
     connector::SourceHooks,
@@ -88,12 +92,14 @@ type Fetch<R, C> = Box<dyn Fn(Option<C>) -> BoxFuture<'static, Result<Page<R, C>
 #[doc = include_str!("recipes.md")]
 pub struct PagedSource<R, C = String> {
     fetch: Fetch<R, C>,
+    /// The function of `id`, or else the whole record.
     identify: Id<R>,
-    seen_id: Option<Id<R>>,
     has_id: bool,
+    /// The function of `skip_seen`.
+    seen_id: Option<Id<R>>,
     allows_repeats: bool,
     start: Option<C>,
-    /// The last seek has chosen `start`.
+    /// The last seek has chosen `start`, which the job must commit before it reads.
     commits_start: bool,
     follows: bool,
     poll_interval: Duration,
@@ -101,14 +107,14 @@ pub struct PagedSource<R, C = String> {
     max_page_bytes: usize,
     /// After the last page that the job has begun to read.
     position: PagedPosition<C>,
-    parts: Parts<R, PagedPosition<C>>,
-    kept: Kept<R, PagedPosition<C>>,
-    /// The last page had nothing after it.
+    splitter: PageSplitter<R, PagedPosition<C>>,
+    cache: PageCache<R, PagedPosition<C>>,
+    /// The last page had nothing after it. A following source then reports `Idle` once, and fetches again.
     is_at_end: bool,
     /// The latest cursors that have led to records, since the last seek.
     used_cursors: VecDeque<C>,
-    empty_pages: u64,
-    repeats: u8,
+    empty_pages_in_a_row: u64,
+    repeated_pages_in_a_row: u8,
     bytes_read: u64,
 }
 
@@ -131,12 +137,12 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
             timeout: DEFAULT_TIMEOUT,
             max_page_bytes: DEFAULT_PAGE_BYTES,
             position: PagedPosition::at(None),
-            parts: Parts::new(),
-            kept: Kept::new(),
+            splitter: PageSplitter::new(),
+            cache: PageCache::new(),
             is_at_end: false,
             used_cursors: VecDeque::new(),
-            empty_pages: 0,
-            repeats: 0,
+            empty_pages_in_a_row: 0,
+            repeated_pages_in_a_row: 0,
             bytes_read: 0,
         }
     }
@@ -231,7 +237,7 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
         fetched.map_err(|error| cursor::explain(&format!("fetch {}", at.page()), error))
     }
 
-    fn after(&self, start: &PagedPosition<C>, page: &Page<R, C>) -> Result<Outcome<C>, Cause> {
+    fn evaluate(&self, start: &PagedPosition<C>, page: &Page<R, C>) -> Result<Outcome<C>, Cause> {
         let repeats = match (self.allows_repeats, self.has_id) {
             (true, _) => Repeats::AreNew,
             (false, true) => Repeats::AreDropped,
@@ -253,7 +259,7 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
                 self.max_page_bytes
             ))
         })?;
-        let outcome = self.after(&start, &page)?;
+        let outcome = self.evaluate(&start, &page)?;
         let records = page.records.into_iter().enumerate().zip(outcome.is_new).filter(|(_, is_new)| *is_new);
         let records = Vec::from_iter(records.map(|((index, value), _)| PagedRecord {
             value: Arc::new(value),
@@ -262,9 +268,15 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
             is_required: false,
         }));
         let bytes = if records.is_empty() { 0 } else { bytes };
-        self.repeats = if outcome.is_repeated { self.repeats.saturating_add(1) } else { 0 };
-        let has_more = outcome.has_more || (1..FINAL_REPEATS).contains(&self.repeats);
+        let repeats = if outcome.is_repeated { self.repeated_pages_in_a_row.saturating_add(1) } else { 0 };
+        self.repeated_pages_in_a_row = repeats;
+        let has_more = outcome.has_more || (outcome.is_repeated && repeats < FINAL_REPEATS);
         Ok(Fetched { start, end: outcome.end, records, bytes, has_more })
+    }
+
+    fn end_or_idle(&mut self) -> Read<PagedRecord<R>> {
+        self.is_at_end = !self.follows;
+        if self.follows { Read::Idle } else { Read::End }
     }
 
     fn check_for_cycle(&mut self, page: &Fetched<R, C>) -> Result<(), Cause> {
@@ -276,15 +288,17 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
                 page.end.page()
             )));
         }
-        self.used_cursors.extend(page.start.cursor().filter(|_| !page.records.is_empty()).cloned());
+        if !page.records.is_empty() {
+            self.used_cursors.extend(page.start.cursor().cloned());
+        }
         self.used_cursors.drain(..self.used_cursors.len().saturating_sub(REMEMBERED_CURSORS));
         Ok(())
     }
 
     fn count_empty_pages(&mut self, page: &Fetched<R, C>) {
-        self.empty_pages = if page.records.is_empty() && page.has_more { self.empty_pages + 1 } else { 0 };
-        if self.empty_pages >= SUSPICIOUS_EMPTY_PAGES && self.empty_pages.is_power_of_two() {
-            let pages = self.empty_pages;
+        let pages = if page.records.is_empty() && page.has_more { self.empty_pages_in_a_row + 1 } else { 0 };
+        self.empty_pages_in_a_row = pages;
+        if pages >= SUSPICIOUS_EMPTY_PAGES && pages.is_power_of_two() {
             tracing::warn!(
                 pages,
                 "the API keeps returning empty pages with new cursors; at its end, set Page::has_more(false)"
@@ -312,9 +326,9 @@ where
         let start = position.cloned().unwrap_or_else(|| PagedPosition::at(self.start.clone()));
         let part = start.part;
         self.position = start.with_part(None);
-        self.parts.seek(part.map(|part| (self.position.clone(), part)));
+        self.splitter.seek(part.map(|part| (self.position.clone(), part)));
         self.commits_start = position.is_none() && self.start.is_some();
-        self.kept.seek(&self.position);
+        self.cache.seek(&self.position);
         self.is_at_end = false;
         self.used_cursors.clear();
         Ok(())
@@ -322,32 +336,30 @@ where
 
     /// Returns a whole page, whatever its size, unless the sink splits pages.
     async fn read(&mut self, _: usize) -> Result<Read<PagedRecord<R>>, Cause> {
-        if let Some(record) = self.parts.next(&*self.identify) {
+        if let Some(record) = self.splitter.next(&*self.identify) {
             return Ok(Read::Records(vec![record]));
         }
-        if !self.is_at_end && !self.kept.has_unread() {
+        if self.is_at_end {
+            return Ok(self.end_or_idle());
+        }
+        if !self.cache.has_unread() {
             let page = self.fetch_next().await.map_err(Cause::after_commit)?;
             self.check_for_cycle(&page).map_err(Cause::after_commit)?;
             self.count_empty_pages(&page);
             if page.end != page.start {
-                self.kept.push(page);
+                self.cache.push(page);
             }
         }
-        if !self.is_at_end
-            && let Some(page) = self.kept.next()
-        {
-            let records = self.parts.begin(page.start.clone(), page.records.clone(), &*self.identify)?;
-            self.position = page.end.clone();
-            self.is_at_end = !page.has_more;
-            self.bytes_read += page.bytes as u64;
-            return Ok(Read::Records(records));
-        }
-        self.is_at_end = !self.follows;
-        Ok(if self.follows { Read::Idle } else { Read::End })
+        let Some(page) = self.cache.next() else { return Ok(self.end_or_idle()) };
+        let records = self.splitter.begin(page.start.clone(), page.records.clone(), &*self.identify)?;
+        self.position = page.end.clone();
+        self.is_at_end = !page.has_more;
+        self.bytes_read += page.bytes as u64;
+        Ok(Read::Records(records))
     }
 
     fn position(&self) -> PagedPosition<C> {
-        match self.parts.within() {
+        match self.splitter.partial_page() {
             Some((start, part)) => start.clone().with_part(Some(*part)),
             None => self.position.clone(),
         }
@@ -374,7 +386,7 @@ where
     }
 
     async fn acknowledge(&mut self, position: &PagedPosition<C>) -> Result<(), Cause> {
-        self.kept.acknowledge(&position.clone().with_part(None));
+        self.cache.acknowledge(&position.clone().with_part(None));
         Ok(())
     }
 
@@ -401,11 +413,11 @@ where
     C: Clone + Serialize + DeserializeOwned + PartialEq + fmt::Debug + Send + Sync + 'static,
 {
     fn exclude(&mut self, own: &OwnFiles) {
-        self.parts.splits = own.splits_pages;
+        self.splitter.splits = own.splits_pages;
     }
 
     fn clear_cache(&mut self) {
-        self.kept = Kept::new();
+        self.cache = PageCache::new();
     }
 
     fn describe_in_full(&self, position: &PagedPosition<C>) -> Option<String> {

@@ -1,4 +1,8 @@
-//! A page, the position between two pages, and the rule that leads from one position to the next.
+//! A page, the stored position, and the rules that decide which records of a fetched page are new. No I/O.
+//!
+//! A position is usually at a new cursor, and remembers the record before it to detect overlapping pages. A *last page*
+//! has no new cursor. The position then stays at its cursor and counts the records that were read, because the page is
+//! fetched again and may have grown. A *digest* is a hash of records, or of their ids with `PagedSource::id`.
 
 use std::fmt;
 
@@ -52,18 +56,16 @@ impl<R, C> Page<R, C> {
 /// The position of a [`PagedSource`](super::PagedSource).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PagedPosition<C = String> {
-    // At a new cursor, `read` is 0, and `digest` and `whole` describe the previous page's last record, if any.
-    // In a last page, `read` is above 0, `digest` covers those records, and `whole` is left over and unused.
     version: VersionUpTo<2>,
     pub(super) cursor: Option<C>,
-    /// The records that were read of the page at `cursor`, which had no next cursor then.
+    /// The records that were read of a last page. It is 0 at a new cursor.
     pub(super) read: usize,
     /// Identifies those records, or else the record before the cursor. It is 0 if that is unknown.
     digest: u64,
     /// The ids for `skip_seen`. Unless it is empty, it alone decides what is new; `read` and `digest` are still kept.
     #[serde(default, skip_serializing_if = "Seen::is_empty")]
     pub(super) seen: Seen,
-    /// Identifies the whole record before the cursor, if `digest` has only its id.
+    /// The digest of the whole record before the cursor, if `digest` has only its id. Unused in a last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     whole: Option<u64>,
     /// Only for a sink that splits pages.
@@ -139,9 +141,11 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         }
     }
 
-    /// The position after `page`, which was fetched at this cursor, and which of its records are new. `follows` means
-    /// that the source polls for later records. Fails if the records that were read have changed, if the request seems
-    /// to ignore the cursor, if pages overlap under `Repeats::Stop`, or if `has_more(true)` lacks a new cursor.
+    fn knows_previous_record(&self) -> bool {
+        self.read == 0 && self.digest != 0
+    }
+
+    /// Evaluates the page that was fetched at this position. `follows`: the source polls for later records.
     pub(super) fn after<R: Serialize>(
         &self,
         page: &Page<R, C>,
@@ -149,14 +153,14 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         identify: Identify<'_, R>,
         repeats: Repeats,
     ) -> Result<Outcome<C>, Cause> {
-        self.check_beginning(page, identify)?;
+        self.check_last_page_unchanged(page, identify)?;
         let overlap = if repeats == Repeats::AreNew { 0 } else { self.overlap(page) };
-        let has_same_end = self.read == 0 && self.digest != 0 && digest_of_last(page, identify) == self.digest;
-        // An API that includes its cursor returns only that record once it has no others.
+        // A request that ignores the cursor gets the previous page again: its last record, and the cursor after it.
+        let has_same_end = self.knows_previous_record() && digest_of_last(page, identify) == self.digest;
+        let has_same_cursor = page.next.is_some() && page.next == self.cursor;
+        // An API whose pages begin with the record at the cursor looks the same once it has no other records.
         let is_caught_up = repeats == Repeats::AreDropped && overlap == 1;
-        // A request that ignores the cursor gets the previous page again, with the cursor that led here. `None` and an
-        // empty string are no such sign, so `repeats` alone decides about their overlap.
-        if page.next.is_some() && page.next == self.cursor && has_same_end && !is_caught_up {
+        if has_same_end && has_same_cursor && !is_caught_up {
             return Err(Cause::new(format!(
                 "{} ends with the same record and cursor as the page before it; check that the request passes the \
                  cursor. If pages overlap, set PagedSource::skip_seen",
@@ -170,52 +174,51 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
                 self.page()
             )));
         }
-        let mut outcome = self.outcome(page, follows, identify)?;
+        let mut outcome = self.advance(page, follows, identify)?;
         outcome.is_new.iter_mut().take(overlap).for_each(|is_new| *is_new = false);
         if outcome.end.cursor != self.cursor {
-            outcome.end.whole = Some(digest_of_last(page, &to_value)).filter(|whole| *whole != outcome.end.digest);
+            let whole = digest_of_last(page, &to_value);
+            outcome.end.whole = (whole != outcome.end.digest).then_some(whole);
         }
         Ok(outcome)
     }
 
     /// The number of records up to the one that ended the page before. An equal id with other content is a later edit.
     fn overlap<R: Serialize>(&self, page: &Page<R, C>) -> usize {
-        if self.read > 0 || self.digest == 0 {
-            return 0;
-        }
-        let last = self.whole.unwrap_or(self.digest);
-        page.records.chunks(1).position(|record| digest(record, &to_value) == last).map_or(0, |index| index + 1)
+        let previous = self.whole.unwrap_or(self.digest);
+        if self.knows_previous_record() { count_through(page, previous, &to_value) } else { 0 }
     }
 
-    /// Like `after`, but recognizes the records that were read by their `id`, wherever they are in the page.
+    /// `after` for `skip_seen`. It recognizes the records that were read by `seen_id`, wherever they are in the page.
     pub(super) fn after_unseen<R: Serialize>(
         &self,
         page: &Page<R, C>,
         follows: bool,
         identify: Identify<'_, R>,
-        id: Identify<'_, R>,
+        seen_id: Identify<'_, R>,
     ) -> Result<Outcome<C>, Cause> {
         if page.records.len() > MAX_IDS {
             let why =
                 format!("{} has {} records, but skip_seen remembers {MAX_IDS} ids", self.page(), page.records.len());
             return Err(Cause::new(format!("{why}; request smaller pages")));
         }
-        let ids = page.records.iter().map(id).map(|id| (!id.is_null()).then(|| digest(&[id], &Value::clone)));
+        let ids = page.records.iter().map(seen_id).map(|id| (!id.is_null()).then(|| digest(&[id], &Value::clone)));
         let Some(ids) = ids.collect::<Option<Vec<u64>>>() else {
             return Err(Cause::new(format!(
                 "a record of {} has a null id; correct the function of skip_seen",
                 self.page()
             )));
         };
-        let mut outcome = self.outcome(page, follows, identify)?;
+        let mut outcome = self.advance(page, follows, identify)?;
         let (seen, mut is_new) = self.seen.after(&ids).ok_or_else(|| self.overlaps_too_far())?;
         if self.seen.is_empty() {
             // The job may have read a part of this page before it had `skip_seen`.
-            self.check_beginning(page, identify)?;
+            self.check_last_page_unchanged(page, identify)?;
             is_new.iter_mut().take(self.read_before(page, identify)).for_each(|is_new| *is_new = false);
         }
         // Some APIs return their last page with a new token each time.
-        outcome.is_repeated = outcome.has_more && page.has_more.is_none() && !ids.is_empty() && seen == self.seen;
+        let has_same_ids = !ids.is_empty() && seen == self.seen;
+        outcome.is_repeated = has_same_ids && outcome.has_more && page.has_more.is_none();
         outcome.has_more &= !outcome.is_repeated;
         outcome.end.seen = seen;
         Ok(Outcome { is_new, ..outcome })
@@ -229,21 +232,17 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         ))
     }
 
-    /// How many records at the start of the page were read, as far as a position without ids shows that.
+    /// How many records at the start of the page were read before `skip_seen` was turned on.
     fn read_before<R: Serialize>(&self, page: &Page<R, C>, identify: Identify<'_, R>) -> usize {
-        if self.read > 0 || self.digest == 0 {
+        if !self.knows_previous_record() {
             return self.read;
         }
-        // `skip_seen` was just turned on, and only the previous page's last record is known. A page that returns its
-        // own cursor has not moved past that record, so its id is enough. With any other `next`, even `None` or an
-        // empty string, an equal id could be a later edit, so the whole content must match.
-        if page.next != self.cursor {
-            return self.overlap(page);
-        }
-        page.records.chunks(1).position(|record| digest(record, identify) == self.digest).map_or(0, |last| last + 1)
+        // A page that returns its own cursor has not moved past the previous record, so that record's id is enough.
+        // With any other `next`, even `None` or an empty string, an equal id could be a later edit.
+        if page.next == self.cursor { count_through(page, self.digest, identify) } else { self.overlap(page) }
     }
 
-    fn check_beginning<R>(&self, page: &Page<R, C>, identify: Identify<'_, R>) -> Result<(), Cause> {
+    fn check_last_page_unchanged<R>(&self, page: &Page<R, C>, identify: Identify<'_, R>) -> Result<(), Cause> {
         let is_unchanged = |read: &[R]| has_digest(read, identify, self.digest);
         if self.read > 0 && !page.records.get(..self.read).is_some_and(is_unchanged) {
             let why = format!(
@@ -260,7 +259,7 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         Ok(())
     }
 
-    fn outcome<R>(&self, page: &Page<R, C>, follows: bool, identify: Identify<'_, R>) -> Result<Outcome<C>, Cause> {
+    fn advance<R>(&self, page: &Page<R, C>, follows: bool, identify: Identify<'_, R>) -> Result<Outcome<C>, Cause> {
         let is_new = (0..page.records.len()).map(|index| index >= self.read).collect();
         let has_moved = |next: &&C| Some(*next) != self.cursor.as_ref() && json(next) != "\"\"";
         match (page.next.as_ref().filter(has_moved), page.has_more) {
@@ -282,6 +281,11 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
             }
         }
     }
+}
+
+/// The number of records up to and including the first with this digest, or 0 if there is none.
+fn count_through<R, C>(page: &Page<R, C>, wanted: u64, identify: Identify<'_, R>) -> usize {
+    page.records.chunks(1).position(|record| digest(record, identify) == wanted).map_or(0, |index| index + 1)
 }
 
 fn digest_of_last<R, C>(page: &Page<R, C>, identify: Identify<'_, R>) -> u64 {

@@ -30,33 +30,33 @@ impl Part {
     }
 }
 
-pub(super) struct Parts<R, P> {
+pub(super) struct PageSplitter<R, P> {
     pub(super) splits: bool,
     /// The position before the page that is partly read, and that part.
-    within: Option<(P, Part)>,
+    partial_page: Option<(P, Part)>,
     /// The rest of that page. It is empty after a seek, until the page has arrived again.
     unread: VecDeque<PagedRecord<R>>,
 }
 
-impl<R, P> Parts<R, P> {
+impl<R, P> PageSplitter<R, P> {
     pub(super) const fn new() -> Self {
-        Self { splits: false, within: None, unread: VecDeque::new() }
+        Self { splits: false, partial_page: None, unread: VecDeque::new() }
     }
 
-    pub(super) fn seek(&mut self, within: Option<(P, Part)>) {
-        self.within = within;
+    pub(super) fn seek(&mut self, partial_page: Option<(P, Part)>) {
+        self.partial_page = partial_page;
         self.unread.clear();
     }
 
-    pub(super) const fn within(&self) -> Option<&(P, Part)> {
-        self.within.as_ref()
+    pub(super) const fn partial_page(&self) -> Option<&(P, Part)> {
+        self.partial_page.as_ref()
     }
 
     pub(super) fn next(&mut self, identify: Identify<'_, R>) -> Option<PagedRecord<R>> {
         let record = self.unread.pop_front()?;
         if self.unread.is_empty() {
-            self.within = None;
-        } else if let Some((_, part)) = &mut self.within {
+            self.partial_page = None;
+        } else if let Some((_, part)) = &mut self.partial_page {
             part.records += 1;
             part.last = Some(digest(slice::from_ref(record.value()), identify));
         }
@@ -73,7 +73,7 @@ impl<R, P> Parts<R, P> {
         if records.is_empty() {
             return Ok(records);
         }
-        let read = self.within.as_ref().map_or(Part { records: 0, last: None }, |(_, part)| *part);
+        let read = self.partial_page.as_ref().map_or(Part { records: 0, last: None }, |(_, part)| *part);
         if let Some(expected) = read.last {
             let last = read.records.checked_sub(1).and_then(|index| records.get(index));
             if !last.is_some_and(|last| has_digest(slice::from_ref(last.value()), identify, expected)) {
@@ -84,10 +84,10 @@ impl<R, P> Parts<R, P> {
         }
         records.drain(..read.records.min(records.len()));
         if !self.splits || records.len() < 2 {
-            self.within = None;
+            self.partial_page = None;
             return Ok(records);
         }
-        self.within = Some((start, read));
+        self.partial_page = Some((start, read));
         self.unread = records.into();
         Ok(self.next(identify).into_iter().collect())
     }

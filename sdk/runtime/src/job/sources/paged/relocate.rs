@@ -62,7 +62,7 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
         let mut pages = 0_u64;
         loop {
             let page = self.fetch_after_waits(&position).await?;
-            let outcome = self.after(&position, &page)?;
+            let outcome = self.evaluate(&position, &page)?;
             if !outcome.has_more {
                 return Ok(outcome.end);
             }

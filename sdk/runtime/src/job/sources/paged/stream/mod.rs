@@ -1,5 +1,5 @@
-//! A live feed as the source of a job. Pages pass from `connection.rs` through `assembler.rs` into `kept`, from which
-//! the job reads. A *digest* is a hash that the position stores to recognize records that the feed sends again.
+//! A live feed as the source of a job. Pages pass from `connection.rs` through `assembler.rs` into a cache, from
+//! which the job reads. A *digest* is a stored hash that recognizes records which the feed sends again.
 
 mod assembler;
 mod connection;
@@ -30,8 +30,8 @@ use super::{
     Cursor, Page, PagedRecord, Record,
     cursor::{explain, unshortened},
     digest::to_value,
-    kept::Kept,
-    parts::Parts,
+    kept::PageCache,
+    parts::PageSplitter,
 };
 use crate::{
     connector::SourceHooks,
@@ -110,10 +110,10 @@ pub struct StreamSource<R, C = String> {
     connection: Connection<R, C>,
     assembler: Assembler<R, C>,
     start: Option<C>,
-    kept: Kept<R, StreamPosition<C>>,
+    cache: PageCache<R, StreamPosition<C>>,
     /// After the last page that the job has begun to read.
     position: StreamPosition<C>,
-    parts: Parts<R, StreamPosition<C>>,
+    splitter: PageSplitter<R, StreamPosition<C>>,
     /// After the last page that the stream has sent. It is ahead of `position` while a restarted job reads kept pages.
     received: StreamPosition<C>,
     /// Returned once the job has read the kept pages.
@@ -144,9 +144,9 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
             connection: Connection::new(Box::new(move |cursor| open(cursor).map_ok(erase).boxed())),
             assembler: Assembler::new(),
             start: None,
-            kept: Kept::new(),
+            cache: PageCache::new(),
             position: StreamPosition::at(None),
-            parts: Parts::new(),
+            splitter: PageSplitter::new(),
             received: StreamPosition::at(None),
             error: None,
             has_ended: false,
@@ -267,7 +267,7 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         if has_moved && self.error.as_ref().is_none_or(Cause::commits_first) {
             self.connection.note_progress();
             self.received = batch.end.clone();
-            self.kept.push(batch);
+            self.cache.push(batch);
         }
         let is_waiting = self.assembler.needs_cursor() && !has_moved;
         self.cursor_wait = if is_waiting { self.cursor_wait + started.elapsed() } else { Duration::ZERO };
@@ -331,7 +331,7 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         if matches!(&ending, Ending::Failed(error) if error.is_lost())
             && let Some(order) = self.assembler.order.as_mut().filter(|order| order.previous(&self.received).is_some())
         {
-            order.ignore_previous(true);
+            order.ignores_previous = true;
             self.connection.close();
             return;
         }
@@ -369,16 +369,16 @@ where
         let start = position.cloned().unwrap_or_else(|| StreamPosition::at(self.start.clone()));
         let part = start.part;
         self.position = start.with_part(None);
-        self.parts.seek(part.map(|part| (self.position.clone(), part)));
+        self.splitter.seek(part.map(|part| (self.position.clone(), part)));
         self.commits_start = position.is_none() && self.start.is_some();
-        self.kept.seek(&self.position);
-        if !self.kept.has_unread() && self.received != self.position {
+        self.cache.seek(&self.position);
+        if !self.cache.has_unread() && self.received != self.position {
             self.disconnect();
             self.error = None;
             self.has_ended = false;
             self.received = self.position.clone();
             if let Some(order) = &mut self.assembler.order {
-                order.ignore_previous(false);
+                order.ignores_previous = false;
             }
             // The feed may send other records this time. `commits_start` makes the job forget its first read of them.
             self.commits_start |= self.bytes_read > 0 && position.is_some();
@@ -388,19 +388,19 @@ where
 
     /// Returns whole pages, whatever their size, unless the sink splits pages.
     async fn read(&mut self, max_records: usize) -> Result<Read<PagedRecord<R>>, Cause> {
-        if let Some(record) = self.parts.next(&to_value) {
+        if let Some(record) = self.splitter.next(&to_value) {
             return Ok(Read::Records(vec![record]));
         }
         // Reading on would skip a page at or before this cursor. Only `accept` and `seek` clear the flag.
         if self.position.is_shared {
             return Err(self.error.take().unwrap_or_else(|| self.assembler.shared_cursor(&self.position)));
         }
-        let needs_pages = !self.kept.has_unread() && self.error.is_none() && !self.has_ended;
+        let needs_pages = !self.cache.has_unread() && self.error.is_none() && !self.has_ended;
         let is_caught_up = needs_pages && self.receive(max_records).await;
         self.lag.note_read(is_caught_up || self.has_ended, self.connection.outage());
         let mut records = Vec::new();
-        if let Some(batch) = self.kept.next() {
-            records = self.parts.begin(batch.start.clone(), batch.records.clone(), &to_value)?;
+        if let Some(batch) = self.cache.next() {
+            records = self.splitter.begin(batch.start.clone(), batch.records.clone(), &to_value)?;
             self.position = batch.end.clone();
             self.bytes_read += batch.bytes as u64;
         } else if let Some(error) = self.error.take() {
@@ -413,7 +413,7 @@ where
     }
 
     fn position(&self) -> StreamPosition<C> {
-        match self.parts.within() {
+        match self.splitter.partial_page() {
             Some((start, part)) => start.clone().with_part(Some(*part)),
             None => self.position.clone(),
         }
@@ -440,7 +440,7 @@ where
     }
 
     async fn acknowledge(&mut self, position: &StreamPosition<C>) -> Result<(), Cause> {
-        self.kept.acknowledge(&position.clone().with_part(None));
+        self.cache.acknowledge(&position.clone().with_part(None));
         Ok(())
     }
 
@@ -467,7 +467,7 @@ where
     C: Clone + Serialize + DeserializeOwned + PartialEq + fmt::Debug + Send + Sync + 'static,
 {
     fn exclude(&mut self, own: &OwnFiles) {
-        self.parts.splits = own.splits_pages;
+        self.splitter.splits = own.splits_pages;
     }
 
     fn disconnect(&mut self) {
@@ -476,7 +476,7 @@ where
     }
 
     fn clear_cache(&mut self) {
-        self.kept = Kept::new();
+        self.cache = PageCache::new();
         self.error = None;
         self.has_ended = false;
         self.connection.forget_outage();

@@ -60,7 +60,7 @@ impl Replay {
     }
 
     /// Lowers the count if the feed has deleted counted records, and new ones were dropped in their place.
-    fn corrects_count<C>(&self, group: &mut Group<C>) -> bool {
+    fn lower_count<C>(&self, group: &mut Group<C>) -> bool {
         let Some(records) = self.last_found.filter(|found| *found < self.own) else { return false };
         group.records = records;
         true
@@ -76,7 +76,7 @@ pub(super) struct Order<C> {
     /// The latest pages of this connection that are all before the position.
     pub(super) pages_behind: u64,
     /// The feed cannot repeat the records after the previous cursor, for example because that has expired.
-    ignores_previous: bool,
+    pub(super) ignores_previous: bool,
     /// Hashes of the latest cursors.
     recent: VecDeque<u64>,
 }
@@ -90,10 +90,6 @@ impl<C> Order<C> {
     /// The cursor at which a connection starts, if that is not the position's own.
     pub(super) fn previous<'a>(&self, at: &'a StreamPosition<C>) -> Option<&'a C> {
         at.group.as_ref().filter(|_| !self.ignores_previous)?.previous.as_ref()
-    }
-
-    pub(super) const fn ignore_previous(&mut self, ignores: bool) {
-        self.ignores_previous = ignores;
     }
 
     pub(super) fn disconnect(&mut self) {
@@ -130,10 +126,10 @@ impl<C> Order<C> {
             self.pages_behind = 0;
         }
         let admission = match (direction, self.replay) {
-            (Ordering::Less, _) => self.pass_earlier(records, cursor, at),
-            (Ordering::Equal, Some(replay)) => self.pass_equal(records, replay, at),
+            (Ordering::Less, _) => self.admit_earlier(records, cursor, at),
+            (Ordering::Equal, Some(replay)) => self.admit_same(records, replay, at),
             (Ordering::Equal, None) => self.extend(records, 0),
-            (Ordering::Greater, Some(replay)) => self.pass_later(records, replay, at),
+            (Ordering::Greater, Some(replay)) => self.admit_later(records, replay, at),
             (Ordering::Greater, None) => Admission::Advance { skipped: 0 },
         };
         if matches!(admission, Admission::Advance { .. }) {
@@ -148,7 +144,7 @@ impl<C> Order<C> {
         admission
     }
 
-    fn pass_earlier<R: Serialize>(&mut self, records: &[R], cursor: &C, at: &StreamPosition<C>) -> Admission {
+    fn admit_earlier<R: Serialize>(&mut self, records: &[R], cursor: &C, at: &StreamPosition<C>) -> Admission {
         self.pages_behind += 1;
         let follows_previous = self.previous(at).is_some_and(|previous| (self.compare)(cursor, previous).is_gt());
         if let Some((replay, group)) = self.replay.as_mut().zip(at.group.as_ref()).filter(|_| follows_previous) {
@@ -160,7 +156,7 @@ impl<C> Order<C> {
         Admission::Drop
     }
 
-    fn pass_equal<R: Serialize>(&mut self, records: &[R], mut replay: Replay, at: &mut StreamPosition<C>) -> Admission {
+    fn admit_same<R: Serialize>(&mut self, records: &[R], mut replay: Replay, at: &mut StreamPosition<C>) -> Admission {
         let group = match (&mut at.group, at.digest) {
             (Some(group), _) => group,
             // `start_at` and `seek` start after all records of their cursor.
@@ -201,12 +197,12 @@ impl<C> Order<C> {
         if is_reordered { Admission::Reordered } else { Admission::Extend { skipped } }
     }
 
-    fn pass_later<R: Serialize>(&mut self, records: &[R], replay: Replay, at: &mut StreamPosition<C>) -> Admission {
+    fn admit_later<R: Serialize>(&mut self, records: &[R], replay: Replay, at: &mut StreamPosition<C>) -> Admission {
         let has_previous = self.previous(at).is_some();
         let Some(group) = at.group.as_mut().filter(|group| replay.own < group.records) else {
             return Admission::Advance { skipped: 0 };
         };
-        if replay.corrects_count(group) {
+        if replay.lower_count(group) {
             return Admission::Reconnect;
         }
         if !has_previous || replay.last_found.is_some() {
