@@ -8,7 +8,7 @@ use ratified_protocol::{ClientName, beginning};
 use crate::{
     api::{ClientQuery, CoordinatorApi},
     boxed::boxed,
-    commit::{Conflict, Inspection, Inspector, MAX_DESTINATION_BYTES, RuntimeError},
+    commit::{Conflict, Inspection, Inspector, LastPublished, MAX_DESTINATION_BYTES, RuntimeError},
     connector::{
         Replacement, Rows,
         erased::{DynSink as _, DynSource},
@@ -126,7 +126,7 @@ async fn last_state(inspector: &Inspector, client: &ClientName) -> Result<Inspec
         return Ok(found);
     }
     match inspector.published(client).await? {
-        Ok(Some(last)) => last.into_inspection(),
+        LastPublished::Commit(last) => last.into_inspection(),
         _ => Ok(found),
     }
 }
@@ -162,10 +162,13 @@ async fn later_clients(
 }
 
 async fn clients_of(coordinator: &CoordinatorApi) -> Result<Vec<ClientName>, RuntimeError> {
-    let mut query = ClientQuery { page_size: Some(PAGE_SIZE), ..ClientQuery::default() };
+    all_pages(coordinator, ClientQuery { page_size: Some(PAGE_SIZE), ..ClientQuery::default() }).await
+}
+
+pub(super) async fn all_pages(api: &CoordinatorApi, mut query: ClientQuery) -> Result<Vec<ClientName>, RuntimeError> {
     let mut clients = Vec::new();
     loop {
-        let page = coordinator.clients(&query).await?;
+        let page = api.clients(&query).await?;
         clients.extend(page.items.into_iter().map(|item| item.client_name));
         query.page_token = page.next_page_token;
         if query.page_token.is_none() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ratified_protocol::ClientName;
 use tokio::time::timeout;
 
+use super::renames::all_pages;
 use crate::{
     api::ClientQuery,
     boxed::boxed,
@@ -91,17 +92,9 @@ pub(in crate::job) async fn check_rows(
 async fn partitions(job: &Definition, builder: &DynSinkBuilder) -> Result<Vec<ClientName>, RuntimeError> {
     let Some(api) = builder.authority.coordinator() else { return Ok(Vec::new()) };
     let api = api.with_retry_limit(builder.settings.open_limit());
-    let mut query = ClientQuery { prefix: Some(format!("{}.", job.name)), ..ClientQuery::default() };
-    let mut partitions = Vec::new();
-    loop {
-        let page = api.clients(&query).await?;
-        let clients = page.items.into_iter().map(|item| item.client_name);
-        partitions.extend(clients.filter(|client| is_partition_of(&job.name, client)));
-        query.page_token = page.next_page_token;
-        if query.page_token.is_none() {
-            return Ok(partitions);
-        }
-    }
+    let query = ClientQuery { prefix: Some(format!("{}.", job.name)), ..ClientQuery::default() };
+    let clients = all_pages(&api, query).await?;
+    Ok(clients.into_iter().filter(|client| is_partition_of(&job.name, client)).collect())
 }
 
 /// Starts the effect that a `reset` records.

@@ -1,4 +1,4 @@
-//! The steps that wrap other steps.
+//! The steps that wrap other steps. When a later step retries an input, they produce that input again (`retry.rs`).
 
 use std::time::SystemTime;
 
@@ -31,11 +31,11 @@ impl<I: Send + 'static, M: Send + 'static, O: Send + 'static> Apply<I, O> for Th
     async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
         // A state that cannot be saved is reported by the next checkpoint.
         let before = if self.takes_snapshots && !inputs.is_empty() {
-            state::snapshot(self.first.states()).await.ok()
+            state::snapshot(self.first.inner.states()).await.ok()
         } else {
             None
         };
-        let Emitted { records, counts, mut failures } = self.first.apply(inputs, source).await?;
+        let Emitted { records, counts, mut failures } = self.first.inner.apply(inputs, source).await?;
         let mut upstream = Upstream {
             step: &mut self.first,
             source,
@@ -43,7 +43,7 @@ impl<I: Send + 'static, M: Send + 'static, O: Send + 'static> Apply<I, O> for Th
             before,
             takes_snapshots: &mut self.takes_snapshots,
         };
-        let second = self.second.apply(records, &mut upstream).await;
+        let second = self.second.inner.apply(records, &mut upstream).await;
         let second = second.map_err(|failure| Failure { input: owner(&counts.ends(), failure.input), ..failure })?;
         if second.failures.is_empty() {
             return Ok(Emitted { records: second.records, counts: counts.then(second.counts), failures });
@@ -63,7 +63,7 @@ impl<I: Send + 'static, M: Send + 'static, O: Send + 'static> Apply<I, O> for Th
     }
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
-        self.first.states().into_iter().chain(self.second.states()).collect()
+        self.first.inner.states().into_iter().chain(self.second.inner.states()).collect()
     }
 
     fn timers(&self) -> Vec<Period> {
@@ -72,7 +72,7 @@ impl<I: Send + 'static, M: Send + 'static, O: Send + 'static> Apply<I, O> for Th
 
     async fn tick(&mut self, last: SystemTime, tick: Tick, rejected: &mut Vec<Cause>) -> Result<Vec<O>, Cause> {
         let fired = self.first.inner.tick(last, tick, rejected).await?;
-        let applied = self.second.apply(fired, &mut NoRefetch).await.map_err(|failure| failure.cause)?;
+        let applied = self.second.inner.apply(fired, &mut NoRefetch).await.map_err(|failure| failure.cause)?;
         let Emitted { mut records, failures, .. } = applied;
         rejected.extend(failures.into_values());
         records.extend(self.second.inner.tick(last, tick, rejected).await?);
@@ -99,7 +99,7 @@ impl<I: Send + 'static, M: Send + 'static> Upstream<'_, I, M> {
     async fn repeat(&mut self, wanted: Vec<usize>) -> Result<Option<(Vec<usize>, Emitted<M>)>, Cause> {
         let Some((indexes, inputs)) = self.source.fetch(wanted).await? else { return Ok(None) };
         let mut subset = Subset { source: &mut *self.source, indexes: &indexes, extract: Some };
-        let emitted = self.step.apply(inputs, &mut subset).await.map_err(|failure| failure.cause)?;
+        let emitted = self.step.inner.apply(inputs, &mut subset).await.map_err(|failure| failure.cause)?;
         Ok(Some((indexes, emitted)))
     }
 
@@ -107,10 +107,10 @@ impl<I: Send + 'static, M: Send + 'static> Upstream<'_, I, M> {
     async fn repeat_with_state(&mut self) -> Result<Option<(Vec<usize>, Emitted<M>)>, Cause> {
         *self.takes_snapshots = true;
         let Some(before) = &self.before else { return Ok(None) };
-        let after = state::snapshot(self.step.states()).await.map_err(Cause::new)?;
-        state::restore(self.step.states(), before).map_err(Cause::new)?;
+        let after = state::snapshot(self.step.inner.states()).await.map_err(Cause::new)?;
+        state::restore(self.step.inner.states(), before).map_err(Cause::new)?;
         let repeated = self.repeat((0..self.counts.inputs()).collect()).await?;
-        let again = state::snapshot(self.step.states()).await.map_err(Cause::new)?;
+        let again = state::snapshot(self.step.inner.states()).await.map_err(Cause::new)?;
         Ok(repeated.filter(|_| state::is_same(&after, &again)))
     }
 }
@@ -180,7 +180,7 @@ impl<I: Send + 'static, O: Send + 'static, E: Send + 'static> Apply<Result<I, E>
             input.map(|value| (index, value)).map_err(|error| errors.push((index, error))).ok()
         };
         let (indexes, values): (Vec<_>, Vec<_>) = inputs.into_iter().enumerate().filter_map(value).unzip();
-        let applied = self.0.apply(values, &mut Subset { source, indexes: &indexes, extract: Result::ok }).await;
+        let applied = self.0.inner.apply(values, &mut Subset { source, indexes: &indexes, extract: Result::ok }).await;
         let outer = |index: usize| indexes.get(index).copied().unwrap_or(index);
         let mut emitted = applied.map_err(|failure| Failure { input: outer(failure.input), ..failure })?;
         emitted.failures = emitted.failures.into_iter().map(|(index, cause)| (outer(index), cause)).collect();
@@ -188,7 +188,7 @@ impl<I: Send + 'static, O: Send + 'static, E: Send + 'static> Apply<Result<I, E>
     }
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
-        self.0.states()
+        self.0.inner.states()
     }
 
     fn timers(&self) -> Vec<Period> {
@@ -230,15 +230,6 @@ fn merge<O, E>(emitted: Emitted<O>, errors: Vec<(usize, E)>) -> Emitted<Result<O
 mod tests {
     use super::*;
 
-    struct Gone;
-
-    #[async_trait]
-    impl<I> Refetch<I> for Gone {
-        async fn fetch(&mut self, _: Vec<usize>) -> Result<Refetched<I>, Cause> {
-            Ok(None)
-        }
-    }
-
     #[tokio::test]
     async fn a_chain_attributes_every_output_to_its_input() {
         let below = || {
@@ -248,8 +239,8 @@ mod tests {
             })
         };
         let mut chain = below().then(below()).pass_errors().then(Step::pure(|item| item));
-        let emitted =
-            chain.apply(vec![Err('a'), Ok(3), Ok(0), Err('b'), Ok(1), Ok(2), Err('c')], &mut Gone).await.unwrap();
+        let inputs = vec![Err('a'), Ok(3), Ok(0), Err('b'), Ok(1), Ok(2), Err('c')];
+        let emitted = chain.inner.apply(inputs, &mut NoRefetch).await.unwrap();
         assert_eq!(emitted.records, [Err('a'), Ok(0), Ok(0), Ok(1), Err('b'), Ok(0), Err('c')]);
         assert_eq!(emitted.counts.iter().collect::<Vec<_>>(), [1, 3, 0, 1, 0, 1, 1]);
     }

@@ -95,13 +95,16 @@ impl<I: Send + 'static, O: Send, F: Fn(I) -> Result<O, (I, Cause)> + Send> Apply
     }
 }
 
-pub(super) struct Stateful<St: Default + Send + 'static, F> {
+pub(super) type OnTimer<St, O> = Box<dyn Fn(&mut St, Tick, &mut Vec<O>) -> Result<(), BoxError> + Send>;
+
+pub(super) struct Stateful<St: Default + Send + 'static, F, O> {
     pub(super) cell: StateCell<St>,
     pub(super) transform: F,
+    pub(super) timer: Option<(Period, OnTimer<St, O>)>,
 }
 
 #[async_trait]
-impl<I: Send + 'static, O, St, F> Apply<I, O> for Stateful<St, F>
+impl<I: Send + 'static, O, St, F> Apply<I, O> for Stateful<St, F, O>
 where
     St: Serialize + DeserializeOwned + Default + Send + 'static,
     F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send,
@@ -115,37 +118,17 @@ where
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         vec![&mut self.cell]
     }
-}
-
-pub(super) struct Timed<St: Default + Send + 'static, F, T> {
-    pub(super) step: Stateful<St, F>,
-    pub(super) period: Period,
-    pub(super) on_timer: T,
-}
-
-#[async_trait]
-impl<I: Send + 'static, O, St, F, T> Apply<I, O> for Timed<St, F, T>
-where
-    St: Serialize + DeserializeOwned + Default + Send + 'static,
-    F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send,
-    T: Fn(&mut St, Tick, &mut Vec<O>) -> Result<(), BoxError> + Send,
-{
-    async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
-        self.step.apply(inputs, source).await
-    }
-
-    fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
-        vec![&mut self.step.cell]
-    }
 
     fn timers(&self) -> Vec<Period> {
-        vec![self.period]
+        self.timer.iter().map(|(period, _)| *period).collect()
     }
 
     async fn tick(&mut self, last: SystemTime, tick: Tick, _: &mut Vec<Cause>) -> Result<Vec<O>, Cause> {
         let mut emit = Vec::new();
-        if self.period.fires(last, tick) {
-            (self.on_timer)(&mut self.step.cell.value, tick, &mut emit).map_err(Cause::new)?;
+        if let Some((period, on_timer)) = &self.timer
+            && period.fires(last, tick)
+        {
+            on_timer(&mut self.cell.value, tick, &mut emit).map_err(Cause::new)?;
         }
         Ok(emit)
     }

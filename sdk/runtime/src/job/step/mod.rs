@@ -21,7 +21,7 @@ pub use self::timer::Tick;
 use self::{
     chain::{PassErrors, Then},
     emitted::Emitted,
-    kinds::{Borrowing, Concurrent, Each, Pure, Stateful, Timed},
+    kinds::{Borrowing, Concurrent, Each, OnTimer, Pure, Stateful},
     retry::{Refetch, Refetched, Retried},
 };
 pub(super) use self::{
@@ -132,7 +132,8 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         St: Serialize + DeserializeOwned + Default + Send + 'static,
         F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static,
     {
-        Self { inner: Box::new(Stateful { cell: StateCell::new(state), transform }), properties: Properties::STATEFUL }
+        let step = Stateful::<St, F, O> { cell: StateCell::new(state), transform, timer: None };
+        Self { inner: Box::new(step), properties: Properties::STATEFUL }
     }
 
     /// Like [`stateful`](Self::stateful), and calls `on_timer` between inputs: once per `period` of the wall clock.
@@ -142,11 +143,9 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static,
         T: Fn(&mut St, Tick, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static,
     {
-        let step = Stateful { cell: StateCell::new(state), transform };
-        Self {
-            inner: Box::new(Timed { step, period: Period::new(period), on_timer }),
-            properties: Properties::STATEFUL,
-        }
+        let on_timer: OnTimer<St, O> = Box::new(on_timer);
+        let step = Stateful { cell: StateCell::new(state), transform, timer: Some((Period::new(period), on_timer)) };
+        Self { inner: Box::new(step), properties: Properties::STATEFUL }
     }
 
     pub(super) fn then<P: Send + 'static>(self, next: Step<O, P>) -> Step<I, P> {
@@ -194,13 +193,5 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
     pub(super) fn infallible(mut self) -> Self {
         self.properties.is_fallible = false;
         self
-    }
-
-    async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
-        self.inner.apply(inputs, source).await
-    }
-
-    fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
-        self.inner.states()
     }
 }
