@@ -36,6 +36,15 @@ pub(crate) struct Files<T> {
     pub(crate) objects: Option<Objects>,
 }
 
+/// The files that a listing has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The selected files, and those that were read.
+    Input,
+    /// Also the other files beside them, among which a rotated one may be.
+    Wide,
+}
+
 /// Whether a file is a copy of the start of another.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Likeness {
@@ -64,14 +73,14 @@ impl<T: Send + 'static> Files<T> {
         self.objects.as_ref().map_or(&self.selection.root, |objects| &objects.root).join(name)
     }
 
-    /// Lists the selected files and those that were read. `is_wide` adds the other files, where a rotated one may be.
-    pub(super) fn diff(&self, finished: &Finished, is_wide: bool) -> Result<Diff> {
+    /// Lists the files, and compares them with the finished ones.
+    pub(super) fn diff(&self, finished: &Finished, scope: Scope) -> Result<Diff> {
         if let Some(objects) = &self.objects {
             return Ok(objects.diff(finished)?.0);
         }
         let mut diff = Diff::default();
         let mut seen = HashSet::new();
-        let is_wanted = |name: &str| is_wide || finished.get(name).is_some();
+        let is_wanted = |name: &str| scope == Scope::Wide || finished.get(name).is_some();
         self.selection.list(&self.settings.own, is_wanted, |name, metadata, is_selected, relative| {
             let known = finished.get(&name);
             let found = Found { relative, ..Found::new(name, metadata, self.settings.settle_time(), is_selected) };
@@ -97,8 +106,8 @@ impl<T: Send + 'static> Files<T> {
     }
 
     /// Like [`diff`](Self::diff), as if no file had been read.
-    pub(super) fn list(&self, is_wide: bool) -> Result<Vec<Found>> {
-        Ok(self.diff(&Finished::default(), is_wide)?.changed)
+    pub(super) fn list(&self, scope: Scope) -> Result<Vec<Found>> {
+        Ok(self.diff(&Finished::default(), scope)?.changed)
     }
 
     /// The finished files that are gone, and that these may be the compressed, unpacked or rotated forms of.
@@ -153,7 +162,7 @@ impl<T: Send + 'static> Files<T> {
         let finished = position.finished.files.iter().map(|entry| (entry.name, entry.end));
         let current = position.current.iter().map(|current| (hash(&current.name), current.at));
         let ends: HashMap<_, _> = finished.chain(current).filter(|(_, end)| end.offset > 0).collect();
-        let mut listed = self.list(false)?;
+        let mut listed = self.list(Scope::Input)?;
         listed.sort_unstable_by_key(|file| file.traits.modified);
         let Some(newest) = listed.last() else { return Ok(Vec::new()) };
         let newest_read = listed.iter().rev().find_map(|file| Some((file, ends.get(&hash(&file.name))?)));

@@ -6,7 +6,7 @@ use ratified_runtime::RecordSize;
 
 use super::{
     DirectoryPosition, Result,
-    files::{Files, first_record},
+    files::{Files, Scope, first_record},
     found::identity,
     index::Index,
     position::{Current, Entry, State, Traits, hash},
@@ -16,7 +16,7 @@ use crate::{FilePosition, FileSourceError};
 /// The selected files in the order of their names, each with its name relative to the root.
 pub(crate) fn names<T: Send + 'static>(files: &Files<T>) -> Result<Vec<(String, PathBuf)>> {
     let mut listed: Vec<_> =
-        files.list(false)?.iter().map(|file| (file.name.clone(), files.path(&file.name))).collect();
+        files.list(Scope::Input)?.iter().map(|file| (file.name.clone(), files.path(&file.name))).collect();
     listed.sort_unstable();
     Ok(listed)
 }

@@ -3,7 +3,7 @@
 use super::{
     Result,
     bucket::objects::Objects,
-    files::{Files, first_record},
+    files::{Files, Scope, first_record},
     finished::Finished,
     found::{Found, identity, is_compressed, removed},
     journal::Visit,
@@ -172,7 +172,7 @@ impl<T: Send + 'static> Files<T> {
                 identity(file.stamp) == known || (file.created.is_none() && file.traits.inode == current.traits.inode);
             file.name != current.name && (is_renamed || (is_copy && visit.reached.offset > 0))
         };
-        let mut others = self.list(true)?;
+        let mut others = self.list(Scope::Wide)?;
         others.retain(is_successor);
         // The renamed file is tried first, then the newest copy, and last another file under the old name.
         others.sort_by_cached_key(|file| (identity(file.stamp) != known, std::cmp::Reverse(file.traits.modified)));

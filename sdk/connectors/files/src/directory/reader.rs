@@ -16,7 +16,7 @@ use ratified_runtime::{
 
 use super::{
     Result,
-    files::Files,
+    files::{Files, Scope},
     finished::Finished,
     found::{Found, incomplete},
     index::Index,
@@ -75,7 +75,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
         let index = Index::of(&files.settings, &files.selection);
         index.check_durable(&files.settings)?;
         let finished = Finished::new(index.load(&position.finished)?);
-        let diff = files.diff(&finished, false)?;
+        let diff = files.diff(&finished, Scope::Input)?;
         let mut journal = Journal::starting_at(position.visits);
         if diff.changed.is_empty() && is_first {
             tracing::warn!(path = %escaped(files.settings.path.display()), "no files match");
@@ -167,13 +167,9 @@ impl<T: Send + 'static> DirectoryReader<T> {
             client.forget_listing();
         }
         let settles = !self.files.settings.options.require_line_end;
-        let or_settled = if settles { ", or has been unchanged for the settle time" } else { "" };
+        let also = if settles { ", or has been unchanged for the settle time" } else { "" };
         for file in self.plan.waiting.iter().take(MAX_NAMED_FILES) {
-            tracing::warn!(
-                file,
-                "waiting for the rest of this file; a later run reads it once it is \
-                complete{or_settled}"
-            );
+            tracing::warn!(file, "waiting for the rest of this file; a later run reads it once it is complete{also}");
         }
         Read::End
     }

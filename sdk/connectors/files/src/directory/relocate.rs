@@ -8,6 +8,7 @@ use ratified_runtime::job::{Relocate, Relocation};
 
 use super::{
     Result,
+    files::Scope,
     found::removed,
     journal::Journal,
     opening::unread,
@@ -164,7 +165,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
             self.pass(Entry { name: hash(name), stamp: 0, end: *at, traits: *traits, state: State::Read })?;
         }
         let mut counts = Counts { passed: 0, left: 0 };
-        for object in self.files.diff(&self.finished, false)?.changed {
+        for object in self.files.diff(&self.finished, Scope::Input)?.changed {
             if !is_passed(object.traits.modified) {
                 counts.left += 1;
                 continue;

@@ -7,8 +7,7 @@ use ratified_runtime::spi::Replay;
 
 use super::{
     DirectoryPosition, OnRewrite, Result,
-    files::Files,
-    found::Found,
+    files::{Files, Scope},
     index::Index,
     position::{Entry, State, hash},
 };
@@ -27,7 +26,7 @@ pub(crate) fn can_replay<T: Send + 'static>(
     };
     let is_new = |entry: &&Entry| before.get(&entry.name).is_none_or(|old| old.end != entry.end);
     let read: Vec<_> = after.values().filter(is_new).filter(|entry| entry.end.offset > 0).collect();
-    let listed: HashMap<u128, Found> = files.list(true)?.into_iter().map(|file| (hash(&file.name), file)).collect();
+    let listed: HashMap<_, _> = files.list(Scope::Wide)?.into_iter().map(|file| (hash(&file.name), file)).collect();
     let mut present = HashSet::new();
     for entry in read.iter().filter(|entry| entry.state != State::Gone) {
         let Some(file) = listed.get(&entry.name) else { continue };

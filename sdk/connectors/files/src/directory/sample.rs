@@ -4,7 +4,7 @@ use ratified_runtime::spi::LineSample;
 use serde::{Deserialize, Serialize};
 
 use super::Result;
-use crate::{bytes::input::Input, rotation::replaced::LINE_BYTES};
+use crate::{bytes::input::Input, rotation::sampling::LINE_BYTES};
 
 /// The records that are sampled, from 0. The first one may be the same in every delivery.
 const SAMPLED: [usize; 3] = [1, 4, 15];
@@ -22,8 +22,7 @@ impl Sample {
             return Self([input.first_line().unwrap_or_default(), 0, 0]);
         }
         let has_objects = input.options.json_limit.is_some();
-        let ahead = input.ahead();
-        let text = ahead.get(..MAX_SEARCHED_BYTES).unwrap_or(ahead);
+        let text = input.ahead_up_to(MAX_SEARCHED_BYTES);
         // The last piece may be incomplete, and a line of an indented object is no record.
         let mut pieces = text.split(|byte| matches!(byte, b'\n' | b'\r'));
         pieces.next_back();

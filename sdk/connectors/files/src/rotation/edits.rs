@@ -4,7 +4,7 @@ use std::{collections::HashSet, path::Path, time::Duration};
 
 use ratified_runtime::spi::LineSample;
 
-use super::{names as rotated, replaced::LINE_BYTES};
+use super::{names as rotated, sampling::LINE_BYTES};
 use crate::bytes::{input::Input, read_options::ReadOptions};
 
 const COMPARED_LINES: usize = 256;

@@ -131,11 +131,10 @@ impl<T: Send + 'static> Log<T> {
         }
         let Some(mut found) = found else {
             if let Some(oldest) = generations.iter().find(|file| file.kinship == Kinship::Named) {
-                let path = self.path.display();
-                let oldest = oldest.path.display();
-                tracing::warn!(path = %escaped(&path), oldest = %escaped(&oldest), "no rotated file has the lines that \
-                    were read last. Starting over reads only the log itself, so load any unread rotated files \
-                    separately");
+                let path = escaped(self.path.display());
+                let oldest = escaped(oldest.path.display());
+                tracing::warn!(%path, %oldest, "no rotated file has the lines that were read last. Starting over reads \
+                    only the log itself, so load any unread rotated files separately");
             }
             return Err(error);
         };

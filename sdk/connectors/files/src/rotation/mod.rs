@@ -13,3 +13,4 @@ pub(crate) mod follow;
 pub(crate) mod generations;
 pub(crate) mod names;
 pub(crate) mod replaced;
+pub(crate) mod sampling;

@@ -351,10 +351,9 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     }
 
     fn describe(&self, position: &DirectoryPosition) -> String {
+        let is_binary = self.settings.options.binary.is_some();
         match &position.current {
-            Some(current) if self.settings.options.binary.is_some() => {
-                format!("{} row {}", current.name, current.at.lines)
-            }
+            Some(current) if is_binary => format!("{} row {}", current.name, current.at.lines),
             Some(current) => describe(Path::new(&current.name), current.at.lines),
             None => format!("{} after {} file reads", self.settings.path.display(), position.visits),
         }

@@ -31,7 +31,7 @@ use crate::{
     },
     rotation::{
         follow::{FirstFile, Log},
-        replaced::sample_records,
+        sampling::sample_records,
     },
     sources::{
         batching::{Batching, batching_methods},

@@ -16,7 +16,8 @@ use crate::{
     records::decode::{Decoder, Demand, Format, fill},
     rotation::{
         follow::Log,
-        replaced::{Comparison, UNREAD_LINES, compare, sample_file},
+        replaced::{Comparison, compare},
+        sampling::{UNREAD_LINES, sample_file},
     },
 };
 
