@@ -1,13 +1,14 @@
-//! Chooses the delimiter of a file whose column names are not known in advance, and finds a second one that fits too.
+//! Chooses the delimiter of a file whose column names are not known in advance, for `header/search.rs`.
 //!
-//! Values often contain lists, such as `Action|Crime|Drama`. Split at `|`, such a file looks like a title above a wider
-//! table.
+//! Each delimiter gives one *reading* of the first rows, and the best reading wins. That can be wrong, because values
+//! often contain lists such as `Action|Crime|Drama`: split at `|`, such a file looks like a *title* row above a wider
+//! table. If a second reading is plausible too, the choice carries a *doubt*, which stops a job before the first row.
 
 use std::cmp::{Ordering, Reverse};
 
 use super::{
     columns,
-    infer::{self, Candidate, Kind},
+    infer::{self, Candidate, Kind, is_mostly, is_typed},
 };
 
 /// In the order of preference.
@@ -24,6 +25,8 @@ pub(super) struct Reading<'a> {
     titles: &'a [Candidate],
     /// The header, if the file has one, and the rows below.
     table: &'a [Candidate],
+    /// The table without its header.
+    body: &'a [Candidate],
     pub(super) width: usize,
     /// The job has already read records with these columns, so this reading wins over a better one.
     pub(super) is_known: bool,
@@ -40,7 +43,7 @@ pub(super) struct Choice {
 /// Chooses for a file with a header. `None` if two delimiters fit equally well.
 pub(super) fn choose(readings: &[Reading<'_>]) -> Option<Choice> {
     let best = first_best(readings.iter(), Reading::rank)?;
-    let rival = best.others(readings).find(|other| best.is_contested_by(other));
+    let rival = best.others(readings).find(|other| best.is_rivalled_by(other));
     let doubt = rival.map(|rival| {
         let one_column = if rival.width == 1 { ", or for a single column to one that the file lacks" } else { "" };
         format!(
@@ -50,26 +53,26 @@ pub(super) fn choose(readings: &[Reading<'_>]) -> Option<Choice> {
             rival.describe_header()
         )
     });
-    let doubt = doubt.or_else(|| best.others(readings).find_map(|other| best.may_be_title_of(other)));
+    let doubt = doubt.or_else(|| best.others(readings).find_map(|other| best.title_doubt(other)));
     if let Some(known) = first_best(readings.iter().filter(|reading| reading.is_known), Reading::rank) {
         return Some(known.chosen(doubt));
     }
     if best.rank().is_some() && best.others(readings).any(|other| other.rank() == best.rank()) {
         return None;
     }
-    // A job that began before a ragged row was appended has read the table that starts higher.
-    let earlier = rival.filter(|rival| {
-        rival.line() < best.line() && rival.is_table() && rival.fits_header_of(best) && !best.has_evident_header()
-    });
-    Some(earlier.unwrap_or(best).chosen(doubt))
+    // With a rival, only a job that has begun uses the choice. If it began before a ragged row was appended, it has
+    // read the table that starts higher.
+    let starts_higher = |rival: &Reading<'_>| rival.header_line() < best.header_line() && rival.is_table();
+    let earlier = rival.filter(|rival| starts_higher(rival) && rival.includes_header_of(best));
+    Some(earlier.filter(|_| !best.has_clear_header()).unwrap_or(best).chosen(doubt))
 }
 
 /// Chooses for a file without a header, whose columns have this many names.
 pub(super) fn choose_without_header(readings: &[Reading<'_>], names: usize) -> Option<Choice> {
-    let rank = |reading: &Reading<'_>| (reading.width == names, reading.width > 1, reading.fitting());
+    let rank = |reading: &Reading<'_>| (reading.width == names, reading.width > 1, reading.full_rows());
     let best = first_best(readings.iter().filter(|reading| reading.width > 0), rank).or(readings.first())?;
     let is_rival =
-        |other: &&Reading<'_>| (other.width == names) == (best.width == names) && best.may_split_values_of(other, 0);
+        |other: &&Reading<'_>| (other.width == names) == (best.width == names) && best.may_split_values_of(other);
     let doubt = best.others(readings).find(is_rival).map(|rival| {
         format!(
             "two delimiters fit the rows: '{}' gives {} columns and '{}' gives {}; set delimiter to the one that \
@@ -84,6 +87,7 @@ pub(super) fn choose_without_header(readings: &[Reading<'_>], names: usize) -> O
     Some(known.unwrap_or(best).chosen(doubt))
 }
 
+/// Of equally good readings, the first has the preferred delimiter.
 fn first_best<'r, 'a, K: Ord>(
     readings: impl DoubleEndedIterator<Item = &'r Reading<'a>>,
     rank: impl Fn(&Reading<'a>) -> K,
@@ -95,18 +99,18 @@ impl<'a> Reading<'a> {
     pub(super) fn with_header(delimiter: u8, rows: &'a [Candidate]) -> Self {
         let (titles, table) = rows.split_at(infer::header_index(rows));
         let width = table.first().map_or(0, |header| header.cells.len());
-        Self { delimiter, titles, table, width, is_known: false }
+        Self { delimiter, titles, table, body: table.get(1..).unwrap_or_default(), width, is_known: false }
     }
 
     pub(super) fn without_header(delimiter: u8, rows: &'a [Candidate]) -> Self {
-        Self { delimiter, titles: &[], table: rows, width: infer::usual_width(rows), is_known: false }
+        Self { delimiter, titles: &[], table: rows, body: rows, width: infer::usual_width(rows), is_known: false }
     }
 
     pub(super) fn header(&self) -> Option<&'a Candidate> {
         self.table.first()
     }
 
-    fn line(&self) -> Option<u64> {
+    fn header_line(&self) -> Option<u64> {
         self.header().map(|header| header.line)
     }
 
@@ -120,77 +124,83 @@ impl<'a> Reading<'a> {
 
     fn describe_header(&self) -> String {
         let names = columns::list(self.header().iter().flat_map(|header| &header.cells));
-        format!("'{}' gives {names} in line {}", self.delimiter.escape_ascii(), self.line().unwrap_or(1))
+        format!("'{}' gives {names} in line {}", self.delimiter.escape_ascii(), self.header_line().unwrap_or(1))
     }
 
-    /// Greater is better: more rows that fit, then fewer titles, then more columns. `None` for a single column.
+    /// Greater is better: more titles plus full rows, then fewer titles, then more columns. `None` for one column.
     fn rank(&self) -> Option<(usize, Reverse<usize>, usize)> {
         let titles = self.titles.len();
-        (self.width > 1).then(|| (titles + self.fitting(), Reverse(titles), self.width))
+        (self.width > 1).then(|| (titles + self.full_rows(), Reverse(titles), self.width))
     }
 
-    fn fitting(&self) -> usize {
+    /// The number of rows that have one cell for each column.
+    fn full_rows(&self) -> usize {
         self.table.iter().filter(|row| row.cells.len() == self.width).count()
     }
 
     fn is_table(&self) -> bool {
-        self.width > 1 && 2 * self.fitting() > self.table.len()
+        self.width > 1 && 2 * self.full_rows() > self.table.len()
     }
 
     /// The other reading's header, as this delimiter splits it.
-    fn header_of(&self, other: &Self) -> Option<&'a Candidate> {
-        self.table.iter().find(|row| Some(row.line) == other.line())
+    fn row_at_header_of(&self, other: &Self) -> Option<&'a Candidate> {
+        self.table.iter().find(|row| Some(row.line) == other.header_line())
     }
 
-    fn fits_header_of(&self, other: &Self) -> bool {
-        self.header_of(other).is_some_and(|row| row.cells.len() == self.width)
+    /// Whether the other reading's header is a full row of this table.
+    fn includes_header_of(&self, other: &Self) -> bool {
+        self.row_at_header_of(other).is_some_and(|row| row.cells.len() == self.width)
     }
 
     /// Whether the file may as well have the other reading's header.
-    fn is_contested_by(&self, other: &Self) -> bool {
-        let is_misquoted = |row: Option<&Candidate>| row.is_some_and(|row| row.is_misquoted);
-        if is_misquoted(other.header()) || is_misquoted(other.header_of(self)) {
+    fn is_rivalled_by(&self, other: &Self) -> bool {
+        // Text after a closing quote shows that the other delimiter is wrong.
+        if [other.header(), other.row_at_header_of(self)].into_iter().flatten().any(|row| row.is_misquoted) {
             return false;
         }
-        match self.line().cmp(&other.line()) {
-            Ordering::Equal => self.may_split_values_of(other, 1),
+        match self.header_line().cmp(&other.header_line()) {
+            Ordering::Equal => self.may_split_values_of(other),
             Ordering::Greater => self.may_be_data_of(other),
+            // This header may be a title above the other, unless the other is a row of values in this table.
             Ordering::Less => {
-                let cells = self.header_of(other).map(|row| row.cells.as_slice()).unwrap_or_default();
-                let is_data = self.fits_header_of(other) && cells.iter().any(|cell| infer::kind(cell).is_some());
-                other.is_table() && other.has_evident_header() && !is_data
+                let has_values = |row: &Candidate| row.cells.iter().any(|cell| is_typed(cell));
+                let is_data = self.includes_header_of(other) && self.row_at_header_of(other).is_some_and(has_values);
+                other.is_table() && other.has_clear_header() && !is_data
             }
         }
     }
 
-    /// Whether this header may be a row of the table whose header it takes for a title.
+    /// Whether this header may be a data row of `upper`, whose header this reading takes for a title. In a file with
+    /// the lines `id,genre` and `1,Action|Crime|Drama`, `|` gives such a reading.
     fn may_be_data_of(&self, upper: &Self) -> bool {
         if upper.is_table() {
-            return upper.fits_header_of(self) || !(self.delimiter == b'\t' || self.has_evident_header());
+            let is_convincing = self.delimiter == b'\t' || self.has_clear_header();
+            return upper.includes_header_of(self) || !is_convincing;
         }
-        // The file may have a single column, or mostly ragged rows.
-        let title = self.titles.iter().find(|title| Some(title.line) == upper.line());
+        // The file may have a single column of lists, or mostly ragged rows.
+        let title = self.titles.iter().find(|title| Some(title.line) == upper.header_line());
         let may_be_list = LIST_SEPARATORS.contains(&self.delimiter) || self.has_name_in_its_column();
-        may_be_list && title.is_some_and(|title| title.cells.len() == 1) && !self.has_evident_header()
+        may_be_list && title.is_some_and(|title| title.cells.len() == 1) && !self.has_clear_header()
     }
 
     /// Whether a column's name is also one of its values, other than in a repeated header.
     fn has_name_in_its_column(&self) -> bool {
-        let Some((header, body)) = self.table.split_first() else { return false };
+        let Some(header) = self.header() else { return false };
         let has_name =
             |row: &Candidate| header.cells.iter().zip(&row.cells).any(|(name, cell)| !name.is_empty() && name == cell);
-        body.iter().any(|row| row.cells != header.cells && has_name(row))
+        self.body.iter().any(|row| row.cells != header.cells && has_name(row))
     }
 
-    /// Why this header may be a title that contains this delimiter, above a table with the other one. That table's
-    /// header then lacks this delimiter, although its values have it.
-    fn may_be_title_of(&self, other: &Self) -> Option<String> {
-        let [title, short, _, ..] = self.table else { return None };
-        let start = other.table.iter().position(|row| row.line == short.line)?;
+    /// The doubt if this header may be a title that contains this delimiter, such as `Sales, March` above `id;price`
+    /// and `1;2,50`. The second row is then the real header: only the other delimiter splits it, and into names.
+    fn title_doubt(&self, other: &Self) -> Option<String> {
+        let [first, second, _, ..] = self.table else { return None };
+        let start = other.table.iter().position(|row| row.line == second.line)?;
         let (header, body) = other.table.get(start..)?.split_first()?;
-        let is_header = header.filled() > 1 && header.cells.iter().all(|cell| infer::kind(cell).is_none());
+        let splits_only_first = first.cells.len() > 1 && second.cells.len() <= 1;
+        let is_header = header.filled() > 1 && !header.cells.iter().any(|cell| is_typed(cell));
         let is_table = body.iter().all(|row| row.cells.len() == header.cells.len() && !row.is_misquoted);
-        if short.cells.len() > 1 || title.cells.len() < 2 || !is_header || !is_table {
+        if !(splits_only_first && is_header && is_table) {
             return None;
         }
         Some(format!(
@@ -204,44 +214,40 @@ impl<'a> Reading<'a> {
         ))
     }
 
-    /// Whether this delimiter may be part of the values of another table that starts in the same line.
-    fn may_split_values_of(&self, other: &Self, header_rows: usize) -> bool {
-        if self.delimiter == b'\t' || other.width < 2 || 4 * other.fitting() < 3 * other.table.len() {
+    /// Whether this delimiter may be part of the values of another table that starts in the same line. A tab never is.
+    fn may_split_values_of(&self, other: &Self) -> bool {
+        let is_regular_table = other.width > 1 && 4 * other.full_rows() >= 3 * other.table.len();
+        if self.delimiter == b'\t' || !is_regular_table {
             return false;
         }
-        let has_column = |reading: &Self, is_value: fn(&str) -> bool| {
-            (0..reading.width).any(|column| reading.is_mostly(header_rows, column, is_value))
-        };
-        let is_typed = |cell: &str| infer::kind(cell).is_some();
-        let has_decimal_comma = |cell: &str| cell.contains(',') && infer::kind(cell) == Some(Kind::Number);
-        if has_column(self, is_typed) {
-            return self.delimiter == b',' && has_column(other, has_decimal_comma);
+        // A typed column confirms this delimiter, unless it comes from splitting numbers such as `1,5`.
+        if self.has_column_of(is_typed) {
+            let has_decimal_comma = |cell: &str| cell.contains(',') && infer::kind(cell) == Some(Kind::Number);
+            return self.delimiter == b',' && other.has_column_of(has_decimal_comma);
         }
-        LIST_SEPARATORS.contains(&self.delimiter) || has_column(other, is_typed)
+        LIST_SEPARATORS.contains(&self.delimiter) || other.has_column_of(is_typed)
     }
 
-    /// Whether the row below the titles is unlike the rows of a list.
-    fn has_evident_header(&self) -> bool {
-        let (Some(title), Some((header, body))) = (self.titles.last(), self.table.split_first()) else { return false };
+    /// Whether the row below the titles is evidently a header, rather than the first of many lists.
+    fn has_clear_header(&self) -> bool {
+        let (Some(title), Some(header)) = (self.titles.last(), self.header()) else { return false };
         // A spreadsheet pads its titles with empty cells.
         if self.titles.iter().all(|title| title.cells.len() == self.width) {
             return true;
         }
         let names = || header.cells.iter().enumerate().filter(|(_, name)| !name.is_empty());
-        if names().any(|(_, name)| body.iter().any(|row| row.cells.contains(name))) {
+        // The items of a list recur in other rows.
+        if names().any(|(_, name)| self.body.iter().any(|row| row.cells.contains(name))) {
             return false;
         }
         let is_above_values = names().any(|(column, name)| {
-            self.is_mostly(1, column, |cell| infer::kind(cell).is_some_and(|kind| Some(kind) != infer::kind(name)))
+            is_mostly(self.body, column, |cell| infer::kind(cell).is_some_and(|kind| Some(kind) != infer::kind(name)))
         });
         let has_only_words = names().all(|(_, name)| !name.contains(|c: char| c.is_ascii_digit() || c == '@'));
-        is_above_values || (title.is_apart_from(header) && has_only_words && self.fitting() == self.table.len())
+        is_above_values || (title.is_apart_from(header) && has_only_words && self.full_rows() == self.table.len())
     }
 
-    /// Whether most filled cells of a column, below the first `header_rows`, are such values.
-    fn is_mostly(&self, header_rows: usize, column: usize, is_value: impl Fn(&str) -> bool) -> bool {
-        let cells = self.table.iter().skip(header_rows).filter_map(|row| row.cells.get(column));
-        let filled = cells.filter(|cell| !cell.trim().is_empty());
-        2 * filled.clone().filter(|cell| is_value(cell)).count() > filled.count()
+    fn has_column_of(&self, is_value: fn(&str) -> bool) -> bool {
+        (0..self.width).any(|column| is_mostly(self.body, column, is_value))
     }
 }

@@ -1,4 +1,9 @@
-//! Finds the header of a file whose column names are not known in advance.
+//! Guesses from the first rows of a file which one is the header, for `header/`, if no column names are known.
+//!
+//! A *title* is a narrow row above the header, and `header_index` skips it. A *preamble* is any other text above the
+//! table, such as the account details of a bank statement. The `line_below` functions and `starts_with_data` only find
+//! reasons to reject a header, with an error that names the option to set. With `is_strict`, which is the source's
+//! `infer_header`, they reject on weaker evidence.
 
 use std::collections::BTreeSet;
 
@@ -37,55 +42,60 @@ impl Candidate {
         self.filled() == 0 || self.end.lines + 1 < next.line
     }
 
+    fn has_number(&self) -> bool {
+        self.cells.iter().any(|cell| is_number(cell))
+    }
+
     pub(super) fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
     }
 }
 
-/// The index of the header: the first row that is not blank, or a much wider row of names below title rows.
+/// The index of the header: a much wider row of names below title rows, or else the first row that is not blank.
 pub(super) fn header_index(rows: &[Candidate]) -> usize {
-    let is_below_title = |(index, row): &(usize, &Candidate)| {
-        let (above, table) = rows.split_at(*index);
-        // `name,,` above rows of text could as well be a header with unnamed columns.
+    let is_below_titles = |(index, row): (usize, &Candidate)| {
+        let (above, table) = rows.split_at(index);
+        let has_names = row.filled() >= MIN_COLUMNS_BELOW_TITLE && !row.has_number();
+        let is_much_wider = above.iter().all(|title| title.filled() <= 2 && 2 * title.filled() < row.filled());
+        // `name,,` directly above rows of text could as well be a header with unnamed columns.
         let is_like_header = |title: &Candidate| title.filled() > 0 && title.cells.len() == row.cells.len();
         let may_be_data = matches!(above, [title] if is_like_header(title) && title.line + 1 == row.line)
-            && !table.iter().flat_map(|row| &row.cells).any(|cell| is_number(cell));
-        row.filled() >= MIN_COLUMNS_BELOW_TITLE
-            && !may_be_data
-            && above.iter().all(|title| title.filled() <= 2 && 2 * title.filled() < row.filled())
-            && is_table(table)
-            && !row.cells.iter().any(|cell| is_number(cell))
+            && !table.iter().any(Candidate::has_number);
+        has_names && is_much_wider && is_table(table) && !may_be_data
     };
-    let first = || rows.iter().position(|row| row.filled() > 0).unwrap_or(0);
-    rows.iter().enumerate().find(is_below_title).map_or_else(first, |(index, _)| index)
+    let first_filled = || rows.iter().position(|row| row.filled() > 0);
+    rows.iter().enumerate().position(is_below_titles).or_else(first_filled).unwrap_or(0)
 }
 
-/// The header of a table that follows the first rows and does not fit them, as in a bank statement. With `is_wary`,
-/// which is the source's `infer_header`, it may have as many fields as they do.
-pub(super) fn line_below_preamble(rows: &[Candidate], is_wary: bool) -> Option<u64> {
-    let first = rows.first()?;
-    let is_value = |row: &Candidate, column: usize| row.cells.get(column).is_some_and(|cell| kind(cell).is_some());
-    let is_header = |index: &usize| {
-        let (above, table) = rows.split_at(*index);
-        let (Some(last), Some((header, body))) = (above.last(), table.split_first()) else { return false };
-        let columns = || 0..header.cells.len();
-        if header.filled() < 2 || header.cells == first.cells || columns().any(|column| is_value(header, column)) {
-            return false;
-        }
-        let has_values = |rows: &[Candidate], column| rows.iter().any(|row| is_value(row, column));
-        let is_apart = last.is_apart_from(header);
-        let is_wider = above.iter().all(|row| row.filled() < header.filled());
-        let has_same_width = header.cells.len() == first.cells.len();
-        let is_other_table = if is_apart && is_wider {
-            true
-        } else if is_apart && has_same_width {
-            is_wary && columns().any(|column| has_values(body, column) && !has_values(above, column))
-        } else {
-            (is_apart || is_wider) && (is_wary || !has_same_width) && columns().any(|column| has_values(body, column))
-        };
-        is_other_table && is_table(table)
+/// The line of the header of a second table, which shows that the rows above it are a preamble.
+pub(super) fn line_below_preamble(rows: &[Candidate], is_strict: bool) -> Option<u64> {
+    let index = (1..rows.len()).find(|index| starts_second_table(rows.split_at(*index), is_strict))?;
+    Some(rows.get(index)?.line)
+}
+
+fn starts_second_table((above, table): (&[Candidate], &[Candidate]), is_strict: bool) -> bool {
+    let (Some(first), Some(last), [header, body @ ..]) = (above.first(), above.last(), table) else { return false };
+    let has_names = header.filled() >= 2 && !header.cells.iter().any(|cell| is_typed(cell));
+    // A repeated header starts no second table.
+    if !has_names || header.cells == first.cells || !is_table(table) {
+        return false;
+    }
+    let is_typed_in = |rows: &[Candidate], column: usize| {
+        rows.iter().any(|row| row.cells.get(column).is_some_and(|cell| is_typed(cell)))
     };
-    (1..rows.len()).find(is_header).and_then(|index| Some(rows.get(index)?.line))
+    let mut typed_columns = (0..header.cells.len()).filter(|column| is_typed_in(body, *column));
+    let is_apart = last.is_apart_from(header);
+    let is_wider = above.iter().all(|row| row.filled() < header.filled());
+    let has_same_width = header.cells.len() == first.cells.len();
+    // A blank line before the row and more names in it are two signs. One alone also needs typed values below.
+    match (is_apart, is_wider) {
+        (true, true) => true,
+        (false, false) => false,
+        // It may be a row of text in the first table.
+        _ if has_same_width && !is_strict => false,
+        (true, false) if has_same_width => typed_columns.any(|column| !is_typed_in(above, column)),
+        _ => typed_columns.next().is_some(),
+    }
 }
 
 /// The first line of the table, if the first row has text in at most its first cell and most rows are wider.
@@ -93,7 +103,8 @@ pub(super) fn line_below_title(rows: &[Candidate]) -> Option<u64> {
     let is_narrow = |row: &&Candidate| row.cells.iter().skip(1).all(|cell| cell.trim().is_empty());
     let (titles, table) = rows.split_at(rows.iter().take_while(is_narrow).count());
     let wide = table.iter().filter(|row| !is_narrow(row)).count();
-    table.first().filter(|_| !titles.is_empty() && wide >= 2 && 2 * wide >= rows.len()).map(|row| row.line)
+    let is_mostly_wide = wide >= 2 && 2 * wide >= rows.len();
+    table.first().filter(|_| !titles.is_empty() && is_mostly_wide).map(|row| row.line)
 }
 
 pub(super) fn usual_width(rows: &[Candidate]) -> usize {
@@ -122,6 +133,10 @@ pub(super) enum Kind {
     Boolean,
 }
 
+pub(super) fn is_typed(cell: &str) -> bool {
+    kind(cell).is_some()
+}
+
 pub(super) fn kind(cell: &str) -> Option<Kind> {
     let cell = cell.trim();
     let is_digit = |c: char| c.is_ascii_digit();
@@ -147,22 +162,24 @@ pub(super) fn kind(cell: &str) -> Option<Kind> {
 
 /// Whether the first row is data: one of its cells is the same kind of value as most of those below it. Years, dates
 /// and a count from 1 are common as the names of later columns, above numbers.
-///
-/// With `is_wary`, a number in the first column or a fraction in any suffices.
-pub(super) fn starts_with_data(rows: &[Candidate], is_wary: bool) -> bool {
+pub(super) fn starts_with_data(rows: &[Candidate], is_strict: bool) -> bool {
     let Some((first, below)) = rows.split_first() else { return false };
     let integers: Vec<_> = first.cells.iter().skip(1).filter_map(|cell| cell.trim().parse::<u32>().ok()).collect();
     let count_start = if integers.first() == Some(&0) { 0 } else { 1 };
     let is_count = integers.len() > 1 && integers.iter().zip(count_start..).all(|(found, next)| *found == next);
-    first.cells.iter().enumerate().any(|(index, cell)| {
-        let Some(own) = kind(cell).filter(|_| index == 0 || !is_count) else { return false };
-        let values: Vec<_> =
-            below.iter().filter_map(|row| row.cells.get(index)).filter(|cell| !cell.trim().is_empty()).collect();
+    first.cells.iter().enumerate().any(|(column, cell)| {
+        let Some(own) = kind(cell).filter(|_| column == 0 || !is_count) else { return false };
+        let is_unlikely_name = is_number(cell) && (column == 0 || cell.contains('.'));
+        let starts_only_row = below.is_empty() && column == 0 && own != Kind::Year;
         let is_alike = |other: Option<Kind>| other == Some(own) || (own == Kind::Number && other == Some(Kind::Year));
-        (is_wary && is_number(cell) && (index == 0 || cell.contains('.')))
-            || (below.is_empty() && index == 0 && own != Kind::Year)
-            || 2 * values.iter().filter(|value| is_alike(kind(value))).count() > values.len()
+        (is_strict && is_unlikely_name) || starts_only_row || is_mostly(below, column, |cell| is_alike(kind(cell)))
     })
+}
+
+/// Whether most filled cells of a column are such values.
+pub(super) fn is_mostly(rows: &[Candidate], column: usize, is_value: impl Fn(&str) -> bool) -> bool {
+    let filled = rows.iter().filter_map(|row| row.cells.get(column)).filter(|cell| !cell.trim().is_empty());
+    2 * filled.clone().filter(|cell| is_value(cell)).count() > filled.count()
 }
 
 /// Names an unnamed column after its number, and numbers repeated names.
