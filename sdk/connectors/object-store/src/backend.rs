@@ -76,13 +76,9 @@ pub enum ObjectStep<'a> {
 pub(super) type StepHook = Arc<dyn Fn(&ObjectStep<'_>) -> io::Result<()> + Send + Sync>;
 
 #[derive(Clone, Default)]
-pub(super) struct Steps(Option<StepHook>);
+pub(super) struct Steps(pub(super) Option<StepHook>);
 
 impl Steps {
-    pub(super) fn new(hook: Option<StepHook>) -> Self {
-        Self(hook)
-    }
-
     pub(super) fn pass(&self, step: &ObjectStep<'_>) -> Result<(), SinkError> {
         self.0.as_ref().map_or(Ok(()), |hook| hook(step)).map_err(SinkError::indeterminate)
     }
@@ -162,19 +158,7 @@ impl LazyUpload {
         &self.place.key
     }
 
-    pub(super) async fn put(&self, part: usize, data: Bytes) -> Result<(), SinkError> {
-        self.begun().await?.put(part, data).await
-    }
-
-    pub(super) async fn close(&self) -> Result<(), SinkError> {
-        self.begun().await?.close().await
-    }
-
-    pub(super) async fn seal(&self, crc32: u32) -> Result<Staged, SinkError> {
-        self.begun().await?.seal(crc32).await
-    }
-
-    async fn begun(&self) -> Result<&dyn Upload, SinkError> {
+    pub(super) async fn created(&self) -> Result<&dyn Upload, SinkError> {
         self.upload.get_or_try_init(|| self.backend.create(&self.place)).await.map(|upload| &**upload)
     }
 }

@@ -162,11 +162,9 @@ impl Bucket for Store {
         visit: &mut (dyn FnMut(BucketObject) -> bool + Send),
     ) -> Result<Vec<String>, Cause> {
         let Connected { store, s3 } = self.connected().await?;
-        let folder = path_of(folder).ok_or_else(|| {
-            Cause::new(
-                "the folder starts with a slash, or has a control character or a `.` or `..` segment; correct the URL",
-            )
-        })?;
+        let why =
+            "the folder starts with a slash, or has a control character or a `.` or `..` segment; correct the URL";
+        let folder = path_of(folder).ok_or_else(|| Cause::new(why))?;
         let mut unparsable = Vec::new();
         let mut visit = |key| match key {
             Key::Object(meta) => visit(object_of(meta)),
@@ -194,14 +192,18 @@ impl Bucket for Store {
         let mut transfer = Transfer { etag: etag.map(str::to_owned), written: 0, file };
         loop {
             let before = transfer.written;
-            return match transfer.proceed(store, &path).await? {
-                Ok(meta) => Ok(Some(object_of(meta))),
-                Err(Error::NotFound { source, .. }) if !source.to_string().contains("NoSuchBucket") => Ok(None),
-                Err(Error::Precondition { .. }) => Ok(None),
-                // A client's timeout covers the whole body, which a large object can outlast.
-                Err(_) if transfer.written > before && transfer.etag.is_some() => continue,
-                Err(error) => Err(read_error("read the object")(error)),
+            let error = match transfer.proceed(store, &path).await {
+                Ok(meta) => return Ok(Some(object_of(meta))),
+                Err(Failure::Other(cause)) => return Err(cause),
+                Err(Failure::Store(error)) => error,
             };
+            match error {
+                Error::NotFound { source, .. } if !source.to_string().contains("NoSuchBucket") => return Ok(None),
+                Error::Precondition { .. } => return Ok(None),
+                // A client's timeout covers the whole body, which a large object can outlast.
+                _ if transfer.written > before && transfer.etag.is_some() => {}
+                error => return Err(read_error("read the object")(error)),
+            }
         }
     }
 
@@ -223,37 +225,35 @@ struct Transfer<'a> {
     file: &'a File,
 }
 
+enum Failure {
+    /// The download may be resumed.
+    Store(Error),
+    Other(Cause),
+}
+
 impl Transfer<'_> {
-    /// Requests the rest of the object. The outer error is that of the file.
-    async fn proceed(&mut self, store: &dyn ObjectStore, path: &Path) -> Result<Result<ObjectMeta, Error>, Cause> {
+    /// Requests the rest of the object, and appends it to the file.
+    async fn proceed(&mut self, store: &dyn ObjectStore, path: &Path) -> Result<ObjectMeta, Failure> {
         let range = (self.written > 0).then_some(GetRange::Offset(self.written));
-        let response = match store
-            .get_opts(path, GetOptions { if_match: self.etag.clone(), range, ..GetOptions::default() })
-            .await
-        {
-            Ok(response) => response,
-            Err(error) => return Ok(Err(error)),
-        };
+        let options = GetOptions { if_match: self.etag.clone(), range, ..GetOptions::default() };
+        let response = store.get_opts(path, options).await.map_err(Failure::Store)?;
         let meta = response.meta.clone();
         let mut body = response.into_stream();
         self.etag = self.etag.take().or(meta.e_tag.clone());
-        loop {
-            let chunk = match body.try_next().await {
-                Ok(Some(chunk)) => chunk,
-                Ok(None) if self.written == meta.size => return Ok(Ok(meta)),
-                Ok(None) => {
-                    return Err(Cause::temporary(format!("the store sent {} of {} bytes", self.written, meta.size)));
-                }
-                Err(error) => return Ok(Err(error)),
-            };
+        while let Some(chunk) = body.try_next().await.map_err(Failure::Store)? {
             let full = |error| {
                 Cause::new(format!("cannot write a temporary file: {error}; set TMPDIR to a directory with room"))
             };
-            self.file.write_all(&chunk).map_err(full)?;
+            self.file.write_all(&chunk).map_err(full).map_err(Failure::Other)?;
             self.written += chunk.len() as u64;
             if self.written % PROGRESS_BYTES < chunk.len() as u64 {
                 tracing::info!(key = %excerpt(path), done = self.written, total = meta.size, "downloading an object");
             }
         }
+        if self.written != meta.size {
+            let why = format!("the store sent {} of {} bytes", self.written, meta.size);
+            return Err(Failure::Other(Cause::temporary(why)));
+        }
+        Ok(meta)
     }
 }

@@ -252,7 +252,7 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
         bounded("max_targets", self.max_targets as u64, 1, MAX_TARGETS as u64)?;
         let age_ms = u64::try_from(self.file_age.as_millis()).unwrap_or(u64::MAX);
         bounded("file_age in ms", age_ms, 1, u64::MAX)?;
-        let backend = (self.connect)(layout.clone(), Steps::new(self.watch), PARTS_IN_FLIGHT)?;
+        let backend = (self.connect)(layout.clone(), Steps(self.watch), PARTS_IN_FLIGHT)?;
         let settings = Settings {
             extension: self.format.extension().parse()?,
             format: self.format,

@@ -337,12 +337,10 @@ impl<S: ObjectStore + MultipartStore> Upload for MultipartUpload<S> {
 }
 
 fn bounded(tag: &str) -> Result<&str, SinkError> {
-    if tag.len() <= MAX_TAG_BYTES {
-        Ok(tag)
-    } else {
-        Err(SinkError::unusable(format!(
-            "the store's upload id or part tag has {} bytes; the limit is {MAX_TAG_BYTES}",
-            tag.len()
-        )))
+    let bytes = tag.len();
+    if bytes > MAX_TAG_BYTES {
+        let why = format!("the store's upload id or part tag has {bytes} bytes; the limit is {MAX_TAG_BYTES}");
+        return Err(SinkError::unusable(why));
     }
+    Ok(tag)
 }

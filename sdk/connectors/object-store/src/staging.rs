@@ -123,7 +123,7 @@ impl<R: 'static> Staging<R> {
         }
         let mut files = Vec::with_capacity(self.closed.len());
         for ClosedFile { upload, bytes, crc32 } in &self.closed {
-            let staged = upload.seal(*crc32).await?;
+            let staged = upload.created().await?.seal(*crc32).await?;
             files.push(ObjectFile { key: upload.key().clone(), bytes: *bytes, staged });
         }
         files.sort_unstable_by_key(|file| file.key.number());
@@ -182,9 +182,9 @@ impl<R: 'static> Staging<R> {
         last.as_ref().map_or(Ok(()), |(part, _)| check_part(&upload, *part))?;
         self.spawn(async move {
             if let Some((part, data)) = last {
-                upload.put(part, data).await?;
+                upload.created().await?.put(part, data).await?;
             }
-            upload.close().await
+            upload.created().await?.close().await
         })
         .await?;
         self.closed.push(ClosedFile { upload: output.upload, bytes: output.bytes, crc32: output.hasher.finalize() });
@@ -193,7 +193,7 @@ impl<R: 'static> Staging<R> {
 
     async fn send(&mut self, upload: Arc<LazyUpload>, part: usize, data: Bytes) -> Result<(), SinkError> {
         check_part(&upload, part)?;
-        self.spawn(async move { upload.put(part, data).await }).await
+        self.spawn(async move { upload.created().await?.put(part, data).await }).await
     }
 
     async fn spawn(

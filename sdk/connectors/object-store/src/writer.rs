@@ -124,10 +124,8 @@ impl<R: Send + 'static> WriterRecordHooks for ObjectWriter<R> {
             self.settings.route.folder(record)?;
         }
         self.settings.route.pieces(std::slice::from_ref(record))?;
-        self.settings
-            .format
-            .check_record(record)
-            .map_err(|cause| SinkError::Rejected(cause).or_scope(ErrorScope::Record))
+        let checked = self.settings.format.check_record(record);
+        checked.map_err(|cause| SinkError::Rejected(cause).or_scope(ErrorScope::Record))
     }
 
     fn accepts_all(&mut self, records: &[R]) -> bool {

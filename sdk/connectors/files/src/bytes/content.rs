@@ -44,7 +44,7 @@ impl Content {
     /// The length of the text at the last check.
     pub(crate) fn length(&self) -> u64 {
         match self {
-            Self::Plain(file) => file.length(),
+            Self::Plain(file) => file.stamp.length,
             Self::Decoded(file) => file.length(),
             Self::Rows(index) => index.length(),
         }
@@ -60,7 +60,7 @@ impl Content {
 
     pub(crate) fn stamp(&self) -> Stamp {
         match self {
-            Self::Plain(file) => file.stamp(),
+            Self::Plain(file) => file.stamp,
             Self::Decoded(file) => file.stamp(),
             Self::Rows(index) => index.stamp,
         }

@@ -148,11 +148,8 @@ pub(crate) struct Elements<R> {
 
 impl<R: Read> Elements<R> {
     pub(crate) fn new(text: R) -> Self {
-        Self {
-            text: BufReader::with_capacity(CHUNK_BYTES, text),
-            scanner: Scanner::default(),
-            lines: Default::default(),
-        }
+        let text = BufReader::with_capacity(CHUNK_BYTES, text);
+        Self { text, scanner: Scanner::default(), lines: Default::default() }
     }
 }
 

@@ -4,6 +4,7 @@ use std::{
     fs::{self, File, Metadata},
     io::{self, BufRead as _, BufReader, Read, Seek as _, SeekFrom},
     ops::Range,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     time::{Duration, Instant, SystemTime},
 };
@@ -45,13 +46,8 @@ pub(crate) struct Stamp {
 
 impl Stamp {
     pub(crate) fn of(metadata: &Metadata) -> Self {
-        #[cfg(unix)]
-        let (inode, changed) = {
-            use std::os::unix::fs::MetadataExt as _;
-            ((metadata.dev(), metadata.ino()), (metadata.ctime(), metadata.ctime_nsec()))
-        };
-        #[cfg(not(unix))]
-        let (inode, changed) = Default::default();
+        let inode = (metadata.dev(), metadata.ino());
+        let changed = (metadata.ctime(), metadata.ctime_nsec());
         Self { length: metadata.len(), modified: metadata.modified().ok(), inode, changed }
     }
 
@@ -118,7 +114,8 @@ impl Allowance {
 pub(crate) struct WatchedFile {
     path: PathBuf,
     file: File,
-    stamp: Stamp,
+    /// As of the last check.
+    pub(super) stamp: Stamp,
     opened_length: u64,
     /// Everything read so far.
     seen: Prefix,
@@ -148,15 +145,6 @@ impl WatchedFile {
             next_full_check: Instant::now(),
             allowance: Allowance { paid_at: Instant::now() },
         })
-    }
-
-    /// The length at the last check.
-    pub(crate) fn length(&self) -> u64 {
-        self.stamp.length
-    }
-
-    pub(crate) fn stamp(&self) -> Stamp {
-        self.stamp
     }
 
     /// Whether the file has grown since it was opened. Waits until its last write is `settle` old.

@@ -187,9 +187,8 @@ pub(crate) fn fill<R: Reader + ?Sized, T>(
         let input = reader.input();
         position = input.position();
         if input.may_be_cut() {
-            let path = input.path().display();
-            let line = position.lines;
-            tracing::warn!(path = %escaped(&path), line, "the last line has no line end and is taken as complete; set \
+            let path = escaped(input.path().display());
+            tracing::warn!(%path, line = position.lines, "the last line has no line end and is taken as complete; set \
                 require_line_end for files that are still being written");
         }
     }

@@ -140,11 +140,8 @@ impl Commit {
             parts.push(Part { file, bytes, crc32 });
         }
         if Summary::of(&parts) != summary {
-            return Err(not_as_staged(
-                &format!("a file of {txn_id} in {root}"),
-                "file",
-                "the combined checksum differs",
-            ));
+            let file = format!("a file of {txn_id} in {root}");
+            return Err(not_as_staged(&file, "file", "the combined checksum differs"));
         }
         Ok(parts)
     }
@@ -198,15 +195,10 @@ impl Commit {
         }
         match fs::rename(&staged, &published) {
             Ok(()) => Ok(true),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(rename_error(error)),
             // Either another committer has just renamed the file, or it is lost.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if self.exists_intact(&published, part)? {
-                    Ok(false)
-                } else {
-                    Err(lost(&part.file))
-                }
-            }
-            Err(error) => Err(rename_error(error)),
+            Err(_) if self.exists_intact(&published, part)? => Ok(false),
+            Err(_) => Err(lost(&part.file)),
         }
     }
 

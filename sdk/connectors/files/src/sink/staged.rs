@@ -7,6 +7,7 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
     fs::{self, File, Metadata, OpenOptions},
     io::{self, Write as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::Arc,
     thread,
@@ -163,20 +164,11 @@ impl StagedFile {
 }
 
 /// Returns the metadata of the open file. Fails if `path` no longer refers to that file.
-#[cfg(unix)]
 fn metadata_if_still_at(file: &File, path: &Path) -> io::Result<Metadata> {
-    use std::os::unix::fs::MetadataExt as _;
-
     let opened = file.metadata()?;
     let at_path = fs::symlink_metadata(path)?;
     if (opened.dev(), opened.ino()) == (at_path.dev(), at_path.ino()) {
         return Ok(opened);
     }
     Err(io::Error::other("it was replaced by another file"))
-}
-
-/// Without inode numbers, this can only check that `path` exists.
-#[cfg(not(unix))]
-fn metadata_if_still_at(_: &File, path: &Path) -> io::Result<Metadata> {
-    fs::symlink_metadata(path)
 }

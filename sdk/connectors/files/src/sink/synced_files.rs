@@ -6,6 +6,7 @@
 use std::{
     collections::BTreeMap,
     fs::{self, Metadata},
+    os::unix::fs::MetadataExt as _,
     path::Path,
     sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime},
@@ -61,23 +62,13 @@ impl SyncedFiles {
     }
 }
 
-#[cfg(unix)]
 impl Fingerprint {
     /// Returns `None` if `ctime` has no fraction, since a clock that counts whole seconds is too coarse.
     fn of(metadata: &Metadata) -> Option<Self> {
-        use std::os::unix::fs::MetadataExt as _;
-
         let nanos = u32::try_from(metadata.ctime_nsec()).ok().filter(|nanos| *nanos > 0)?;
         let since_epoch = Duration::new(u64::try_from(metadata.ctime()).ok()?, nanos);
         let changed = SystemTime::UNIX_EPOCH.checked_add(since_epoch)?;
         Some(Self { device: metadata.dev(), inode: metadata.ino(), bytes: metadata.len(), changed })
-    }
-}
-
-#[cfg(not(unix))]
-impl Fingerprint {
-    fn of(_: &Metadata) -> Option<Self> {
-        None
     }
 }
 

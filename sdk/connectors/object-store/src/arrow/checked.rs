@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, fmt::Display};
 
-use arrow_schema::{DataType, Field, FieldRef, Schema};
+use arrow_schema::{DataType, Field, Schema};
 use ratified_runtime::{
     author::UnknownFields,
     spi::{JsonNumber, PlainDecimal, is_rounded_float},
@@ -67,10 +67,6 @@ impl<'a> Column<'a> {
     #[inline]
     pub(super) fn data_type(self) -> &'a DataType {
         self.field.data_type()
-    }
-
-    fn nested<C>(self, inner: C, children: &'a [FieldRef]) -> Nested<'a, C> {
-        Nested::new(inner, self, children)
     }
 
     #[cold]
@@ -315,13 +311,13 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
             kind if is_binary(kind) => &[],
             _ => return self.column.wrong_kind("a list"),
         };
-        Ok(self.column.nested(self.inner.serialize_seq(length)?, children))
+        Ok(Nested::new(self.inner.serialize_seq(length)?, self.column, children))
     }
 
     fn serialize_tuple(self, length: usize) -> Result<Self::SerializeSeq, S::Error> {
         match self.column.data_type() {
             DataType::Struct(fields) if fields.len() == length => {
-                Ok(self.column.nested(self.inner.serialize_seq(Some(length))?, fields))
+                Ok(Nested::new(self.inner.serialize_seq(Some(length))?, self.column, fields))
             }
             DataType::Struct(_) => Err(self.column.mismatch("a tuple needs one element per column")),
             _ => self.serialize_seq(Some(length)),
@@ -337,13 +333,13 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
         let DataType::Struct(children) = entry.data_type() else { return self.column.wrong_kind("a map") };
         // A struct with a flattened field serializes as a map of unknown length.
         let column = Column { is_typed: self.column.is_typed && length.is_none(), ..self.column };
-        Ok(column.nested(self.inner.serialize_map(length)?, children))
+        Ok(Nested::new(self.inner.serialize_map(length)?, column, children))
     }
 
     #[inline]
     fn serialize_struct(self, name: &'static str, length: usize) -> Result<Self::SerializeStruct, S::Error> {
         let DataType::Struct(children) = self.column.data_type() else { return self.column.wrong_kind("a struct") };
-        Ok(self.column.nested(self.inner.serialize_struct(name, length)?, children))
+        Ok(Nested::new(self.inner.serialize_struct(name, length)?, self.column, children))
     }
 }
 

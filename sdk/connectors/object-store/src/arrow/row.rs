@@ -53,15 +53,8 @@ impl<'a> ArrowValue<'a> {
         )
     }
 
-    fn child<'b>(self, array: &'b dyn Array, index: usize) -> ArrowValue<'b> {
-        ArrowValue {
-            array,
-            index,
-            has_uuids: self.has_uuids,
-            is_letter: self.is_letter,
-            are_floats_whole: self.are_floats_whole,
-        }
-        .resolved()
+    fn child(self, array: &'a dyn Array, index: usize) -> Self {
+        Self { array, index, ..self }.resolved()
     }
 
     /// The value, if it is a string.
@@ -229,15 +222,10 @@ impl Serialize for ArrowValue<'_> {
 /// The rows as JSON objects, one per line. A value that JSON cannot express becomes Arrow's text for it.
 pub fn json_rows(batch: &RecordBatch) -> String {
     let member = |(field, array): (&arrow_schema::FieldRef, &arrow_array::ArrayRef), index| {
-        let value =
-            ArrowValue { array: array.as_ref(), index, has_uuids: true, is_letter: true, are_floats_whole: false }
-                .resolved();
+        let value = ArrowValue { is_letter: true, ..ArrowValue::new(array.as_ref(), index, true) };
         let shown = || serde_json::Value::from(format!("{:?}", array.slice(index, 1))).to_string();
-        format!(
-            "{}:{}",
-            serde_json::Value::from(field.name().as_str()),
-            serde_json::to_string(&value).unwrap_or_else(|_| shown())
-        )
+        let name = serde_json::Value::from(field.name().as_str());
+        format!("{name}:{}", serde_json::to_string(&value).unwrap_or_else(|_| shown()))
     };
     let columns = || batch.schema_ref().fields().iter().zip(batch.columns());
     let row = |index| format!("{{{}}}", columns().map(|column| member(column, index)).collect::<Vec<_>>().join(","));

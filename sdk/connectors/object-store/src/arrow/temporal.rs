@@ -40,14 +40,14 @@ pub(super) const fn nanos_per(unit: TimeUnit) -> i128 {
 
 #[derive(Clone, Copy)]
 pub(crate) struct Temporal {
-    kind: Kind,
+    pub(super) kind: Kind,
     /// Nanoseconds per stored unit.
-    unit: i128,
+    pub(super) unit: i128,
     unit_name: &'static str,
 }
 
-#[derive(Clone, Copy)]
-enum Kind {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
     Date,
     Time,
     Local,

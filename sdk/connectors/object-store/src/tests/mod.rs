@@ -97,8 +97,7 @@ pub(super) struct Fixture {
 impl Fixture {
     pub(super) fn new(kind: Kind) -> Self {
         let dir = TempDir::new().unwrap();
-        let memory = InMemory::new();
-        Self { dir, memory, kind, steps: Arc::default(), failing: Arc::default() }
+        Self { dir, memory: InMemory::new(), kind, steps: Arc::default(), failing: Arc::default() }
     }
 
     pub(super) fn builder(&self) -> ObjectStoreSinkBuilder<String> {

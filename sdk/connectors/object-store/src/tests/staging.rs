@@ -6,12 +6,17 @@ use ratified_runtime::spi::WriterRecordHooks as _;
 
 use super::*;
 
+async fn open_txn<R: Send + 'static>(sink: &ObjectStoreSink<R>) -> (ObjectWriter<R>, ObjectHandle) {
+    let mut writer = sink.writer().await.unwrap();
+    let handle = writer.begin(&txn(1)).await.unwrap();
+    (writer, handle)
+}
+
 #[tokio::test]
 async fn uploads_are_begun_marked_and_filled_in_this_order() {
     let fixture = Fixture::new(Kind::Memory);
     let sink = fixture.sink();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     writer.write(&txn(1), &mut handle, texts(&["a1", "a2"])).await.unwrap();
     assert_eq!(fixture.steps(), Vec::<String>::new(), "nothing is sent before there is a part");
     writer.pre_commit(&txn(1), &mut handle).await.unwrap();
@@ -86,8 +91,7 @@ async fn a_file_that_is_long_enough_is_ended_and_the_next_begun() {
 async fn a_file_that_is_old_enough_is_ended_and_the_next_begun() {
     let fixture = Fixture::new(Kind::Memory);
     let sink = fixture.builder().file_age(Duration::from_secs(60)).build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     for (wait_s, record) in [(0, "a1"), (59, "a2"), (1, "a3"), (59, "a4")] {
         tokio::time::advance(Duration::from_secs(wait_s)).await;
         writer.write(&txn(1), &mut handle, texts(&[record])).await.unwrap();
@@ -114,8 +118,7 @@ async fn one_target_or_one_file_more_than_the_bound_is_rejected() {
         ),
     ];
     for (sink, records, expected) in cases {
-        let mut writer = sink.writer().await.unwrap();
-        let mut handle = writer.begin(&txn(1)).await.unwrap();
+        let (mut writer, mut handle) = open_txn(&sink).await;
         writer.write(&txn(1), &mut handle, texts(&records[..2])).await.unwrap();
         let error = writer.write(&txn(1), &mut handle, texts(&records[2..])).await.unwrap_err();
         assert_eq!(rejected(&error), expected);
@@ -131,8 +134,7 @@ async fn a_part_that_failed_in_the_background_is_reported_by_every_pre_commit() 
         for step in ["create", "part 00000.bin 0", "part 00000.bin 1"] {
             let fixture = Fixture::new(kind);
             let sink = fixture.builder().part_bytes(MIN_PART_BYTES).build().unwrap();
-            let mut writer = sink.writer().await.unwrap();
-            let mut handle = writer.begin(&txn(1)).await.unwrap();
+            let (mut writer, mut handle) = open_txn(&sink).await;
             fixture.fail(step, 0);
             let _ = writer.write(&txn(1), &mut handle, vec!["a".repeat(6 << 20)]).await;
             for _ in 0..2 {
@@ -150,9 +152,7 @@ async fn a_part_that_failed_in_the_background_is_reported_by_every_pre_commit() 
 #[tokio::test]
 async fn a_record_that_cannot_be_encoded_ends_its_transaction_only() {
     let fixture = Fixture::new(Kind::Memory);
-    let sink = fixture.sink();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&fixture.sink()).await;
     let error = writer.write(&txn(1), &mut handle, texts(&["a1", "a bad one"])).await.unwrap_err();
     assert_eq!(rejected(&error), "a bad record");
     assert!(writer.pre_commit(&txn(1), &mut handle).await.is_err());
@@ -165,9 +165,7 @@ async fn a_record_that_cannot_be_encoded_ends_its_transaction_only() {
 #[tokio::test]
 async fn a_call_that_was_cancelled_half_way_counts_as_failed() {
     let fixture = Fixture::new(Kind::Memory);
-    let sink = fixture.sink();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&fixture.sink()).await;
     writer.write(&txn(1), &mut handle, texts(&["a1"])).await.unwrap();
     {
         let context = txn(1);
@@ -185,8 +183,7 @@ async fn a_call_that_was_cancelled_half_way_counts_as_failed() {
 #[tokio::test]
 async fn an_invalid_json_record_is_named_and_the_batch_is_kept() {
     let sink = ObjectStoreSink::multipart(InMemory::new(), target("o"), JsonLines::new()).build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     let mut records = vec![1.0, f64::INFINITY, 3.0];
     let error = writer.write_borrowed(&txn(1), &mut handle, &mut records).await.unwrap_err();
     assert_eq!((error.scope(), error.record_index()), (ErrorScope::Record, Some(1)));

@@ -308,8 +308,8 @@ impl Input {
         while !self.is_at_end {
             self.buffer.drain(..self.start);
             self.start = 0;
-            // Doubling keeps the repeated parsing of a long record linear.
             let offset = self.taken.length + self.buffer.len() as u64;
+            // Doubling keeps the repeated parsing of a long record linear.
             let wanted = self.buffer.len().max(CHUNK_BYTES);
             let known_length = self.file.length();
             let allowed = self.limit.map_or(wanted, |limit| limit.saturating_sub(offset).min(wanted as u64) as usize);

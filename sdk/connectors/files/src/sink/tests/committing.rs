@@ -26,9 +26,7 @@ async fn a_retried_commit_finishes_after_a_crash_between_two_renames() {
 
 #[tokio::test]
 async fn a_lost_file_is_reported_and_no_file_of_its_transaction_is_published() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1", "r2"]).await.unwrap();
+    let (fixture, sink, handle) = prepared(&["o1", "r2"]).await;
     fs::remove_file(path_of(&fixture.staging(), &handle, 1)).unwrap();
     let message = rejection(commit(&sink, &txn(1), &handle).await);
     assert!(message.starts_with(&format!("{} is lost", handle.file_names()[1])), "{message}");
@@ -37,9 +35,7 @@ async fn a_lost_file_is_reported_and_no_file_of_its_transaction_is_published() {
 
 #[tokio::test]
 async fn a_repeated_commit_reports_a_removed_published_file_as_lost() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1", "r2"]).await.unwrap();
+    let (fixture, sink, handle) = prepared(&["o1", "r2"]).await;
     assert_eq!(commit(&sink, &txn(1), &handle).await.unwrap(), Committed::Now);
     fs::remove_file(path_of(&fixture.root(), &handle, 0)).unwrap();
     let message = rejection(commit(&sink, &txn(1), &handle).await);
@@ -58,9 +54,7 @@ async fn a_damaged_published_file_is_rejected_with_the_difference() {
         }),
     ];
     for (why, damage) in damages {
-        let fixture = Fixture::new();
-        let sink = fixture.builder().build().unwrap();
-        let handle = stage(&sink, &txn(1), &["o1"]).await.unwrap();
+        let (fixture, sink, handle) = prepared(&["o1"]).await;
         assert_eq!(commit(&sink, &txn(1), &handle).await.unwrap(), Committed::Now);
         let path = path_of(&fixture.root(), &handle, 0);
         damage(&path);
@@ -72,9 +66,7 @@ async fn a_damaged_published_file_is_rejected_with_the_difference() {
 
 #[tokio::test]
 async fn damaged_staged_data_is_not_published() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1", "r2"]).await.unwrap();
+    let (fixture, sink, handle) = prepared(&["o1", "r2"]).await;
     fs::write(path_of(&fixture.staging(), &handle, 1), "rX").unwrap();
     assert!(rejection(commit(&sink, &txn(1), &handle).await).contains("its checksum is"));
     assert_eq!(fixture.visible(), Vec::<String>::new());
@@ -82,9 +74,7 @@ async fn damaged_staged_data_is_not_published() {
 
 #[tokio::test]
 async fn a_foreign_file_at_the_published_path_is_not_replaced() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1"]).await.unwrap();
+    let (fixture, sink, handle) = prepared(&["o1"]).await;
     fs::write(path_of(&fixture.root(), &handle, 0), "a stranger's").unwrap();
     assert!(rejection(commit(&sink, &txn(1), &handle).await).contains("is not the file that was staged"));
     assert_eq!(fixture.read("o"), "a stranger's");
@@ -122,9 +112,7 @@ async fn a_file_that_another_committer_renames_after_verification_counts_as_alre
 
 #[tokio::test]
 async fn an_unreadable_root_makes_a_commit_indeterminate_rather_than_lost() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1"]).await.unwrap();
+    let (fixture, sink, handle) = prepared(&["o1"]).await;
     let aside = fixture.dir.path().join("aside");
     fs::rename(fixture.root(), &aside).unwrap();
     fs::write(fixture.root(), "not a directory").unwrap();
@@ -176,9 +164,7 @@ async fn a_denied_second_rename_is_an_indeterminate_error() {
 
 #[tokio::test]
 async fn a_handle_of_another_transaction_or_client_is_rejected() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1"]).await.unwrap();
+    let (_fixture, sink, handle) = prepared(&["o1"]).await;
     let mut other = txn(1);
     other.client = "shop.sink.4".parse().unwrap();
     for txn in [txn(2), other] {
@@ -190,9 +176,7 @@ async fn a_handle_of_another_transaction_or_client_is_rejected() {
 
 #[tokio::test]
 async fn a_staged_copy_of_a_published_file_is_removed_by_the_next_commit() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1"]).await.unwrap();
+    let (fixture, sink, handle) = prepared(&["o1"]).await;
     fs::copy(path_of(&fixture.staging(), &handle, 0), path_of(&fixture.root(), &handle, 0)).unwrap();
     assert_eq!(commit(&sink, &txn(1), &handle).await.unwrap(), Committed::Already);
     assert_eq!(staged_ids(&sink, CLIENT).await, []);
@@ -204,8 +188,7 @@ async fn files_left_by_a_crash_are_listed_and_an_abort_removes_only_its_own() {
     let fixture = Fixture::new();
     let crashing = fixture.builder().buffer_bytes(1).build().unwrap();
     stage(&crashing, &txn(2), &["o2"]).await.unwrap();
-    let mut writer = crashing.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&crashing).await;
     writer.write(&txn(1), &mut handle, vec!["o1", "r1"]).await.unwrap();
     drop(writer);
     fs::write(fixture.staging().join("README"), "a stranger's").unwrap();
@@ -237,8 +220,7 @@ async fn a_retried_abort_finishes_one_that_failed_midway() {
 
 #[tokio::test]
 async fn abort_and_listing_need_no_directory() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
+    let (fixture, sink) = default_sink();
     assert_eq!(staged_ids(&sink, CLIENT).await, []);
     sink.committer().await.unwrap().abort(&txn(1), None).await.unwrap();
     assert!(!fixture.root().exists());
@@ -247,8 +229,7 @@ async fn abort_and_listing_need_no_directory() {
 
 #[tokio::test]
 async fn parts_are_read_by_slot_then_transaction_and_other_files_are_not() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
+    let (fixture, sink) = default_sink();
     for (slot, number, record) in [(10, 1, "o4"), (2, 3, "o3"), (2, 2, "o2"), (0, 9, "o1")] {
         let txn = txn(number).with_slot(Slot::new(slot));
         let handle = stage(&sink, &txn, &[record]).await.unwrap();
@@ -266,8 +247,7 @@ async fn parts_are_read_by_slot_then_transaction_and_other_files_are_not() {
 
 #[tokio::test]
 async fn files_staged_by_earlier_releases_commit_and_abort() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
+    let (fixture, sink) = default_sink();
     let name = |number| format!("o-00003-{}-4c47fa26.bin", id(number));
     fs::create_dir_all(fixture.staging()).unwrap();
     for number in [1, 2] {
@@ -283,8 +263,7 @@ async fn files_staged_by_earlier_releases_commit_and_abort() {
 
 #[tokio::test]
 async fn a_commit_is_recognised_after_a_thousand_later_ones() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
+    let (fixture, sink) = default_sink();
     let first = stage(&sink, &txn(1), &["o"]).await.unwrap();
     assert_eq!(commit(&sink, &txn(1), &first).await.unwrap(), Committed::Now);
     let mut later = txn(2);

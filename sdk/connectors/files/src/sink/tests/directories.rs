@@ -107,8 +107,7 @@ async fn a_full_disk_fails_pre_commit_and_an_abort_frees_space_for_the_next_tran
     let disk = SmallDisk::mount(1 << 20);
     let sink = FileSink::<String>::raw(disk.path().join("out"), target("o")).max_record_bytes(4 << 20).build().unwrap();
     let committer = sink.committer().await.unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     let _ = writer.write(&txn(1), &mut handle, vec!["x".repeat(2 << 20)]).await;
     for _ in 0..2 {
         let message = writer.pre_commit(&txn(1), &mut handle).await.unwrap_err().to_string();
@@ -142,8 +141,7 @@ async fn files_removed_or_replaced_while_the_transaction_is_open_fail_pre_commit
     for (why, interfere) in interferences {
         let fixture = Fixture::new();
         let sink = fixture.builder().buffer_bytes(1).build().unwrap();
-        let mut writer = sink.writer().await.unwrap();
-        let mut handle = writer.begin(&txn(1)).await.unwrap();
+        let (mut writer, mut handle) = open_txn(&sink).await;
         writer.write(&txn(1), &mut handle, vec!["o1"]).await.unwrap();
         interfere(&fixture);
         let message = writer.pre_commit(&txn(1), &mut handle).await.unwrap_err().to_string();
@@ -157,9 +155,7 @@ async fn files_removed_or_replaced_while_the_transaction_is_open_fail_pre_commit
 
 #[tokio::test]
 async fn a_directory_removed_after_pre_commit_is_reported_as_lost_by_commit() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1"]).await.unwrap();
+    let (fixture, sink, handle) = prepared(&["o1"]).await;
     fs::remove_dir_all(fixture.root()).unwrap();
     let message = rejection(commit(&sink, &txn(1), &handle).await);
     assert!(message.starts_with(&format!("{} is lost", handle.file_names()[0])), "{message}");
@@ -168,8 +164,7 @@ async fn a_directory_removed_after_pre_commit_is_reported_as_lost_by_commit() {
 /// A symbolic link imitates a case-insensitive file system, where both client names lead to one directory.
 #[tokio::test]
 async fn clients_that_share_a_staging_directory_do_not_touch_each_others_files() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
+    let (fixture, sink) = default_sink();
     fs::create_dir_all(fixture.staging()).unwrap();
     symlink(fixture.staging(), fixture.root().join(".staged/Shop.Sink.3")).unwrap();
     let mut other = txn(2);
@@ -177,8 +172,7 @@ async fn clients_that_share_a_staging_directory_do_not_touch_each_others_files()
     let ours = stage(&sink, &txn(1), &["o1"]).await.unwrap();
     let theirs = stage(&sink, &other, &["o2"]).await.unwrap();
     assert_eq!((staged_ids(&sink, CLIENT).await, staged_ids(&sink, "Shop.Sink.3").await), (vec![id(1)], vec![id(2)]));
-    let mut same_id_as_other = txn(2);
-    same_id_as_other.client = CLIENT.parse().unwrap();
+    let same_id_as_other = txn(2);
     sink.committer().await.unwrap().abort(&same_id_as_other, None).await.unwrap();
     assert_eq!(commit(&sink, &other, &theirs).await.unwrap(), Committed::Now);
     assert_eq!(commit(&sink, &txn(1), &ours).await.unwrap(), Committed::Now);

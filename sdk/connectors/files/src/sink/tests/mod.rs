@@ -141,6 +141,26 @@ pub(super) async fn stage(
     Ok(handle)
 }
 
+pub(super) fn default_sink() -> (Fixture, FileSink<&'static str>) {
+    let fixture = Fixture::new();
+    let sink = fixture.builder().build().unwrap();
+    (fixture, sink)
+}
+
+/// A default sink that has prepared transaction 1 with these records.
+pub(super) async fn prepared(records: &[&'static str]) -> (Fixture, FileSink<&'static str>, FileHandle) {
+    let (fixture, sink) = default_sink();
+    let handle = stage(&sink, &txn(1), records).await.unwrap();
+    (fixture, sink, handle)
+}
+
+/// Begins transaction 1 in a new writer.
+pub(super) async fn open_txn<R: Send + 'static>(sink: &FileSink<R>) -> (FileWriter<R>, FileHandle) {
+    let mut writer = sink.writer().await.unwrap();
+    let handle = writer.begin(&txn(1)).await.unwrap();
+    (writer, handle)
+}
+
 pub(super) async fn commit(
     sink: &FileSink<&'static str>,
     txn: &TxnContext,

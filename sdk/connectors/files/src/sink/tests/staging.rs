@@ -56,9 +56,7 @@ async fn missing_parent_directories_are_created_and_synced() {
 
 #[tokio::test]
 async fn a_handle_lists_files_with_length_and_checksum() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1", "r23"]).await.unwrap();
+    let (fixture, _, handle) = prepared(&["o1", "r23"]).await;
     let client_checksum = crc32fast::hash(CLIENT.as_bytes());
     let file = |target: &str| format!("{target}-00003-{}-{client_checksum:08x}.bin", id(1));
     assert_eq!(handle.file_names(), [file("o"), file("r")]);
@@ -76,8 +74,7 @@ async fn a_handle_lists_files_with_length_and_checksum() {
 async fn bytes_are_written_once_the_buffer_is_full_and_not_before() {
     let fixture = Fixture::new();
     let sink = fixture.builder_with_faults(&[]).buffer_bytes(4).build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     fixture.take_steps();
     writer.write(&txn(1), &mut handle, vec!["o12"]).await.unwrap();
     assert_eq!(fixture.take_steps(), Vec::<String>::new());
@@ -118,8 +115,7 @@ async fn json_lines_are_one_line_per_record() {
     }
     let fixture = Fixture::new();
     let sink = FileSink::json_lines(fixture.root(), target("orders")).build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     let orders = vec![Order { id: 1, note: "two\nlines" }, Order { id: 2, note: "" }];
     writer.write(&txn(1), &mut handle, orders).await.unwrap();
     writer.pre_commit(&txn(1), &mut handle).await.unwrap();
@@ -132,8 +128,7 @@ async fn json_lines_are_one_line_per_record() {
 async fn a_record_that_cannot_be_encoded_ends_the_transaction() {
     let fixture = Fixture::new();
     let sink = FileSink::json_lines(fixture.root(), target("o")).build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     let non_string_keys = std::collections::BTreeMap::from([(vec![1], 1)]);
     let message = rejection(writer.write(&txn(1), &mut handle, vec![non_string_keys]).await);
     assert_eq!(message, "key must be a string");
@@ -145,8 +140,7 @@ async fn a_full_disk_at_write_fails_every_later_write_and_pre_commit() {
     let fixture = Fixture::new();
     let sink =
         fixture.builder_with_faults(&[("write", 1, io::ErrorKind::StorageFull)]).buffer_bytes(1).build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     writer.write(&txn(1), &mut handle, vec!["o1"]).await.unwrap();
     // This write fails in the background, so only the next call returns the error.
     writer.write(&txn(1), &mut handle, vec!["o2"]).await.unwrap();
@@ -176,8 +170,7 @@ async fn write_waits_for_the_disk_only_when_it_creates_a_file() {
         _ => Ok(()),
     });
     let sink = sink.build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     writer.write(&txn(1), &mut handle, vec!["o1"]).await.unwrap();
     assert_eq!(fixture.staged().len(), 1);
     writer.write(&txn(1), &mut handle, vec!["o2"]).await.unwrap();
@@ -194,8 +187,7 @@ async fn pre_commit_keeps_failing_after_a_failed_sync() {
     for step in ["sync o", "sync r", "sync /out/.staged/shop"] {
         let fixture = Fixture::new();
         let sink = fixture.builder_with_faults(&[(step, 0, io::ErrorKind::Other)]).build().unwrap();
-        let mut writer = sink.writer().await.unwrap();
-        let mut handle = writer.begin(&txn(1)).await.unwrap();
+        let (mut writer, mut handle) = open_txn(&sink).await;
         writer.write(&txn(1), &mut handle, vec!["o", "r"]).await.unwrap();
         for _ in 0..2 {
             assert_eq!(certainty(writer.pre_commit(&txn(1), &mut handle).await), Certainty::Indeterminate, "{step}");
@@ -209,8 +201,7 @@ async fn pre_commit_keeps_failing_after_a_failed_sync() {
 
 #[tokio::test]
 async fn a_directory_that_cannot_be_created_is_a_permanent_error() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
+    let (fixture, sink) = default_sink();
     fs::write(fixture.root(), "in the way").unwrap();
     let mut writer = sink.writer().await.unwrap();
     assert!(rejection(writer.begin(&txn(1)).await).contains("Not a directory"));
@@ -229,8 +220,7 @@ async fn a_cancelled_write_fails_the_transaction() {
         _ => Ok(()),
     });
     let sink = sink.build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     assert!(writer.write(&txn(1), &mut handle, vec!["o1"]).now_or_never().is_none());
     release.send(()).unwrap();
     let result = writer.pre_commit(&txn(1), &mut handle).await;
@@ -244,10 +234,8 @@ async fn a_cancelled_write_fails_the_transaction() {
 
 #[tokio::test]
 async fn a_prepared_transaction_rejects_further_records_and_stays_prepared() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (fixture, sink) = default_sink();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     writer.write(&txn(1), &mut handle, vec!["o1"]).await.unwrap();
     writer.pre_commit(&txn(1), &mut handle).await.unwrap();
     assert_eq!(
@@ -263,19 +251,15 @@ async fn a_prepared_transaction_rejects_further_records_and_stays_prepared() {
 
 #[tokio::test]
 async fn a_transaction_that_this_writer_did_not_begin_is_rejected() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    let (_fixture, sink) = default_sink();
+    let (mut writer, mut handle) = open_txn(&sink).await;
     let message = rejection(writer.write(&txn(2), &mut handle, vec!["o"]).await);
     assert_eq!(message, format!("{} was not begun by this writer", id(2)));
 }
 
 #[tokio::test]
 async fn staging_an_id_again_does_not_overwrite_its_files() {
-    let fixture = Fixture::new();
-    let sink = fixture.builder().build().unwrap();
-    let handle = stage(&sink, &txn(1), &["o1"]).await.unwrap();
+    let (fixture, sink, handle) = prepared(&["o1"]).await;
     assert!(rejection(stage(&sink, &txn(1), &["o2"]).await).contains("File exists"));
     assert_eq!(commit(&sink, &txn(1), &handle).await.unwrap(), Committed::Now);
     assert_eq!(fixture.read("o"), "o1");

@@ -8,7 +8,7 @@ use arrow_array::{
     make_array,
     types::{Decimal128Type, Float64Type, Int64Type, IntervalDayTime, IntervalDayTimeType, IntervalMonthDayNano},
 };
-use arrow_schema::{DataType, Field, IntervalUnit, Schema, TimeUnit};
+use arrow_schema::{DataType, Field, IntervalUnit, Schema};
 use ratified_runtime::Cause;
 
 use super::{convert, invalid_value};
@@ -16,7 +16,7 @@ use crate::{
     arrow::{
         ArrowValue, Origin,
         exact::whole_float,
-        temporal::{DAY, nanos_per},
+        temporal::{DAY, Kind, Temporal, nanos_per},
         to_record_batch,
     },
     format::misconfigured,
@@ -126,39 +126,25 @@ fn decimals_as_floats(array: &ArrayRef, wanted: &DataType, path: &str) -> Result
 /// What the integers of a temporal type count.
 #[derive(Clone, Copy)]
 struct Clock {
-    kind: Kind,
+    /// `None` for a duration.
+    kind: Option<Kind>,
     /// Nanoseconds per count.
     unit: i128,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Date,
-    Time,
-    Local,
-    Instant,
-    Duration,
-}
-
 impl Clock {
     fn of(data_type: &DataType) -> Option<Self> {
-        let (kind, unit) = match *data_type {
-            DataType::Date32 => return Some(Self { kind: Kind::Date, unit: DAY }),
-            DataType::Date64 => (Kind::Date, TimeUnit::Millisecond),
-            DataType::Time32(unit) | DataType::Time64(unit) => (Kind::Time, unit),
-            DataType::Timestamp(unit, None) => (Kind::Local, unit),
-            DataType::Timestamp(unit, Some(_)) => (Kind::Instant, unit),
-            DataType::Duration(unit) => (Kind::Duration, unit),
-            _ => return None,
-        };
-        Some(Self { kind, unit: nanos_per(unit) })
+        match *data_type {
+            DataType::Duration(unit) => Some(Self { kind: None, unit: nanos_per(unit) }),
+            _ => Temporal::of(data_type).map(|time| Self { kind: Some(time.kind), unit: time.unit }),
+        }
     }
 
     /// INT96 does not say whether it has a zone, so it also fills a column without one.
     fn converts_to(self, other: Self, is_int96: bool) -> bool {
         match (self.kind, other.kind) {
-            (Kind::Date, Kind::Local) | (Kind::Local, Kind::Date) => true,
-            (Kind::Instant, Kind::Local) => is_int96,
+            (Some(Kind::Date), Some(Kind::Local)) | (Some(Kind::Local), Some(Kind::Date)) => true,
+            (Some(Kind::Instant), Some(Kind::Local)) => is_int96,
             (from, to) => from == to,
         }
     }
@@ -167,8 +153,8 @@ impl Clock {
 /// A time is cut to its column's unit, also before 1970. A date or a duration must fit.
 fn rescale(array: &ArrayRef, from: Clock, to: Clock, path: &str) -> Result<Int64Array, Cause> {
     let step = match to.kind {
-        Kind::Date => DAY,
-        Kind::Duration => to.unit,
+        Some(Kind::Date) => DAY,
+        None => to.unit,
         _ => 1,
     };
     let counts = counts(array)?;
