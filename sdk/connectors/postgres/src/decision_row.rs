@@ -23,8 +23,7 @@ use crate::database::{
 pub const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most rows that one [`DecisionRow::tend`] checks, and the most that it removes.
 const PAGE: i64 = 1000;
-/// How many message states are requested concurrently.
-const AT_ONCE: usize = 64;
+const MAX_CONCURRENT_REQUESTS: usize = 64;
 /// A release that changes the table incompatibly puts this and a number above 1 in the table's comment. Added columns
 /// need no new version.
 const FORMAT_TAG: &str = "ratified-format=";
@@ -205,7 +204,7 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         });
         let mut agreeing = Vec::new();
         let mut differing = Vec::new();
-        for (id, agrees) in comparisons.buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await? {
+        for (id, agrees) in comparisons.buffer_unordered(MAX_CONCURRENT_REQUESTS).try_collect::<Vec<_>>().await? {
             match agrees {
                 Some(true) => agreeing.push(id),
                 Some(false) => differing.push(id),

@@ -1,6 +1,6 @@
 //! Decoded changes that await delivery.
 
-use super::{BATCH_BYTES, Change};
+use super::{Change, MAX_READ_BYTES};
 
 #[derive(Default)]
 pub(super) struct Batch {
@@ -21,7 +21,7 @@ impl Batch {
     }
 
     pub(super) fn is_full(&self, max_records: usize) -> bool {
-        self.changes.len() >= max_records || self.bytes >= BATCH_BYTES
+        self.changes.len() >= max_records || self.bytes >= MAX_READ_BYTES
     }
 
     pub(super) fn take(&mut self, count: usize) -> Vec<Change> {

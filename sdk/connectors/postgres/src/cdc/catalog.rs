@@ -295,8 +295,7 @@ pub(crate) struct Constraint {
 }
 
 impl Constraint {
-    /// Whether this is the constraint that a table had earlier.
-    pub(crate) fn continues(&self, old: &Self) -> bool {
+    pub(crate) fn is_same_as_earlier(&self, old: &Self) -> bool {
         // The history of 0.3.0 has no outlines.
         let has_same_outline = if old.outline.is_some() { self.outline == old.outline } else { self.name == old.name };
         self.identity == old.identity || (self.outline.is_some() && has_same_outline)

@@ -141,8 +141,7 @@ fn check_identity(catalog: &Catalog, table: &Table, whole_rows: bool) -> Result<
     }
 }
 
-/// The additional requirements for a snapshot.
-pub(super) fn check_readable(table: &Table, role: &str) -> Result<(), String> {
+pub(super) fn check_for_snapshot(table: &Table, role: &str) -> Result<(), String> {
     if !table.published_columns().all(|column| column.is_readable) {
         return Err(format!(
             "the snapshot cannot read table {table}; run GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO \

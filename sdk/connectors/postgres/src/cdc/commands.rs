@@ -23,7 +23,7 @@ type Move = Option<Relocation<CdcPosition>>;
 
 pub(super) async fn relocate(settings: &Settings, request: &Relocate, committed: &CdcPosition) -> Result<Move, Cause> {
     match request {
-        Relocate::PastLoss if committed.lsn == Lsn::default() => take_over_slot(settings, committed).await,
+        Relocate::PastLoss if committed.lsn == Lsn::default() => claim_slot_before_snapshot(settings, committed).await,
         Relocate::PastLoss => accept_change(settings, committed).await,
         Relocate::PastFailure => Ok(None),
         _ => Err(Cause::new(
@@ -69,13 +69,12 @@ async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Ca
     Ok(())
 }
 
-/// Claims an existing slot for a job that has no snapshot yet.
-async fn take_over_slot(settings: &Settings, committed: &CdcPosition) -> Result<Move, Cause> {
+async fn claim_slot_before_snapshot(settings: &Settings, committed: &CdcPosition) -> Result<Move, Cause> {
     if committed.slot == settings.slot {
         return Ok(None);
     }
     let control = Control::open(&settings.publication).await?;
-    if Slot::released(&control.session, settings).await?.is_none() {
+    if Slot::await_released(&control.session, settings).await?.is_none() {
         return Ok(None);
     }
     let name = &settings.slot;
@@ -91,7 +90,7 @@ pub(super) async fn release(settings: &Settings, committed: &CdcPosition) -> Res
     let Some(found) = Slot::read(&control.session, name).await? else { return Ok(()) };
     // Another process may still move the slot, so it is checked again once that has ended.
     if is_own(settings, &control, &found, committed).await?
-        && let Some(idle) = Slot::released(&control.session, settings).await?
+        && let Some(idle) = Slot::await_released(&control.session, settings).await?
         && is_own(settings, &control, &idle, committed).await?
     {
         return slot::remove(&control.session, name).await;

@@ -16,8 +16,7 @@ use super::{
     wire::malformed,
 };
 
-/// PostgreSQL counts time from the year 2000.
-const EPOCH_MICROS: i64 = 946_684_800_000_000;
+const YEAR_2000_UNIX_MICROS: i64 = 946_684_800_000_000;
 /// The two LSNs and the time that follow the tag `w` of a WAL message. A keepalive has the tag `k`.
 const DATA_HEADER_BYTES: usize = 24;
 
@@ -88,7 +87,7 @@ impl Decoder {
         let parsed = self.parser.parse_wal_message_bytes(data);
         match &parsed.as_ref().map_err(malformed)?.message {
             Message::Begin { final_lsn, timestamp, xid } => {
-                let unix_micros = timestamp.saturating_add(EPOCH_MICROS);
+                let unix_micros = timestamp.saturating_add(YEAR_2000_UNIX_MICROS);
                 self.commit = Commit { lsn: Lsn(*final_lsn), xid: Some(*xid), unix_micros };
                 self.next_index = 0;
                 Ok(Event::Begin(self.commit))
@@ -172,7 +171,7 @@ impl Decoder {
             change.before = Some(definition.line(old, None)?.0);
             change.has_key_only = definition.is_partitioned
                 && definition.table.has_full_identity
-                && change.before().is_some_and(|row| row.looks_like_key());
+                && change.before().is_some_and(|row| row.has_only_key_values());
         }
         if let Some(new) = new {
             let (text, has_unchanged) = definition.line(new, old)?;

@@ -17,8 +17,7 @@ const DOING: &str = "read a snapshot of the source";
 /// The messages that are examined for a stopped job's backlog.
 const PEEKED: u32 = 1000;
 
-/// The definitions of the tables, and their row filters by OID.
-pub(crate) type Published = (Catalog, HashMap<u32, String>);
+pub(crate) type CatalogAndFilters = (Catalog, HashMap<u32, String>);
 
 /// A connection that reads the published tables as of one moment.
 pub(crate) struct Inspection {
@@ -39,8 +38,7 @@ impl Inspection {
         query_json(self.session(), "SELECT pg_backend_pid()::text", &[]).await
     }
 
-    /// A condition for the rows that transactions write from now on.
-    pub(crate) async fn written_later(&self) -> Result<String, Cause> {
+    pub(crate) async fn newer_rows_condition(&self) -> Result<String, Cause> {
         let reading = self.control.reading().await?;
         let running: Vec<_> = reading.running.iter().map(u32::to_string).collect();
         let running = running.join(",");
@@ -67,7 +65,7 @@ impl Inspection {
     }
 
     /// Begins the transaction, with an exported snapshot or a new one.
-    pub(crate) async fn begin(&self, exported: Option<&str>) -> Result<Published, Cause> {
+    pub(crate) async fn begin(&self, exported: Option<&str>) -> Result<CatalogAndFilters, Cause> {
         let import = exported.map(|name| format!("SET TRANSACTION SNAPSHOT {}", literal(name))).unwrap_or_default();
         let begin = format!("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; {import}");
         self.session().run(DOING, &begin).await?;

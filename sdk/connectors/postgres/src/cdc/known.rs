@@ -115,8 +115,7 @@ impl KnownTable {
         self.numbers = None;
     }
 
-    /// Describes how a relation with another shape differs.
-    pub(super) fn difference(&self, relation: &Relation) -> String {
+    pub(super) fn describe_difference(&self, relation: &Relation) -> String {
         let name = format!("{}.{}", relation.schema, relation.name);
         let names: Vec<_> = relation.columns.iter().map(|column| &column.name).collect();
         let removed = self.published().filter(|column| !names.contains(&&column.name));
@@ -308,7 +307,7 @@ mod tests {
         table.columns[0].number = 2;
         assert!(known.replacement(&KnownTable::of(table)).is_some());
         table.columns[0].name = "key".into();
-        assert!(known.difference(&table.relation()).ends_with(r#"s.t changed: its columns are now ["key"]"#));
+        assert!(known.describe_difference(&table.relation()).ends_with(r#"s.t changed: its columns are now ["key"]"#));
         assert!(Known::of(&catalog(1501)).encode().unwrap_err().to_string().contains("split it"));
     }
 }

@@ -9,7 +9,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{APPLICATION, CdcPosition, Lsn, settings::Settings, slot::Slot};
+use super::{APPLICATION_NAME, CdcPosition, Lsn, settings::Settings, slot::Slot};
 use crate::database::Session;
 
 const MAX_SIGHTINGS: usize = 1024;
@@ -35,7 +35,7 @@ impl LagProbe<CdcPosition> for WalLag {
         let (idle, sightings) = &mut *state;
         let session = match idle.take().filter(Session::is_open) {
             Some(session) => session,
-            None => Session::connect(&self.settings.publication.database, APPLICATION).await?,
+            None => Session::connect(&self.settings.publication.database, APPLICATION_NAME).await?,
         };
         let name = &self.settings.slot;
         let progress = SourceProgress::default().lag_records(*self.snapshot_rows.borrow());

@@ -9,8 +9,7 @@ use super::{
     mark::Mark,
 };
 
-/// Limits the search among many dropped columns.
-const MAX_STEPS: u32 = 100_000;
+const MAX_SEARCH_STEPS: u32 = 100_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Cell {
@@ -104,7 +103,7 @@ fn identify(relation: &Relation, slots: &[Slot<'_>]) -> Option<Vec<Option<u16>>>
     let mut found = BTreeSet::new();
     // A depth-first search. Each entry has the remaining slots, and the numbers of the columns that are matched so far.
     let mut open = vec![(slots, Vec::new())];
-    for _ in 0..MAX_STEPS {
+    for _ in 0..MAX_SEARCH_STEPS {
         let Some((slots, mut numbers)) = open.pop() else {
             return if found.len() == 1 { found.pop_first() } else { None };
         };

@@ -56,8 +56,7 @@ impl Memory {
         *self = Self { forced_copies: std::mem::take(&mut self.forced_copies), ..Self::default() };
     }
 
-    /// Returns to the state of the last commit.
-    pub(super) async fn restart(&mut self, notes: Option<Notes>, position: Lsn) -> Result<(), Cause> {
+    pub(super) async fn reset_to_last_commit(&mut self, notes: Option<Notes>, position: Lsn) -> Result<(), Cause> {
         self.clear();
         let Some(notes) = notes else { return Ok(()) };
         if let Some(tables) = notes.missed_copies(position).await? {
@@ -107,7 +106,7 @@ impl Memory {
         let Some(notes) = notes else { return Ok(()) };
         let Some((migration, end)) = &self.unsettled else { return Ok(()) };
         if committed >= *end {
-            notes.apply_unless_applied(migration).await?;
+            notes.apply_if_still_pending(migration).await?;
             self.unsettled = None;
         }
         Ok(())

@@ -38,16 +38,16 @@ pub(crate) struct Migration {
 }
 
 impl Migration {
-    /// Whether the target keeps all its tables, columns and rows.
-    pub(crate) fn keeps_target(&self) -> bool {
+    pub(crate) fn keeps_tables_and_rows(&self) -> bool {
         let old = self.previous.tables.iter().filter(|table| !table.is_hidden());
         let new = self.current.tables.iter().filter(|table| !table.is_hidden());
-        self.replaced.is_empty() && self.requests.is_empty() && old.map(outline).eq(new.map(outline))
+        self.replaced.is_empty()
+            && self.requests.is_empty()
+            && old.map(mirrored_definition).eq(new.map(mirrored_definition))
     }
 }
 
-/// The parts of a table's definition that the target shares.
-fn outline(table: &Table) -> impl PartialEq {
+fn mirrored_definition(table: &Table) -> impl PartialEq {
     let columns = table.columns.iter().map(|column| (&column.name, &column.type_name, &column.generated));
     (table.oid, table.key(), table.parent, &table.inherits, columns.collect::<Vec<_>>())
 }

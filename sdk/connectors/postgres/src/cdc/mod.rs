@@ -67,16 +67,14 @@ pub use self::{
     types::Value,
 };
 pub(crate) use self::{
-    export::{Inspection, Published},
+    export::{CatalogAndFilters, Inspection},
     position::CdcPosition,
     settings::MirrorLink,
 };
 use crate::database::Failure;
 
-/// The `application_name` of the source's connections.
-const APPLICATION: &str = "ratified-cdc";
-/// A read ends once its records have this size.
-const BATCH_BYTES: usize = 2 * 1024 * 1024;
+const APPLICATION_NAME: &str = "ratified-cdc";
+const MAX_READ_BYTES: usize = 2 * 1024 * 1024;
 
 impl From<Failure> for Cause {
     fn from(failure: Failure) -> Self {

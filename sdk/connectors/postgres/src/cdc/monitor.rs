@@ -13,15 +13,14 @@ use ratified_runtime::{Cause, author::escaped};
 use tokio::{sync::Notify, time::sleep};
 use tokio_postgres::error::SqlState;
 
-use super::{APPLICATION, Lsn, settings::Settings, slot::Slot, task::Task};
+use super::{APPLICATION_NAME, Lsn, settings::Settings, slot::Slot, task::Task};
 use crate::database::Session;
 
 const PERIOD: Duration = Duration::from_secs(1);
 const RETAINED: &str = "ratified_sdk_cdc_retained_wal_bytes";
 
-/// What the monitor has seen of the server.
 #[derive(Default)]
-pub(super) struct Signals {
+pub(super) struct ServerSignals {
     /// Notified repeatedly while the server shuts down.
     pub(super) shutdown: Notify,
     /// The job must not report a flushed position, because commits would then wait for it.
@@ -29,7 +28,7 @@ pub(super) struct Signals {
     wal_end: AtomicU64,
 }
 
-impl Signals {
+impl ServerSignals {
     pub(super) fn observe(&self, slot: &Slot) {
         self.wal_end.store(slot.wal_end.0, Ordering::Relaxed);
         if !self.abstains.swap(slot.may_be_synchronous(), Ordering::Relaxed) && slot.may_be_synchronous() {
@@ -43,18 +42,18 @@ impl Signals {
 
 /// The `application_name` by which others can see that the slot's job is running. The server keeps 63 bytes of it.
 pub(super) fn application(slot: &str) -> String {
-    format!("{APPLICATION} {slot}").chars().take(63).collect()
+    format!("{APPLICATION_NAME} {slot}").chars().take(63).collect()
 }
 
 pub(super) struct Monitor {
-    pub(super) signals: Arc<Signals>,
+    pub(super) signals: Arc<ServerSignals>,
     _task: Task<Infallible>,
 }
 
 impl Monitor {
     pub(super) fn start(settings: Settings) -> Self {
         metrics::describe_gauge!(RETAINED, "Bytes of WAL that the replication slot keeps on the source.");
-        let signals = Arc::new(Signals::default());
+        let signals = Arc::new(ServerSignals::default());
         Self { _task: Task::spawn(run(settings, signals.clone())), signals }
     }
 
@@ -63,7 +62,7 @@ impl Monitor {
     }
 }
 
-async fn run(settings: Settings, signals: Arc<Signals>) -> Result<Infallible, Cause> {
+async fn run(settings: Settings, signals: Arc<ServerSignals>) -> Result<Infallible, Cause> {
     loop {
         match Session::connect(&settings.publication.database, &application(&settings.slot)).await {
             Ok(session) => {
@@ -81,7 +80,7 @@ pub(super) fn report_retained_wal(name: &str, slot: &Slot) {
     metrics::gauge!(RETAINED, "slot" => name.to_owned()).set(slot.retained_bytes);
 }
 
-async fn watch(session: &Session, name: &str, signals: &Signals) -> Result<Infallible, Cause> {
+async fn watch(session: &Session, name: &str, signals: &ServerSignals) -> Result<Infallible, Cause> {
     loop {
         if let Some(slot) = Slot::read(session, name).await? {
             report_retained_wal(name, &slot);

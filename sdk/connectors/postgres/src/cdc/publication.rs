@@ -10,7 +10,7 @@ use tokio_postgres::{
 };
 
 use super::{
-    APPLICATION, Column, TableSchema,
+    APPLICATION_NAME, Column, TableSchema,
     catalog::{Catalog, Relation, Table},
     control_tables,
     lsn::Lsn,
@@ -36,8 +36,7 @@ const TYPE: &str = "WITH RECURSIVE chain AS (SELECT $1 AS oid, NULL::text AS del
 /// The WAL that a stream can read.
 pub(super) const WAL_END: &str =
     "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END";
-/// What `format_type` returns for a type that no longer exists.
-const DROPPED_TYPE: &str = "???";
+const DROPPED_TYPE_NAME: &str = "???";
 const READING: &str = "SELECT reading::text FROM reading";
 const DATABASE: &str = "SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ', current_database())";
 
@@ -67,9 +66,8 @@ impl Publication {
         Control::open(self).await?.for_mirror(true).catalog().await
     }
 
-    /// Whether `other` is connected to the publication's own database.
-    pub(crate) async fn is_in(&self, other: &Session) -> Result<bool, Cause> {
-        let own = Session::connect(&self.database, APPLICATION).await?;
+    pub(crate) async fn is_same_database(&self, other: &Session) -> Result<bool, Cause> {
+        let own = Session::connect(&self.database, APPLICATION_NAME).await?;
         Ok(own.first_value(DOING, DATABASE).await? == other.first_value(DOING, DATABASE).await?)
     }
 }
@@ -115,7 +113,7 @@ pub(super) struct Control {
 
 impl Control {
     pub(super) async fn open(publication: &Publication) -> Result<Self, Cause> {
-        let session = Session::connect(&publication.database, APPLICATION).await?;
+        let session = Session::connect(&publication.database, APPLICATION_NAME).await?;
         session.require_dedicated(&publication.database).await?;
         session.run(DOING, &session_settings()).await?;
         let server: Server = query_json(&session, Server::QUERY, &[]).await?.unwrap_or_default();
@@ -168,7 +166,7 @@ impl Control {
                  FULL"
             )));
         };
-        if catalog.types.iter().any(|kind| kind.name == DROPPED_TYPE) {
+        if catalog.types.iter().any(|kind| kind.name == DROPPED_TYPE_NAME) {
             return Err(Cause::temporary("a type was dropped while the source's catalog was being read"));
         }
         catalog.reading.flushed = flushed;
@@ -230,7 +228,7 @@ impl Control {
         }
         let found = query_json(&self.session, TYPE, &[(&id.0, Type::OID), (&id.1, Type::INT4)]).await?;
         let (mut name, base, delimiter): (String, _, _) = found.unwrap_or_default();
-        if let Some(streamed) = self.streamed_types.get(&id.0).filter(|_| name == DROPPED_TYPE) {
+        if let Some(streamed) = self.streamed_types.get(&id.0).filter(|_| name == DROPPED_TYPE_NAME) {
             name.clone_from(streamed);
         }
         Ok(self.types.entry(id).or_insert((name, Encoding::new(base, delimiter))).clone())

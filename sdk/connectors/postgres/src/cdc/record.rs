@@ -296,8 +296,7 @@ impl<'a> Row<'a> {
         self.columns().filter(move |(column, _)| column.is_key || !is_key_only)
     }
 
-    /// Whether there is a key, and every other value is null.
-    pub(super) fn looks_like_key(&self) -> bool {
+    pub(super) fn has_only_key_values(&self) -> bool {
         self.table.columns.iter().any(|column| column.is_key)
             && self.columns().all(|(column, value)| column.is_key || value == Value::Null)
     }

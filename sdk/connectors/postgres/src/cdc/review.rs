@@ -19,7 +19,6 @@ use super::{
     settings::Settings,
 };
 
-/// An OID that no table has.
 pub(super) const NO_TABLE: u32 = 0;
 /// The rows that are searched for one that a rewrite would have replaced.
 const SAMPLE_ROWS: u32 = 10_000;

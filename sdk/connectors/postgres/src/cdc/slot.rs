@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{
-    APPLICATION, Lsn,
+    APPLICATION_NAME, Lsn,
     gap::gap,
     publication::{Control, WAL_END, query_json},
     settings::Settings,
@@ -60,7 +60,7 @@ impl Slot {
     /// Whether the source's commits would wait for a client that reports its flushed position.
     pub(super) fn may_be_synchronous(&self) -> bool {
         let mut names = self.synchronous_names.split(|c: char| c.is_whitespace() || matches!(c, ',' | '(' | ')' | '"'));
-        names.any(|name| name == "*" || name.eq_ignore_ascii_case(APPLICATION))
+        names.any(|name| name == "*" || name.eq_ignore_ascii_case(APPLICATION_NAME))
     }
 
     /// Lets standbys synchronize the slot, on PostgreSQL 17 and later.
@@ -76,8 +76,7 @@ impl Slot {
         Ok(())
     }
 
-    /// Waits until no process streams from the slot.
-    pub(super) async fn released(session: &Session, settings: &Settings) -> Result<Option<Self>, Cause> {
+    pub(super) async fn await_released(session: &Session, settings: &Settings) -> Result<Option<Self>, Cause> {
         let name = &settings.slot;
         let started = Instant::now();
         loop {
@@ -192,7 +191,7 @@ pub(super) async fn create(
 /// existing slot is its own. After a gap, the old slot is of no use and is replaced.
 pub(super) async fn ensure(settings: &Settings, control: &Control, connection: &mut Connection) -> Result<(), Cause> {
     let name = &settings.slot;
-    let mut existing = Slot::released(&control.session, settings).await?;
+    let mut existing = Slot::await_released(&control.session, settings).await?;
     if settings.follows_gap && existing.take().is_some() {
         remove(&control.session, name).await?;
     }
@@ -216,7 +215,7 @@ pub(super) async fn ensure(settings: &Settings, control: &Control, connection: &
 /// Moves a slot whose connection was just closed. A failure only retains WAL until the next call.
 pub(super) async fn advance(session: &Session, settings: &Settings, lsn: Lsn) {
     let advanced = async {
-        if Slot::released(session, settings).await?.is_none_or(|slot| slot.confirmed >= lsn) {
+        if Slot::await_released(session, settings).await?.is_none_or(|slot| slot.confirmed >= lsn) {
             return Ok(());
         }
         let sql = format!("SELECT FROM pg_replication_slot_advance($1, '{lsn}')");
@@ -242,8 +241,8 @@ pub(super) async fn check_unused(settings: &Settings) -> Result<(), Cause> {
 }
 
 pub(super) async fn retire(settings: &Settings) -> Result<bool, Cause> {
-    let session = Session::connect(&settings.publication.database, APPLICATION).await?;
-    if Slot::released(&session, settings).await?.is_none() {
+    let session = Session::connect(&settings.publication.database, APPLICATION_NAME).await?;
+    if Slot::await_released(&session, settings).await?.is_none() {
         return Ok(false);
     }
     remove(&session, &settings.slot).await.map(|()| true)

@@ -11,7 +11,7 @@ use ratified_runtime::Cause;
 use tokio::time::Instant;
 
 use super::{
-    BATCH_BYTES, CdcPosition, Change, Lsn, Operation, TableSchema,
+    CdcPosition, Change, Lsn, MAX_READ_BYTES, Operation, TableSchema,
     catalog::{Catalog, Table},
     checks,
     known::Known,
@@ -23,7 +23,7 @@ use super::{
     slot, takeover,
     task::Task,
     watchdog,
-    wire::{Connection, Received, malformed},
+    wire::{Connection, CopyOutState, malformed},
 };
 use crate::database::identifier;
 
@@ -272,7 +272,6 @@ impl Snapshot {
         self.estimated_rows.saturating_sub(self.rows)
     }
 
-    /// Reads rows of one table.
     pub(super) async fn read(&mut self, max_records: usize) -> Result<Vec<Change>, Cause> {
         if self.logged_at.elapsed() >= LOG_INTERVAL {
             self.log();
@@ -299,15 +298,15 @@ impl Snapshot {
         let mut text = Vec::new();
         let mut ends = Vec::with_capacity(max_records.min(4096));
         let mut is_done = false;
-        while !is_done && ends.len() < max_records && text.len() < BATCH_BYTES {
+        while !is_done && ends.len() < max_records && text.len() < MAX_READ_BYTES {
             match self.connection.reader.next_data()? {
-                Received::Data(line) => {
+                CopyOutState::Data(line) => {
                     text.extend_from_slice(line.strip_suffix(b"\n").ok_or_else(|| malformed("a partial row"))?);
                     ends.push(text.len());
                 }
-                Received::Pending if self.connection.fill_patiently("copy a table").await? == 0 => break,
-                Received::Pending => {}
-                Received::Done => is_done = true,
+                CopyOutState::Pending if self.connection.fill_patiently("copy a table").await? == 0 => break,
+                CopyOutState::Pending => {}
+                CopyOutState::Done => is_done = true,
             }
         }
         Ok((String::from_utf8(text).map_err(malformed)?, ends, is_done))
@@ -345,7 +344,7 @@ fn copy_statement(table: &Table, conditions: &[String]) -> String {
 
 async fn check_copy(settings: &Settings, control: &Control, catalog: &Catalog, tables: &[&Table]) -> Result<(), Cause> {
     for published in tables {
-        checks::check_readable(published, &control.server.role).map_err(Cause::new)?;
+        checks::check_for_snapshot(published, &control.server.role).map_err(Cause::new)?;
         if !published.has_filter || !settings.feeds_mirror() {
             continue;
         }

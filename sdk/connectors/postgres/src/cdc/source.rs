@@ -384,7 +384,7 @@ impl Source for CdcSource {
         self.settings.follows_gap = self.position.follows_gap;
         self.rejects_quoted_json = self.job.sink_takes_json_text().await?;
         self.monitor = Some(Monitor::start(self.settings.clone()));
-        self.memory.restart(self.settings.mirror.get(), self.position.lsn).await?;
+        self.memory.reset_to_last_commit(self.settings.mirror.get(), self.position.lsn).await?;
         let needs_snapshot = self.position.lsn == Lsn::default();
         self.phase = if needs_snapshot && self.settings.job_key.is_some() {
             // A committed position with the slot's name proves that the slot is this job's. See `Phase::Claiming`.

@@ -22,7 +22,7 @@ use super::{
     gap::gap,
     lineage::{self, Overlap},
     memory::Memory,
-    monitor::Signals,
+    monitor::ServerSignals,
     publication::Control,
     record::Commit,
     settings::Settings,
@@ -32,11 +32,10 @@ use super::{
     takeover,
     task::Task,
     tracker::Tracker,
-    wire::{Connection, Feedback, Reader, Received, has_state},
+    wire::{Connection, CopyOutState, Feedback, Reader, has_state},
 };
 use crate::{database::identifier, sink::mirror::Request};
 
-/// A read returns after this time even if messages keep arriving.
 const MAX_READ_TIME: Duration = Duration::from_millis(100);
 /// How often a job that must not confirm positions reconnects to advance its slot.
 const ADVANCE_INTERVAL: Duration = Duration::from_secs(30);
@@ -69,7 +68,7 @@ enum Stage {
 
 pub(super) struct Stream {
     settings: Settings,
-    signals: Arc<Signals>,
+    signals: Arc<ServerSignals>,
     reader: Reader,
     feedback: Feedback,
     /// Reports the timeline of a standby, which can change while the stream continues.
@@ -89,8 +88,7 @@ pub(super) struct Stream {
     opened_at: Instant,
     overlap: Option<Overlap>,
     batch: Batch,
-    /// A message to decode again.
-    held: Option<Bytes>,
+    message_to_repeat: Option<Bytes>,
     is_in_transaction: bool,
     /// The last transaction that was decoded. `position` gets it at the next boundary.
     last_commit: (Lsn, Option<i64>),
@@ -98,8 +96,7 @@ pub(super) struct Stream {
     draining_since: Option<Instant>,
     stage: Stage,
     span: Option<Span>,
-    /// The copy that follows the span's transactions.
-    last_copy: Option<Box<Snapshot>>,
+    copy_after_span: Option<Box<Snapshot>>,
     /// A finished copy whose transaction stays open, so that a verification can import its snapshot.
     exported: Option<Box<Snapshot>>,
     /// The server cannot decode any further. The job stops once it has committed the earlier transactions.
@@ -131,7 +128,7 @@ impl Stream {
     pub(super) async fn open(
         settings: &Settings,
         mut position: CdcPosition,
-        signals: Arc<Signals>,
+        signals: Arc<ServerSignals>,
         memory: &Memory,
         takes_over: bool,
     ) -> Result<Self, Cause> {
@@ -148,7 +145,7 @@ impl Stream {
         if takes_over {
             takeover::evict(&settings, &control, Some(position.lsn)).await?;
         }
-        let found = Slot::usable(Slot::released(&control.session, &settings).await?, name)?;
+        let found = Slot::usable(Slot::await_released(&control.session, &settings).await?, name)?;
         signals.observe(&found);
         if !settings.is_rehearsal {
             found.enable_failover(name, &control, &mut connection).await?;
@@ -190,13 +187,13 @@ impl Stream {
             is_spent: false,
             has_read_span: false,
             batch: Batch::default(),
-            held: None,
+            message_to_repeat: None,
             is_in_transaction: false,
             acknowledged: Lsn::default(),
             draining_since: None,
             stage: Stage::Streaming,
             span: None,
-            last_copy: None,
+            copy_after_span: None,
             exported: None,
             gap: None,
         })
@@ -359,25 +356,25 @@ impl Stream {
             if (self.tracker.needs_span || is_requested) && self.span.is_none() && !self.is_in_transaction {
                 return Ok(if is_paused { Need::Delivery } else { Need::Span });
             }
-            let data = match self.held.take() {
+            let data = match self.message_to_repeat.take() {
                 Some(data) => data,
                 None => match self.reader.next_data()? {
-                    Received::Data(data) => data,
-                    Received::Pending => return Ok(Need::Data),
-                    Received::Done => return Err(Cause::temporary("the source ended the replication stream")),
+                    CopyOutState::Data(data) => data,
+                    CopyOutState::Pending => return Ok(Need::Data),
+                    CopyOutState::Done => return Err(Cause::temporary("the source ended the replication stream")),
                 },
             };
             let event = self.decoder.decode(data.clone())?;
             if self.is_overlap(&event)? {
                 continue;
             } else if is_paused && matches!(event, Event::Begin(_)) {
-                self.held = Some(data);
+                self.message_to_repeat = Some(data);
                 return Ok(Need::Delivery);
             } else if let Event::Partition { root, partition } = event {
                 self.tracker.check_partition(root, partition, self.span.as_ref())?;
-                self.held = Some(data);
+                self.message_to_repeat = Some(data);
             } else if let Some(need) = self.apply(event)? {
-                self.held = Some(data);
+                self.message_to_repeat = Some(data);
                 return Ok(need);
             }
         }
@@ -537,7 +534,7 @@ impl Stream {
         match snapshot {
             // A mirror gets the copy before the span's transactions, and any other job after them.
             Some(snapshot) if span.is_for_mirror() => self.stage = Stage::Copying(snapshot),
-            snapshot => self.last_copy = snapshot,
+            snapshot => self.copy_after_span = snapshot,
         }
         self.tracker.enter(&span);
         self.decoder.forget_definitions();
@@ -569,13 +566,13 @@ impl Stream {
             && let Some(span) = &self.span
         {
             self.tracker.begin_copy(span)?;
-            self.stage = self.last_copy.take().map_or(Stage::Streaming, Stage::Copying);
+            self.stage = self.copy_after_span.take().map_or(Stage::Streaming, Stage::Copying);
         }
         Ok(())
     }
 
     async fn end_span(&mut self, memory: &mut Memory) -> Result<(), Cause> {
-        if self.last_copy.is_some() {
+        if self.copy_after_span.is_some() {
             return self.start_last_copy();
         }
         self.tracker.leave()?;

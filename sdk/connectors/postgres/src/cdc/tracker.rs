@@ -36,9 +36,8 @@ const PAUSE_FACTOR: u32 = 10;
 const MIN_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
-/// A reading that has been reviewed.
 #[derive(Clone)]
-struct Checked {
+struct ReviewedReading {
     reading: Reading,
     catalog: Arc<Catalog>,
     at: Instant,
@@ -48,11 +47,10 @@ pub(super) struct Tracker {
     pub(super) control: Control,
     settings: Settings,
     pub(super) baseline: Baseline,
-    /// The baseline has changed since it was stored in the position.
-    is_dirty: bool,
-    latest: Checked,
+    is_position_outdated: bool,
+    latest: ReviewedReading,
     /// The reading whose columns are compared with the baseline, once the stream has reached it.
-    pending: Checked,
+    pending: ReviewedReading,
     /// The fingerprint of the catalog whose definitions were compared in full.
     compared: String,
     next_read: Instant,
@@ -83,12 +81,12 @@ impl Tracker {
             Some(history) if memory.is_history_behind => Some(history.clone()),
             _ => is_mirror.then(|| Arc::new(known.definitions(history, &catalog))),
         };
-        let latest = Checked { reading: catalog.reading.clone(), catalog, at: Instant::now() };
+        let latest = ReviewedReading { reading: catalog.reading.clone(), catalog, at: Instant::now() };
         let mut tracker = Self {
             control,
             settings: settings.clone(),
             baseline: Baseline { known, mark: position.mark.clone(), history: restored },
-            is_dirty: false,
+            is_position_outdated: false,
             pending: latest.clone(),
             compared: String::new(),
             next_read: latest.at,
@@ -122,7 +120,7 @@ impl Tracker {
 
     /// Updates a position's copy of the state.
     pub(super) fn store(&mut self, position: &mut CdcPosition) -> Result<(), Cause> {
-        if std::mem::take(&mut self.is_dirty) {
+        if std::mem::take(&mut self.is_position_outdated) {
             position.tables = self.baseline.known.encode()?;
         }
         position.mark.clone_from(&self.baseline.mark);
@@ -152,9 +150,9 @@ impl Tracker {
         !self.is_mirror() && self.compared != self.pending.reading.fingerprint
     }
 
-    async fn read(&mut self) -> Result<Checked, Cause> {
+    async fn read(&mut self) -> Result<ReviewedReading, Cause> {
         let at = Instant::now();
-        let mut read = Checked { reading: self.control.reading().await?, at, ..self.latest.clone() };
+        let mut read = ReviewedReading { reading: self.control.reading().await?, at, ..self.latest.clone() };
         // A span reads the catalog itself.
         if read.reading.fingerprint != read.catalog.reading.fingerprint && !self.is_mirror() {
             read.catalog = Arc::new(self.control.catalog().await?);
@@ -184,7 +182,7 @@ impl Tracker {
 
     /// Moves the horizon to a reading. If that needs a span, it sets `needs_span` and leaves the horizon where it is.
     /// If it needs an operator, it fails.
-    async fn review(&mut self, read: Checked) -> Result<(), Cause> {
+    async fn review(&mut self, read: ReviewedReading) -> Result<(), Cause> {
         if self.baseline.mark.as_ref().is_none_or(|mark| mark.fingerprint != read.reading.fingerprint) {
             if self.is_mirror() {
                 self.needs_span = true;
@@ -203,7 +201,7 @@ impl Tracker {
             }
             tokens::require_accepted(&self.settings, stops.iter())?;
             self.baseline.known.follow(&read.catalog, &unexplained.iter().map(|finding| finding.oid).collect());
-            self.is_dirty = true;
+            self.is_position_outdated = true;
         }
         self.baseline.mark = Some(Mark::of(&read.catalog, &read.reading));
         self.latest = read;
@@ -234,7 +232,7 @@ impl Tracker {
     fn explain(&mut self, oid: u32) {
         self.first_writers.remove(&oid);
         self.baseline.known.tables.entry(oid).and_modify(|known| known.file = oid);
-        self.is_dirty = true;
+        self.is_position_outdated = true;
     }
 
     /// A partition was empty when it was attached if the stream has the transaction that wrote its first row.
@@ -262,10 +260,10 @@ impl Tracker {
             self.baseline.history = Some(catalog.clone());
         }
         self.baseline.mark = Some(Mark::of(catalog, &span.reading));
-        self.latest = Checked { reading: span.reading.clone(), catalog: catalog.clone(), at: Instant::now() };
+        self.latest = ReviewedReading { reading: span.reading.clone(), catalog: catalog.clone(), at: Instant::now() };
         self.pending = self.latest.clone();
         self.needs_span = false;
-        self.is_dirty = true;
+        self.is_position_outdated = true;
         self.is_settled = false;
         self.control.forget_types();
     }
@@ -318,7 +316,7 @@ impl Tracker {
         self.require_explained(&tables)?;
         self.baseline.known.tables.extend(tables.iter().map(|table| (table.oid, KnownTable::of(table))));
         self.compared.clone_from(&reached.reading.fingerprint);
-        self.is_dirty = true;
+        self.is_position_outdated = true;
         Ok(())
     }
 
@@ -356,10 +354,10 @@ impl Tracker {
             let change = format!("table {reused} was renamed, and another table has its name");
             tokens::require_allowed(&self.settings, &change, catalog)?;
         } else if let Some(old) = known.tables.get(&relation.oid).filter(|old| old.shape.is_some()) {
-            tokens::require_allowed(&self.settings, &old.difference(relation), catalog)?;
+            tokens::require_allowed(&self.settings, &old.describe_difference(relation), catalog)?;
         }
         self.baseline.known.tables.entry(relation.oid).and_modify(|known| known.adopt(relation));
-        self.is_dirty = true;
+        self.is_position_outdated = true;
         Ok(())
     }
 
@@ -407,6 +405,6 @@ impl Tracker {
 
     pub(super) fn note_truncation(&mut self, oid: u32, xid: Option<u32>) {
         let is_strict = self.can_copy();
-        self.is_dirty |= self.baseline.known.explain_files(oid, xid, &self.latest.catalog, is_strict);
+        self.is_position_outdated |= self.baseline.known.explain_files(oid, xid, &self.latest.catalog, is_strict);
     }
 }

@@ -44,7 +44,7 @@ impl Encoding {
         match (value, self.delimiter) {
             (Value::Null, _) => Datum::Null,
             (Value::Unchanged, _) => Datum::Unchanged,
-            (Value::Text(text), None) => scalar(self.kind, text),
+            (Value::Text(text), None) => with_iso_timestamp(self.kind, text),
             (Value::Text(text), Some(delimiter)) => {
                 // Explicit bounds, as in `[0:1]={a,b}`, are skipped.
                 let items = text.split_once('{').map(|(_, items)| items);
@@ -62,8 +62,7 @@ pub(super) enum Datum<'a> {
     Array(Vec<Datum<'a>>),
 }
 
-/// Converts a timestamp to ISO 8601, and keeps any other text.
-fn scalar(kind: Kind, text: Cow<'_, str>) -> Datum<'_> {
+fn with_iso_timestamp(kind: Kind, text: Cow<'_, str>) -> Datum<'_> {
     if kind == Kind::Timestamp
         && !text.ends_with("BC")
         && let Some((date, time)) = text.split_once(' ')
@@ -81,12 +80,12 @@ fn array(text: &mut Peekable<Chars<'_>>, kind: Kind, delimiter: char) -> Option<
         items.push(match text.next()? {
             '}' => return Some(Datum::Array(items)),
             '{' => array(text, kind, delimiter)?,
-            '"' => scalar(kind, quoted(text)?.into()),
+            '"' => with_iso_timestamp(kind, quoted(text)?.into()),
             first if first == delimiter => continue,
             first => {
                 let mut item = String::from(first);
                 item.extend(std::iter::from_fn(|| text.next_if(|next| *next != delimiter && *next != '}')));
-                if item == "NULL" { Datum::Null } else { scalar(kind, item.into()) }
+                if item == "NULL" { Datum::Null } else { with_iso_timestamp(kind, item.into()) }
             }
         });
     }

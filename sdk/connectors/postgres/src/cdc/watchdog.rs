@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{
-    APPLICATION,
+    APPLICATION_NAME,
     publication::{Control, query_json},
     session_settings,
     task::Task,
@@ -34,14 +34,13 @@ const GRACE_PERIOD: &str = "500 ms";
 const MIN_SILENCE: Duration = Duration::from_secs(5);
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
-/// Set once an attempt to run the guard has failed or ended.
-type Attempted = watch::Sender<bool>;
+type GuardAttempted = watch::Sender<bool>;
 
 /// Watches the server process of a copy until the task is dropped.
 ///
 /// Returns when the guard runs or has failed to start. A client that took its locks earlier could vanish unguarded.
 pub(super) async fn watch(database: &Database, control: &Control, pid: i32) -> Task<Infallible> {
-    let attempted = Attempted::new(false);
+    let attempted = GuardAttempted::new(false);
     let task = Task::spawn(keep_polling(database.clone(), pid, attempted.clone()));
     let is_running = format!(
         "EXISTS (SELECT FROM pg_stat_activity WHERE application_name = {} AND wait_event = 'PgSleep')",
@@ -54,7 +53,7 @@ pub(super) async fn watch(database: &Database, control: &Control, pid: i32) -> T
     task
 }
 
-async fn keep_polling(database: Database, pid: i32, attempted: Attempted) -> Result<Infallible, Cause> {
+async fn keep_polling(database: Database, pid: i32, attempted: GuardAttempted) -> Result<Infallible, Cause> {
     let mut guard_task = None;
     loop {
         if let Err(error) = poll(&database, pid, &mut guard_task, &attempted).await {
@@ -76,11 +75,10 @@ fn retry_delay(database: &Database) -> Duration {
 
 /// The `application_name` of the `guard` or the `watchdog` of a copy. The guard finds the polling session by it.
 fn application(role: &str, pid: i32) -> String {
-    format!("{APPLICATION} {role} {pid}")
+    format!("{APPLICATION_NAME} {role} {pid}")
 }
 
-/// Keeps the guard running on the server until the copy has ended.
-async fn guard(database: Database, pid: i32, attempted: Attempted) -> Result<(), Cause> {
+async fn keep_guard_running(database: Database, pid: i32, attempted: GuardAttempted) -> Result<(), Cause> {
     loop {
         let result = run_guard(&database, pid).await;
         attempted.send_replace(true);
@@ -119,13 +117,13 @@ async fn poll(
     database: &Database,
     pid: i32,
     guard_task: &mut Option<Task<()>>,
-    attempted: &Attempted,
+    attempted: &GuardAttempted,
 ) -> Result<(), Cause> {
     let session = Session::connect(database, &application("watchdog", pid)).await?;
     session.run("set up the session", &detect_dead_client("SET")).await?;
     // The guard starts second, so that it cannot take the last connection that the role is allowed.
     if guard_task.is_none() {
-        *guard_task = Some(Task::spawn(guard(database.clone(), pid, attempted.clone())));
+        *guard_task = Some(Task::spawn(keep_guard_running(database.clone(), pid, attempted.clone())));
     }
     let sql = format!(
         "SELECT json_build_array(blocked, pg_terminate_backend(pid))::text FROM pg_stat_activity, LATERAL ( SELECT \

@@ -23,7 +23,7 @@ use self::password::{Origin, RotatingPassword};
 pub(crate) use self::{
     failure::of_response,
     session::is_working,
-    silence::{WARN_AFTER, warn_of_silence},
+    silence::{WARN_AFTER_SILENCE, warn_of_silence},
 };
 pub(crate) use self::{
     failure::{Failure, value_at},

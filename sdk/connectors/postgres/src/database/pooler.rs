@@ -8,8 +8,7 @@ use tokio_postgres::SimpleQueryMessage;
 use super::{Database, Failure, Session};
 
 const DOING: &str = "check the connection for a pooler";
-/// Identifies the server session.
-const BACKEND: &str = "SELECT concat(pg_backend_pid(), ' ', extract(epoch FROM pg_postmaster_start_time()))";
+const SERVER_SESSION_ID: &str = "SELECT concat(pg_backend_pid(), ' ', extract(epoch FROM pg_postmaster_start_time()))";
 /// A busy pool can return the same server session by chance.
 const ROUNDS: usize = 3;
 
@@ -24,10 +23,10 @@ impl Session {
                 return Ok(());
             }
             let other = Self::connect(database, "ratified-setup").await?;
-            let own = self.first_value(DOING, BACKEND).await?;
+            let own = self.first_value(DOING, SERVER_SESSION_ID).await?;
             for _ in 0..ROUNDS {
-                let is_shared = other.first_value(DOING, BACKEND).await? == own;
-                if is_shared || self.first_value(DOING, BACKEND).await? != own {
+                let is_shared = other.first_value(DOING, SERVER_SESSION_ID).await? == own;
+                if is_shared || self.first_value(DOING, SERVER_SESSION_ID).await? != own {
                     return Err(Failure::permanent(
                         DOING,
                         "the URL leads to a transaction pooler, but this connector needs its own server sessions; use \

@@ -4,8 +4,7 @@ use std::{pin::Pin, time::Duration};
 
 use tokio::time::timeout;
 
-/// A call logs a warning once it has had no response for this long.
-pub(crate) const WARN_AFTER: Duration = Duration::from_secs(30);
+pub(crate) const WARN_AFTER_SILENCE: Duration = Duration::from_secs(30);
 
 /// Makes the server end the session, and release its locks, about 40 seconds after the client has vanished.
 ///
@@ -24,12 +23,12 @@ pub(crate) fn detect_dead_client(command: &str) -> String {
 }
 
 pub(crate) fn warn_of_silence(server: &str, doing: &str) {
-    tracing::warn!(server, doing, "no response from the database for {WARN_AFTER:?}; still waiting");
+    tracing::warn!(server, doing, "no response from the database for {WARN_AFTER_SILENCE:?}; still waiting");
 }
 
-/// Awaits a call, and logs one warning if it takes longer than [`WARN_AFTER`].
+/// Awaits a call, and logs one warning if it takes longer than [`WARN_AFTER_SILENCE`].
 pub(super) async fn warn_if_slow<F: Future>(server: &str, doing: &str, mut call: Pin<&mut F>) -> F::Output {
-    if let Ok(output) = timeout(WARN_AFTER, &mut call).await {
+    if let Ok(output) = timeout(WARN_AFTER_SILENCE, &mut call).await {
         return output;
     }
     warn_of_silence(server, doing);

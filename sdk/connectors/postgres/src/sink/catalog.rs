@@ -84,11 +84,10 @@ impl Behaviour {
 
     /// A COPY filter that passes every invalid row, if the table's rows can be validated without inserting them.
     pub(super) fn screen(&self) -> Option<&str> {
-        if self.checks_more_than_its_stage() || self.numbers_rows { None } else { self.violation.as_deref() }
+        if self.rejects_more_than_stage() || self.numbers_rows { None } else { self.violation.as_deref() }
     }
 
-    /// Whether the table can reject a row that its staging table accepts.
-    pub(super) fn checks_more_than_its_stage(&self) -> bool {
+    pub(super) fn rejects_more_than_stage(&self) -> bool {
         self.has_triggers
             || self.has_foreign_keys
             || self.has_unique_keys

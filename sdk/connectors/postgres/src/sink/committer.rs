@@ -70,7 +70,7 @@ impl PostgresCommitter {
     pub(super) async fn open(settings: Arc<Settings>) -> Result<Self, SinkError> {
         let pool = Pool::of(&settings.database);
         let connected = pool.take(&settings, COMMITTER).await?;
-        control::check_existing(&connected.session, &settings).await?;
+        control::check_without_creating(&connected.session, &settings).await?;
         let state = State { connection: connected.id, seen: SeenCommits::default(), pruner: Pruner::default() };
         pool.put(connected);
         Ok(Self { settings, state: Arc::new(Mutex::new(state)), pool })
@@ -129,7 +129,7 @@ impl SinkCommitter for PostgresCommitter {
         // A direct commit is new, although `confirm` returns `Already`. Any other `Already` is a replay. That may be
         // old, so it must not count as the client's latest commit, which is what `published` adds to `found`.
         if committed == Committed::Now || handle.is_direct() {
-            lease.seen().published(&txn.client, txn.txn_id);
+            lease.seen().note_new_commit(&txn.client, txn.txn_id);
             lease.state.pruner.after_commit(&lease.connected.session, settings, txn).await;
         } else {
             lease.seen().found(&txn.client, txn.txn_id);

@@ -72,8 +72,7 @@ pub(super) fn ensure<'a>(session: &'a Session, settings: &'a Settings) -> BoxFut
     })
 }
 
-/// Like [`ensure`], but creates nothing.
-pub(super) async fn check_existing(session: &Session, settings: &Settings) -> Result<(), SinkError> {
+pub(super) async fn check_without_creating(session: &Session, settings: &Settings) -> Result<(), SinkError> {
     if exist(session, settings).await? { check(session, settings).await } else { Ok(()) }
 }
 

@@ -33,14 +33,12 @@ use super::{
 };
 use crate::database::{Failure, Session, identifier, value_at};
 
-/// The most statements that await a response.
-const PIPELINE_DEPTH: usize = 256;
+const MAX_STATEMENTS_IN_FLIGHT: usize = 256;
 
-/// A statement that was sent, and whose response has not been awaited.
-pub(super) struct Sent(Mutex<MaybeDone<BoxFuture<'static, Result<u64, Error>>>>);
+pub(super) struct InFlight(Mutex<MaybeDone<BoxFuture<'static, Result<u64, Error>>>>);
 
 /// The connection of one transaction.
-pub(super) struct Line {
+pub(super) struct Connection {
     pub(super) connected: Connected,
     statements: BTreeMap<String, Statement>,
     /// Statements to pipeline ahead of the next COPY, which saves their round trip.
@@ -48,7 +46,7 @@ pub(super) struct Line {
     copying: Option<Pin<Box<CopyInSink<Bytes>>>>,
 }
 
-impl Line {
+impl Connection {
     pub(super) fn new(connected: Connected) -> Self {
         Self { connected, statements: BTreeMap::new(), queued: None, copying: None }
     }
@@ -101,7 +99,7 @@ impl Line {
                 prepared.push((statement.map_err(|failure| (index, failure))?, rows));
             }
             let mut counts = Vec::new();
-            for chunk in prepared.chunks(PIPELINE_DEPTH) {
+            for chunk in prepared.chunks(MAX_STATEMENTS_IN_FLIGHT) {
                 // The futures are first polled, and so sent, in the order in which they are pushed.
                 let mut responses = FuturesOrdered::new();
                 for (statement, rows) in chunk {
@@ -150,7 +148,7 @@ impl Line {
     }
 
     /// Sends a statement, so that the server runs it while the next rows are encoded.
-    pub(super) async fn start_statement(&mut self, sql: &str, arrays: Vec<Array>) -> Result<Sent, Failure> {
+    pub(super) async fn start_statement(&mut self, sql: &str, arrays: Vec<Array>) -> Result<InFlight, Failure> {
         self.run_queued().await?;
         let statement = prepare(&self.connected.session, &mut self.statements, sql).await?;
         let client = self.session().shared_client();
@@ -158,10 +156,10 @@ impl Line {
             maybe_done(Box::pin(async move { client.execute_raw(&statement, arrays).await }) as BoxFuture<'_, _>);
         // The first poll sends the request.
         let _ = poll_fn(|context| Poll::Ready(Pin::new(&mut call).poll(context))).await;
-        Ok(Sent(Mutex::new(call)))
+        Ok(InFlight(Mutex::new(call)))
     }
 
-    pub(super) async fn finish_statement(&mut self, sent: Sent) -> Result<(), Failure> {
+    pub(super) async fn finish_statement(&mut self, sent: InFlight) -> Result<(), Failure> {
         let mut call = sent.0.into_inner().unwrap_or_else(PoisonError::into_inner);
         let response = async {
             (&mut call).await;

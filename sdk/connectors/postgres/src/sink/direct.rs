@@ -57,7 +57,6 @@ pub(super) async fn mark<E: From<Failure>>(
     Ok(())
 }
 
-/// Commits the marked transaction.
 pub(super) async fn decide(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
     settings.step(PostgresStep::Commit);
     // In a failed transaction, COMMIT alone would roll back without an error.

@@ -15,7 +15,6 @@ const DATA_CLASS: &str = "22";
 const CONSTRAINT_CLASS: &str = "23";
 const PLPGSQL_CLASS: &str = "P0";
 
-/// Turns the failure of a statement on this target into a fault.
 pub(super) type Classify = fn(Failure, &Target, &Settings) -> Fault;
 
 #[derive(Debug)]
@@ -60,7 +59,7 @@ impl Fault {
 
     /// Classifies the failure of a statement that inserted or checked rows of these tables.
     pub(super) fn of<'a>(failure: Failure, targets: impl IntoIterator<Item = &'a Target>) -> Self {
-        let Some(error) = rejection(&failure) else { return failure.into() };
+        let Some(error) = permanent_db_error(&failure) else { return failure.into() };
         let mut targets: Vec<_> = targets.into_iter().collect();
         let scope = scope_of(error, &targets);
         let row = copy_line(error).and_then(|(line, _)| line.checked_sub(1));
@@ -81,7 +80,7 @@ impl Fault {
 
     /// Like [`of`](Self::of), but also finds the column or key, and words the message for a dead letter.
     pub(super) fn of_row(failure: Failure, target: &Target, settings: &Settings) -> Self {
-        let Some(error) = rejection(&failure) else { return failure.into() };
+        let Some(error) = permanent_db_error(&failure) else { return failure.into() };
         let (line, rest) = copy_line(error).unwrap_or_default();
         let code = error.code();
         let column = match *code {
@@ -139,8 +138,7 @@ impl Fault {
     }
 }
 
-/// The server's error, unless a retry may succeed.
-fn rejection(failure: &Failure) -> Option<&DbError> {
+fn permanent_db_error(failure: &Failure) -> Option<&DbError> {
     if failure.certainty().is_none() { failure.db_error() } else { None }
 }
 

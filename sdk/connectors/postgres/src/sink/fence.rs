@@ -112,7 +112,7 @@ impl<'a> Owners<'a> {
         let timeout = Duration::from_millis(u64::try_from(self.session.timeout_ms()).unwrap_or(u64::MAX));
         let deadline = Instant::now() + timeout;
         loop {
-            let left = self.end_older(epoch).await.map_err(Failure::into_determinate)?;
+            let left = self.signal_and_count_older(epoch).await.map_err(Failure::into_determinate)?;
             if left == 0 {
                 return Ok(());
             }
@@ -127,8 +127,7 @@ impl<'a> Owners<'a> {
         }
     }
 
-    /// Signals the older sessions to end, and returns their number.
-    async fn end_older(self, epoch: Epoch) -> Result<usize, Failure> {
+    async fn signal_and_count_older(self, epoch: Epoch) -> Result<usize, Failure> {
         let Self { session, settings, client } = self;
         let doing = "end the sessions of older owners";
         let prefix = session_prefix(&settings.sink, client);

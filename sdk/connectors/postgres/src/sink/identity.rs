@@ -67,7 +67,7 @@ impl FilledTables {
              WHERE present IS DISTINCT FROM (SELECT parts {}) ON CONFLICT DO NOTHING",
             settings.own("staged"),
             origin(connected, settings),
-            last_record(settings)
+            record_at_transaction(settings)
         );
         let sink = Kind::Tables.of(settings, &txn.client);
         let id = txn.txn_id.as_uuid();
@@ -149,8 +149,7 @@ fn origin(connected: &Connected, settings: &Settings) -> String {
     format!("'{system} {database} ' || {}::regclass::oid", literal(&settings.own("staged")))
 }
 
-/// Selects the record of `$1` that holds at the transaction `$2`.
-fn last_record(settings: &Settings) -> String {
+fn record_at_transaction(settings: &Settings) -> String {
     format!(
         "FROM {} WHERE sink = $1 AND client = '' AND txn_id <= $2 ORDER BY txn_id DESC LIMIT 1",
         settings.own("staged")
@@ -174,7 +173,7 @@ pub(super) async fn replaced_since(
          LATERAL (SELECT (nspname::text, relname::text) IS NOT DISTINCT FROM (t.schema, t.name)) AS kept \
          (is_in_place) WHERE note ->> 'origin' = {} AND (NOT is_in_place OR t.name = ANY ($3) AND \
          to_regclass(quote_ident(t.name))::oid <> t.oid)",
-        last_record(settings),
+        record_at_transaction(settings),
         origin(connected, settings)
     );
     let doing = "check the target tables";
@@ -216,7 +215,7 @@ pub(super) async fn check(
 /// Removes the records that this published transaction has outdated.
 pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
     let table = settings.own("staged");
-    let last = last_record(settings);
+    let last = record_at_transaction(settings);
     let sql = format!("DELETE FROM {table} WHERE sink = $1 AND txn_id < (SELECT txn_id {last})");
     let sink = Kind::Tables.of(settings, &txn.client);
     let id = txn.txn_id.as_uuid();

@@ -1,4 +1,4 @@
-//! A writer's connections (each a `Line`) from one transaction to the next.
+//! Lends a writer a connection for each transaction, and keeps that of a direct commit open until it is decided.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -15,7 +15,7 @@ use super::{
     commit,
     config::Settings,
     connect::{Connected, WRITER},
-    copy::Line,
+    copy::Connection,
     direct, fence,
     handle::Staging,
     ledger,
@@ -25,22 +25,21 @@ use super::{
 };
 use crate::database::Failure;
 
-/// How long one call of `begin` waits for the previous commit.
-const COMMIT_WAIT: Duration = Duration::from_secs(2);
+const PREVIOUS_COMMIT_WAIT: Duration = Duration::from_secs(2);
 const COMMIT_POLL: Duration = Duration::from_millis(5);
 
-pub(super) struct Lines {
+pub(super) struct Connections {
     settings: Arc<Settings>,
     pool: Arc<Pool>,
     /// The open transaction of a direct writer, between `pre_commit` and `decide`.
-    marked: Option<(Line, StallWatch)>,
+    marked: Option<(Connection, StallWatch)>,
     last_staged: Option<TxnId>,
     /// The server may still have a transaction whose connection was lost, and with it the lock on the commit record.
     may_have_stray: bool,
     pruner: Pruner,
 }
 
-impl Lines {
+impl Connections {
     /// `connected` is the connection that the writer was opened on.
     pub(super) fn new(settings: Arc<Settings>, pool: Arc<Pool>, connected: Connected) -> Self {
         pool.put(connected);
@@ -53,29 +52,29 @@ impl Lines {
     }
 
     /// A connection without a transaction.
-    pub(super) async fn take(&mut self, txn: &TxnContext) -> Result<Line, SinkError> {
+    pub(super) async fn take(&mut self, txn: &TxnContext) -> Result<Connection, SinkError> {
         let connected = self.pool.take(&self.settings, WRITER).await?;
         if self.may_have_stray {
             fence::await_own(&connected.session, &self.settings, txn).await?;
             self.may_have_stray = false;
         }
-        Ok(Line::new(connected))
+        Ok(Connection::new(connected))
     }
 
     /// Waits until the writer's last staged transaction is visible. The runtime has normally waited already, but a
     /// wrapping sink may hide from it that this is necessary.
-    pub(super) async fn await_commit(&self, line: &Line, txn: &TxnContext) -> Result<(), SinkError> {
+    pub(super) async fn await_commit(&self, conn: &Connection, txn: &TxnContext) -> Result<(), SinkError> {
         let settings = &self.settings;
         // A direct commit is visible once `decide` has returned.
         let last = match self.last_staged {
             Some(last) if !settings.is_direct => TxnContext::new(txn.client.clone(), last, txn.epoch),
             _ => return Ok(()),
         };
-        let deadline = Instant::now() + COMMIT_WAIT;
+        let deadline = Instant::now() + PREVIOUS_COMMIT_WAIT;
         while Instant::now() < deadline {
             let is_pending = match settings.staging {
-                Staging::Prepared => commit::is_prepared(&line.connected, settings, &last).await,
-                Staging::Ledger => ledger::is_staged(line.session(), settings, &last).await,
+                Staging::Prepared => commit::is_prepared(&conn.connected, settings, &last).await,
+                Staging::Ledger => ledger::is_staged(conn.session(), settings, &last).await,
             };
             if !is_pending.map_err(Failure::into_determinate)? {
                 return Ok(());
@@ -101,31 +100,31 @@ impl Lines {
         }
     }
 
-    pub(super) fn release(&self, line: Line) {
-        self.pool.put(line.connected);
+    pub(super) fn release(&self, conn: Connection) {
+        self.pool.put(conn.connected);
     }
 
     /// Takes the connection back after `pre_commit`.
-    pub(super) fn prepared(&mut self, line: Line, txn: &TxnContext) {
+    pub(super) fn prepared(&mut self, conn: Connection, txn: &TxnContext) {
         self.last_staged = Some(txn.txn_id);
         if self.settings.is_direct {
-            let watch = StallWatch::start(self.settings.clone(), line.session());
-            self.marked = Some((line, watch));
+            let watch = StallWatch::start(self.settings.clone(), conn.session());
+            self.marked = Some((conn, watch));
         } else {
-            self.release(line);
+            self.release(conn);
         }
     }
 
     pub(super) async fn decide(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
-        let (line, watch) = self.marked.take().ok_or_else(|| direct::not_marked(txn))?;
+        let (conn, watch) = self.marked.take().ok_or_else(|| direct::not_marked(txn))?;
         drop(watch);
-        direct::decide(line.session(), &self.settings, txn).await?;
+        direct::decide(conn.session(), &self.settings, txn).await?;
         self.settings.stall_extension_ms.store(0, Relaxed);
         // With a commit record, the committer returns early and prunes nothing.
         if txn.record.is_some() {
-            self.pruner.after_commit(line.session(), &self.settings, txn).await;
+            self.pruner.after_commit(conn.session(), &self.settings, txn).await;
         }
-        self.release(line);
+        self.release(conn);
         Ok(())
     }
 }

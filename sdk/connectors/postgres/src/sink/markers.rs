@@ -89,7 +89,6 @@ pub(super) fn missing_commit(settings: &Settings, TxnContext { txn_id, client, .
     ))
 }
 
-/// Removes all markers of a client, and the note on its pruned ones.
 pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
     let markers = settings.own("marker");
     let notes = settings.own("staged");

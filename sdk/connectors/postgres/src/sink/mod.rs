@@ -19,6 +19,7 @@ mod commit;
 mod committer;
 mod config;
 mod connect;
+mod connections;
 mod control;
 mod copy;
 mod definition;
@@ -31,7 +32,6 @@ mod handle;
 mod identity;
 mod keyed;
 mod ledger;
-mod lines;
 mod markers;
 #[cfg(feature = "cdc")]
 pub(crate) mod mirror;

@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-/// Which tables' rows must not overtake which.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Dependencies {
     /// For each table, the other tables whose earlier rows must arrive first.

@@ -14,37 +14,35 @@ pub(super) struct SeenCommits(HashMap<ClientName, Seen>);
 struct Seen {
     latest: Option<TxnId>,
     greatest: Option<TxnId>,
-    /// The present connection is known to have them.
-    is_confirmed: bool,
+    is_on_connection: bool,
 }
 
 impl SeenCommits {
     /// Notes a marker that was found. It may be older than the commits seen so far.
     pub(super) fn found(&mut self, client: &ClientName, txn_id: TxnId) {
-        let seen = self.0.entry(client.clone()).or_insert(Seen { is_confirmed: true, ..Seen::default() });
+        let seen = self.0.entry(client.clone()).or_insert(Seen { is_on_connection: true, ..Seen::default() });
         seen.greatest = seen.greatest.max(Some(txn_id));
     }
 
-    /// Notes a new commit.
-    pub(super) fn published(&mut self, client: &ClientName, txn_id: TxnId) {
+    pub(super) fn note_new_commit(&mut self, client: &ClientName, txn_id: TxnId) {
         self.found(client, txn_id);
         self.0.entry(client.clone()).and_modify(|seen| seen.latest = Some(txn_id));
     }
 
     pub(super) fn reconnected(&mut self) {
-        self.0.values_mut().for_each(|seen| seen.is_confirmed = false);
+        self.0.values_mut().for_each(|seen| seen.is_on_connection = false);
     }
 
     /// The commits to look for before the client's next one is published.
     pub(super) fn unconfirmed(&self, client: &ClientName) -> Vec<TxnId> {
-        let Some(seen) = self.0.get(client).filter(|seen| !seen.is_confirmed) else { return Vec::new() };
+        let Some(seen) = self.0.get(client).filter(|seen| !seen.is_on_connection) else { return Vec::new() };
         let mut ids: Vec<_> = [seen.latest, seen.greatest].into_iter().flatten().collect();
         ids.dedup();
         ids
     }
 
     pub(super) fn confirm(&mut self, client: &ClientName) {
-        self.0.entry(client.clone()).and_modify(|seen| seen.is_confirmed = true);
+        self.0.entry(client.clone()).and_modify(|seen| seen.is_on_connection = true);
     }
 
     pub(super) fn forget(&mut self, client: &ClientName) {

@@ -34,8 +34,7 @@ use crate::database::Session;
 
 /// The time before each probe. Nearly every commit is decided sooner.
 const PERIOD: Duration = Duration::from_secs(1);
-/// A probe that takes this long is blocked.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+const PROBE_BLOCKED_AFTER: Duration = Duration::from_secs(4);
 /// Each rollback adds at least this, so that a commit which is barely too slow succeeds too.
 const MIN_EXTENSION_MS: u32 = 250;
 
@@ -57,13 +56,12 @@ impl Drop for StallWatch {
     }
 }
 
-/// Extends the timeout when the job stops waiting.
-struct Extension<'a> {
+struct ExtendTimeoutOnDrop<'a> {
     total_ms: &'a AtomicU32,
     unblocked_at: Option<Instant>,
 }
 
-impl Drop for Extension<'_> {
+impl Drop for ExtendTimeoutOnDrop<'_> {
     fn drop(&mut self) {
         let busy_ms = self.unblocked_at.map_or(0, |at| u32::try_from(at.elapsed().as_millis()).unwrap_or(u32::MAX));
         let total = self.total_ms.load(Relaxed).saturating_add(busy_ms).saturating_add(MIN_EXTENSION_MS);
@@ -74,14 +72,14 @@ impl Drop for Extension<'_> {
 async fn watch<F: Future>(extension_ms: &AtomicU32, probe: impl Fn() -> F, roll_back: impl FnOnce()) {
     loop {
         sleep(PERIOD).await;
-        let limit = PROBE_TIMEOUT + Duration::from_millis(extension_ms.load(Relaxed).into());
+        let limit = PROBE_BLOCKED_AFTER + Duration::from_millis(extension_ms.load(Relaxed).into());
         let mut probing = pin!(probe());
         // An error is a response too.
         if timeout(limit, &mut probing).await.is_ok() {
             continue;
         }
         roll_back();
-        let mut extension = Extension { total_ms: extension_ms, unblocked_at: None };
+        let mut extension = ExtendTimeoutOnDrop { total_ms: extension_ms, unblocked_at: None };
         probing.await;
         extension.unblocked_at = Some(Instant::now());
         return pending().await;

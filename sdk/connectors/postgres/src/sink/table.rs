@@ -105,7 +105,6 @@ impl Table {
         matches!(self.mode, Mode::Upsert | Mode::Delete)
     }
 
-    /// The index of each key column in a row.
     pub(super) fn key_indexes(&self) -> Vec<usize> {
         self.key.iter().filter_map(|key| self.columns.iter().position(|column| column == key)).collect()
     }

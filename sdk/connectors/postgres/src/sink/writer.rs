@@ -14,15 +14,15 @@ use super::{
     catalog::Fingerprint,
     config::{PostgresStep, Settings},
     connect::{Connected, WRITER, connect},
+    connections::Connections,
     control,
-    copy::Line,
+    copy::Connection,
     direct,
     encode::{Encoder, Mapping},
     fault::Fault,
     handle::{Method, PostgresHandle, Staging},
     identity::FilledTables,
     keyed::remembering,
-    lines::Lines,
     new_columns::NewFields,
     pool::Pool,
     targets::Targets,
@@ -40,11 +40,10 @@ pub struct PostgresWriter<R> {
     targets: Arc<Targets>,
     /// The tables that have rows. Each commit records their OIDs, so that a replaced table is noticed.
     filled: FilledTables,
-    lines: Lines,
+    conns: Connections,
     /// Holds the row count after `pre_commit`. While a call has taken it out, the transaction counts as failed.
     current: Current<Open, u64>,
-    /// Cleared once the server has rejected the statements of a small checkpoint.
-    writes_small: bool,
+    tries_small_path: bool,
     /// What the last small checkpoint has checked, which the next one can skip if nothing has changed.
     checked: Option<Checked>,
     staged_bytes: u64,
@@ -70,18 +69,18 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
     /// unreachable.
     async fn begin(&mut self, txn: &TxnContext) -> Result<PostgresHandle, SinkError> {
         self.current.clear();
-        self.lines.clear();
+        self.conns.clear();
         self.encoder.take_new_fields();
         self.deadline = None;
         if self.settings.job.is_none() {
-            self.learn_job(txn).await.map_err(|error| self.lines.not_begun(txn, error))?;
+            self.learn_job(txn).await.map_err(|error| self.conns.not_begun(txn, error))?;
         }
         self.settings.step(PostgresStep::Begin);
         // The method is a placeholder until the database transaction begins.
         let mut handle = PostgresHandle::new(self.settings.sink.as_str(), Method::Direct { origin: String::new() });
         let mut open = None;
         if txn.record.is_none() {
-            open = Some(self.start(txn, &mut handle).await.map_err(|error| self.lines.not_begun(txn, error))?);
+            open = Some(self.start(txn, &mut handle).await.map_err(|error| self.conns.not_begun(txn, error))?);
         }
         self.current.begin(txn, open);
         Ok(handle)
@@ -107,7 +106,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
                 let prepared = open.pre_commit(txn).await;
                 self.store_stage(Stage::Prepared(open.rows), prepared)?;
                 self.settings.step(PostgresStep::Prepared);
-                self.lines.prepared(open.line, txn);
+                self.conns.prepared(open.conn, txn);
                 self.targets = open.targets;
                 self.filled = open.filled;
                 self.is_full = false;
@@ -119,7 +118,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
 
     async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {
         match self.current.take(txn)? {
-            Stage::Prepared(_) => self.lines.decide(txn).await,
+            Stage::Prepared(_) => self.conns.decide(txn).await,
             Stage::Open(_) => Err(direct::not_marked(txn)),
         }
     }
@@ -163,7 +162,7 @@ impl<R: Send + 'static> WriterRecordHooks for PostgresWriter<R> {
     ) -> Result<(), SinkError> {
         let open = self.current.take_open(txn)?;
         // A small checkpoint skips `pre_commit`'s check for other writers' deletes, which `awaited` tables need.
-        let is_small = txn.is_single_batch && self.writes_small && self.targets.awaited().is_empty();
+        let is_small = txn.is_single_batch && self.tries_small_path && self.targets.awaited().is_empty();
         if open.is_none() && is_small && self.write_small(txn, handle, records).await? {
             return Ok(());
         }
@@ -264,12 +263,12 @@ impl<R: Send + 'static> PostgresWriter<R> {
         let names: Vec<_> = targets.tables.iter().map(|target| target.table.clone()).collect();
         let filled = FilledTables::among(&connected.session, &names).await?;
         Ok(Self {
-            lines: Lines::new(settings.clone(), pool, connected),
+            conns: Connections::new(settings.clone(), pool, connected),
             settings,
             targets,
             filled,
             current: Current::default(),
-            writes_small: true,
+            tries_small_path: true,
             checked: None,
             staged_bytes: 0,
             is_full: false,
@@ -289,46 +288,46 @@ impl<R: Send + 'static> PostgresWriter<R> {
 
     /// Plans the targets again, now that the client shows whether it remembers deletes.
     async fn learn_job(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
-        let line = self.lines.take(txn).await?;
-        let settings = remembering::choose(line.session(), &self.settings, &txn.client).await?;
+        let conn = self.conns.take(txn).await?;
+        let settings = remembering::choose(conn.session(), &self.settings, &txn.client).await?;
         if settings.tables.iter().any(|table| table.version.is_some()) {
             (self.encoder, self.targets) =
-                Encoder::open(line.session(), &settings, self.encoder.mapping.clone()).await?;
+                Encoder::open(conn.session(), &settings, self.encoder.mapping.clone()).await?;
         }
         self.settings = settings;
-        self.lines.release(line);
+        self.conns.release(conn);
         Ok(())
     }
 
     /// Begins the database transaction, after reading the tables again if they have changed.
     async fn start(&mut self, txn: &TxnContext, handle: &mut PostgresHandle) -> Result<Box<Transaction>, SinkError> {
-        let line = self.lines.take(txn).await?;
-        let misses_deletes = self.targets.misses_deletes(line.session(), &self.settings).await;
+        let conn = self.conns.take(txn).await?;
+        let misses_deletes = self.targets.misses_deletes(conn.session(), &self.settings).await;
         let mut is_outdated = misses_deletes.map_err(Failure::into_determinate)?;
         // With a commit record, this also renews the fingerprint after a small checkpoint has declined a changed table.
         if self.settings.depends_on_types() || self.settings.maps_by_name() || txn.record.is_some() {
-            let fingerprint = Fingerprint::read(line.session(), &self.settings).await;
+            let fingerprint = Fingerprint::read(conn.session(), &self.settings).await;
             is_outdated |= fingerprint.map_err(Failure::into_determinate)? != self.targets.fingerprint;
         }
         if is_outdated {
             (self.encoder, self.targets) =
-                Encoder::open(line.session(), &self.settings, self.encoder.mapping.clone()).await?;
-            self.writes_small = true;
+                Encoder::open(conn.session(), &self.settings, self.encoder.mapping.clone()).await?;
+            self.tries_small_path = true;
         }
         // Keyed rows, and rows that are checked against earlier ones, must see the previous commit.
         if self.settings.is_keyed()
             || (txn.commit_order == CommitOrder::Sequential && self.capabilities().reads_earlier_commits)
         {
-            self.lines.await_commit(&line, txn).await?;
+            self.conns.await_commit(&conn, txn).await?;
         }
-        let mut open = self.transaction(line, txn);
+        let mut open = self.transaction(conn, txn);
         handle.method = open.begin(txn).await?;
         self.deadline = open.deadline;
         Ok(open)
     }
 
-    fn transaction(&self, line: Line, txn: &TxnContext) -> Box<Transaction> {
-        Box::new(Transaction::new(line, txn, self.settings.clone(), self.targets.clone(), self.filled.clone()))
+    fn transaction(&self, conn: Connection, txn: &TxnContext) -> Box<Transaction> {
+        Box::new(Transaction::new(conn, txn, self.settings.clone(), self.targets.clone(), self.filled.clone()))
     }
 
     /// Returns the open database transaction, and first begins it if `begin` has deferred that.
@@ -346,7 +345,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
 
     /// Reports that the database transaction could not begin. The next call tries again.
     fn still_deferred<T>(&mut self, txn: &TxnContext, error: SinkError) -> Result<T, SinkError> {
-        let error = self.lines.not_begun(txn, error);
+        let error = self.conns.not_begun(txn, error);
         self.current.put(Ok(Stage::Open(None)))?;
         Err(error)
     }
@@ -358,8 +357,8 @@ impl<R: Send + 'static> PostgresWriter<R> {
         handle: &mut PostgresHandle,
         records: &mut [R],
     ) -> Result<bool, SinkError> {
-        let line = self.lines.take(txn).await.or_else(|error| self.still_deferred(txn, error))?;
-        let mut open = self.transaction(line, txn);
+        let conn = self.conns.take(txn).await.or_else(|error| self.still_deferred(txn, error))?;
+        let mut open = self.transaction(conn, txn);
         match open.write_small(txn, &mut self.encoder, records, self.checked.as_ref()).await {
             Ok(Attempt::Written { method, bytes, checked }) => {
                 self.checked = Some(checked);
@@ -368,9 +367,9 @@ impl<R: Send + 'static> PostgresWriter<R> {
                 self.store_stage(Stage::Open(Some(open)), Ok(true))
             }
             Ok(attempt @ (Attempt::Declined | Attempt::Unsupported)) => {
-                self.writes_small = matches!(attempt, Attempt::Declined);
+                self.tries_small_path = matches!(attempt, Attempt::Declined);
                 self.targets = open.targets;
-                self.lines.release(open.line);
+                self.conns.release(open.conn);
                 Ok(false)
             }
             Ok(Attempt::NotBegun(error)) => self.still_deferred(txn, error),

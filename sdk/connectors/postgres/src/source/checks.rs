@@ -4,7 +4,7 @@
 use tokio_postgres::types::Type;
 
 use super::{
-    error::Trouble,
+    error::ReadError,
     key::{self, FIXED_SETTINGS, Key},
     poll::Scope,
     position::{Evidence, Origin, PostgresPosition},
@@ -14,8 +14,8 @@ use crate::database::literal;
 const DOING: &str = "validate the source position";
 const REMEDY: &str = "read all rows again with `seek --to start`, or resume after that position with `accept`";
 
-fn lost(fact: String, repair: &str) -> Trouble {
-    Trouble::Lost { fact, remedy: format!("{repair}, {REMEDY}") }
+fn lost(fact: String, repair: &str) -> ReadError {
+    ReadError::Lost { fact, remedy: format!("{repair}, {REMEDY}") }
 }
 
 impl Scope<'_> {
@@ -24,7 +24,7 @@ impl Scope<'_> {
         position.after.is_some() && position.origin != Origin::default()
     }
 
-    pub(super) fn check_query(&self, position: &PostgresPosition) -> Result<(), Trouble> {
+    pub(super) fn check_query(&self, position: &PostgresPosition) -> Result<(), ReadError> {
         if self.must_check(position) && !self.query.is_query_of(position) {
             let stored = shown(&position.values());
             let fact = format!("the stored position {stored} belongs to another query or position column");
@@ -35,10 +35,10 @@ impl Scope<'_> {
 
     /// Rejects replaced tables. Returns `true` if the position's row is unchanged, or if the same tables have kept
     /// their older rows. Returns `false` while that is undecidable, because they have no row up to the position.
-    pub(super) async fn check_tables(&self, position: &PostgresPosition, key: &Key) -> Result<bool, Trouble> {
+    pub(super) async fn check_tables(&self, position: &PostgresPosition, key: &Key) -> Result<bool, ReadError> {
         let hashed = position.evidence.as_ref().map_or(self.width, |evidence| evidence.columns.min(self.width));
         let has_row = self.query.has_row(key, hashed, position.row);
-        for row in key::under(self.session, &settings_of(position), DOING, &has_row).await? {
+        for row in key::under(self.session, &settings_when_read(position), DOING, &has_row).await? {
             if row.try_get(0)? {
                 return Ok(true);
             }
@@ -60,7 +60,7 @@ impl Scope<'_> {
     }
 
     /// A computed position, such as `created_at::text || id`, can have other values under other settings.
-    pub(super) async fn check_settings(&self, position: &PostgresPosition) -> Result<(), Trouble> {
+    pub(super) async fn check_settings(&self, position: &PostgresPosition) -> Result<(), ReadError> {
         let stored = position.evidence.as_ref();
         let (zone, style) = stored.map_or(("UTC", "ISO, MDY"), |stored| (&stored.time_zone, &stored.date_style));
         let is_stable = self.columns.iter().all(|column| {
@@ -73,9 +73,9 @@ impl Scope<'_> {
         }
         let start = Key::new();
         let first = self.query.first(&start, "ASC");
-        let before = key::under(self.session, &settings_of(position), DOING, &first).await?;
+        let before = key::under(self.session, &settings_when_read(position), DOING, &first).await?;
         let now = self.rows(DOING, &first).await?;
-        if key::of_first(&before)? == key::of_first(&now)? {
+        if key::of_first_row_or_empty(&before)? == key::of_first_row_or_empty(&now)? {
             return Ok(());
         }
         let names = self.query.names();
@@ -85,7 +85,7 @@ impl Scope<'_> {
     }
 
     /// Finds rows that `position > $1` never returns.
-    pub(super) async fn audit(&self, position: &PostgresPosition, start: &Key, key: &Key) -> Result<(), Trouble> {
+    pub(super) async fn audit(&self, position: &PostgresPosition, start: &Key, key: &Key) -> Result<(), ReadError> {
         let row = self.row(DOING, &self.query.audit(start, key)).await?;
         let has_null: bool = row.try_get(0)?;
         let at_key: i64 = row.try_get(1)?;
@@ -110,16 +110,16 @@ impl Scope<'_> {
         Ok(())
     }
 
-    pub(super) fn null_position(&self) -> Trouble {
-        Trouble::Refused(format!(
+    pub(super) fn null_position(&self) -> ReadError {
+        ReadError::Refused(format!(
             "a row of the source query has NULL in position column {}; give it a new position or exclude it in the \
              query",
             self.query.names()
         ))
     }
 
-    pub(super) fn repeated_position(&self, values: &[String]) -> Trouble {
-        Trouble::Refused(format!(
+    pub(super) fn repeated_position(&self, values: &[String]) -> ReadError {
+        ReadError::Refused(format!(
             "two rows have the position {} in column {}; give one a new position, and add a unique column with then_by",
             shown(values),
             self.query.names()
@@ -151,8 +151,7 @@ impl Scope<'_> {
     }
 }
 
-/// The settings under which the position's row was read.
-fn settings_of(position: &PostgresPosition) -> String {
+fn settings_when_read(position: &PostgresPosition) -> String {
     let Some(Evidence { time_zone, date_style, .. }) = &position.evidence else { return FIXED_SETTINGS.to_owned() };
     format!("SET LOCAL TimeZone = {}; SET LOCAL DateStyle = {}", literal(time_zone), literal(date_style))
 }

@@ -5,7 +5,7 @@ use ratified_runtime::Cause;
 use crate::database::Failure;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Trouble {
+pub(super) enum ReadError {
     #[error("{0}")]
     Database(Failure),
     /// Reading on would give a wrong result.
@@ -16,7 +16,7 @@ pub(super) enum Trouble {
     Lost { fact: String, remedy: String },
 }
 
-impl Trouble {
+impl ReadError {
     pub(super) fn into_cause(self) -> Cause {
         let is_temporary = matches!(&self, Self::Database(failure) if failure.certainty().is_some());
         match self {
@@ -27,13 +27,13 @@ impl Trouble {
     }
 }
 
-impl From<Failure> for Trouble {
+impl From<Failure> for ReadError {
     fn from(failure: Failure) -> Self {
         Self::Database(failure)
     }
 }
 
-impl From<tokio_postgres::Error> for Trouble {
+impl From<tokio_postgres::Error> for ReadError {
     fn from(error: tokio_postgres::Error) -> Self {
         Failure::permanent("decode the server's response", Cause::new(error).to_string()).into()
     }

@@ -10,7 +10,7 @@ use tokio_postgres::{
 };
 
 use super::{
-    error::Trouble,
+    error::ReadError,
     query::{Query, Sql},
 };
 use crate::database::{Failure, Session, literal, qualified};
@@ -63,16 +63,16 @@ pub(super) struct Column {
 }
 
 impl Column {
-    pub(super) fn find(row: &Row, name: &str) -> Result<Self, Trouble> {
+    pub(super) fn find(row: &Row, name: &str) -> Result<Self, ReadError> {
         let Some((index, column)) = row.columns().iter().enumerate().find(|(_, column)| column.name() == name) else {
             let names: Vec<_> = row.columns().iter().map(|column| column.name()).collect();
-            return Err(Trouble::Refused(format!(
+            return Err(ReadError::Refused(format!(
                 "the source query has no column {name:?}; select it, or use one of {names:?} as the position"
             )));
         };
         let kind = column.type_().clone();
         if *kind.kind() == Kind::Pseudo {
-            return Err(Trouble::Refused(format!(
+            return Err(ReadError::Refused(format!(
                 "position column {name:?} has type {kind}, which cannot be stored; use another column, or then_by for \
                  several"
             )));
@@ -86,8 +86,7 @@ fn cast(kind: &Type) -> String {
     qualified(Some(kind.schema()), kind.name())
 }
 
-/// All columns of the first row. The key is empty if there is none.
-pub(super) fn of_first(rows: &[Row]) -> Result<Key, tokio_postgres::Error> {
+pub(super) fn of_first_row_or_empty(rows: &[Row]) -> Result<Key, tokio_postgres::Error> {
     let Some(row) = rows.first() else { return Ok(Key::new()) };
     (0..row.len()).map(|index| row.try_get(index)).collect()
 }
@@ -105,16 +104,16 @@ pub(super) async fn under(session: &Session, settings: &str, doing: &str, sql: &
 }
 
 /// Converts stored text to a key.
-pub(super) async fn parse(session: &Session, columns: &[Column], texts: &[String]) -> Result<Key, Trouble> {
+pub(super) async fn parse(session: &Session, columns: &[Column], texts: &[String]) -> Result<Key, ReadError> {
     let values =
         texts.iter().zip(columns).map(|(text, column)| format!("{}::text::{}", literal(text), cast(&column.kind)));
     let sql = Sql { text: format!("SELECT {}", values.collect::<Vec<_>>().join(", ")), values: Vec::new() };
     let rows = under(session, FIXED_SETTINGS, "convert the stored position to the column's type", &sql).await?;
-    Ok(of_first(&rows)?)
+    Ok(of_first_row_or_empty(&rows)?)
 }
 
 /// Converts a key to text, and checks that the text converts back to the same key.
-pub(super) async fn format(session: &Session, query: &Query, key: &Key) -> Result<Vec<String>, Trouble> {
+pub(super) async fn format(session: &Session, query: &Query, key: &Key) -> Result<Vec<String>, ReadError> {
     let mut sql = Sql::default();
     let rows = key.iter().map(|value| format!("({0}::text, {0}::text::{1} = {0})", sql.bind(value), cast(&value.kind)));
     sql.text = format!("VALUES {}", rows.collect::<Vec<_>>().join(", "));
@@ -123,7 +122,7 @@ pub(super) async fn format(session: &Session, query: &Query, key: &Key) -> Resul
     for (row, column) in rows.iter().zip(&query.columns) {
         let text: String = row.try_get(0)?;
         if row.try_get::<_, Option<bool>>(1)? != Some(true) {
-            return Err(Trouble::Refused(format!(
+            return Err(ReadError::Refused(format!(
                 "position {text:?} in column {column:?} changes when it is stored as text; use a column of another type"
             )));
         }

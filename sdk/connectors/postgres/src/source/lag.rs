@@ -8,7 +8,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{
     PostgresPosition,
-    error::Trouble,
+    error::ReadError,
     key::{self, Key},
     poll::Connection,
     query::Query,
@@ -37,7 +37,7 @@ impl RowLag {
         Self { database, query, state: Mutex::default() }
     }
 
-    async fn measure(&self, state: &mut State, committed: &[String]) -> Result<SourceProgress, Trouble> {
+    async fn measure(&self, state: &mut State, committed: &[String]) -> Result<SourceProgress, ReadError> {
         let mut connection = match state.connection.take() {
             Some(connection) => connection,
             None => Connection::open(&self.database).await?,
@@ -65,6 +65,6 @@ impl LagProbe<PostgresPosition> for RowLag {
             return Ok(lag);
         }
         let committed = committed.map(PostgresPosition::values).unwrap_or_default();
-        self.measure(&mut state, &committed).await.map_err(Trouble::into_cause)
+        self.measure(&mut state, &committed).await.map_err(ReadError::into_cause)
     }
 }

@@ -25,7 +25,7 @@ use tokio_postgres::Row;
 
 pub use self::position::PostgresPosition;
 use self::{
-    error::Trouble,
+    error::ReadError,
     lag::RowLag,
     poll::{Connection, Polled},
     query::Query,
@@ -191,10 +191,10 @@ impl<R> PostgresSource<R> {
     }
 
     /// Reads up to `limit` rows; zero only validates the position. A failure on a reused connection is retried once.
-    async fn poll(&mut self, limit: usize) -> Result<Polled, Trouble> {
+    async fn poll(&mut self, limit: usize) -> Result<Polled, ReadError> {
         let was_open = self.connection.is_some();
         match self.poll_once(limit).await {
-            Err(Trouble::Database(failure)) if was_open => {
+            Err(ReadError::Database(failure)) if was_open => {
                 tracing::warn!(failure = %escaped(&failure), "PostgreSQL source is reconnecting");
                 self.poll_once(limit).await
             }
@@ -206,12 +206,12 @@ impl<R> PostgresSource<R> {
         &self,
         request: &Relocate,
         committed: &PostgresPosition,
-    ) -> Result<Option<Relocation<PostgresPosition>>, Trouble> {
+    ) -> Result<Option<Relocation<PostgresPosition>>, ReadError> {
         let mut connection = Connection::open(&self.database).await?;
         let mut loss = None;
         if *request == Relocate::PastLoss {
             let polled = connection.poll(&self.query, self.options, committed.clone(), 0).await;
-            let Err(Trouble::Lost { fact, .. }) = polled else { return polled.map(|_| None) };
+            let Err(ReadError::Lost { fact, .. }) = polled else { return polled.map(|_| None) };
             loss = Some(fact);
             // The failed poll has left its transaction open.
             connection = Connection::open(&self.database).await?;
@@ -220,7 +220,7 @@ impl<R> PostgresSource<R> {
         let moved = match loss {
             Some(fact) => {
                 let effect = format!("reads no row at or before the stored position, although {fact}");
-                Some(Relocation::forward(scope.take_over(committed).await?, effect))
+                Some(Relocation::forward(scope.rebind_to_query(committed).await?, effect))
             }
             None => scope.relocate(request, committed).await?,
         };
@@ -228,7 +228,7 @@ impl<R> PostgresSource<R> {
         Ok(moved)
     }
 
-    async fn poll_once(&mut self, limit: usize) -> Result<Polled, Trouble> {
+    async fn poll_once(&mut self, limit: usize) -> Result<Polled, ReadError> {
         // An error or a cancellation drops the connection, and the open transaction with it.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
@@ -247,7 +247,7 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
 
     async fn seek(&mut self, position: Option<&PostgresPosition>) -> Result<(), Cause> {
         self.position = position.cloned().unwrap_or_default();
-        self.position = self.poll(0).await.map_err(Trouble::into_cause)?.position;
+        self.position = self.poll(0).await.map_err(ReadError::into_cause)?.position;
         Ok(())
     }
 
@@ -258,13 +258,13 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<R>, Cause> {
-        let polled = self.poll(max_records.max(1)).await.map_err(Trouble::into_cause)?;
+        let polled = self.poll(max_records.max(1)).await.map_err(ReadError::into_cause)?;
         let records: Result<Vec<R>, Cause> = polled.rows.iter().map(|row| (self.decode)(row)).collect();
         // The connection's watermark has already passed these rows.
         let records = records.inspect_err(|_| self.connection = None)?;
         self.position = polled.position;
         if records.is_empty() {
-            return Ok(if self.options.follows || polled.is_waiting { Read::Idle } else { Read::End });
+            return Ok(if self.options.follows || polled.may_have_more_rows { Read::Idle } else { Read::End });
         }
         Ok(Read::Records(records))
     }
@@ -281,7 +281,7 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
         if *request == Relocate::PastFailure {
             return Ok(None);
         }
-        self.plan_move(request, &committed.cloned().unwrap_or_default()).await.map_err(Trouble::into_cause)
+        self.plan_move(request, &committed.cloned().unwrap_or_default()).await.map_err(ReadError::into_cause)
     }
 
     async fn parse_letter(&mut self, _: &DeadLetter) -> Result<R, Cause> {

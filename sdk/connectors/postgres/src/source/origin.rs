@@ -3,7 +3,7 @@
 use serde_json::Value;
 use tokio_postgres::types::Type;
 
-use super::{error::Trouble, position::digest, query::Query};
+use super::{error::ReadError, position::digest, query::Query};
 use crate::database::Session;
 
 const DOING: &str = "inspect the tables of the source query";
@@ -46,10 +46,10 @@ pub(super) struct Tables {
 
 impl Tables {
     /// Planning locks the tables, so the result holds until the transaction ends.
-    pub(super) async fn of(session: &Session, query: &Query) -> Result<Self, Trouble> {
+    pub(super) async fn of(session: &Session, query: &Query) -> Result<Self, ReadError> {
         let json = session.first_value(DOING, &query.explain()).await?.unwrap_or_default();
         let mut plan = Plan::default();
-        plan.visit(&serde_json::from_str(&json).map_err(|error| Trouble::Refused(format!("{DOING}: {error}")))?);
+        plan.visit(&serde_json::from_str(&json).map_err(|error| ReadError::Refused(format!("{DOING}: {error}")))?);
         let row = session
             .query_typed_one(DOING, CATALOG, &[(&plan.schemas, Type::NAME_ARRAY), (&plan.names, Type::NAME_ARRAY)])
             .await?;
@@ -72,14 +72,14 @@ impl Tables {
         &self,
         session: &Session,
         includes_future: bool,
-    ) -> Result<Vec<(String, Option<i32>)>, Trouble> {
+    ) -> Result<Vec<(String, Option<i32>)>, ReadError> {
         let query = if includes_future { format!("{WRITERS} UNION {OTHER_TRANSACTIONS}") } else { WRITERS.to_owned() };
         let rows = session.query_typed("list the source's writers", &query, &[(&self.oids, Type::OID_ARRAY)]).await?;
         rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
     }
 
     /// Whether no table was truncated and refilled since `horizon`. VACUUM FULL and CLUSTER preserve each row's `xmin`.
-    pub(super) async fn kept_rows_since(&self, session: &Session, horizon: i64) -> Result<bool, Trouble> {
+    pub(super) async fn kept_rows_since(&self, session: &Session, horizon: i64) -> Result<bool, ReadError> {
         // The age of a very old frozen row can wrap around.
         let is_old = format!("age(xmin) > age('{horizon}'::xid) OR age(xmin) < -1000000");
         let rewritten = format!(

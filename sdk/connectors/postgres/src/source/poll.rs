@@ -9,11 +9,11 @@ use tokio_postgres::{Row, types::Type};
 
 use super::{
     PostgresPosition,
-    error::Trouble,
+    error::ReadError,
     key::{self, Column, Key, Value},
     origin::Tables,
     query::{Query, Sql},
-    watermark::{Bound, Options, Watermark},
+    watermark::{Options, ReadLimit, Watermark},
 };
 use crate::database::{Database, Failure, Session, detect_dead_client, identifier, literal};
 
@@ -45,8 +45,7 @@ struct State {
 pub(super) struct Polled {
     pub(super) rows: Vec<Row>,
     pub(super) position: PostgresPosition,
-    /// More rows may be held back.
-    pub(super) is_waiting: bool,
+    pub(super) may_have_more_rows: bool,
 }
 
 /// Facts that hold for one transaction.
@@ -82,7 +81,7 @@ impl Connection {
         options: Options,
         mut position: PostgresPosition,
         limit: usize,
-    ) -> Result<Polled, Trouble> {
+    ) -> Result<Polled, ReadError> {
         let columns = self.begin(query).await?;
         let tables = Tables::of(&self.session, query).await?;
         let scope = Scope { session: &self.session, query, options, tables, columns, width: self.types.len() };
@@ -92,18 +91,18 @@ impl Connection {
             state.watermark.is_drained = false;
         }
         let after = state.validate(&scope, &mut position).await?;
-        let bound = if limit == 0 { Bound::NoRows } else { state.watermark.bound(&scope, &after).await? };
+        let bound = if limit == 0 { ReadLimit::NoRows } else { state.watermark.bound(&scope, &after).await? };
         let mut rows = match &bound {
-            Bound::Unlimited => scope.batch(&after, &Key::new(), limit).await?,
-            Bound::Until(until) => scope.batch(&after, until, limit).await?,
-            Bound::Waiting | Bound::NoRows => Vec::new(),
+            ReadLimit::Unlimited => scope.batch(&after, &Key::new(), limit).await?,
+            ReadLimit::Until(until) => scope.batch(&after, until, limit).await?,
+            ReadLimit::Waiting | ReadLimit::NoRows => Vec::new(),
         };
         let has_backlog = rows.len() > limit || (limit == 0 && state.has_backlog);
         if !(state.has_backlog && has_backlog) {
             scope.audit(&position, &state.key(&scope, &position.window.start.values).await?, &after).await?;
         }
         state.has_backlog = has_backlog;
-        if matches!(bound, Bound::Until(_)) {
+        if matches!(bound, ReadLimit::Until(_)) {
             state.watermark.is_drained = !has_backlog;
         }
         rows.truncate(limit);
@@ -115,11 +114,11 @@ impl Connection {
             scope.adopt(&mut position, true);
         }
         scope.end().await?;
-        Ok(Polled { rows, position, is_waiting: matches!(bound, Bound::Waiting | Bound::Until(_)) })
+        Ok(Polled { rows, position, may_have_more_rows: matches!(bound, ReadLimit::Waiting | ReadLimit::Until(_)) })
     }
 
     /// Starts a transaction that reads no records. The caller must [end](Scope::end) it.
-    pub(super) async fn inspect<'a>(&'a mut self, query: &'a Query, options: Options) -> Result<Scope<'a>, Trouble> {
+    pub(super) async fn inspect<'a>(&'a mut self, query: &'a Query, options: Options) -> Result<Scope<'a>, ReadError> {
         let columns = self.begin(query).await?;
         let tables = Tables::of(&self.session, query).await?;
         Ok(Scope { session: &self.session, query, options, tables, columns, width: self.types.len() })
@@ -127,7 +126,7 @@ impl Connection {
 
     /// Starts the transaction and finds the position columns. This also loads unknown types into the driver, which
     /// cannot look them up while a large result is arriving.
-    async fn begin(&mut self, query: &Query) -> Result<Vec<Column>, Trouble> {
+    async fn begin(&mut self, query: &Query) -> Result<Vec<Column>, ReadError> {
         let session = &self.session;
         let describe = query.describe();
         let (begun, row) = join(session.run(DOING, &self.begin), session.query_typed_one(DOING, &describe, &[])).await;
@@ -159,7 +158,7 @@ impl Connection {
 
 impl State {
     /// Checks that the position belongs to this query and these tables, and returns its key.
-    async fn validate(&mut self, scope: &Scope<'_>, position: &mut PostgresPosition) -> Result<Key, Trouble> {
+    async fn validate(&mut self, scope: &Scope<'_>, position: &mut PostgresPosition) -> Result<Key, ReadError> {
         scope.check_query(position)?;
         scope.check_settings(position).await?;
         let key = self.key(scope, &position.values()).await?;
@@ -180,7 +179,7 @@ impl State {
         Ok(key)
     }
 
-    async fn key(&mut self, scope: &Scope<'_>, values: &[String]) -> Result<Key, Trouble> {
+    async fn key(&mut self, scope: &Scope<'_>, values: &[String]) -> Result<Key, ReadError> {
         if self.keys.len() > MAX_CACHED_KEYS {
             self.keys.retain(|cached, _| cached == values);
         }
@@ -207,7 +206,7 @@ impl Scope<'_> {
     }
 
     /// Fetches one row more than `limit`, to see whether it repeats the last position.
-    async fn batch(&self, after: &Key, until: &Key, limit: usize) -> Result<Vec<Row>, Trouble> {
+    async fn batch(&self, after: &Key, until: &Key, limit: usize) -> Result<Vec<Row>, ReadError> {
         let rows = self.rows(DOING, &self.query.batch(after, until, limit.saturating_add(1))).await?;
         for row in &rows {
             let key = self.key_of(row)?;
@@ -218,7 +217,7 @@ impl Scope<'_> {
         Ok(rows)
     }
 
-    fn key_of(&self, row: &Row) -> Result<Key, Trouble> {
+    fn key_of(&self, row: &Row) -> Result<Key, ReadError> {
         let value =
             |column: &Column| row.try_get::<_, Option<Value>>(column.index)?.ok_or_else(|| self.null_position());
         self.columns.iter().map(value).collect()

@@ -188,8 +188,7 @@ impl Query {
         sql.with(format!("SELECT pg_catalog.hashtextextended({ROWS}::text, 0) FROM {from} WHERE {at} LIMIT 1"))
     }
 
-    /// The last position whose first column is before this time.
-    pub(super) fn last_before<'a>(&self, time: &'a SystemTime) -> Sql<'a> {
+    pub(super) fn last_position_before<'a>(&self, time: &'a SystemTime) -> Sql<'a> {
         let is_before = format!("{} < $1", self.leading_names(1));
         Sql { text: self.first_where(&is_before, "DESC"), values: vec![(time, Type::TIMESTAMPTZ)] }
     }

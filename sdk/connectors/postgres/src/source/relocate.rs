@@ -7,7 +7,7 @@ use tokio_postgres::types::Type;
 
 use super::{
     PostgresPosition,
-    error::Trouble,
+    error::ReadError,
     key::{self, Key},
     poll::Scope,
     query::{MAX_COUNTED, Sql},
@@ -18,7 +18,7 @@ const DOING: &str = "find the new position";
 type Moved = Option<Relocation<PostgresPosition>>;
 
 impl Scope<'_> {
-    pub(super) async fn relocate(&self, request: &Relocate, committed: &PostgresPosition) -> Result<Moved, Trouble> {
+    pub(super) async fn relocate(&self, request: &Relocate, committed: &PostgresPosition) -> Result<Moved, ReadError> {
         let values = committed.values();
         let start = Key::new();
         let target = match request {
@@ -26,7 +26,7 @@ impl Scope<'_> {
             Relocate::End => self.key_from(&self.query.first(&start, "DESC")).await?,
             Relocate::Time(time) => self.key_before(time).await?,
             Relocate::At(text) => self.key_at(text).await?,
-            _ => return Err(Trouble::Refused(format!("a PostgreSQL query does not support the move {request:?}"))),
+            _ => return Err(ReadError::Refused(format!("a PostgreSQL query does not support the move {request:?}"))),
         };
         let position = self.position_at(&target).await?;
         if target.is_empty() && values.is_empty() {
@@ -47,12 +47,11 @@ impl Scope<'_> {
         }))
     }
 
-    /// The committed position, tied to the present query and tables.
-    pub(super) async fn take_over(&self, committed: &PostgresPosition) -> Result<PostgresPosition, Trouble> {
+    pub(super) async fn rebind_to_query(&self, committed: &PostgresPosition) -> Result<PostgresPosition, ReadError> {
         self.position_at(&key::parse(self.session, &self.columns, &committed.values()).await?).await
     }
 
-    pub(super) async fn count(&self, after: &Key, until: &Key) -> Result<u64, Trouble> {
+    pub(super) async fn count(&self, after: &Key, until: &Key) -> Result<u64, ReadError> {
         Ok(self.row("count rows", &self.query.count(after, until)).await?.try_get::<_, i64>(0)?.unsigned_abs())
     }
 
@@ -60,7 +59,7 @@ impl Scope<'_> {
         self.columns.first().is_some_and(|first| [Type::TIMESTAMP, Type::TIMESTAMPTZ, Type::DATE].contains(&first.kind))
     }
 
-    async fn position_at(&self, key: &Key) -> Result<PostgresPosition, Trouble> {
+    async fn position_at(&self, key: &Key) -> Result<PostgresPosition, ReadError> {
         let mut position = PostgresPosition::default();
         if key.is_empty() {
             return Ok(position);
@@ -72,27 +71,27 @@ impl Scope<'_> {
         Ok(position)
     }
 
-    async fn key_from(&self, sql: &Sql<'_>) -> Result<Key, Trouble> {
-        Ok(key::of_first(&self.rows(DOING, sql).await?)?)
+    async fn key_from(&self, sql: &Sql<'_>) -> Result<Key, ReadError> {
+        Ok(key::of_first_row_or_empty(&self.rows(DOING, sql).await?)?)
     }
 
-    async fn key_before(&self, time: &SystemTime) -> Result<Key, Trouble> {
+    async fn key_before(&self, time: &SystemTime) -> Result<Key, ReadError> {
         if !self.has_time_position() {
-            return Err(Trouble::Refused(format!(
+            return Err(ReadError::Refused(format!(
                 "cannot seek to a time, because position column {} is not a timestamp or date; give a value of it \
                  instead",
                 self.query.names()
             )));
         }
-        self.key_from(&self.query.last_before(time)).await
+        self.key_from(&self.query.last_position_before(time)).await
     }
 
-    async fn key_at(&self, text: &str) -> Result<Key, Trouble> {
+    async fn key_at(&self, text: &str) -> Result<Key, ReadError> {
         let count = self.columns.len();
         let value = |text: &str| if count == 1 { text } else { text.trim() }.to_owned();
         let values: Vec<_> = text.splitn(count, ',').map(value).collect();
         if values.len() < count {
-            return Err(Trouble::Refused(format!(
+            return Err(ReadError::Refused(format!(
                 "position {text:?} needs a value for each of {}, separated by commas",
                 self.query.names()
             )));

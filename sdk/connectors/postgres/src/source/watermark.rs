@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio_postgres::types::Type;
 
 use super::{
-    error::Trouble,
+    error::ReadError,
     key::{self, Key},
     poll::Scope,
 };
@@ -34,8 +34,7 @@ struct Candidate {
     writers: Option<Vec<String>>,
 }
 
-/// How far the source may read.
-pub(super) enum Bound {
+pub(super) enum ReadLimit {
     Unlimited,
     Until(Key),
     Waiting,
@@ -43,35 +42,35 @@ pub(super) enum Bound {
 }
 
 impl Watermark {
-    pub(super) async fn bound(&mut self, scope: &Scope<'_>, after: &Key) -> Result<Bound, Trouble> {
+    pub(super) async fn bound(&mut self, scope: &Scope<'_>, after: &Key) -> Result<ReadLimit, ReadError> {
         let (waits, lateness) = policy(scope)?;
         if !waits && lateness.is_zero() {
-            return Ok(Bound::Unlimited);
+            return Ok(ReadLimit::Unlimited);
         }
         match &self.complete {
-            Some(complete) if !self.is_drained => return Ok(Bound::Until(complete.clone())),
-            Some(_) if !scope.options.follows => return Ok(Bound::NoRows),
+            Some(complete) if !self.is_drained => return Ok(ReadLimit::Until(complete.clone())),
+            Some(_) if !scope.options.follows => return Ok(ReadLimit::NoRows),
             _ => {}
         }
         if self.candidate.is_none() {
             let rows = scope.rows("find the newest position", &scope.query.first(after, "DESC")).await?;
-            let key = key::of_first(&rows)?;
+            let key = key::of_first_row_or_empty(&rows)?;
             if !key.is_empty() {
                 self.candidate = Some(Candidate { key, seen: Instant::now(), next_warning: WARN_EVERY, writers: None });
             }
         }
-        let Some(candidate) = &mut self.candidate else { return Ok(Bound::NoRows) };
+        let Some(candidate) = &mut self.candidate else { return Ok(ReadLimit::NoRows) };
         if candidate.seen.elapsed() < lateness {
-            return Ok(Bound::Waiting);
+            return Ok(ReadLimit::Waiting);
         }
         // A configured lateness states how long a transaction can take to write. A standby has only readers.
         let waits_for_all = is_timestamp(scope) && scope.options.lateness.is_none() && !scope.tables.is_standby;
         if waits && candidate.is_blocked_by(scope.tables.writers(scope.session, waits_for_all).await?) {
-            return Ok(Bound::Waiting);
+            return Ok(ReadLimit::Waiting);
         }
         let key = candidate.key.clone();
         *self = Self { complete: Some(key.clone()), is_drained: false, candidate: None };
-        Ok(Bound::Until(key))
+        Ok(ReadLimit::Until(key))
     }
 }
 
@@ -96,11 +95,11 @@ impl Candidate {
 }
 
 /// Whether to wait for writers, and the allowed lateness.
-fn policy(scope: &Scope<'_>) -> Result<(bool, Duration), Trouble> {
+fn policy(scope: &Scope<'_>) -> Result<(bool, Duration), ReadError> {
     let Scope { options, tables, .. } = scope;
     if tables.is_standby && options.waits_for_writers == Some(true) {
         let remedy = "connect to the primary, or use allowed_lateness instead";
-        return Err(Trouble::Refused(format!("wait_for_writers cannot see writers from a standby; {remedy}")));
+        return Err(ReadError::Refused(format!("wait_for_writers cannot see writers from a standby; {remedy}")));
     }
     let waits = options.waits_for_writers.unwrap_or(true);
     let needs_delay = waits && (is_timestamp(scope) || tables.filters_by_clock || tables.is_standby);

@@ -16,14 +16,14 @@ use tokio::{
 };
 
 use super::{Connection, Reader, Socket};
-use crate::cdc::{Lsn, monitor::Signals, task::Task};
+use crate::cdc::{Lsn, monitor::ServerSignals, task::Task};
 
 const PERIOD: Duration = Duration::from_secs(1);
 
 struct Sender {
     socket: WriteHalf<Box<dyn Socket>>,
     confirmed: Lsn,
-    signals: Arc<Signals>,
+    signals: Arc<ServerSignals>,
 }
 
 impl Sender {
@@ -50,7 +50,7 @@ pub(in crate::cdc) struct Feedback {
 impl Feedback {
     /// Takes a connection that has started replication. Closes it when the server shuts down, since a server does not
     /// finish its shutdown while a client has unconfirmed WAL.
-    pub(in crate::cdc) fn start(connection: Connection, signals: Arc<Signals>) -> (Reader, Self) {
+    pub(in crate::cdc) fn start(connection: Connection, signals: Arc<ServerSignals>) -> (Reader, Self) {
         connection.is_replicating.store(true, Ordering::Relaxed);
         let period = PERIOD.min(connection.timeout / 8);
         let sender = Sender { socket: connection.writer, confirmed: Lsn::default(), signals: signals.clone() };

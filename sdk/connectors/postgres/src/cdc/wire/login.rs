@@ -14,7 +14,7 @@ use tokio_postgres::{Config, config::ChannelBinding};
 use x509_cert::{Certificate, der::Decode as _};
 
 use super::{Connection, malformed};
-use crate::cdc::APPLICATION;
+use crate::cdc::APPLICATION_NAME;
 
 const OK: u32 = 0;
 const CLEARTEXT: u32 = 3;
@@ -33,7 +33,7 @@ impl Connection {
             ("database", config.get_dbname().unwrap_or(user)),
             ("replication", "database"),
             ("client_encoding", "UTF8"),
-            ("application_name", APPLICATION),
+            ("application_name", APPLICATION_NAME),
         ];
         let parameters = parameters.into_iter().chain(config.get_options().map(|options| ("options", options)));
         self.send(|out| frontend::startup_message(parameters, out)).await?;

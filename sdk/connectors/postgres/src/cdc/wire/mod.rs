@@ -35,14 +35,12 @@ use tokio_postgres::error::SqlState;
 pub(super) use self::feedback::Feedback;
 use crate::{
     Database,
-    database::{WARN_AFTER, is_working, of_response, warn_of_silence},
+    database::{WARN_AFTER_SILENCE, is_working, of_response, warn_of_silence},
 };
 
 const READ_BYTES: usize = 256 * 1024;
-/// The longest wait for data before a read returns to the job.
-const POLL: Duration = Duration::from_millis(50);
-/// A tag and a length.
-const HEADER_BYTES: usize = 5;
+const MAX_WAIT_FOR_DATA: Duration = Duration::from_millis(50);
+const TAG_AND_LENGTH_BYTES: usize = 5;
 const COPY_BOTH_RESPONSE_TAG: u8 = b'W';
 
 trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -94,8 +92,7 @@ fn disconnected(detail: impl Display) -> Cause {
     Cause::temporary(format!("the replication connection failed: {detail}"))
 }
 
-/// The state of a COPY from the server.
-pub(super) enum Received {
+pub(super) enum CopyOutState {
     Data(Bytes),
     /// No whole message is buffered.
     Pending,
@@ -121,8 +118,8 @@ impl Reader {
             if self.buffer.len() < length {
                 return Ok(None);
             }
-            self.buffer.advance(HEADER_BYTES);
-            let body = self.buffer.split_to(length - HEADER_BYTES).freeze();
+            self.buffer.advance(TAG_AND_LENGTH_BYTES);
+            let body = self.buffer.split_to(length - TAG_AND_LENGTH_BYTES).freeze();
             match header.tag() {
                 backend::ERROR_RESPONSE_TAG => return Err(server_error(&body)),
                 backend::NOTICE_RESPONSE_TAG if field(&body, b'V').as_deref() == Some("WARNING") => {
@@ -135,15 +132,15 @@ impl Reader {
         }
     }
 
-    pub(super) fn next_data(&mut self) -> Result<Received, Cause> {
+    pub(super) fn next_data(&mut self) -> Result<CopyOutState, Cause> {
         while let Some((tag, body)) = self.next()? {
             match tag {
-                backend::COPY_DATA_TAG => return Ok(Received::Data(body)),
-                backend::READY_FOR_QUERY_TAG => return Ok(Received::Done),
+                backend::COPY_DATA_TAG => return Ok(CopyOutState::Data(body)),
+                backend::READY_FOR_QUERY_TAG => return Ok(CopyOutState::Done),
                 _ => {}
             }
         }
-        Ok(Received::Pending)
+        Ok(CopyOutState::Pending)
     }
 
     /// Waits briefly for data, and returns the number of bytes received.
@@ -151,7 +148,7 @@ impl Reader {
         // A backlog is always readable, and the feedback task may share this thread.
         tokio::task::coop::consume_budget().await;
         self.buffer.reserve(READ_BYTES);
-        match timeout(POLL, self.socket.read_buf(&mut self.buffer)).await {
+        match timeout(MAX_WAIT_FOR_DATA, self.socket.read_buf(&mut self.buffer)).await {
             Ok(Ok(0)) => Err(disconnected("the server closed it")),
             Ok(read) => {
                 self.heard_at = Instant::now();
@@ -163,7 +160,7 @@ impl Reader {
                 self.address
             ))),
             Err(_) => {
-                if !self.has_warned && self.heard_at.elapsed() >= WARN_AFTER {
+                if !self.has_warned && self.heard_at.elapsed() >= WARN_AFTER_SILENCE {
                     self.has_warned = true;
                     warn_of_silence(&self.address, "read from the replication connection");
                 }

@@ -47,8 +47,8 @@ impl Coercion {
             Self::Numeric(Some(scale)) => {
                 (decimal_places(text.trim())? > scale.into()).then(|| format!("round it to {scale} decimal places"))
             }
-            Self::Date => has_nonzero_digit(split_clock(text)?.0).then(|| "drop its time".to_owned()),
-            Self::Local => has_nonzero_digit(split_clock(text)?.1).then(|| "ignore its offset".to_owned()),
+            Self::Date => has_nonzero_digit(split_time_and_offset(text)?.0).then(|| "drop its time".to_owned()),
+            Self::Local => has_nonzero_digit(split_time_and_offset(text)?.1).then(|| "ignore its offset".to_owned()),
         }
     }
 }
@@ -66,8 +66,7 @@ fn decimal_places(text: &str) -> Option<i64> {
     place.checked_sub(exponent.parse().ok()?)
 }
 
-/// The time of day in a text, and the numeric offset that follows it.
-fn split_clock(text: &str) -> Option<(&str, &str)> {
+fn split_time_and_offset(text: &str) -> Option<(&str, &str)> {
     let hours_at = text.get(..text.find(':')?)?.trim_end_matches(|c: char| c.is_ascii_digit()).len();
     let rest = text.get(hours_at..)?;
     let (clock, rest) =

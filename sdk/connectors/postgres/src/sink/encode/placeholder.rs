@@ -7,8 +7,7 @@ use crate::sink::{
     text,
 };
 
-/// The placeholder of each type, in the text format of COPY.
-const FORMS: [&str; 10] = [
+const COPY_TEXT_FORMS: [&str; 10] = [
     PLACEHOLDER,
     QUOTED_PLACEHOLDER,
     // `bytea`, and its Base64 from Kafka Connect's JSON converter.
@@ -26,7 +25,7 @@ const FORMS: [&str; 10] = [
 
 #[inline]
 fn is_placeholder(cell: &[u8]) -> bool {
-    cell.len() >= PLACEHOLDER.len() && FORMS.iter().any(|form| form.as_bytes() == cell)
+    cell.len() >= PLACEHOLDER.len() && COPY_TEXT_FORMS.iter().any(|form| form.as_bytes() == cell)
 }
 
 /// Returns the target for a row of `target`. If that is an upsert with placeholders, they become NULL, and the row gets

@@ -3,7 +3,7 @@
 //! A statement may rightly change fewer rows than it was given: a key exists, is absent, or has a newer version.
 //! A query with the same rows, run directly after the statement, tells these cases from skipped rows.
 
-use super::sql::{Parts, key_first};
+use super::sql::{SharedSql, key_first};
 use crate::{
     database::identifier,
     sink::{catalog::Behaviour, columns::list, table::Mode},
@@ -22,8 +22,8 @@ pub(in crate::sink) enum Audit {
 }
 
 /// Runs the upsert, and selects the rows that it skipped. The query sees the table as it was before the upsert.
-fn upsert_and_list_skipped(parts: &Parts<'_>, statement: &str) -> String {
-    let Parts { table, name, rows, same_key, filled, version, is_deleted } = parts;
+fn upsert_and_list_skipped(parts: &SharedSql<'_>, statement: &str) -> String {
+    let SharedSql { table, name, rows, same_key, filled, version, is_deleted } = parts;
     let key = list(table.key.iter().map(|column| format!("t.{}", identifier(column))));
     let key_first = key_first(table);
     let sent = list((0..filled.len()).map(|at| format!("c{at} AS v{at}")));
@@ -47,7 +47,7 @@ fn upsert_and_list_skipped(parts: &Parts<'_>, statement: &str) -> String {
 
 impl Audit {
     /// Plans the audit of a statement on a table whose triggers can skip a change.
-    pub(super) fn plan(parts: &Parts<'_>, statement: &str, behaviour: &Behaviour) -> Self {
+    pub(super) fn plan(parts: &SharedSql<'_>, statement: &str, behaviour: &Behaviour) -> Self {
         let table = parts.table;
         let only_inserts =
             table.mode == Mode::InsertOrIgnore || table.columns.len() == table.key.len() + table.kept.len();

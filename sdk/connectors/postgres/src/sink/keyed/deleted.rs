@@ -26,8 +26,7 @@ use crate::{
 };
 
 const EXPIRY: &str = "ratified_expires_at";
-/// The lifetime of a row that only holds the lock of a key.
-const LOCK_ROW_SECONDS: u64 = 60;
+const LOCK_ROW_LIFETIME_SECONDS: u64 = 60;
 
 pub(super) struct Deleted<'a> {
     /// The quoted name of the control table.
@@ -91,11 +90,10 @@ pub(in crate::sink) async fn any_exists_at_commit(
     let quoted: Vec<_> = names.iter().map(|name| settings.own(name)).collect();
     let lock = "SELECT pg_advisory_xact_lock_shared(hashtext(name), 0) FROM unnest($1::text[]) name";
     session.execute("look for deleted keys", lock, &[&quoted]).await?;
-    any_exists(session, settings, names).await
+    any_in_control_schema(session, settings, names).await
 }
 
-/// Whether the control schema has a table of one of these bare names.
-async fn any_exists(session: &Session, settings: &Settings, names: &[&str]) -> Result<bool, Failure> {
+async fn any_in_control_schema(session: &Session, settings: &Settings, names: &[&str]) -> Result<bool, Failure> {
     let query = "SELECT FROM pg_tables WHERE schemaname::text = $1 AND tablename::text = ANY ($2::text[]) LIMIT 1";
     Ok(session.query_opt("look for deleted keys", query, &[&settings.schema, &names]).await?.is_some())
 }
@@ -144,7 +142,7 @@ impl<'a> Deleted<'a> {
             ))
         };
         run_block(session, &doing, &create).await.map_err(with_remedy)?;
-        if !any_exists(session, settings, &[&bare]).await.map_err(Failure::into_determinate)? {
+        if !any_in_control_schema(session, settings, &[&bare]).await.map_err(Failure::into_determinate)? {
             return Ok(Ensured::Awaited(bare));
         }
         lookup.link(session, settings).await.map_err(Failure::into_determinate)?;
@@ -165,7 +163,7 @@ impl<'a> Deleted<'a> {
         let sent = values(table.key_indexes());
         // An upsert only locks its keys: it adds short-lived rows without a version, and changes none that exist.
         let mut value = "NULL".to_owned();
-        let mut seconds = LOCK_ROW_SECONDS;
+        let mut seconds = LOCK_ROW_LIFETIME_SECONDS;
         let mut order = String::new();
         let mut condition = "false".to_owned();
         // A delete stores the highest version of each key.

@@ -49,9 +49,8 @@ struct Link {
     origin: String,
 }
 
-/// An existing table of deleted keys.
 #[derive(Debug, Clone)]
-struct Candidate {
+struct ExistingTable {
     name: String,
     origin: String,
     comment: String,
@@ -60,7 +59,7 @@ struct Candidate {
     link: Option<Link>,
 }
 
-impl Candidate {
+impl ExistingTable {
     fn of(row: &Row) -> Result<Self, tokio_postgres::Error> {
         let mut columns: Vec<String> = row.try_get(3)?;
         columns.pop();
@@ -81,7 +80,7 @@ impl Candidate {
 pub(super) struct Lookup {
     target: Target,
     has_rows: bool,
-    candidates: Vec<Candidate>,
+    candidates: Vec<ExistingTable>,
     /// Quoted.
     pub(super) role: String,
 }
@@ -101,7 +100,7 @@ impl Lookup {
             settings.own("staged")
         );
         let candidates = session.query(DOING, &query, &[&settings.schema]).await?;
-        let candidates = candidates.iter().map(Candidate::of).collect::<Result<_, _>>();
+        let candidates = candidates.iter().map(ExistingTable::of).collect::<Result<_, _>>();
         let candidates = candidates.map_err(|error| Failure::new(DOING, error))?;
         let name = qualified(Some(value_at(&row, 0, DOING)?), value_at(&row, 1, DOING)?);
         let target = Target { name, identity: value_at(&row, 2, DOING)?, columns: value_at(&row, 3, DOING)? };
@@ -133,17 +132,17 @@ impl Lookup {
         self.existing().is_some_and(|found| found.comment.starts_with(UNLINKED_COMMENT))
     }
 
-    fn existing(&self) -> Option<&Candidate> {
+    fn existing(&self) -> Option<&ExistingTable> {
         let Self { target, candidates, .. } = self;
         let own_name = name_of(&target.identity);
-        let is_named = |one: &Candidate| one.is_linked(|linked| linked.has_names_of(target));
-        let is_described = |one: &Candidate| {
+        let is_named = |one: &ExistingTable| one.is_linked(|linked| linked.has_names_of(target));
+        let is_described = |one: &ExistingTable| {
             [COMMENT, UNLINKED_COMMENT].iter().any(|start| one.comment.strip_prefix(start) == Some(&target.name))
         };
         // An empty target is more likely recreated than restored.
         let may_be_restored = self.has_rows && !candidates.iter().any(is_named);
         // The first rule that any table meets decides.
-        let rules: [&dyn Fn(&Candidate) -> bool; 5] = [
+        let rules: [&dyn Fn(&ExistingTable) -> bool; 5] = [
             // A link holds by OID, and after a restore by name.
             &|one| !one.is_restored() && one.is_linked(|linked| linked.identity == target.identity),
             &|one| one.is_restored() && is_named(one),
@@ -186,17 +185,17 @@ mod tests {
         Target { name: name.to_owned(), columns: vec!["id".to_owned(), "v".to_owned()], identity: oid.to_owned() }
     }
 
-    fn unlinked(of: &Target) -> Candidate {
+    fn unlinked(of: &Target) -> ExistingTable {
         let comment = format!("{UNLINKED_COMMENT}{}", of.name);
         let name = name_of(&of.identity);
-        Candidate { name, origin: "now".into(), comment, columns: of.columns.clone(), link: None }
+        ExistingTable { name, origin: "now".into(), comment, columns: of.columns.clone(), link: None }
     }
 
-    fn linked(of: &Target, origin: &str) -> Candidate {
-        Candidate { link: Some(Link { target: of.clone(), origin: origin.to_owned() }), ..unlinked(of) }
+    fn linked(of: &Target, origin: &str) -> ExistingTable {
+        ExistingTable { link: Some(Link { target: of.clone(), origin: origin.to_owned() }), ..unlinked(of) }
     }
 
-    fn chosen(target: Target, has_rows: bool, candidates: &[Candidate]) -> String {
+    fn chosen(target: Target, has_rows: bool, candidates: &[ExistingTable]) -> String {
         Lookup { target, has_rows, candidates: candidates.to_vec(), role: String::new() }.name()
     }
 

@@ -39,8 +39,7 @@ const ANNOUNCED: &str = "SELECT objid::regclass::text FROM pg_locks JOIN pg_stat
      WHERE locktype = 'advisory' AND classid = hashtext($1)::oid AND objid = ANY($2) AND datname = current_database() \
      AND application_name <> current_setting('application_name') LIMIT 1";
 
-/// The tables whose rows the sink's own rows depend on.
-fn related(targets: &Targets) -> Vec<Oid> {
+fn tables_depended_on(targets: &Targets) -> Vec<Oid> {
     let mut related = Vec::new();
     for target in &targets.tables {
         related.extend(&target.behaviour.related);
@@ -57,7 +56,7 @@ fn transaction_key(txn: &TxnContext) -> String {
 
 /// Shows the sink's tables to the job's other sinks, in advisory locks under the transaction id that they share.
 pub(in crate::sink) async fn announce(session: &Session, targets: &Targets, txn: &TxnContext) -> Result<(), Failure> {
-    if related(targets).is_empty() {
+    if tables_depended_on(targets).is_empty() {
         return Ok(());
     }
     let own: Vec<&Oid> = targets.tables.iter().filter_map(|target| target.behaviour.family.first()).collect();
@@ -71,7 +70,7 @@ pub(in crate::sink) async fn check_other_members(
     targets: &Targets,
     txn: &TxnContext,
 ) -> Result<(), SinkError> {
-    let related = related(targets);
+    let related = tables_depended_on(targets);
     if related.is_empty() {
         return Ok(());
     }

@@ -30,7 +30,7 @@ pub(super) use self::{
 use self::{
     checks::{check_column, unsafe_table},
     deleted::{Deleted, Ensured},
-    sql::{Parts, key_first, typed_batch},
+    sql::{SharedSql, key_first, typed_batch},
 };
 use super::{
     binary::{Array, Wire},
@@ -58,7 +58,6 @@ enum Batching {
     },
 }
 
-/// The statements of one keyed target.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Keyed {
     statement: String,
@@ -77,7 +76,6 @@ pub(super) struct Keyed {
 }
 
 impl Keyed {
-    /// `name` is the table's qualified name.
     pub(super) async fn plan(
         session: &Session,
         settings: &Settings,
@@ -114,7 +112,7 @@ impl Keyed {
             }
         }
         let is_deleted = &deleted.as_ref().map_or("false".to_owned(), |deleted| deleted.supersedes(&same_key));
-        let parts = Parts { table, name, rows: &rows, same_key: &same_key, filled: &filled, version, is_deleted };
+        let parts = SharedSql { table, name, rows: &rows, same_key: &same_key, filled: &filled, version, is_deleted };
         let mut keyed = if table.mode == Mode::Delete {
             let statement =
                 format!("DELETE FROM {name} t USING {rows} WHERE {same_key}{}", parts.and_stored_version("<="));
@@ -148,8 +146,8 @@ impl Keyed {
     }
 
     /// Plans an upsert, or an insert that ignores existing keys. If `can_merge`, only each key's last row is written.
-    fn insert(parts: &Parts<'_>, rows: &str, can_merge: bool) -> Self {
-        let Parts { table, name, filled, .. } = parts;
+    fn insert(parts: &SharedSql<'_>, rows: &str, can_merge: bool) -> Self {
+        let SharedSql { table, name, filled, .. } = parts;
         let (key, mut updated): (Vec<&Column>, Vec<_>) =
             filled.iter().partition(|column| table.key.contains(&column.name));
         updated.retain(|column| !table.kept.contains(&column.name));

@@ -44,8 +44,7 @@ pub(super) fn key_first(table: &Table) -> String {
     list(table.delete_indexes().into_iter().enumerate().map(|(to, from)| format!("c{from} AS c{to}")))
 }
 
-/// The SQL that the statements of one keyed target share.
-pub(super) struct Parts<'a> {
+pub(super) struct SharedSql<'a> {
     pub(super) table: &'a Table,
     /// The table's qualified name.
     pub(super) name: &'a str,
@@ -59,7 +58,7 @@ pub(super) struct Parts<'a> {
     pub(super) is_deleted: &'a str,
 }
 
-impl Parts<'_> {
+impl SharedSql<'_> {
     /// Selects the batch's rows by whether a stored row has their key and meets `and`. `test` is `[NOT] EXISTS`.
     pub(super) fn select(&self, test: &str, and: &str) -> String {
         let Self { table, name, rows, same_key, .. } = self;

@@ -16,8 +16,7 @@ use crate::database::{Failure, Session};
 
 const DOING: &str = "wait for other writers of the same keys";
 const EXCLUSIVE_FOR: Duration = Duration::from_secs(10 * 60);
-/// How long a transaction stays open while others may be waiting for it.
-const TURN: Duration = Duration::from_millis(500);
+const MAX_CONTENDED_TIME: Duration = Duration::from_millis(500);
 
 /// The last deadlock of a sink's writers.
 #[derive(Debug, Default)]
@@ -48,7 +47,7 @@ impl Contention {
             }
         }
         self.await_turn(session, tables).await?;
-        Ok(Some(Instant::now() + TURN))
+        Ok(Some(Instant::now() + MAX_CONTENDED_TIME))
     }
 
     /// Locks the tables in one statement, for a transaction that commits at once.

@@ -11,7 +11,7 @@ use super::{
     settings::{connect_separately, target_error},
 };
 use crate::{
-    cdc::{Published, catalog::Catalog},
+    cdc::{CatalogAndFilters, catalog::Catalog},
     database::{Failure, Session, literal, value_at},
 };
 
@@ -95,7 +95,7 @@ impl MirrorSink {
     /// The source is still being written, a role may not use a sequence, or the verification fails.
     pub async fn cutover(&self, progress: impl FnMut(&Comparison, usize) + Send) -> Result<Cutover, Cause> {
         let source = self.inspect_source().await?;
-        let is_newer = source.written_later().await?;
+        let is_newer = source.newer_rows_condition().await?;
         let mut cutover = Cutover {
             verification: Box::pin(self.verify(progress)).await?,
             sequences: Vec::new(),
@@ -141,7 +141,7 @@ pub(super) fn texts(rows: &[Row]) -> Result<Vec<String>, Failure> {
 /// A table that has newer rows, or another number of rows than was verified.
 async fn find_write(
     source: &Session,
-    (catalog, filters): &Published,
+    (catalog, filters): &CatalogAndFilters,
     verified: &Verification,
     is_newer: &str,
 ) -> Result<Option<String>, Failure> {

@@ -14,7 +14,7 @@ use super::{
     Notes,
     model::Model,
     reconcile::{Changes, Need, Step, reconcile},
-    settings::{Mirrored, Policy, connect_separately, source_error},
+    settings::{Mirrored, SchemaPolicy, connect_separately, source_error},
 };
 use crate::{
     cdc::{
@@ -35,7 +35,7 @@ enum Verdict {
     Stop,
 }
 
-impl Policy {
+impl SchemaPolicy {
     fn verdict(&self, need: Need, migration: &Migration) -> Verdict {
         let awaits_accept = migration.token.is_some();
         let may_keep_removed = self.follows_schema || self.follows_drops || !awaits_accept;

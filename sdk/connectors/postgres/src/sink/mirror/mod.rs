@@ -30,7 +30,7 @@ use ratified_runtime::{
 };
 
 pub(crate) use self::notes::{Notes, Request};
-use self::settings::{Mirrored, Policy};
+use self::settings::{Mirrored, SchemaPolicy};
 pub use self::{
     cutover::{Cutover, Definition},
     verify::{Comparison, Verification},
@@ -137,7 +137,7 @@ impl MirrorSink {
     /// A mirror of the source's tables. From now on the source passes schema changes to this sink instead of stopping.
     pub fn new(target: &Database, source: &CdcSource) -> Self {
         let (slot, link) = source.for_mirror();
-        let mirrored = Mirrored { publication: source.publication(), slot, policy: Policy::default() };
+        let mirrored = Mirrored { publication: source.publication(), slot, policy: SchemaPolicy::default() };
         Self { target: target.clone(), name: "mirror".to_owned(), schema: DEFAULT_SCHEMA.to_owned(), mirrored, link }
             .linked()
     }

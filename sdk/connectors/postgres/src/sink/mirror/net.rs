@@ -6,8 +6,7 @@ use std::collections::HashMap;
 
 use crate::sink::text::{self, UNCHANGED};
 
-/// The estimated memory of a change besides its text.
-const OVERHEAD_BYTES: usize = 160;
+const BYTES_PER_CHANGE: usize = 160;
 
 #[derive(Debug)]
 pub(super) struct NetRow {
@@ -19,7 +18,6 @@ pub(super) struct NetRow {
     duplicate: Option<usize>,
 }
 
-/// The buffered changes of one table.
 #[derive(Debug, Default)]
 pub(super) struct NetChanges {
     /// All stored rows are removed first.
@@ -36,7 +34,7 @@ impl NetChanges {
 
     /// Adds a change, and returns its estimated memory. An insert has no `old_key`, and a delete no `values`.
     pub(super) fn add(&mut self, key: &[usize], old_key: Option<Vec<u8>>, values: Option<Vec<u8>>) -> usize {
-        let mut bytes = OVERHEAD_BYTES + old_key.iter().chain(&values).map(Vec::len).sum::<usize>();
+        let mut bytes = BYTES_PER_CHANGE + old_key.iter().chain(&values).map(Vec::len).sum::<usize>();
         // A change of a row that is already buffered continues that row's entry.
         let found = old_key.as_ref().and_then(|old_key| self.live.remove_entry(old_key));
         let index = found.as_ref().map_or(self.rows.len(), |(_, index)| *index);

@@ -151,8 +151,7 @@ impl Notes {
         Ok(())
     }
 
-    /// The name of the snapshot that the job has exported for a request.
-    pub(super) async fn response(&self, session: &Session, id: Uuid) -> Result<Option<String>, Failure> {
+    pub(super) async fn exported_snapshot(&self, session: &Session, id: Uuid) -> Result<Option<String>, Failure> {
         let responses = self.read(session, RESPONSE).await?;
         Ok(responses.into_iter().find(|(responded, _)| *responded == id).map(|(_, name)| name))
     }
@@ -166,7 +165,7 @@ impl Notes {
     /// Records a migration at once if it leaves the target as it is, and returns whether it does. The history may then
     /// be ahead of the last commit.
     pub(crate) async fn record_if_target_unchanged(&self, migration: &Migration) -> Result<bool, Cause> {
-        if self.mirrored.policy.follows_schema || !migration.keeps_target() {
+        if self.mirrored.policy.follows_schema || !migration.keeps_tables_and_rows() {
             return Ok(false);
         }
         let session = self.connect().await?;
@@ -194,8 +193,7 @@ impl Notes {
         Ok(missed.reduce(|all, tables| [all, tables].concat()))
     }
 
-    /// Applies a pending migration that no commit has applied.
-    pub(crate) async fn apply_unless_applied(&self, migration: &Migration) -> Result<(), Cause> {
+    pub(crate) async fn apply_if_still_pending(&self, migration: &Migration) -> Result<(), Cause> {
         Box::pin(self.apply_separately(migration, Some(migration.id))).await.map_err(target_error)
     }
 

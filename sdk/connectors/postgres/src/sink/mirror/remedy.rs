@@ -174,7 +174,6 @@ impl Migrator {
         })
     }
 
-    /// The error for updates or deletes of rows that the target lacks.
     pub(super) async fn explain_missing_rows(&self, version: &TableSchema, found: u64, expected: u64) -> SinkError {
         let reason = format!(
             "the target has only {found} of {expected} rows of table {version} that the source updated or deleted"

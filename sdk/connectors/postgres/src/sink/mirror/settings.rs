@@ -18,9 +18,8 @@ const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = pos
     hex; SET LOCAL array_nulls = on; SET LOCAL search_path = pg_catalog; SET LOCAL plan_cache_mode = \
     force_custom_plan; SET LOCAL random_page_cost = 0.1; SET LOCAL work_mem = '32MB'; SET LOCAL statement_timeout = 0";
 
-/// The changes that the job may make to the target's schema.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Policy {
+pub(super) struct SchemaPolicy {
     pub(super) adds_columns: bool,
     pub(super) follows_schema: bool,
     pub(super) follows_drops: bool,
@@ -32,7 +31,7 @@ pub(super) struct Policy {
 pub(super) struct Mirrored {
     pub(super) publication: Publication,
     pub(super) slot: String,
-    pub(super) policy: Policy,
+    pub(super) policy: SchemaPolicy,
 }
 
 impl Mirrored {
@@ -42,7 +41,6 @@ impl Mirrored {
     }
 }
 
-/// A connection to the target, outside the job's transaction.
 pub(super) async fn connect_separately(settings: &Settings) -> Result<Session, SinkError> {
     let mut session = connect(settings, COMMITTER).await?.session;
     session.extend_prelude(SETTINGS);

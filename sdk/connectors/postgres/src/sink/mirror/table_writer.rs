@@ -18,7 +18,7 @@ use crate::{
     sink::{
         Staging,
         columns::Column,
-        copy::Line,
+        copy::Connection,
         fitness,
         keyed::{self, Index, locks},
         table::Table,
@@ -175,7 +175,7 @@ impl TableWriter {
         Some(batches)
     }
 
-    pub(super) async fn flush(&mut self, line: &mut Line, migrator: &Migrator) -> Result<(), SinkError> {
+    pub(super) async fn flush(&mut self, conn: &mut Connection, migrator: &Migrator) -> Result<(), SinkError> {
         let changes = std::mem::take(&mut self.changes);
         let Some(batches) = self.batches(changes).filter(|_| !self.lacks_key) else {
             let version = &self.version;
@@ -184,7 +184,7 @@ impl TableWriter {
             );
             return Err(Box::pin(migrator.copy_and_retry(&BTreeMap::from([(version.oid, reason)]))).await);
         };
-        match self.apply(line, batches).await {
+        match self.apply(conn, batches).await {
             Ok(Applied::All) => Ok(()),
             Ok(Applied::MissingRows { found, expected }) => {
                 Err(Box::pin(migrator.explain_missing_rows(&self.version, found, expected)).await)
@@ -200,22 +200,22 @@ impl TableWriter {
         }
     }
 
-    async fn apply(&self, line: &mut Line, batches: Batches) -> Result<Applied, Failure> {
+    async fn apply(&self, conn: &mut Connection, batches: Batches) -> Result<Applied, Failure> {
         let Statements { insert, truncate, delete, update, replace, .. } = &self.statements;
         if batches.is_truncated {
-            line.queue(truncate.clone());
+            conn.queue(truncate.clone());
         }
         let mut statements = vec![(delete.as_str(), Bytes::from(batches.deletes))];
         statements.extend(update.as_deref().zip(Some(batches.updates.into())));
         statements.extend(replace.as_deref().zip(Some(batches.replacements.into())));
         statements.retain(|(_, rows)| !rows.is_empty());
         let expected: u64 = statements.iter().map(|(_, rows)| text::lines(rows).count() as u64).sum();
-        let found: u64 = line.execute(&statements).await.map_err(|(_, failure)| failure)?.iter().sum();
+        let found: u64 = conn.execute(&statements).await.map_err(|(_, failure)| failure)?.iter().sum();
         if found != expected && !self.has_copied_partitions {
             return Ok(Applied::MissingRows { found, expected });
         }
         if !batches.inserts.is_empty() {
-            line.send_and_finish(insert, batches.inserts.into()).await?;
+            conn.send_and_finish(insert, batches.inserts.into()).await?;
         }
         Ok(Applied::All)
     }

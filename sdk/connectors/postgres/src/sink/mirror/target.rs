@@ -20,7 +20,7 @@ use crate::{
 };
 
 pub(super) async fn check_not_source(session: &Session, publication: &Publication) -> Result<(), SinkError> {
-    if publication.is_in(session).await.map_err(source_error)? {
+    if publication.is_same_database(session).await.map_err(source_error)? {
         return Err(SinkError::unusable("the target is the source database itself; correct the target URL"));
     }
     Ok(())

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{MirrorSink, Notes, Request, settings::target_error};
 use crate::{
-    cdc::{Inspection, Published, catalog::Table},
+    cdc::{CatalogAndFilters, Inspection, catalog::Table},
     database::{Failure, Session, identifier},
     sink::columns::list,
 };
@@ -90,7 +90,7 @@ impl MirrorSink {
         let notes = self.notes().map_err(target_error)?;
         let source = self.inspect_source().await?;
         let target = notes.connect().await?;
-        let (catalog, filters) = match Box::pin(begin_snapshots_with_job(&notes, &source, &target)).await? {
+        let (catalog, filters) = match Box::pin(begin_if_job_is_running(&notes, &source, &target)).await? {
             Some(begun) => begun,
             None => {
                 begin_target_snapshot(&target).await?;
@@ -157,12 +157,11 @@ impl MirrorSink {
     }
 }
 
-/// Returns `None` if the job is not running.
-async fn begin_snapshots_with_job(
+async fn begin_if_job_is_running(
     notes: &Notes,
     source: &Inspection,
     target: &Session,
-) -> Result<Option<Published>, Cause> {
+) -> Result<Option<CatalogAndFilters>, Cause> {
     if !source.is_job_running().await? {
         return Ok(None);
     }
@@ -188,7 +187,7 @@ async fn await_snapshot(
     let mut seen_at = Instant::now();
     let mut logged_at = Instant::now();
     loop {
-        if let Some(name) = notes.response(requests, id).await? {
+        if let Some(name) = notes.exported_snapshot(requests, id).await? {
             return Ok(Some(name));
         } else if source.is_job_running().await? {
             seen_at = Instant::now();

@@ -21,19 +21,18 @@ use super::{
 use crate::{
     cdc::{Change, Operation, TableSchema, migration::Migration},
     sink::{
-        PostgresHandle, commit, connect::WRITER, control, copy::Line, direct, fault::Fault, identity::FilledTables,
-        lines::Lines, pool::Pool, record,
+        PostgresHandle, commit, connect::WRITER, connections::Connections, control, copy::Connection, direct,
+        fault::Fault, identity::FilledTables, pool::Pool, record,
     },
 };
 
-/// The estimated memory of buffered changes at which they are applied.
 const MAX_BUFFERED_BYTES: usize = 8 * 1024 * 1024;
 
 /// The writer of a [`MirrorSink`](crate::MirrorSink).
 pub struct MirrorWriter {
     migrator: Arc<Migrator>,
     filled: FilledTables,
-    lines: Lines,
+    conns: Connections,
     /// The settings of each transaction.
     prelude: String,
     /// Passes from one transaction to the next.
@@ -73,24 +72,24 @@ impl MirrorWriter {
                 TableWriter::new(&migrator, session, &Arc::new(TableSchema::of(table, &catalog))).await?;
             }
         }
-        let lines = Lines::new(migrator.settings.clone(), pool, connected);
+        let conns = Connections::new(migrator.settings.clone(), pool, connected);
         let tables = Tables::default();
-        Ok(Self { migrator, filled, lines, prelude, tables, current: Current::default(), staged_bytes: 0 })
+        Ok(Self { migrator, filled, conns, prelude, tables, current: Current::default(), staged_bytes: 0 })
     }
 
-    async fn start(&mut self, txn: &TxnContext) -> Result<(Line, PostgresHandle), SinkError> {
+    async fn start(&mut self, txn: &TxnContext) -> Result<(Connection, PostgresHandle), SinkError> {
         let settings = &self.migrator.settings;
-        let mut line = self.lines.take(txn).await?;
+        let mut conn = self.conns.take(txn).await?;
         if !settings.is_direct {
-            line.connected.require_prepared(settings).await?;
+            conn.connected.require_prepared(settings).await?;
         }
-        line.connected.session.extend_prelude(&self.prelude);
-        self.lines.await_commit(&line, txn).await?;
+        conn.connected.session.extend_prelude(&self.prelude);
+        self.conns.await_commit(&conn, txn).await?;
         let (method, allowed) =
-            join(line.begin(settings, txn), line.session().allow_slow_calls(&settings.database)).await;
+            join(conn.begin(settings, txn), conn.session().allow_slow_calls(&settings.database)).await;
         let handle = PostgresHandle::new(settings.sink.as_str(), method?);
         allowed?;
-        Ok((line, handle))
+        Ok((conn, handle))
     }
 
     fn store_stage(&mut self, stage: Result<Stage<Box<Transaction>, ()>, SinkError>) -> Result<(), SinkError> {
@@ -105,12 +104,12 @@ impl SinkWriter for MirrorWriter {
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<PostgresHandle, SinkError> {
         self.current.clear();
-        self.lines.clear();
+        self.conns.clear();
         let started = self.start(txn).await;
-        let (line, handle) = started.map_err(|error| self.lines.not_begun(txn, error))?;
+        let (conn, handle) = started.map_err(|error| self.conns.not_begun(txn, error))?;
         let transaction = Transaction {
             migrator: self.migrator.clone(),
-            line,
+            conn,
             tables: std::mem::take(&mut self.tables),
             unchecked: Some(txn.clone()),
             buffered_bytes: 0,
@@ -137,14 +136,14 @@ impl SinkWriter for MirrorWriter {
                 return self.store_stage(Err(error));
             }
             self.tables = transaction.tables;
-            self.lines.prepared(transaction.line, txn);
+            self.conns.prepared(transaction.conn, txn);
         }
         self.store_stage(Ok(Stage::Prepared(())))
     }
 
     async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {
         match self.current.take(txn)? {
-            Stage::Prepared(()) => self.lines.decide(txn).await,
+            Stage::Prepared(()) => self.conns.decide(txn).await,
             Stage::Open(_) => Err(direct::not_marked(txn)),
         }
     }
@@ -191,7 +190,7 @@ struct Tables {
 
 struct Transaction {
     migrator: Arc<Migrator>,
-    line: Line,
+    conn: Connection,
     tables: Tables,
     /// The transaction, until `check_tables` has verified that no table was recreated since the previous commit.
     unchecked: Option<TxnContext>,
@@ -212,7 +211,7 @@ impl Transaction {
             let index = match self.tables.by_version.get(&address(change.table())) {
                 Some(index) => *index,
                 None => {
-                    Box::pin(self.migrate(change.table())).await?;
+                    Box::pin(self.apply_new_migration(change.table())).await?;
                     // This record only carries the migration.
                     if change.operation() == Operation::Alter {
                         continue;
@@ -241,20 +240,19 @@ impl Transaction {
         Ok(())
     }
 
-    /// Applies the migration that a version carries, unless that is done.
-    async fn migrate(&mut self, version: &TableSchema) -> Result<(), SinkError> {
+    async fn apply_new_migration(&mut self, version: &TableSchema) -> Result<(), SinkError> {
         let Some(migration) = &version.migration else { return Ok(()) };
         if self.tables.last_migration.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, migration)) {
             return Ok(());
         }
         self.flush().await?;
-        self.line.close_statements();
+        self.conn.close_statements();
         self.tables = Tables::default();
         // Afterwards, the migration's own changes would look like a loss.
         if let Some(txn) = self.unchecked.take() {
-            record::check_tables(&self.line.connected, &self.migrator.settings, &txn).await?;
+            record::check_tables(&self.conn.connected, &self.migrator.settings, &txn).await?;
         }
-        self.migrator.apply(self.line.session(), migration, &mut self.effects).await?;
+        self.migrator.apply(self.conn.session(), migration, &mut self.effects).await?;
         self.tables.last_migration = Some(migration.clone());
         // The source holds back later transactions until this is set.
         migration.adopted.get_or_init(|| ());
@@ -271,7 +269,7 @@ impl Transaction {
             Some(writer) if writer.version == *version => writer.version = version.clone(),
             _ => {
                 self.flush().await?;
-                let writer = TableWriter::new(&self.migrator, self.line.session(), version).await?;
+                let writer = TableWriter::new(&self.migrator, self.conn.session(), version).await?;
                 self.effects.filled_tables.insert(writer.table.quoted());
                 match self.tables.writers.get_mut(index) {
                     Some(previous) => *previous = writer,
@@ -287,20 +285,19 @@ impl Transaction {
         let Some(writer) = self.copying.and_then(|index| self.tables.writers.get(index)) else { return Ok(()) };
         let empty = Vec::with_capacity(self.snapshot_rows.capacity());
         let rows = std::mem::replace(&mut self.snapshot_rows, empty);
-        let Err(failure) = self.line.send(&writer.statements.copy, rows.into()).await else { return Ok(()) };
+        let Err(failure) = self.conn.send(&writer.statements.copy, rows.into()).await else { return Ok(()) };
         Err(writer.explain(&self.migrator, failure).await)
     }
 
-    /// Ends the COPY of snapshot rows, and applies all buffered changes.
     async fn flush(&mut self) -> Result<(), SinkError> {
         if let Some(writer) = self.copying.and_then(|index| self.tables.writers.get(index)) {
             let rows = std::mem::take(&mut self.snapshot_rows);
-            if let Err(failure) = self.line.send_and_finish(&writer.statements.copy, rows.into()).await {
+            if let Err(failure) = self.conn.send_and_finish(&writer.statements.copy, rows.into()).await {
                 return Err(writer.explain(&self.migrator, failure).await);
             }
         }
         for writer in &mut self.tables.writers {
-            writer.flush(&mut self.line, &self.migrator).await?;
+            writer.flush(&mut self.conn, &self.migrator).await?;
         }
         self.copying = None;
         self.buffered_bytes = 0;
@@ -310,8 +307,8 @@ impl Transaction {
     async fn prepare(&mut self, txn: &TxnContext, filled: &mut FilledTables) -> Result<(), SinkError> {
         self.flush().await?;
         std::mem::take(&mut self.effects.filled_tables).iter().for_each(|table| filled.add(table));
-        self.line.close_statements();
-        let connected = &self.line.connected;
+        self.conn.close_statements();
+        let connected = &self.conn.connected;
         let settings = &self.migrator.settings;
         if settings.is_direct {
             let check = self.unchecked.as_ref().map(|txn| record::check_tables(connected, settings, txn));

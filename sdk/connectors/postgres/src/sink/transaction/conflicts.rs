@@ -42,7 +42,6 @@ pub(super) enum DuplicateSearch {
     Off,
 }
 
-/// The query for the rows of a target whose key exists.
 pub(super) struct KeyLookup {
     table: usize,
     index: String,
@@ -153,7 +152,7 @@ impl Transaction {
                 self.duplicate_search = DuplicateSearch::Off;
                 self.copying = None;
                 // The trial meets the same error again, and a broken connection too.
-                let _ = self.line.finish().await;
+                let _ = self.conn.finish().await;
                 self.try_write(encoder, records).await
             }
         }
@@ -177,7 +176,7 @@ impl Transaction {
     }
 
     /// `None` leaves the batch to the trial.
-    async fn sift<R: 'static>(
+    async fn write_unique_rows<R: 'static>(
         &mut self,
         encoder: &mut Encoder<R>,
         records: &mut [R],
@@ -186,9 +185,9 @@ impl Transaction {
     ) -> Result<Option<Progress>, Fault> {
         let targets = self.targets.clone();
         let target = targets.get(table)?;
-        self.line.run_queued().await?;
+        self.conn.run_queued().await?;
         if let (DuplicateSearch::Unplanned, Some(declared)) = (&self.duplicate_search, encoder.tables.get(table)) {
-            let lookup = KeyLookup::plan(self.line.session(), declared, target, index).await?;
+            let lookup = KeyLookup::plan(self.conn.session(), declared, target, index).await?;
             self.duplicate_search =
                 lookup.map_or(DuplicateSearch::Off, |lookup| DuplicateSearch::Planned(lookup.into()));
         }
@@ -208,7 +207,7 @@ impl Transaction {
             let Some(keys) = Array::of_rows(&rows.bytes, key_wires) else { return Ok(None) };
             let mut is_suspect = lookup.repeats(&rows.bytes);
             self.finish_copy().await?;
-            lookup.run(self.line.session(), keys, &mut is_suspect).await?;
+            lookup.run(self.conn.session(), keys, &mut is_suspect).await?;
             self.send_others(target, rows.bytes.into(), &is_suspect, number * PIECE_RECORDS, &mut progress).await?;
         }
         self.finish_copy().await?;
@@ -254,7 +253,7 @@ impl Transaction {
         if progress.suspects.is_empty() {
             return Ok(true);
         }
-        self.line.queue("SAVEPOINT suspect".to_owned());
+        self.conn.queue("SAVEPOINT suspect".to_owned());
         for (record, row) in std::mem::take(&mut progress.suspects) {
             let Err(fault) = self.try_run(target, row, 1).await else { return Ok(false) };
             let is_of_the_row = fault.error.scope() == ErrorScope::Record && fault.ambiguous_targets.is_empty();
@@ -262,10 +261,10 @@ impl Transaction {
                 return Err(fault);
             }
             progress.rejected.push((record, fault.error));
-            self.line.queue("ROLLBACK TO suspect".to_owned());
+            self.conn.queue("ROLLBACK TO suspect".to_owned());
         }
-        self.line.queue("RELEASE suspect".to_owned());
-        self.line.run_queued().await?;
+        self.conn.queue("RELEASE suspect".to_owned());
+        self.conn.run_queued().await?;
         Ok(true)
     }
 }

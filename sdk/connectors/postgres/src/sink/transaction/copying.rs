@@ -46,11 +46,11 @@ impl Transaction {
         self.rows += count as u64;
         let sent = match (self.stage_id, tuples) {
             (None, Some(tuples)) => self.send_binary(target, tuples, is_new).await,
-            (None, None) => self.line.send(&target.copy(), bytes).await,
+            (None, None) => self.conn.send(&target.copy(), bytes).await,
             (Some(id), _) => {
                 let span = self.moves.next_row(table, &targets.order).ok_or_else(|| targets.missing(table))?;
                 span.extend(first..self.rows);
-                self.line.send(&target.copy_to_stage(&self.settings), numbered(&bytes, id, first)).await
+                self.conn.send(&target.copy_to_stage(&self.settings), with_stage_keys(&bytes, id, first)).await
             }
         };
         sent.map_err(|failure| Fault::of(failure, [target]))
@@ -59,7 +59,7 @@ impl Transaction {
     /// A binary value has no type of its own, so the table is locked to keep its column types until the COPY.
     /// No savepoint may be open, because its rollback would release the lock.
     pub(super) async fn find_wires(&mut self, target: &Target) -> Result<(), Failure> {
-        let types = self.line.lock_and_describe(target).await?;
+        let types = self.conn.lock_and_describe(target).await?;
         let wires = types.iter().map(|sql_type| sql_type.as_ref().and_then(Wire::of_type)).collect();
         self.wires.insert(target.index, wires);
         Ok(())
@@ -78,27 +78,26 @@ impl Transaction {
     pub(super) async fn send_binary(&mut self, target: &Target, tuples: Bytes, is_first: bool) -> Result<(), Failure> {
         let copy = format!("{} (FORMAT binary)", target.copy());
         if is_first {
-            self.line.send(&copy, Bytes::from_static(binary::COPY_HEADER)).await?;
+            self.conn.send(&copy, Bytes::from_static(binary::COPY_HEADER)).await?;
         }
-        self.line.send(&copy, tuples).await
+        self.conn.send(&copy, tuples).await
     }
 
     /// Ends a binary COPY, and returns the number of rows that it stored.
     pub(super) async fn finish_binary(&mut self) -> Result<u64, Failure> {
-        self.line.send_and_finish("", Bytes::from_static(binary::COPY_TRAILER)).await
+        self.conn.send_and_finish("", Bytes::from_static(binary::COPY_TRAILER)).await
     }
 
     pub(super) async fn finish_copy(&mut self) -> Result<(), Fault> {
         let Some(Copying { table, first, is_binary }) = self.copying.take() else { return Ok(()) };
-        let stored = if is_binary { self.finish_binary().await } else { self.line.finish().await };
+        let stored = if is_binary { self.finish_binary().await } else { self.conn.finish().await };
         let target = self.targets.get(table)?;
         let stored = stored.map_err(|failure| Fault::of(failure, [target]))?;
         Fault::check_skipped((self.rows - first).saturating_sub(stored), target, &self.settings)
     }
 }
 
-/// Prefixes each row with the two key columns of a staging table.
-pub(super) fn numbered(rows: &[u8], id: i64, first: u64) -> Bytes {
+pub(super) fn with_stage_keys(rows: &[u8], id: i64, first: u64) -> Bytes {
     let mut numbered = Vec::with_capacity(rows.len() * 3 / 2);
     for (row, seq) in rows.split_inclusive(|byte| *byte == b'\n').zip(first..) {
         // Writing to a vector cannot fail.

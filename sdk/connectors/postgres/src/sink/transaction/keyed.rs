@@ -16,7 +16,6 @@ use crate::{
     },
 };
 
-/// The response to a smaller statement is awaited at once.
 const MIN_PIPELINED_BYTES: usize = 16 * 1024;
 
 impl Transaction {
@@ -28,7 +27,7 @@ impl Transaction {
             statements.add(target, rows, &self.settings);
         }
         self.keyed_statements += statements.changes;
-        match self.line.execute(&statements.list).await {
+        match self.conn.execute(&statements.list).await {
             Ok(counts) => {
                 statements.check_counts(&counts, &self.settings)?;
                 statements.report_dropped(&counts, &self.settings);
@@ -59,11 +58,11 @@ impl Transaction {
         self.keyed_statements += statements.len();
         for (statement, rows) in statements {
             let (statement, arrays) = keyed.bind(statement, &rows);
-            if !self.line.is_prepared(statement) {
+            if !self.conn.is_prepared(statement) {
                 // Preparing would fail in an aborted transaction, and hide the cause.
                 self.finish_applying().await?;
             }
-            let sent = self.line.start_statement(statement, arrays).await;
+            let sent = self.conn.start_statement(statement, arrays).await;
             self.finish_applying().await?;
             match sent {
                 Ok(sent) => self.sent = Some((target.index, sent)),
@@ -75,7 +74,7 @@ impl Transaction {
 
     pub(super) async fn finish_applying(&mut self) -> Result<(), Fault> {
         let Some((table, sent)) = self.sent.take() else { return Ok(()) };
-        let Err(failure) = self.line.finish_statement(sent).await else { return Ok(()) };
+        let Err(failure) = self.conn.finish_statement(sent).await else { return Ok(()) };
         Err(self.classify(failure, self.targets.tables.get(table), Fault::of_target).await)
     }
 

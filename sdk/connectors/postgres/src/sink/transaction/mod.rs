@@ -29,7 +29,7 @@ use super::{
     commit,
     config::{PostgresStep, Settings},
     connect::{WRITER, connect},
-    copy::{Line, Sent},
+    copy::{Connection, InFlight},
     direct,
     encode::Encoder,
     fault::Fault,
@@ -46,27 +46,26 @@ use super::{
 /// Each update of a row scans all versions that the transaction has made of it, so their number must be limited.
 const MAX_KEYED_STATEMENTS: usize = 4000;
 
-/// Rows in the text format of COPY.
 #[derive(Default)]
-struct Rows {
+struct CopyTextRows {
     bytes: Vec<u8>,
     count: usize,
 }
 
 pub(super) struct Transaction {
-    pub(super) line: Line,
+    pub(super) conn: Connection,
     settings: Arc<Settings>,
     client: ClientName,
     pub(super) targets: Arc<Targets>,
     /// The number under which rows are staged, in [`Staging::Ledger`].
     stage_id: Option<i64>,
-    buffers: Runs<Rows>,
+    buffers: Runs<CopyTextRows>,
     buffered_bytes: usize,
     copying: Option<Copying>,
     /// The binary formats of the targets that are locked. `None` if a column or a value has none.
     wires: BTreeMap<usize, Option<Vec<Wire>>>,
     /// A keyed statement in flight, and its target.
-    sent: Option<(usize, Sent)>,
+    sent: Option<(usize, InFlight)>,
     keyed_statements: usize,
     /// Set while other writers may be waiting for this transaction's locks.
     pub(super) deadline: Option<Instant>,
@@ -83,14 +82,14 @@ pub(super) struct Transaction {
 
 impl Transaction {
     pub(super) fn new(
-        line: Line,
+        conn: Connection,
         txn: &TxnContext,
         settings: Arc<Settings>,
         targets: Arc<Targets>,
         filled: FilledTables,
     ) -> Self {
         Self {
-            line,
+            conn,
             settings,
             client: txn.client.clone(),
             targets,
@@ -113,16 +112,16 @@ impl Transaction {
 
     pub(super) fn begin<'a>(&'a mut self, txn: &'a TxnContext) -> BoxFuture<'a, Result<Method, SinkError>> {
         Box::pin(async move {
-            let Self { line, settings, targets, .. } = self;
-            let method = line.begin(settings, txn).await?;
+            let Self { conn, settings, targets, .. } = self;
+            let method = conn.begin(settings, txn).await?;
             if settings.maps_by_name() || settings.is_keyed() {
-                locks::check_other_members(line.session(), targets, txn).await?;
+                locks::check_other_members(conn.session(), targets, txn).await?;
             }
             if settings.is_keyed() {
-                self.deadline = settings.contention.take_turn(line.session(), &targets.keyed_tables()).await?;
+                self.deadline = settings.contention.take_turn(conn.session(), &targets.keyed_tables()).await?;
             }
             if settings.staging == Staging::Ledger {
-                self.stage_id = Some(ledger::draw_id(line.session(), settings).await?);
+                self.stage_id = Some(ledger::draw_id(conn.session(), settings).await?);
             }
             Ok(method)
         })
@@ -171,9 +170,9 @@ impl Transaction {
         self.finish_applying().await?;
         self.finish_copy().await?;
         if self.trial.is_some() {
-            self.line.run_queued().await?;
+            self.conn.run_queued().await?;
         }
-        Ok(Arc::make_mut(&mut self.targets).extend(self.line.session(), &self.settings, tables).await?)
+        Ok(Arc::make_mut(&mut self.targets).extend(self.conn.session(), &self.settings, tables).await?)
     }
 
     fn buffer(&mut self, table: usize, row: &[u8]) -> Result<usize, SinkError> {
@@ -229,9 +228,9 @@ impl Transaction {
             }
             self.end_trial().await?;
             self.drain().await?;
-            self.line.close_statements();
+            self.conn.close_statements();
             self.check_types().await?;
-            if self.targets.misses_deletes(self.line.session(), &self.settings).await? {
+            if self.targets.misses_deletes(self.conn.session(), &self.settings).await? {
                 let why =
                     "another writer has begun to delete rows by version; restart the job to compare with its deletes";
                 return Err(SinkError::indeterminate(why).into());
@@ -243,14 +242,14 @@ impl Transaction {
                 return self.mark(txn, true).await;
             }
             let classify = |failure| Fault::of(failure, &self.targets.tables);
-            commit::prepare(&self.line.connected, &self.settings, txn, &self.filled, classify).await
+            commit::prepare(&self.conn.connected, &self.settings, txn, &self.filled, classify).await
         })
     }
 
     /// Writes a direct commit's marker. With `checks_tables`, it also records the tables' OIDs and checks that none was
     /// replaced. Only a small checkpoint omits that, if its predecessor has found the same tables.
     async fn mark(&self, txn: &TxnContext, checks_tables: bool) -> Result<(), Fault> {
-        let Self { line: Line { connected, .. }, settings, filled, .. } = self;
+        let Self { conn: Connection { connected, .. }, settings, filled, .. } = self;
         let classify = |failure| Fault::of(failure, &self.targets.tables);
         let marking = direct::mark(connected, settings, txn, checks_tables.then_some(filled), classify);
         let checking = OptionFuture::from(checks_tables.then(|| record::check_tables(connected, settings, txn)));
@@ -264,7 +263,7 @@ impl Transaction {
     async fn check_types(&self) -> Result<(), SinkError> {
         let settings = &self.settings;
         if !settings.depends_on_types()
-            || Fingerprint::read(self.line.session(), settings).await?.types == self.targets.fingerprint.types
+            || Fingerprint::read(self.conn.session(), settings).await?.types == self.targets.fingerprint.types
         {
             return Ok(());
         }
@@ -279,11 +278,11 @@ impl Transaction {
             let target = self.targets.get(table)?;
             moves.push((target, Part::new(target, span)));
         }
-        let session = self.line.session();
+        let session = self.conn.session();
         self.rehearse(txn, id, &moves).await?;
         let parts: Vec<_> = moves.into_iter().map(|(_, part)| part).collect();
         ledger::note_staged(session, &self.settings, txn, id, &parts).await?;
-        self.filled.record(&self.line.connected, &self.settings, txn).await?;
+        self.filled.record(&self.conn.connected, &self.settings, txn).await?;
         self.settings.step(PostgresStep::Prepare);
         session.end("commit the staged rows", "COMMIT").await?;
         // If the transaction had failed, `COMMIT` has rolled it back without an error.
@@ -301,12 +300,12 @@ impl Transaction {
     async fn rehearse(&self, txn: &TxnContext, id: i64, moves: &[(&Target, Part)]) -> Result<(), Fault> {
         let is_exact = txn.commit_order == CommitOrder::Sequential;
         let may_fail = |(target, _): &(&Target, Part)| {
-            target.behaviour.has_unique_keys || (is_exact && target.behaviour.checks_more_than_its_stage())
+            target.behaviour.has_unique_keys || (is_exact && target.behaviour.rejects_more_than_stage())
         };
         if !moves.iter().any(may_fail) {
             return Ok(());
         }
-        let session = self.line.session();
+        let session = self.conn.session();
         let doing = "check the staged rows";
         session.run(doing, "SAVEPOINT rehearsal").await?;
         // The moves that an error may be about. A deferred constraint can belong to any of them.

@@ -78,7 +78,7 @@ impl Transaction {
         match attempt {
             Attempt::Written { .. } => self.is_marked = true,
             Attempt::NotBegun(_) => {}
-            Attempt::Declined | Attempt::Unsupported => self.line.session().end("roll back", "ROLLBACK").await?,
+            Attempt::Declined | Attempt::Unsupported => self.conn.session().end("roll back", "ROLLBACK").await?,
         }
         Ok(attempt)
     }
@@ -86,7 +86,7 @@ impl Transaction {
     fn checked(&self, txn_id: TxnId) -> Checked {
         let filled = self.filled.clone();
         let fingerprint = self.targets.fingerprint.clone();
-        Checked { txn_id, connection: self.line.connected.id, filled, fingerprint }
+        Checked { txn_id, connection: self.conn.connected.id, filled, fingerprint }
     }
 
     /// Returns `false` if the rows are too large.
@@ -114,19 +114,19 @@ impl Transaction {
         checks_tables: bool,
     ) -> BoxFuture<'a, Result<Attempt, Fault>> {
         Box::pin(async move {
-            let Self { line, settings, targets, .. } = self;
+            let Self { conn, settings, targets, .. } = self;
             settings.step(PostgresStep::Copy);
             let keyed_tables = targets.keyed_tables();
-            let turn = settings.is_keyed().then(|| settings.contention.await_turn(line.session(), &keyed_tables));
+            let turn = settings.is_keyed().then(|| settings.contention.await_turn(conn.session(), &keyed_tables));
             let start = join3(
-                line.begin(settings, txn),
-                locks::announce(line.session(), targets, txn),
+                conn.begin(settings, txn),
+                locks::announce(conn.session(), targets, txn),
                 OptionFuture::from(turn),
             );
             let rows =
-                pipeline(statements.list.iter().map(|(sql, rows)| line.execute_unnamed(sql, rows)).collect::<Vec<_>>());
+                pipeline(statements.list.iter().map(|(sql, rows)| conn.execute_unnamed(sql, rows)).collect::<Vec<_>>());
             // The rows lock their tables, so the definitions that are read after them are the ones that applied.
-            let definitions = Fingerprint::read(line.session(), settings);
+            let definitions = Fingerprint::read(conn.session(), settings);
             let ((begun, announced, turn), responses, fingerprint, marked) =
                 join4(start, rows, definitions, self.mark(txn, checks_tables)).await;
 

@@ -18,7 +18,6 @@ use crate::{
     },
 };
 
-/// Bounds the search of a table for a value.
 const MAX_SCANNED_ROWS: u32 = 1_000_000;
 
 #[derive(Default)]

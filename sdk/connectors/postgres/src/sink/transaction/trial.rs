@@ -17,7 +17,7 @@ use ratified_runtime::{ErrorScope, SinkError};
 
 use super::{
     Transaction,
-    copying::{MIN_BINARY_ROWS, numbered},
+    copying::{MIN_BINARY_ROWS, with_stage_keys},
     suspects::Suspects,
 };
 use crate::{
@@ -32,7 +32,6 @@ use crate::{
     },
 };
 
-/// The server's verdict on a batch.
 pub(in crate::sink) enum Tried {
     Accepted {
         bytes: usize,
@@ -110,7 +109,7 @@ impl Transaction {
         let tried = self.insert_batch(encoder, records).await;
         self.buffers.take();
         if tried.is_err() {
-            self.line.run_queued().await?;
+            self.conn.run_queued().await?;
         }
         let bytes = std::mem::take(&mut self.buffered_bytes);
         let trial = self.trial.get_or_insert_default();
@@ -136,7 +135,7 @@ impl Transaction {
         self.drain().await?;
         let statements = self.trial.as_mut().map_or(Some("SAVEPOINT trial; SAVEPOINT batch"), Trial::next_batch);
         if let Some(statements) = statements {
-            self.line.queue(statements.to_owned());
+            self.conn.queue(statements.to_owned());
         }
         Ok(())
     }
@@ -257,7 +256,7 @@ impl Transaction {
         }
         self.settings.step(PostgresStep::Copy);
         let copy = format!("{} WHERE {filter}", target.copy());
-        let Err(failure) = self.line.send_and_finish(&copy, bytes.clone()).await else { return Ok(()) };
+        let Err(failure) = self.conn.send_and_finish(&copy, bytes.clone()).await else { return Ok(()) };
         let fault = Fault::of_row(failure, target, &self.settings);
         if !matches!(fault.error, SinkError::Rejected(_)) {
             // The filter may be the cause, and a supervised job would then retry forever.
@@ -284,8 +283,8 @@ impl Transaction {
             let Err(fault) = self.apply(vec![(target, bytes.clone())], Fault::of_row).await else { return Ok(()) };
             if matches!(fault.error, SinkError::Rejected(_)) {
                 // This COPY stores nothing, but names the row and column of a value that cannot be parsed.
-                self.line.queue("ROLLBACK TO batch".to_owned());
-                self.line.send_and_finish(&format!("{} WHERE false", target.copy()), bytes).await.map_err(classify)?;
+                self.conn.queue("ROLLBACK TO batch".to_owned());
+                self.conn.send_and_finish(&format!("{} WHERE false", target.copy()), bytes).await.map_err(classify)?;
             }
             Err(fault)
         })
@@ -304,17 +303,17 @@ impl Transaction {
             self.send_binary(target, tuples, true).await?;
             self.finish_binary().await?
         } else {
-            self.line.send_and_finish(&target.copy(), bytes).await?
+            self.conn.send_and_finish(&target.copy(), bytes).await?
         };
         Ok((count as u64).saturating_sub(stored))
     }
 
     /// COPY does not support row security, so the rows pass through the staging table.
     async fn insert_staged(&mut self, target: &Target, bytes: &[u8], count: usize, id: i64) -> Result<u64, Failure> {
-        self.line.send_and_finish(&target.copy_to_stage(&self.settings), numbered(bytes, id, self.rows)).await?;
+        self.conn.send_and_finish(&target.copy_to_stage(&self.settings), with_stage_keys(bytes, id, self.rows)).await?;
         let mut span = Span::default();
         span.extend(self.rows..self.rows + count as u64);
-        let session = self.line.session();
+        let session = self.conn.session();
         let part = Part::new(target, span);
         let skipped = ledger::insert_rows(session, &self.settings, id, &part).await?;
         ledger::remove_rows(session, &self.settings, id, &part).await.map(|()| skipped)
@@ -332,7 +331,7 @@ impl Transaction {
         for name in keyed.flat_map(|target| &target.behaviour.initially_immediate) {
             statements += &format!("; SET CONSTRAINTS {name} IMMEDIATE");
         }
-        self.line.session().run("check deferred constraints", &statements).await.map_err(|failure| {
+        self.conn.session().run("check deferred constraints", &statements).await.map_err(|failure| {
             // Later rows may satisfy a constraint trigger, as they may a foreign key.
             let is_of_a_trigger = failure.db_error().is_some_and(|error| error.table().is_none());
             let mut fault = Fault::of(failure, deferring);
@@ -356,9 +355,9 @@ impl Transaction {
                 Some(statements) if !sends_again => statements,
                 _ => "ROLLBACK TO trial",
             };
-            self.line.run_queued().await?;
-            self.line.session().run("release the savepoints", &format!("{end}; RELEASE trial")).await?;
-            trial.suspects.check(self.line.session(), &self.settings, &self.targets, &self.client).await?;
+            self.conn.run_queued().await?;
+            self.conn.session().run("release the savepoints", &format!("{end}; RELEASE trial")).await?;
+            trial.suspects.check(self.conn.session(), &self.settings, &self.targets, &self.client).await?;
             if !sends_again {
                 self.rows += trial.accepted.iter().map(|run| run.count as u64).sum::<u64>();
                 return Ok(());

@@ -32,8 +32,7 @@ pub(super) fn definition(column: &Attribute) -> String {
 }
 
 impl Reconciler<'_> {
-    /// The changes that keep the rows.
-    pub(super) fn match_columns(&mut self, table: &Table, id: u64) {
+    pub(super) fn alter_columns_keeping_rows(&mut self, table: &Table, id: u64) {
         for parent in self.model.get(id).parents.clone() {
             let above = self.model.get(parent);
             let is_parent = |oid: &u32| self.current.table(*oid).is_some_and(|source| source.key() == above.key());

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     model::{Dependent, DependentKind, Model},
-    settings::Policy,
+    settings::SchemaPolicy,
 };
 use crate::{
     cdc::{
@@ -94,19 +94,18 @@ struct Reconciler<'a> {
     current: &'a Catalog,
     previous_names: BTreeSet<(&'a str, &'a str)>,
     current_names: BTreeSet<(&'a str, &'a str)>,
-    policy: &'a Policy,
+    policy: &'a SchemaPolicy,
     original: &'a Model,
     model: Model,
     changes: Changes,
-    /// The source OIDs of the tables whose rows `delete_rows` has already deleted.
-    emptied: BTreeSet<u32>,
+    emptied_source_oids: BTreeSet<u32>,
     /// The obstacles of the next step.
     obstacles: Vec<String>,
     /// The value that existing rows got from each column that the plan adds.
     added: BTreeMap<(u64, String), Option<String>>,
 }
 
-pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) -> Changes {
+pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &SchemaPolicy) -> Changes {
     let Migration { previous, current, .. } = migration;
     let mut plan = Reconciler {
         migration,
@@ -118,13 +117,13 @@ pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) 
         original: target,
         model: target.clone(),
         changes: Changes::default(),
-        emptied: BTreeSet::new(),
+        emptied_source_oids: BTreeSet::new(),
         obstacles: Vec::new(),
         added: BTreeMap::new(),
     };
     // Parents come before their partitions and children.
     let mut tables: Vec<_> = current.tables.iter().collect();
-    tables.sort_by_cached_key(|table| (current.ancestry(table).count(), depth(current, table)));
+    tables.sort_by_cached_key(|table| (current.ancestry(table).count(), inheritance_depth(current, table)));
     let (hidden, named): (Vec<_>, Vec<_>) = tables.into_iter().partition(|table| table.is_hidden());
     plan.create_types();
     plan.rename_tables();
@@ -136,28 +135,27 @@ pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) 
     // Widening a column validates its foreign keys, so it comes before any table is emptied.
     for table in &named {
         if let Some(id) = plan.find_or_create(table) {
-            plan.match_columns(table, id);
+            plan.alter_columns_keeping_rows(table, id);
         }
     }
     for table in &named {
         if let Some(id) = plan.model.find(table.key()) {
             plan.finish_columns(table, id);
-            plan.inherit(table, id);
-            plan.attach(table, id);
+            plan.add_gained_parents(table, id);
+            plan.attach_published(table, id);
             plan.add_key(table, id);
         }
     }
     for table in hidden {
-        plan.create_partition(table);
+        plan.create_hidden_partition(table);
     }
     current.published().for_each(|table| plan.delete_replaced_rows(table));
     plan.changes
 }
 
-/// The number of levels of inheritance above a table.
-fn depth(catalog: &Catalog, table: &Table) -> usize {
+fn inheritance_depth(catalog: &Catalog, table: &Table) -> usize {
     let parents = table.inherits.iter().filter_map(|parent| catalog.table(*parent));
-    parents.map(|parent| depth(catalog, parent) + 1).max().unwrap_or(0)
+    parents.map(|parent| inheritance_depth(catalog, parent) + 1).max().unwrap_or(0)
 }
 
 impl<'a> Reconciler<'a> {
@@ -242,7 +240,7 @@ impl<'a> Reconciler<'a> {
                 copies.insert(table.oid, reason.to_owned());
             }
             let Some(stored) = self.model.find(table.key()) else { continue };
-            if self.emptied.insert(table.oid) {
+            if self.emptied_source_oids.insert(table.oid) {
                 self.push(need, format!("DELETE FROM {}", self.model.get(stored).own_rows()), reason.to_owned());
             }
         }

@@ -24,12 +24,11 @@ fn without_references(table: &str, sql: &str) -> String {
 }
 
 impl Reconciler<'_> {
-    /// The target's counterpart of a table of this catalog.
-    fn counterpart(&self, catalog: &Catalog, table: &Table) -> Option<u64> {
+    fn find_in_target(&self, catalog: &Catalog, table: &Table) -> Option<u64> {
         if !table.is_hidden() {
             return self.model.find(self.current.table(table.oid).unwrap_or(table).key());
         }
-        let parent = self.counterpart(catalog, catalog.table(table.parent)?)?;
+        let parent = self.find_in_target(catalog, catalog.table(table.parent)?)?;
         let found = self.model.children(parent).find(|(_, child)| child.is_partition && child.bound == table.bound);
         found.map(|(id, _)| id)
     }
@@ -69,7 +68,7 @@ impl Reconciler<'_> {
                 continue;
             }
             let reason = format!("partition {old} was detached or dropped in the source");
-            let Some(id) = self.counterpart(previous, old) else {
+            let Some(id) = self.find_in_target(previous, old) else {
                 if old.is_hidden() {
                     self.guard_removed_rows(old, reason);
                 }
@@ -92,7 +91,7 @@ impl Reconciler<'_> {
         for table in current.tables.iter().filter(|table| self.previous.table(table.oid).is_none()) {
             let may_detach = !self.migration.is_first && !self.migration.keeps_removed;
             let is_same_table = |id: &u64| self.is_partitioned_like(table, *id) || self.gets_partitions(table, *id);
-            let Some(id) = self.counterpart(current, table).filter(|id| may_detach && is_same_table(id)) else {
+            let Some(id) = self.find_in_target(current, table).filter(|id| may_detach && is_same_table(id)) else {
                 continue;
             };
             let is_stray = |child: &TargetTable| {
@@ -154,8 +153,7 @@ impl Reconciler<'_> {
         self.model.get(id).partition_key == table.partition_key && parts.any(is_below)
     }
 
-    /// Attaches a table that is published under its own name.
-    pub(super) fn attach(&mut self, table: &Table, id: u64) {
+    pub(super) fn attach_published(&mut self, table: &Table, id: u64) {
         let Some(source) = self.current.table(table.parent) else { return };
         let Some(parent) = self.model.find(source.key()) else { return };
         let is_replaced = self.current.storage_of(table.oid).all(|part| self.is_replaced(part));
@@ -201,11 +199,10 @@ impl Reconciler<'_> {
         }
     }
 
-    /// Creates a partition that is published under its root.
-    pub(super) fn create_partition(&mut self, table: &Table) {
+    pub(super) fn create_hidden_partition(&mut self, table: &Table) {
         let Some(source) = self.current.table(table.parent) else { return };
-        let Some(parent) = self.counterpart(self.current, source) else { return };
-        if self.counterpart(self.current, table).is_some() || !self.is_partitioned_like(source, parent) {
+        let Some(parent) = self.find_in_target(self.current, source) else { return };
+        if self.find_in_target(self.current, table).is_some() || !self.is_partitioned_like(source, parent) {
             return;
         }
         let mut name = table.name.clone();

@@ -73,7 +73,7 @@ impl<'a> Reconciler<'a> {
             // An operator may have recreated the key under its old name.
             let key: BTreeSet<_> = table.key_columns().map(|column| column.name.clone()).collect();
             let rules = || self.model.get(id).rules.iter().filter(|rule| !rule.is_key || rule.columns != key);
-            for old in before.filter(|old| !table.constraints.iter().any(|now| now.continues(old))) {
+            for old in before.filter(|old| !table.constraints.iter().any(|now| now.is_same_as_earlier(old))) {
                 dropped.extend(rules().find(|rule| rule.name == old.name).map(|rule| (id, rule.clone())));
             }
         }
@@ -157,8 +157,7 @@ impl<'a> Reconciler<'a> {
         self.model.find(self.current.table(oid)?.key())
     }
 
-    /// Gives a table the parents that it has gained in the source.
-    pub(super) fn inherit(&mut self, table: &Table, id: u64) {
+    pub(super) fn add_gained_parents(&mut self, table: &Table, id: u64) {
         let old = self.previous.table(table.oid);
         for oid in &table.inherits {
             let Some(parent) = self.find_current(*oid) else { continue };
