@@ -17,7 +17,8 @@ const DOING: &str = "read a snapshot of the source";
 /// The messages that are examined for a stopped job's backlog.
 const PEEKED: u32 = 1000;
 
-pub(crate) type CatalogAndFilters = (Catalog, HashMap<u32, String>);
+/// The definitions of the tables, and their row filters by OID.
+pub(crate) type SourceTables = (Catalog, HashMap<u32, String>);
 
 /// A connection that reads the published tables as of one moment.
 pub(crate) struct Inspection {
@@ -65,7 +66,7 @@ impl Inspection {
     }
 
     /// Begins the transaction, with an exported snapshot or a new one.
-    pub(crate) async fn begin(&self, exported: Option<&str>) -> Result<CatalogAndFilters, Cause> {
+    pub(crate) async fn begin(&self, exported: Option<&str>) -> Result<SourceTables, Cause> {
         let import = exported.map(|name| format!("SET TRANSACTION SNAPSHOT {}", literal(name))).unwrap_or_default();
         let begin = format!("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; {import}");
         self.session().run(DOING, &begin).await?;

@@ -204,8 +204,7 @@ impl Known {
     }
 
     /// Takes over membership and files from a reviewed catalog. Columns and names follow when the stream reaches them.
-    /// `unexplained` are the tables whose new files are unexplained.
-    pub(super) fn follow(&mut self, catalog: &Catalog, unexplained: &BTreeSet<u32>) {
+    pub(super) fn follow(&mut self, catalog: &Catalog, unexplained_files: &BTreeSet<u32>) {
         self.version = digest(&catalog.version);
         self.tables.retain(|oid, _| catalog.table(*oid).is_some());
         for table in &catalog.tables {
@@ -218,7 +217,7 @@ impl Known {
             }
             known.membership = now.membership;
             known.versions = now.versions;
-            known.file = if unexplained.contains(&table.oid) { UNEXPLAINED } else { now.file };
+            known.file = if unexplained_files.contains(&table.oid) { UNEXPLAINED } else { now.file };
         }
     }
 

@@ -41,13 +41,12 @@ impl Migration {
     pub(crate) fn keeps_tables_and_rows(&self) -> bool {
         let old = self.previous.tables.iter().filter(|table| !table.is_hidden());
         let new = self.current.tables.iter().filter(|table| !table.is_hidden());
-        self.replaced.is_empty()
-            && self.requests.is_empty()
-            && old.map(mirrored_definition).eq(new.map(mirrored_definition))
+        let is_same = old.map(mirrored_parts).eq(new.map(mirrored_parts));
+        is_same && self.replaced.is_empty() && self.requests.is_empty()
     }
 }
 
-fn mirrored_definition(table: &Table) -> impl PartialEq {
+fn mirrored_parts(table: &Table) -> impl PartialEq {
     let columns = table.columns.iter().map(|column| (&column.name, &column.type_name, &column.generated));
     (table.oid, table.key(), table.parent, &table.inherits, columns.collect::<Vec<_>>())
 }

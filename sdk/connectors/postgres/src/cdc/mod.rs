@@ -67,7 +67,7 @@ pub use self::{
     types::Value,
 };
 pub(crate) use self::{
-    export::{CatalogAndFilters, Inspection},
+    export::{Inspection, SourceTables},
     position::CdcPosition,
     settings::MirrorLink,
 };

@@ -10,7 +10,7 @@ use ratified_runtime::Cause;
 
 use super::{
     attachment::Attachment,
-    catalog::{Attribute, Catalog, Table},
+    catalog::{Attribute, Catalog, Label, Table},
     checks,
     known::{Digest, EXPLAINED, Known, KnownTable, UNEXPLAINED, digest},
     mark::Mark,
@@ -19,6 +19,7 @@ use super::{
     settings::Settings,
 };
 
+/// An OID that no table has.
 pub(super) const NO_TABLE: u32 = 0;
 /// The rows that are searched for one that a rewrite would have replaced.
 const SAMPLE_ROWS: u32 = 10_000;
@@ -156,8 +157,7 @@ impl Review<'_> {
     /// Whether the table was created as a member, through its parent, its schema or `FOR ALL TABLES`.
     fn was_created_as_member(&self, table: &Table) -> bool {
         let is_by_parent = |parent: &Table| self.is_unchanged_member(parent) || self.was_created_as_member(parent);
-        let is_by_listing =
-            table.is_listed && table.listed_version.is_none_or(|version| self.predates_position(version));
+        let is_by_listing = table.is_listed && table.listed_version.is_none_or(|xid| self.predates_position(xid));
         table.is_created_in_place
             && !table.is_named
             && !self.baseline.known.tables.contains_key(&table.oid)
@@ -195,13 +195,9 @@ impl Review<'_> {
 
     /// A finding if the membership of the table or an ancestor has changed, so that the stream may lack some changes.
     fn check_membership(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
+        let mut listings = [table.listed_version, table.schema_version].into_iter().flatten();
         // A row filter takes effect when the table's schema leaves the publication.
-        let is_still_listed = table.is_listed
-            && !table.has_filter
-            && [table.listed_version, table.schema_version]
-                .into_iter()
-                .flatten()
-                .all(|version| self.predates_position(version));
+        let is_still_listed = table.is_listed && !table.has_filter && listings.all(|xid| self.predates_position(xid));
         // A mirror attaches a partition only while it is empty.
         let must_attach = self.is_mirror() && table.parent != 0 && self.has_new_membership(table);
         let is_streamed_as_before = table.published_as == 0 || (table.is_published() && old.shape.is_some());
@@ -269,13 +265,9 @@ impl Review<'_> {
             return None;
         }
         let last_label = self.baseline.mark.as_ref().map_or(0, |mark| mark.last_label);
+        let is_renamed = |label: &Label| label.oid <= last_label && self.postdates_position(label.version);
         for user_type in table.published_columns().flat_map(|column| self.catalog.types_in(column.type_id.0)) {
-            if user_type
-                .labels
-                .iter()
-                .flatten()
-                .any(|label| label.oid <= last_label && self.postdates_position(label.version))
-            {
+            if user_type.labels.iter().flatten().any(is_renamed) {
                 return Some(format!("a value of enum {}, which table {table} uses, was renamed", user_type.name));
             }
             if self.is_mirror() && user_type.field_versions.iter().any(|version| self.postdates_position(*version)) {

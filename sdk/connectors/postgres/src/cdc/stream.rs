@@ -514,9 +514,8 @@ impl Stream {
     /// job must be able to commit meanwhile.
     fn prepare(&mut self, memory: &Memory) {
         let requests = memory.requests();
-        let can_wait = !self.tracker.needs_span
-            && memory.forced_copies.is_empty()
-            && requests.iter().all(|request| request.is_verification);
+        let only_verifies = memory.forced_copies.is_empty() && requests.iter().all(|request| request.is_verification);
+        let can_wait = only_verifies && !self.tracker.needs_span;
         let attempts = memory.postponements.min(MAX_SNAPSHOT_WAIT_STEPS);
         let builder = SpanBuilder {
             max_wait: can_wait.then(|| SNAPSHOT_WAIT * (attempts + 1)),

@@ -205,7 +205,7 @@ impl SinkCommitter for PostgresCommitter {
             return Ok(());
         }
         let mut lease = self.lease().await?;
-        let marker = markers::require_this_or_newer(lease.session(), settings, txn).await?;
+        let marker = markers::find_proof(lease.session(), settings, txn).await?;
         // The tables that had rows at that commit, and have since been dropped, renamed or hidden in the search path.
         let replaced = identity::replaced_since(&lease.connected, settings, txn).await?;
         // `marker` is a newer transaction if this one's was pruned. A later connection must still have it.

@@ -52,11 +52,7 @@ pub(super) async fn rewrite(session: &Session, settings: &Settings, txn: &TxnCon
 
 /// Returns the marker that proves this commit, for a client that commits in the order of ids. Its own marker may have
 /// been pruned, but a newer one was committed later, and so proves it too.
-pub(super) async fn require_this_or_newer(
-    session: &Session,
-    settings: &Settings,
-    txn: &TxnContext,
-) -> Result<TxnId, SinkError> {
+pub(super) async fn find_proof(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<TxnId, SinkError> {
     let table = settings.own("marker");
     let query =
         format!("SELECT txn_id FROM {table} WHERE sink = $1 AND client = $2 AND txn_id >= $3 ORDER BY txn_id LIMIT 1");

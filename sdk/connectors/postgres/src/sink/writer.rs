@@ -43,6 +43,7 @@ pub struct PostgresWriter<R> {
     conns: Connections,
     /// Holds the row count after `pre_commit`. While a call has taken it out, the transaction counts as failed.
     current: Current<Open, u64>,
+    /// Cleared once the server has rejected the statements of a small checkpoint.
     tries_small_path: bool,
     /// What the last small checkpoint has checked, which the next one can skip if nothing has changed.
     checked: Option<Checked>,

@@ -81,7 +81,7 @@ async fn run_block(session: &Session, doing: &str, block: &str) -> Result<(), Fa
     session.run(doing, &format!("DO {}", literal(block))).await
 }
 
-/// Like [`any_exists`]. If the answer is no, it stays so until the open transaction has committed.
+/// Whether one of the tables exists. If not, it stays so until the open transaction has committed.
 pub(in crate::sink) async fn any_exists_at_commit(
     session: &Session,
     settings: &Settings,

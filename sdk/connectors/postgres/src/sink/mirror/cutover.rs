@@ -11,7 +11,7 @@ use super::{
     settings::{connect_separately, target_error},
 };
 use crate::{
-    cdc::{CatalogAndFilters, catalog::Catalog},
+    cdc::{SourceTables, catalog::Catalog},
     database::{Failure, Session, literal, value_at},
 };
 
@@ -141,7 +141,7 @@ pub(super) fn texts(rows: &[Row]) -> Result<Vec<String>, Failure> {
 /// A table that has newer rows, or another number of rows than was verified.
 async fn find_write(
     source: &Session,
-    (catalog, filters): &CatalogAndFilters,
+    (catalog, filters): &SourceTables,
     verified: &Verification,
     is_newer: &str,
 ) -> Result<Option<String>, Failure> {

@@ -126,11 +126,9 @@ impl Schema<'_> {
         let present: Vec<_> = present.iter().map(SinkClient::of).collect::<Result<_, _>>()?;
         let mut is_target_ahead = false;
         for writer in writers {
-            let is_ahead = |other: &SinkClient| {
-                other.row_filter() == writer.row_filter() && other.last_commit > writer.last_commit
-            };
+            let is_same = |other: &&SinkClient| other.row_filter() == writer.row_filter();
             // The job already runs in the target. Its older state from the source would make it repeat commits.
-            if present.iter().any(is_ahead) {
+            if present.iter().filter(is_same).any(|other| other.last_commit > writer.last_commit) {
                 is_target_ahead = true;
             } else if let Some(table) = self.unpublished_table(&writer, catalog).await? {
                 cutover.left_jobs.push(format!("{}, which writes to the unpublished table {table}", writer.client));

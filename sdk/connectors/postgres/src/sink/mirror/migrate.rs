@@ -88,14 +88,9 @@ impl Migrator {
             changes.include_optional();
         }
         for step in changes.steps.iter_mut().filter(|step| policy.verdict(step.need, migration) != Verdict::Skip) {
+            let Some(guard) = &step.guard else { continue };
             // A guard that finds a row shows that the step would discard data.
-            if let Some(guard) = &step.guard
-                && session
-                    .query_opt("look for rows in the target", guard, &[])
-                    .await
-                    .map_err(explain_denied_access)?
-                    .is_some()
-            {
+            if session.query_opt("look for rows in the target", guard, &[]).await.map_err(suggest_grant)?.is_some() {
                 step.need = if migration.is_first { Need::Operator } else { Need::FollowDrops };
             }
         }
@@ -209,7 +204,7 @@ impl Migrator {
     }
 }
 
-fn explain_denied_access(failure: Failure) -> SinkError {
+fn suggest_grant(failure: Failure) -> SinkError {
     if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
         return failure.into();
     }
@@ -228,11 +223,8 @@ async fn run(session: &Session, steps: &[&Step]) -> Result<(), SinkError> {
             return Err(SinkError::unusable(format!("{reason}. Remove that cause in the target, and restart the job")));
         }
         let shown: Vec<_> = steps.iter().copied().filter(|other| other.need != Need::Nothing).collect();
-        return Err(operator_error(
-            vec![&reason],
-            "The job's role must own the tables and types that it alters. ",
-            &shown,
-        ));
+        let remedy = "The job's role must own the tables and types that it alters. ";
+        return Err(operator_error(vec![&reason], remedy, &shown));
     }
     Ok(())
 }

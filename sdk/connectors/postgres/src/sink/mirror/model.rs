@@ -27,7 +27,6 @@ pub(super) struct TargetTable {
     pub(super) partition_key: String,
     pub(super) bound: String,
     pub(super) columns: Vec<TargetColumn>,
-    /// Constraints and unique indexes, not rewrite rules.
     pub(super) rules: Vec<Constraint>,
     pub(super) dependents: Vec<Dependent>,
 }

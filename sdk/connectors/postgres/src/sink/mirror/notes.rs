@@ -239,8 +239,8 @@ impl Notes {
         };
         for request in requests.iter().filter(|request| request.has_response || is_fulfilled(request)) {
             self.remove(session, request.id).await?;
-            if let Some(name) = migration.exported.as_ref().filter(|_| request.is_verification && !request.has_response)
-            {
+            let awaits_snapshot = request.is_verification && !request.has_response;
+            if awaits_snapshot && let Some(name) = &migration.exported {
                 self.insert(session, RESPONSE, request.id, name).await?;
             }
         }

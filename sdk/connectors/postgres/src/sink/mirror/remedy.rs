@@ -96,7 +96,7 @@ impl Migrator {
         let may_predate_ddl = version.migration.is_some() && (is_duplicate || error.constraint().is_none());
         // A copy skips those old changes. A second copy helps only if a type has changed.
         let copy_may_help = may_predate_ddl && !is_copied(version);
-        match self.statement_to_drop_constraint(version, error).await? {
+        match self.drop_constraint_sql(version, error).await? {
             Some(sql) if !copy_may_help => {
                 let hint = format!("If something else has written to the table, {COPY_COMMAND}. ");
                 let step = Step::new(Need::Operator, sql, String::new());
@@ -144,11 +144,7 @@ impl Migrator {
         Err(operator_error(reasons, "Set follow_schema(true) (--follow-schema) to let the job do this. ", &steps))
     }
 
-    async fn statement_to_drop_constraint(
-        &self,
-        version: &TableSchema,
-        error: &DbError,
-    ) -> Result<Option<String>, SinkError> {
+    async fn drop_constraint_sql(&self, version: &TableSchema, error: &DbError) -> Result<Option<String>, SinkError> {
         let find = async |sql: &str, table: &str, name: &str| {
             let row =
                 connect_separately(&self.settings).await?.query_opt("find a constraint", sql, &[&table, &name]).await?;

@@ -55,11 +55,7 @@ enum Applied {
 }
 
 /// The target's column for each of the source's, or else a description of the mismatch.
-fn target_columns<'a>(
-    version: &TableSchema,
-    target: &'a [Column],
-    extra: &[String],
-) -> Result<Vec<&'a Column>, String> {
+fn counterparts<'a>(version: &TableSchema, target: &'a [Column], extra: &[String]) -> Result<Vec<&'a Column>, String> {
     let is_sent = |own: &Column| version.columns.iter().any(|column| column.name == own.name);
     if let Some(own) = target.iter().find(|own| !is_sent(own) && !own.is_generated && !extra.contains(&own.name)) {
         return Err(format!("table {version} has no column {:?} in the source", own.name));
@@ -89,7 +85,7 @@ impl TableWriter {
             let mismatch = format!("table {version} does not exist in the target");
             return Err(Box::pin(migrator.explain_mismatch(version, mismatch)).await);
         };
-        let filled = match target_columns(version, &columns, &migrator.mirrored.policy.extra_columns) {
+        let filled = match counterparts(version, &columns, &migrator.mirrored.policy.extra_columns) {
             Ok(filled) => filled,
             Err(mismatch) => return Err(Box::pin(migrator.explain_mismatch(version, mismatch)).await),
         };

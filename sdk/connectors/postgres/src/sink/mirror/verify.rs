@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{MirrorSink, Notes, Request, settings::target_error};
 use crate::{
-    cdc::{CatalogAndFilters, Inspection, catalog::Table},
+    cdc::{Inspection, SourceTables, catalog::Table},
     database::{Failure, Session, identifier},
     sink::columns::list,
 };
@@ -90,7 +90,7 @@ impl MirrorSink {
         let notes = self.notes().map_err(target_error)?;
         let source = self.inspect_source().await?;
         let target = notes.connect().await?;
-        let (catalog, filters) = match Box::pin(begin_if_job_is_running(&notes, &source, &target)).await? {
+        let (catalog, filters) = match Box::pin(begin_with_job(&notes, &source, &target)).await? {
             Some(begun) => begun,
             None => {
                 begin_target_snapshot(&target).await?;
@@ -157,11 +157,8 @@ impl MirrorSink {
     }
 }
 
-async fn begin_if_job_is_running(
-    notes: &Notes,
-    source: &Inspection,
-    target: &Session,
-) -> Result<Option<CatalogAndFilters>, Cause> {
+/// Takes both snapshots with the help of the job. Returns `None` if that is not running.
+async fn begin_with_job(notes: &Notes, source: &Inspection, target: &Session) -> Result<Option<SourceTables>, Cause> {
     if !source.is_job_running().await? {
         return Ok(None);
     }

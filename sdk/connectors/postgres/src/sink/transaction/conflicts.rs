@@ -34,8 +34,9 @@ const PIECE_RECORDS: usize = 1024;
 /// The rows that are converted and sent at once, so that the server starts early.
 const SENT_ROWS: usize = 256;
 
+/// Whether a transaction looks for duplicate keys in advance.
 #[derive(Default)]
-pub(super) enum DuplicateSearch {
+pub(super) enum KeySearch {
     #[default]
     Unplanned,
     Planned(Arc<KeyLookup>),
@@ -136,7 +137,7 @@ impl Transaction {
         self.begin_batch().await?;
         self.trial.get_or_insert_default();
         let rows = self.rows;
-        let progress = self.write_without_duplicates(encoder, records, table, index).await;
+        let progress = self.write_unique_rows(encoder, records, table, index).await;
         // `send` has counted the rows, but a trial counts its accepted rows only when it ends.
         self.rows = rows;
         self.buffers.take();
@@ -149,7 +150,7 @@ impl Transaction {
             }
             Err(fault) if !matches!(fault.error, SinkError::Rejected(_)) => Err(fault),
             _ => {
-                self.duplicate_search = DuplicateSearch::Off;
+                self.key_search = KeySearch::Off;
                 self.copying = None;
                 // The trial meets the same error again, and a broken connection too.
                 let _ = self.conn.finish().await;
@@ -160,10 +161,7 @@ impl Transaction {
 
     /// The records' target and its unique index that was violated last. `None` if the order of rows has other effects.
     fn violated_key<R: 'static>(&self, encoder: &mut Encoder<R>, records: &mut [R]) -> Option<(usize, String)> {
-        if records.len() < MIN_BINARY_ROWS
-            || self.stage_id.is_some()
-            || matches!(self.duplicate_search, DuplicateSearch::Off)
-        {
+        if records.len() < MIN_BINARY_ROWS || self.stage_id.is_some() || matches!(self.key_search, KeySearch::Off) {
             return None;
         }
         let (table, index) = self.settings.violated_key.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
@@ -186,13 +184,12 @@ impl Transaction {
         let targets = self.targets.clone();
         let target = targets.get(table)?;
         self.conn.run_queued().await?;
-        if let (DuplicateSearch::Unplanned, Some(declared)) = (&self.duplicate_search, encoder.tables.get(table)) {
+        if let (KeySearch::Unplanned, Some(declared)) = (&self.key_search, encoder.tables.get(table)) {
             let lookup = KeyLookup::plan(self.conn.session(), declared, target, index).await?;
-            self.duplicate_search =
-                lookup.map_or(DuplicateSearch::Off, |lookup| DuplicateSearch::Planned(lookup.into()));
+            self.key_search = lookup.map_or(KeySearch::Off, |lookup| KeySearch::Planned(lookup.into()));
         }
-        let lookup = match &self.duplicate_search {
-            DuplicateSearch::Planned(lookup) if lookup.table == table => lookup.clone(),
+        let lookup = match &self.key_search {
+            KeySearch::Planned(lookup) if lookup.table == table => lookup.clone(),
             _ => return Ok(None),
         };
         let mut progress = Progress::default();

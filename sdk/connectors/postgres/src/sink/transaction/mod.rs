@@ -18,7 +18,7 @@ use ratified_runtime::{ClientName, CommitOrder, SinkError, TxnContext};
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
-use self::{conflicts::DuplicateSearch, copying::Copying, trial::Trial};
+use self::{conflicts::KeySearch, copying::Copying, trial::Trial};
 pub(super) use self::{
     small::{Attempt, Checked},
     trial::Tried,
@@ -74,7 +74,7 @@ pub(super) struct Transaction {
     /// Rows sent so far.
     pub(super) rows: u64,
     trial: Option<Trial>,
-    duplicate_search: DuplicateSearch,
+    key_search: KeySearch,
     pub(super) filled: FilledTables,
     /// `write_small` has written the marker of a direct commit, and no row has followed. `pre_commit` then has no work.
     is_marked: bool,
@@ -104,7 +104,7 @@ impl Transaction {
             moves: Runs::default(),
             rows: 0,
             trial: None,
-            duplicate_search: DuplicateSearch::default(),
+            key_search: KeySearch::default(),
             filled,
             is_marked: false,
         }

@@ -222,7 +222,6 @@ impl<'a> Reconciler<'a> {
         self.current.published().filter(|table| names.contains(&table.key())).collect()
     }
 
-    /// Notes that the values in this table and those below it cannot be trusted.
     fn require_copy(&mut self, id: u64, reason: &str) {
         for table in self.published_in(id) {
             if !self.is_replaced(table) {
@@ -231,7 +230,7 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// Deletes the rows that the next step would reject.
+    /// Deletes the rows that the next step would reject, and so requires a copy.
     fn delete_rows(&mut self, need: Need, id: u64, reason: &str) {
         for table in self.published_in(id) {
             if !self.is_replaced(table) {

@@ -157,11 +157,8 @@ impl Reconciler<'_> {
         let Some(source) = self.current.table(table.parent) else { return };
         let Some(parent) = self.model.find(source.key()) else { return };
         let is_replaced = self.current.storage_of(table.oid).all(|part| self.is_replaced(part));
-        if self.model.get(id).is_partition
-            || !self.is_partitioned_like(source, parent)
-            || !is_replaced
-            || self.migration.is_first
-        {
+        let is_attachable = !self.model.get(id).is_partition && self.is_partitioned_like(source, parent);
+        if !is_attachable || !is_replaced || self.migration.is_first {
             return;
         }
         let reason = format!("table {table} is a partition only in the source");

@@ -225,11 +225,8 @@ impl<'a> Reconciler<'a> {
         let names = list(parents.iter().map(|parent| self.model.get(*parent).quoted()));
         let inherits = if parents.is_empty() { String::new() } else { format!(" INHERITS ({names})") };
         let mut sql = format!("CREATE TABLE {} ({}){inherits}{partitioning}", table.quoted(), list(own.map(clause)));
-        self.create_prerequisites(
-            Need::FollowSchema,
-            table,
-            &Vec::from_iter(columns.iter().map(|column| column.number).chain([0])),
-        );
+        let numbers: Vec<_> = columns.iter().map(|column| column.number).chain([0]).collect();
+        self.create_prerequisites(Need::FollowSchema, table, &numbers);
         let mut rules = Vec::new();
         // An extension creates its tables itself, with keys and rows.
         if table.prerequisites.iter().any(|needed| needed.has_table) {
