@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use thiserror::Error;
 use uuid::{Uuid, Variant};
 
-use crate::json::deserialize_from_str;
+use crate::json::{deserialize_from_str, impl_string_conversions};
 
 /// The maximum length of a client or participant name, in characters (all ASCII).
 pub const MAX_NAME_CHARS: usize = 200;
@@ -124,18 +124,7 @@ macro_rules! name_type {
             }
         }
 
-        impl TryFrom<String> for $name {
-            type Error = IdError;
-            fn try_from(text: String) -> Result<Self, IdError> {
-                text.parse()
-            }
-        }
-
-        impl From<$name> for String {
-            fn from(name: $name) -> String {
-                name.0.as_ref().to_owned()
-            }
-        }
+        impl_string_conversions!($name, IdError);
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -312,51 +301,41 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// The number of one of a job's checkpoints.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct CheckpointId(u64);
+/// Defines distinct types for numbers that must not be confused.
+macro_rules! number_types {
+    ($($(#[$doc:meta])* $name:ident)*) => {$(
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[serde(transparent)]
+        pub struct $name(u64);
 
-impl CheckpointId {
-    /// Creates a checkpoint id.
-    pub const fn new(number: u64) -> Self {
-        Self(number)
-    }
+        impl $name {
+            /// Wraps a number.
+            pub const fn new(number: u64) -> Self {
+                Self(number)
+            }
 
-    /// Returns the checkpoint as a number.
-    pub const fn as_u64(self) -> u64 {
-        self.0
-    }
+            /// Returns the number.
+            pub const fn as_u64(self) -> u64 {
+                self.0
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.0.fmt(f)
+            }
+        }
+    )*};
 }
 
-impl fmt::Display for CheckpointId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+number_types! {
+    /// The number of one of a job's checkpoints.
+    CheckpointId
 
-/// An optional fencing token that a stream engine supplies itself, such as an attempt number or a consumer group's
-/// generation. A greater value identifies a newer owner.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Generation(u64);
-
-impl Generation {
-    /// Creates a generation.
-    pub const fn new(number: u64) -> Self {
-        Self(number)
-    }
-
-    /// Returns the generation as a number.
-    pub const fn as_u64(self) -> u64 {
-        self.0
-    }
-}
-
-impl fmt::Display for Generation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
+    /// An optional fencing token that a stream engine supplies itself, such as an attempt number or a consumer group's
+    /// generation. A greater value identifies a newer owner.
+    Generation
 }
 
 /// The idempotency key of one `open` request. Reuse it only to retry that request.

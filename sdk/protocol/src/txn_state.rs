@@ -3,11 +3,9 @@
 //! A transaction is *decided* once it is COMMITTING or ABORTING. It becomes *terminal* (COMMITTED or ABORTED) when each
 //! participant, such as a sink, has applied the outcome and acknowledged it.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
-use crate::json::{MaybeKnown, WireEnum};
+use crate::json::{MaybeKnown, impl_wire_enum};
 
 /// The state of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -76,13 +74,7 @@ impl TxnState {
     }
 }
 
-impl WireEnum for TxnState {
-    const WORDS: &'static [Self] = &Self::ALL;
-
-    fn word(self) -> &'static str {
-        self.as_str()
-    }
-}
+impl_wire_enum!(TxnState, &TxnState::ALL);
 
 impl MaybeKnown<TxnState> {
     /// Returns the decision, or `None` if the transaction is undecided or this release does not know its state.
@@ -93,12 +85,6 @@ impl MaybeKnown<TxnState> {
     /// Returns whether the transaction is finished. A state that this release does not know counts as unfinished.
     pub fn is_terminal(&self) -> bool {
         self.known().is_some_and(TxnState::is_terminal)
-    }
-}
-
-impl fmt::Display for TxnState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 
@@ -138,19 +124,7 @@ impl Outcome {
     }
 }
 
-impl WireEnum for Outcome {
-    const WORDS: &'static [Self] = &Self::ALL;
-
-    fn word(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl fmt::Display for Outcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+impl_wire_enum!(Outcome, &Outcome::ALL);
 
 /// The cause of a transaction's decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -198,19 +172,7 @@ impl EndReason {
     }
 }
 
-impl WireEnum for EndReason {
-    const WORDS: &'static [Self] = &Self::ALL;
-
-    fn word(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl fmt::Display for EndReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+impl_wire_enum!(EndReason, &EndReason::ALL);
 
 #[cfg(test)]
 mod tests {

@@ -6,7 +6,10 @@ use std::{fmt, ops::Bound, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClientName, IdError};
+use crate::{
+    ids::{ClientName, IdError},
+    json::impl_string_conversions,
+};
 
 /// A prefix must end in one of these. Otherwise `orders*` would also match `orders2`, which may belong to another team.
 const SEPARATORS: [char; 6] = ['.', '_', ':', '@', '~', '-'];
@@ -71,18 +74,7 @@ impl FromStr for NamePattern {
     }
 }
 
-impl TryFrom<String> for NamePattern {
-    type Error = IdError;
-    fn try_from(text: String) -> Result<Self, IdError> {
-        text.parse()
-    }
-}
-
-impl From<NamePattern> for String {
-    fn from(pattern: NamePattern) -> Self {
-        pattern.to_string()
-    }
-}
+impl_string_conversions!(NamePattern, IdError);
 
 impl fmt::Display for NamePattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

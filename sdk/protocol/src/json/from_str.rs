@@ -1,4 +1,4 @@
-//! Deserializes a value by parsing a string in place, without allocating a `String` first.
+//! Helpers for types that are strings in JSON.
 
 use std::{fmt, marker::PhantomData};
 
@@ -7,7 +7,26 @@ use serde::{
     de::{Error, Visitor},
 };
 
-/// Deserializes a string and converts it with `parse`. A parse error becomes the deserializer's error.
+/// Converts a type from and to `String` with its `FromStr` and `Display`, as `#[serde(try_from, into)]` requires.
+macro_rules! impl_string_conversions {
+    ($name:ident, $error:ty) => {
+        impl TryFrom<String> for $name {
+            type Error = $error;
+            fn try_from(text: String) -> Result<Self, $error> {
+                text.parse()
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(value: $name) -> Self {
+                value.to_string()
+            }
+        }
+    };
+}
+pub(crate) use impl_string_conversions;
+
+/// Deserializes a string in place, without allocating it, and converts it with `parse`.
 pub(crate) fn deserialize_from_str<'de, D, T, E, F>(deserializer: D, parse: F) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,

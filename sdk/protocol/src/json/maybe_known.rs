@@ -17,6 +17,26 @@ pub trait WireEnum: Copy + PartialEq + 'static {
     fn word(self) -> &'static str;
 }
 
+/// Implements `WireEnum` and `Display` for an enum with a method `as_str`. `$all` is the slice of its variants.
+macro_rules! impl_wire_enum {
+    ($name:ident, $all:expr) => {
+        impl $crate::json::WireEnum for $name {
+            const WORDS: &'static [Self] = $all;
+
+            fn word(self) -> &'static str {
+                self.as_str()
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(self.as_str())
+            }
+        }
+    };
+}
+pub(crate) use impl_wire_enum;
+
 /// An enum value in a response, which may come from a newer coordinator. Requests accept only known values.
 ///
 /// If a value is unknown, rely on the response's HTTP status instead: 2xx, 4xx or 5xx.

@@ -8,6 +8,7 @@ mod unique_keys;
 pub use self::maybe_known::{MaybeKnown, WireEnum};
 pub(crate) use self::{
     bounded::{TOO_LARGE, bounded_vec},
-    from_str::deserialize_from_str,
+    from_str::{deserialize_from_str, impl_string_conversions},
+    maybe_known::impl_wire_enum,
     unique_keys::{Strict, UniqueStringMap},
 };

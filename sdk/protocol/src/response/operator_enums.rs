@@ -3,11 +3,9 @@
 //! An operator action applies to one *subject*. That is a transaction, a client (a named writer), a participant (a
 //! resource that applies outcomes, such as a sink), or the store (the coordinator's database).
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
-use crate::{json::WireEnum, txn_state::TxnState};
+use crate::{json::impl_wire_enum, txn_state::TxnState};
 
 /// Defines enums whose variants each have a name on the wire.
 macro_rules! wire_enums {
@@ -28,19 +26,7 @@ macro_rules! wire_enums {
             }
         }
 
-        impl WireEnum for $name {
-            const WORDS: &'static [Self] = Self::ALL;
-
-            fn word(self) -> &'static str {
-                self.as_str()
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(self.as_str())
-            }
-        }
+        impl_wire_enum!($name, $name::ALL);
     )*};
 }
 

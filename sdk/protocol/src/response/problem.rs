@@ -11,7 +11,7 @@ use super::Txn;
 use crate::{
     escaped::{Escaped, shortened},
     ids::Epoch,
-    json::{MaybeKnown, WireEnum},
+    json::{MaybeKnown, impl_wire_enum},
 };
 
 /// The media type of a [`Problem`].
@@ -123,19 +123,7 @@ codes! {
     ShuttingDown = "SHUTTING_DOWN", 503, true, false, "The coordinator is shutting down";
 }
 
-impl WireEnum for Code {
-    const WORDS: &'static [Self] = Self::ALL;
-
-    fn word(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl fmt::Display for Code {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+impl_wire_enum!(Code, Code::ALL);
 
 /// An error response, including the case that a transaction has the opposite outcome.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

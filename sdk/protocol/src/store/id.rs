@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::ids::IdError;
+use crate::{ids::IdError, json::impl_string_conversions};
 
 /// The maximum number of partitions in a store.
 pub const MAX_PARTITIONS: u16 = 64;
@@ -119,18 +119,7 @@ fn parse_partition_loads(text: &str) -> Option<(u16, u64)> {
     Some((partition.parse().ok()?, count.parse().ok()?))
 }
 
-impl TryFrom<String> for StoreId {
-    type Error = IdError;
-    fn try_from(text: String) -> Result<Self, IdError> {
-        text.parse()
-    }
-}
-
-impl From<StoreId> for String {
-    fn from(id: StoreId) -> String {
-        id.to_string()
-    }
-}
+impl_string_conversions!(StoreId, IdError);
 
 impl fmt::Display for StoreId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

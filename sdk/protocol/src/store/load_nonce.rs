@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::StoreId;
-use crate::ids::IdError;
+use crate::{ids::IdError, json::impl_string_conversions};
 
 /// The response header that carries the [`StoreId`], once the store is loaded.
 pub const STORE_HEADER: &str = "ratified-store";
@@ -53,18 +53,7 @@ impl FromStr for LoadNonce {
     }
 }
 
-impl TryFrom<String> for LoadNonce {
-    type Error = IdError;
-    fn try_from(text: String) -> Result<Self, IdError> {
-        text.parse()
-    }
-}
-
-impl From<LoadNonce> for String {
-    fn from(nonce: LoadNonce) -> String {
-        nonce.to_string()
-    }
-}
+impl_string_conversions!(LoadNonce, IdError);
 
 impl fmt::Display for LoadNonce {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -94,18 +83,7 @@ impl FromStr for KnownStore {
     }
 }
 
-impl TryFrom<String> for KnownStore {
-    type Error = IdError;
-    fn try_from(text: String) -> Result<Self, IdError> {
-        text.parse()
-    }
-}
-
-impl From<KnownStore> for String {
-    fn from(known: KnownStore) -> String {
-        known.to_string()
-    }
-}
+impl_string_conversions!(KnownStore, IdError);
 
 impl fmt::Display for KnownStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
