@@ -126,16 +126,10 @@ struct Progress {
 impl Topic {
     /// Returns the topic as a source. It reads in commit order, unless you [set another order](TopicReader::order).
     pub fn reader(&self) -> TopicReader {
-        TopicReader::new(self.clone())
-    }
-}
-
-impl TopicReader {
-    pub(super) fn new(topic: Topic) -> Self {
         let order = Order::default();
         let reader = Reader::new(order, Cursor::before(Position::new(1)));
-        Self {
-            topic,
+        TopicReader {
+            topic: self.clone(),
             consumer: None,
             order,
             is_bounded: false,
@@ -148,7 +142,9 @@ impl TopicReader {
             blocked_by: None,
         }
     }
+}
 
+impl TopicReader {
     /// Sets the order. With [`Order::Position`], an ongoing transaction blocks everything after its first message. A
     /// stored position is valid only in its own order.
     ///

@@ -80,6 +80,13 @@ impl Segment {
         Ok(record::decode(&self.read_bytes(offset, length)?))
     }
 
+    /// Reads the record that ends at `end`, with the offset of its start. Its trailer holds its length.
+    pub(super) fn read_record_ending_at(&self, end: u64) -> Result<Option<(u64, Record)>, FileError> {
+        let Some((length, _)) = self.read_trailer(end)? else { return Ok(None) };
+        let Some(start) = end.checked_sub(length as u64).filter(|start| *start >= self.base) else { return Ok(None) };
+        Ok(self.read_record(start)?.map(|record| (start, record)))
+    }
+
     /// Reads the trailer of the record that ends at `end`. Returns the record's length and the position of the previous
     /// record of the same writer (its lane), or `None` if the bytes cannot be a trailer.
     pub(super) fn read_trailer(&self, end: u64) -> Result<Option<(usize, Option<Position>)>, FileError> {

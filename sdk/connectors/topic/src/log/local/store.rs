@@ -369,16 +369,9 @@ impl Store {
         if record_end <= offsets.first_base || record_end > offsets.synced_end {
             return Ok(None);
         }
-        // The record's last bytes, its trailer, hold its length, which leads back to its start.
         let Some(segment) = self.open_segment(record_end - 1, offsets)? else { return Ok(None) };
-        let length = segment.read_trailer(record_end)?.map(|(length, _)| length as u64);
-        let start = length.and_then(|length| record_end.checked_sub(length)).filter(|start| *start >= segment.base);
-        let record = match start {
-            Some(start) => segment.read_record(start)?,
-            None => None,
-        };
-        match record {
-            Some(record) => Ok(Some(record.frame)),
+        match segment.read_record_ending_at(record_end)? {
+            Some((_, record)) => Ok(Some(record.frame)),
             None => Err(damaged_error(&segment.path, &format!("no record ends at {}", record_end - segment.base))),
         }
     }
@@ -404,12 +397,8 @@ impl Store {
 
     /// Returns the start offset of the first record that ends at or after `from`.
     fn find_record_start(&self, segment: &Segment, from: u64) -> Result<u64, SinkError> {
-        // If `from` is exactly a frame's position, the record's trailer leads to its start.
-        let trailer = if from <= segment.end { segment.read_trailer(from)? } else { None };
-        let start =
-            trailer.and_then(|(length, _)| from.checked_sub(length as u64)).filter(|start| *start >= segment.base);
-        if let Some(start) = start
-            && segment.read_record(start)?.is_some()
+        if from <= segment.end
+            && let Some((start, _)) = segment.read_record_ending_at(from)?
         {
             return Ok(start);
         }

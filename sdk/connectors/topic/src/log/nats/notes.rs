@@ -50,9 +50,8 @@ impl NatsLog {
         // The consumer's policies do not matter, because nobody reads from it.
         let config =
             json!({"durable_name": name, "ack_policy": "explicit", "deliver_policy": "new", "metadata": metadata});
-        self.api
-            .call(&format!("CONSUMER.CREATE.{stream}.{name}"), &json!({"stream_name": stream, "config": config}))
-            .await?;
+        let body = json!({"stream_name": stream, "config": config});
+        self.api.call(&format!("CONSUMER.CREATE.{stream}.{name}"), &body).await?;
         Ok(())
     }
 

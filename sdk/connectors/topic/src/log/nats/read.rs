@@ -54,9 +54,8 @@ impl NatsLog {
     /// conditional publish, or a frame's checksum. A damaged frame still has that header, so it is reported rather than
     /// skipped.
     pub(super) fn lane_of(&self, message: &StoredMessage) -> Option<LaneName> {
-        self.topic
-            .parse_lane(&message.subject)
-            .filter(|_| message.was_conditional || Frame::has_checksum(&message.payload))
+        let lane = self.topic.parse_lane(&message.subject)?;
+        (message.was_conditional || Frame::has_checksum(&message.payload)).then_some(lane)
     }
 
     pub(super) fn to_frame(&self, message: StoredMessage) -> Result<ReadFrame, SinkError> {
@@ -131,10 +130,8 @@ impl NatsLog {
             let messages = self.api.read(from, &self.topic.subject(lane), max_bytes).await?;
             let Some(last) = messages.last() else { return Ok(Vec::new()) };
             from = last.at.next();
-            let mut frames: Vec<_> = messages
-                .into_iter()
-                .filter_map(|message| Some((message.at, self.lane_of(&message)?, message.payload)))
-                .collect();
+            let own_frame = |message: StoredMessage| Some((message.at, self.lane_of(&message)?, message.payload));
+            let mut frames: Vec<_> = messages.into_iter().filter_map(own_frame).collect();
             // If all messages were foreign, read the next batch.
             if let Some((at, _, frame)) = frames.first_mut() {
                 // The trim of a full stream may have purged the earlier frames without appending a snapshot of the

@@ -109,13 +109,8 @@ fn default_max_bytes(account: &Value, replicas: u64) -> u64 {
     let limits = tier.get("limits").unwrap_or(&Value::Null);
     let reserved = limit(tier, "reserved_storage").unwrap_or(0);
     let share = limit(limits, "max_storage").map(|quota| (quota / replicas).saturating_sub(reserved) / 2);
-    let mut max_bytes = DEFAULT_MAX_BYTES;
-    if let Some(share) = share {
-        max_bytes = max_bytes.min(share);
-    }
-    if let Some(stream_limit) = limit(limits, "storage_max_stream_bytes") {
-        max_bytes = max_bytes.min(stream_limit);
-    }
+    let stream_limit = limit(limits, "storage_max_stream_bytes");
+    let max_bytes = DEFAULT_MAX_BYTES.min(share.unwrap_or(u64::MAX)).min(stream_limit.unwrap_or(u64::MAX));
     max_bytes.max(MIN_BYTES)
 }
 
