@@ -22,6 +22,7 @@ use crate::{
 };
 
 const MAX_REDIRECTS: usize = 8;
+const INSECURE_REDIRECT: &str = "the Pulsar admin API redirects to a URL without TLS; enable TLS on every broker";
 /// The statistics of a partition with 100,000 ledgers take about 20 MiB.
 const MAX_JSON_BYTES: usize = 64 << 20;
 const MAX_ENTRY_BYTES: usize = MAX_UNCOMPRESSED_BYTES as usize;
@@ -212,28 +213,23 @@ impl Admin {
     /// Follows redirects to the broker that owns a topic.
     async fn attempt(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Response<(HeaderMap, Bytes)>> {
         let base = self.pulsar.admin.as_str().trim_end_matches('/');
-        let permanent = |why: &dyn ToString| Error::Permanent(why.to_string());
-        let http = self
-            .http
-            .get_or_try_init(async || spi::http_client(&self.pulsar.tls))
-            .await
-            .map_err(|cause| permanent(&cause))?;
+        let http = self.http.get_or_try_init(async || spi::http_client(&self.pulsar.tls)).await;
+        let http = http.map_err(|cause| Error::Permanent(cause.to_string()))?;
         let unavailable = |error: reqwest::Error| {
             let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-            Error::Unavailable(format!(
-                "cannot reach the Pulsar admin API at {base}: {}",
-                causes.last().unwrap_or(&error)
-            ))
+            let root_cause = causes.last().unwrap_or(&error);
+            Error::Unavailable(format!("cannot reach the Pulsar admin API at {base}: {root_cause}"))
         };
         let mut url = format!("{base}/admin/{path}");
         for _ in 0..MAX_REDIRECTS {
-            let request = http
-                .request(method.clone(), &url)
-                .timeout(self.pulsar.timeout)
-                .header("content-type", "application/json");
-            let request = self.pulsar.token()?.into_iter().fold(request, reqwest::RequestBuilder::bearer_auth);
-            let request = body.iter().fold(request, |request, body| request.body(body.to_string()));
-            let response = match request.send().await {
+            let mut request = http.request(method.clone(), &url).header("content-type", "application/json");
+            if let Some(token) = self.pulsar.token()? {
+                request = request.bearer_auth(token);
+            }
+            if let Some(body) = body {
+                request = request.body(body.to_string());
+            }
+            let response = match request.timeout(self.pulsar.timeout).send().await {
                 Ok(response) => response,
                 Err(error) if self.is_optional.load(Relaxed) && !self.has_responded.load(Relaxed) => {
                     if !self.has_failed.swap(true, Relaxed) {
@@ -246,13 +242,10 @@ impl Admin {
             self.has_responded.store(true, Relaxed);
             let status = response.status();
             if let Some(target) = response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
-                let target =
-                    target.to_str().ok().filter(|target| target.starts_with("https://") || !base.starts_with("https"));
-                target
-                    .ok_or_else(|| {
-                        permanent(&"the Pulsar admin API redirects to a URL without TLS; enable TLS on every broker")
-                    })?
-                    .clone_into(&mut url);
+                url = match target.to_str() {
+                    Ok(target) if target.starts_with("https://") || !base.starts_with("https") => target.to_owned(),
+                    _ => return Err(Error::Permanent(INSECURE_REDIRECT.to_owned())),
+                };
                 continue;
             }
             let headers = response.headers().clone();
@@ -309,11 +302,8 @@ impl Admin {
             (Response::Found(ttl), Response::Found(quotas)) => Some(Expiry::of(&ttl, &quotas)),
             (Response::Missing, _) | (_, Response::Missing) => {
                 let error = self.missing(topic);
-                return Err(if self.has_found_topic.load(Relaxed) {
-                    Error::Unavailable(error.to_string())
-                } else {
-                    error
-                });
+                let is_outage = self.has_found_topic.load(Relaxed);
+                return Err(if is_outage { Error::Unavailable(error.to_string()) } else { error });
             }
             _ => None,
         };
@@ -349,16 +339,14 @@ impl Admin {
 
     /// The minutes after which an unused subscription is deleted. The broker's default needs a superuser to read.
     pub(crate) async fn subscription_expiry(&self, namespace: &str) -> Result<Option<u64>> {
-        let minutes =
-            match self.call(Method::GET, &format!("namespaces/{namespace}/subscriptionExpirationTime")).await? {
-                Response::Found(Value::Number(minutes)) => minutes.as_u64(),
-                _ => match self.call(Method::GET, "brokers/configuration/runtime").await? {
-                    Response::Found(all) => {
-                        all.get("subscriptionExpirationTimeMinutes").and_then(|minutes| minutes.as_str()?.parse().ok())
-                    }
-                    _ => None,
-                },
-            };
+        let path = format!("namespaces/{namespace}/subscriptionExpirationTime");
+        if let Response::Found(Value::Number(minutes)) = self.call(Method::GET, &path).await? {
+            return Ok(minutes.as_u64().filter(|minutes| *minutes > 0));
+        }
+        let Response::Found(all) = self.call(Method::GET, "brokers/configuration/runtime").await? else {
+            return Ok(None);
+        };
+        let minutes = all.get("subscriptionExpirationTimeMinutes").and_then(|text| text.as_str()?.parse::<u64>().ok());
         Ok(minutes.filter(|minutes| *minutes > 0))
     }
 }

@@ -110,6 +110,10 @@ impl EntryId {
         Some(Self(ledger.parse().ok()?, entry.parse().ok()?))
     }
 
+    pub(crate) const fn ledger(self) -> i64 {
+        self.0
+    }
+
     pub(crate) const fn previous(self) -> Self {
         Self(self.0, self.1.saturating_sub(1))
     }

@@ -68,11 +68,10 @@ impl Batches {
         };
         let bytes = batch.payload.len() + batch.overhead_bytes + entry_bytes(envelope, value);
         // A delay and a schema version belong to a whole entry.
-        let is_other =
+        let needs_new_entry =
             batch.version != version || envelope.deliver_at.is_some() || batch.metadata.deliver_at_time.is_some();
-        if batch.count > 0
-            && (is_other || batch.count >= limits.messages || bytes > MAX_BATCH_BYTES.min(limits.entry_bytes))
-        {
+        let is_full = batch.count >= limits.messages || bytes > MAX_BATCH_BYTES.min(limits.entry_bytes);
+        if batch.count > 0 && (needs_new_entry || is_full) {
             self.full.push_back(std::mem::take(batch));
         }
         let before = batch.bytes();

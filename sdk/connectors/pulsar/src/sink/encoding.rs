@@ -2,7 +2,6 @@
 
 use std::sync::Mutex;
 
-use bytes::Bytes;
 use magnetar_proto::pb::{SingleMessageMetadata, schema::Type};
 use ratified_avro::{Problem, Schema, read_datum, to_datum};
 use ratified_runtime::{Cause, SinkError, author::json_line};
@@ -177,8 +176,4 @@ impl<R> Serde<R> {
         let mut json = Vec::new();
         (self.json)(record, &mut json).is_err() || schema.check(&json).is_ok()
     }
-}
-
-pub(super) fn value_of(message: &PulsarMessage) -> &[u8] {
-    message.value.as_ref().map_or(&[], Bytes::as_ref)
 }

@@ -54,7 +54,6 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     history::{History, Kind, OUTPUT},
-    identity::Identity,
     manifest::Manifest,
     orphans::Orphans,
     output::Output,
@@ -96,12 +95,10 @@ pub(super) async fn create(client: &Client, topic: &Topic) -> Result<u32> {
             _ => Producer::open(client, topic, None).await.map(|_| 0),
         }
     };
-    on_demand.await.map_err(|error: Error| match error.is_temporary() {
-        true => error,
-        false => {
-            Error::Permanent(format!("{error}; create the marker topic with `pulsar-admin topics create {topic}`"))
-        }
-    })
+    let remedy = format!("create the marker topic with `pulsar-admin topics create {topic}`");
+    let explain =
+        |error: Error| if error.is_temporary() { error } else { Error::Permanent(format!("{error}; {remedy}")) };
+    on_demand.await.map_err(explain)
 }
 
 /// Rejects the settings under which the broker would delete the marker, or block the topic because it retains that.
@@ -184,11 +181,6 @@ impl MarkerLog {
         self.producer.is_open() && self.reader.is_open() && self.holder.is_open()
     }
 
-    /// As of the last [`read`](Self::read).
-    pub(super) fn identity(&self) -> &Identity {
-        &self.history.identity
-    }
-
     /// Deletes the subscription, and the topic if the role may. Otherwise the broker deletes it when it is inactive.
     pub(super) async fn remove(self, client: &Client) -> Result<()> {
         let Self { topic, producer, reader, holder, .. } = self;
@@ -242,7 +234,7 @@ impl MarkerLog {
         output: Option<&Output>,
     ) -> Result<EntryId> {
         self.read_to(intent, &[txn], intent).await?;
-        let earlier = self.identity();
+        let earlier = &self.history.identity;
         let identity = output.and_then(|output| Some(earlier.after(&output.creation_times()?, output.written())));
         let identity = serde_json::to_string(identity.as_ref().unwrap_or(earlier)).map_err(Error::protocol)?;
         let mut metadata = Kind::Marker(txn).metadata();

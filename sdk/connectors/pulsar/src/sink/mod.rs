@@ -238,9 +238,8 @@ impl<R> PulsarSink<R> {
         V: Into<String>,
     {
         self.annotated(move |record, Envelope { metadata, .. }| {
-            metadata
-                .properties
-                .extend(key_values(properties(record).into_iter().map(|(name, value)| (name.into(), value.into()))));
+            let pairs = properties(record).into_iter().map(|(name, value)| (name.into(), value.into()));
+            metadata.properties.extend(key_values(pairs));
         })
     }
 

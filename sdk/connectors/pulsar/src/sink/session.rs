@@ -1,4 +1,4 @@
-//! The connections of one sink.
+//! What a sink keeps between transactions: its connections, the output's producers, and each client's marker topic.
 
 use std::{
     collections::HashMap,
@@ -55,6 +55,13 @@ pub(super) struct Session {
     pub(super) open: Mutex<Vec<TxnId>>,
 }
 
+/// What to do about a marker topic that does not exist.
+#[derive(PartialEq, Eq)]
+pub(super) enum IfMissing {
+    Create,
+    Skip,
+}
+
 /// A marker log that is returned to its slot only after a complete, successful call.
 pub(super) struct Lease {
     slot: tokio::sync::OwnedMutexGuard<Option<MarkerLog>>,
@@ -89,8 +96,8 @@ impl Session {
         })
     }
 
-    /// `None` if the marker topic does not exist and is not to be created.
-    pub(super) async fn lease(&self, settings: &Settings, key: &str, creates: bool) -> Result<Option<Lease>> {
+    /// Takes the marker topic of the client `key` for one call. `None` if it is missing and skipped.
+    pub(super) async fn lease(&self, settings: &Settings, key: &str, if_missing: IfMissing) -> Result<Option<Lease>> {
         let Self { client, coordinators, .. } = self;
         let check = async || client.partitions(&settings.topic).await.and(coordinators.own().await).map(drop);
         self.is_checked.get_or_try_init(check).await?;
@@ -102,7 +109,7 @@ impl Session {
         let whole = markers::topic_of(&settings.topic, &settings.marker_namespace, key);
         let count = match client.partition_count(&whole).await? {
             Some(count) => count,
-            None if creates => markers::create(client, &whole).await?,
+            None if if_missing == IfMissing::Create => markers::create(client, &whole).await?,
             None => return Ok(None),
         };
         if !client.pulsar.trusts_settings && !markers::check_settings(client, &whole).await? {
@@ -124,8 +131,8 @@ impl Session {
         Ok(Some(Lease { slot, log: MarkerLog::open(client, orphans, &topic).await? }))
     }
 
-    pub(super) async fn existing_lease(&self, settings: &Settings, key: &str, creates: bool) -> Result<Lease> {
-        let lease = self.lease(settings, key, creates).await?;
+    pub(super) async fn existing_lease(&self, settings: &Settings, key: &str, if_missing: IfMissing) -> Result<Lease> {
+        let lease = self.lease(settings, key, if_missing).await?;
         lease.ok_or_else(|| Error::Unavailable(format!("the marker topic of {key} was deleted")))
     }
 

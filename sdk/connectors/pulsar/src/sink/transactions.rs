@@ -1,4 +1,4 @@
-//! The sink's transactions.
+//! Implements `DirectSink`: writes a checkpoint's records in one Pulsar transaction, and commits it with its marker.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -16,10 +16,10 @@ use tokio::time::Instant;
 use super::{
     PulsarSink, Settings,
     confirm::Commits,
-    encoding::{Envelope, Format, Serde, TopicSchema, value_of},
+    encoding::{Envelope, Format, Serde, TopicSchema},
     markers::MarkerLog,
     output::{Output, Sending},
-    session::Session,
+    session::{IfMissing, Session},
 };
 use crate::{
     PulsarMessage,
@@ -131,10 +131,6 @@ impl fmt::Debug for PulsarTransaction {
 }
 
 impl<R> PulsarSink<R> {
-    fn sending(&self, transaction: &PulsarTransaction) -> Sending<'_> {
-        transaction.sending(&self.session, &self.settings)
-    }
-
     fn commits<'a>(&'a self, log: &'a mut MarkerLog) -> Commits<'a> {
         Commits { session: &self.session, settings: &self.settings, log }
     }
@@ -232,13 +228,13 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
     }
 
     async fn begin(&self, key: &str) -> Result<PulsarTransaction, SinkError> {
-        let mut lease = self.session.existing_lease(&self.settings, key, true).await?;
+        let mut lease = self.session.existing_lease(&self.settings, key, IfMissing::Create).await?;
         let begun = PulsarTransaction::begin(&self.session, &self.settings, &mut lease.log).await;
         Ok(lease.release(begun)?)
     }
 
     async fn write(&self, transaction: &mut PulsarTransaction, records: &[R]) -> Result<(), SinkError> {
-        let sending = self.sending(transaction);
+        let sending = transaction.sending(&self.session, &self.settings);
         let output = match &mut transaction.output {
             Some(output) => output,
             none => none.insert(self.session.output(&self.settings).await?),
@@ -255,7 +251,8 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
                 Format::Raw(message) => {
                     let message = message(record);
                     let version = self.version_for(output, message).await.map_err(at_record)?;
-                    (self.envelope(record, Envelope::of(message)), value_of(message), version)
+                    let value = message.value.as_deref().unwrap_or_default();
+                    (self.envelope(record, Envelope::of(message)), value, version)
                 }
                 Format::Serde(serde) => {
                     encoded.clear();
@@ -280,15 +277,15 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
     }
 
     async fn flush(&self, transaction: &mut PulsarTransaction) -> Result<(), SinkError> {
-        let sending = self.sending(transaction);
+        let sending = transaction.sending(&self.session, &self.settings);
         let Some(output) = &mut transaction.output else { return Ok(()) };
         output.flush(sending).await.map_err(|error| self.explain(sending, error))
     }
 
     async fn commit(&self, mut transaction: PulsarTransaction, marker: Marker<'_>) -> Result<(), SinkError> {
         self.flush(&mut transaction).await?;
-        let sending = self.sending(&transaction);
-        let mut lease = self.session.existing_lease(&self.settings, marker.key, false).await?;
+        let sending = transaction.sending(&self.session, &self.settings);
+        let mut lease = self.session.existing_lease(&self.settings, marker.key, IfMissing::Skip).await?;
         sending.check_deadline().map_err(|error| self.explain(sending, error))?;
         let committed = self.commits(&mut lease.log).commit(transaction, marker).await;
         let is_committed = lease.release(committed).map_err(|error| self.explain(sending, error))?;
@@ -296,10 +293,10 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
     }
 
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {
-        let Some(mut lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(None) };
+        let Some(mut lease) = self.session.lease(&self.settings, key, IfMissing::Skip).await? else { return Ok(None) };
         let value = self.commits(&mut lease.log).settle().await;
         if value.is_ok() {
-            lock(&self.session.identities).insert(key.to_owned(), lease.log.identity().clone());
+            lock(&self.session.identities).insert(key.to_owned(), lease.log.history.identity.clone());
         }
         Ok(lease.release(value)?)
     }
@@ -310,7 +307,7 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
         if let Ok(output) = self.session.output(&self.settings).await {
             self.session.keep(&self.settings, output);
         }
-        let Some(mut lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(()) };
+        let Some(mut lease) = self.session.lease(&self.settings, key, IfMissing::Skip).await? else { return Ok(()) };
         let evicted = lease.log.evict().await;
         Ok(lease.release(evicted)?)
     }
@@ -331,7 +328,7 @@ impl<R: Send + Sync + 'static> DirectHooks for PulsarSink<R> {
     }
 
     async fn remove_marker(&self, key: &str) -> Result<(), SinkError> {
-        let Some(lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(()) };
+        let Some(lease) = self.session.lease(&self.settings, key, IfMissing::Skip).await? else { return Ok(()) };
         lock(&self.session.identities).remove(key);
         Ok(lease.log.remove(&self.session.client).await?)
     }

@@ -86,15 +86,18 @@ impl Chunks {
             });
         }
         let index = self.partial.iter().position(is_own);
-        if let Some(partial) =
-            index.and_then(|index| self.partial.get_mut(index)).filter(|partial| partial.count == number)
+        // A repeated or out-of-order chunk is ignored.
+        if let Some(partial) = index.and_then(|index| self.partial.get_mut(index))
+            && partial.count == number
         {
             partial.count += 1;
             partial.damage = partial.damage.take().or(entry.damage.take());
             partial.append(&entry.payload, metadata.total_chunk_msg_size().try_into().unwrap_or(0));
             self.limit_memory();
         }
-        if number + 1 < count || (index.is_none() && self.finished.iter().any(|uuid| uuid == metadata.uuid())) {
+        let is_last = number + 1 >= count;
+        let is_finished = || index.is_none() && self.finished.iter().any(|uuid| uuid == metadata.uuid());
+        if !is_last || is_finished() {
             return None;
         }
         self.finished.push_front(metadata.uuid().to_owned());

@@ -28,12 +28,12 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         // This closes the consumers, which would keep the subscription busy.
         self.reading = Reading::new(position.map(|position| position.partitions.clone()).unwrap_or_default());
         self.failure = None;
-        let places = self.places_for(position).await?;
+        let subscriptions = self.subscriptions_for(position).await?;
         self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
         if position.is_none() {
-            self.reading.cursors = self.start.cursors(&places).await?;
+            self.reading.cursors = self.start.cursors(&subscriptions).await?;
         }
-        self.reading.open(places).await?;
+        self.reading.open(subscriptions).await?;
         self.has_moved = position.is_none_or(|position| position.partitions != self.reading.cursors);
         if self.is_bounded && self.ends.is_none() {
             self.ends = Some(self.reading.ends().await?);
@@ -42,11 +42,13 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     }
 
     async fn check_position(&mut self, position: Option<&PulsarPosition>) -> Result<(), Cause> {
-        let places = self.places_for(position).await?;
+        let subscriptions = self.subscriptions_for(position).await?;
         self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
         let cursors = position.iter().flat_map(|position| &position.partitions);
-        let checks: Vec<_> =
-            places.iter().zip(cursors).map(|(place, cursor)| place.verify(cursor.retained(), None)).collect();
+        let mut checks = Vec::new();
+        for (subscription, cursor) in subscriptions.iter().zip(cursors) {
+            checks.push(subscription.check_loss(cursor.oldest_needed(), None));
+        }
         Ok(try_join_all(checks).await.map(drop)?)
     }
 
@@ -54,11 +56,8 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         if let Some(error) = &self.failure {
             return Err(error.clone().into());
         }
-        if self
-            .ends
-            .as_ref()
-            .is_some_and(|ends| self.reading.cursors.iter().zip(ends).all(|(cursor, end)| cursor.has_reached(*end)))
-        {
+        let has_reached = |(cursor, end): (&position::Cursor, &EntryId)| cursor.has_reached(*end);
+        if self.ends.as_ref().is_some_and(|ends| self.reading.cursors.iter().zip(ends).all(has_reached)) {
             return Ok(Read::End);
         }
         if self.is_discovery_due() {
@@ -120,18 +119,18 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         request: &Relocate,
         committed: Option<&PulsarPosition>,
     ) -> Result<Option<Relocation<PulsarPosition>>, Cause> {
-        let places = self.places_at(committed).await?;
+        let subscriptions = self.subscriptions_at(committed).await?;
         let own = committed.filter(|position| self.is_own(position) && *request != Relocate::Start);
         let schemas = own.map(|position| position.schemas.clone()).unwrap_or_default();
         let empty = PulsarPosition { schemas, ..self.position_of(Vec::new()) };
-        if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
+        if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&subscriptions).await? {
             if *request != Relocate::PastLoss {
                 return Err(Cause::new(format!("{}; take it over with `accept` first", self.foreign_subscription())));
             }
             let effect = "takes over the subscription; another job that uses it loses its unread messages";
-            return Ok(Some(Relocation::forward(self.position_of(self.start.cursors(&places).await?), effect)));
+            return Ok(Some(Relocation::forward(self.position_of(self.start.cursors(&subscriptions).await?), effect)));
         }
-        Ok(moves::relocate(&places, empty, request, committed).await?)
+        Ok(moves::relocate(&subscriptions, empty, request, committed).await?)
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<PulsarRecord<T>, Cause> {
@@ -147,13 +146,13 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
 
     async fn release(&mut self, committed: Option<&PulsarPosition>) -> Result<(), Cause> {
         if self.client.partition_count(&self.topic).await?.is_some() {
-            let places = self.places_at(committed).await?;
-            if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
+            let subscriptions = self.subscriptions_at(committed).await?;
+            if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&subscriptions).await? {
                 tracing::warn!("{}, so it was not removed", self.foreign_subscription());
                 return Ok(());
             }
-            for place in places {
-                place.subscribe().await?.unsubscribe().await?;
+            for subscription in subscriptions {
+                subscription.subscribe().await?.unsubscribe().await?;
             }
         }
         Ok(())

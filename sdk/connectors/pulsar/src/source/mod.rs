@@ -1,11 +1,14 @@
 //! The source and its options.
 //!
-//! * A *cursor* is the position in one partition. A *place* is a partition with the job's subscription to it.
-//! * The *seal* is a subscription property that each acknowledgement sets, and that a reset erases; see `place`.
+//! * A partition stores *entries*, each a message or a batch, in a sequence of *ledgers*, like Kafka's segments.
+//! * A *cursor* is the job's position in one partition. The job's *subscription* retains the entries after it.
+//! * The *seal* is a subscription property that each acknowledgement sets, and that a reset erases; see `loss`.
 
 mod chunks;
+mod compacted;
 mod job;
 mod lag;
+mod loss;
 mod moves;
 mod partition;
 mod position;
@@ -30,10 +33,10 @@ pub use self::{
     record::{PulsarEvent, PulsarRecord},
 };
 use self::{
-    subscription::Place,
     reading::Reading,
     record::Received,
     schemas::{Schemas, json, typed},
+    subscription::Subscription,
 };
 use crate::{
     Pulsar, PulsarMessage,
@@ -242,13 +245,9 @@ impl<T> PulsarSource<T> {
         self
     }
 
-    async fn places(&self) -> Result<Vec<Place>> {
-        let unnamed = || {
-            Error::Permanent(
-                "the Pulsar source has no subscription; name one with PulsarSource::subscription".to_owned(),
-            )
-        };
-        let subscription = self.subscription.as_ref().ok_or_else(unnamed)?;
+    async fn subscriptions(&self) -> Result<Vec<Subscription>> {
+        let unnamed = "the Pulsar source has no subscription; name one with PulsarSource::subscription";
+        let name = self.subscription.as_ref().ok_or_else(|| Error::Permanent(unnamed.to_owned()))?;
         let partitions = self.client.partitions(&self.topic).await?;
         if partitions.len() > MAX_PARTITIONS {
             let why = format!(
@@ -258,30 +257,30 @@ impl<T> PulsarSource<T> {
             );
             return Err(Error::Permanent(why));
         }
-        let place = |topic| Place {
+        let subscription = |topic| Subscription {
             client: self.client.clone(),
             topic: Arc::new(topic),
-            subscription: subscription.clone(),
+            name: name.clone(),
             lifetime_seconds: self.lifetime_seconds,
             is_first_start: false,
         };
-        Ok(partitions.into_iter().map(place).collect())
+        Ok(partitions.into_iter().map(subscription).collect())
     }
 
-    /// The partitions, if the job may read them from this position.
-    async fn places_for(&mut self, position: Option<&PulsarPosition>) -> Result<Vec<Place>, Cause> {
+    /// The subscription to each partition, if the job may read from this position.
+    async fn subscriptions_for(&mut self, position: Option<&PulsarPosition>) -> Result<Vec<Subscription>, Cause> {
         if let Some(PulsarPosition { topic, .. }) = position.filter(|position| !self.is_own(position)) {
             return Err(Cause::new(format!(
                 "the job has read {topic}, not {}; correct the name, or use `seek --to start`",
                 self.topic
             )));
         }
-        let mut places = self.places_at(position).await?;
-        if position.is_none() && self.is_claimed(&places).await? {
+        let mut subscriptions = self.subscriptions_at(position).await?;
+        if position.is_none() && self.is_claimed(&subscriptions).await? {
             return Err(self.foreign_subscription());
         }
-        places.iter_mut().for_each(|place| place.is_first_start = position.is_none());
-        Ok(places)
+        subscriptions.iter_mut().for_each(|subscription| subscription.is_first_start = position.is_none());
+        Ok(subscriptions)
     }
 
     fn is_own(&self, position: &PulsarPosition) -> bool {
@@ -289,8 +288,9 @@ impl<T> PulsarSource<T> {
     }
 
     /// A job without a position would acknowledge the unread messages of the job that has one.
-    async fn is_claimed(&self, places: &[Place]) -> Result<bool> {
-        Ok(self.guards_subscription && try_join_all(places.iter().map(Place::is_claimed)).await?.contains(&true))
+    async fn is_claimed(&self, subscriptions: &[Subscription]) -> Result<bool> {
+        Ok(self.guards_subscription
+            && try_join_all(subscriptions.iter().map(Subscription::is_claimed)).await?.contains(&true))
     }
 
     fn foreign_subscription(&self) -> Cause {
@@ -302,9 +302,9 @@ impl<T> PulsarSource<T> {
         )
     }
 
-    /// The partitions, with the settings that have applied to them since this position.
-    async fn places_at(&mut self, position: Option<&PulsarPosition>) -> Result<Vec<Place>> {
-        let mut places = self.places().await?;
+    /// The subscription to each partition, with the settings that have applied since this position.
+    async fn subscriptions_at(&mut self, position: Option<&PulsarPosition>) -> Result<Vec<Subscription>> {
+        let mut subscriptions = self.subscriptions().await?;
         let Client { admin, pulsar, .. } = &*self.client;
         // A job that has used the admin API waits for it, because it would otherwise skip the checks for lost messages.
         admin.set_optional(pulsar.trusts_settings || position.is_none_or(|position| position.lacks_admin));
@@ -321,8 +321,8 @@ impl<T> PulsarSource<T> {
         self.lifetime_seconds = expiry.and_then(|expiry| expiry.lifetime_seconds());
         let shortest =
             self.lifetime_seconds.into_iter().chain(position.and_then(|position| position.lifetime_seconds)).min();
-        places.iter_mut().for_each(|place| place.lifetime_seconds = shortest);
-        Ok(places)
+        subscriptions.iter_mut().for_each(|subscription| subscription.lifetime_seconds = shortest);
+        Ok(subscriptions)
     }
 
     fn position_of(&self, partitions: Vec<position::Cursor>) -> PulsarPosition {
@@ -350,8 +350,8 @@ impl<T> PulsarSource<T> {
         if let Ok(Some(expiry)) = self.client.admin.expiry(&self.topic).await {
             self.lifetime_seconds = expiry.lifetime_seconds();
         }
-        let places = self.places().await?;
-        self.reading.open(places).await?;
+        let subscriptions = self.subscriptions().await?;
+        self.reading.open(subscriptions).await?;
         self.reading.check_idle(self.lifetime_seconds).await
     }
 
@@ -382,11 +382,8 @@ impl<T> PulsarSource<T> {
 }
 
 fn decoded<T>(decode: Decode<T>, received: &Received) -> Result<T, Problem> {
-    received
-        .damage
-        .clone()
-        .map_or_else(|| decode(received), |why| Err(Problem::Invalid(why)))
-        .map_err(Problem::shortened)
+    let value = if let Some(why) = &received.damage { Err(Problem::Invalid(why.clone())) } else { decode(received) };
+    value.map_err(Problem::shortened)
 }
 
 impl<T> fmt::Debug for PulsarSource<T> {

@@ -7,8 +7,8 @@ use ratified_runtime::job::{Relocate, Relocation};
 use serde_json::Value;
 
 use super::{
-    subscription::Place,
     position::{Cursor, PulsarPosition},
+    subscription::Subscription,
 };
 use crate::{
     error::{Error, Result},
@@ -29,18 +29,19 @@ pub enum PulsarStart {
 }
 
 impl PulsarStart {
-    pub(super) async fn cursors(self, places: &[Place]) -> Result<Vec<Cursor>> {
-        try_join_all(places.iter().map(async |place| self.after(place).await.map(Cursor::new))).await
+    pub(super) async fn cursors(self, subscriptions: &[Subscription]) -> Result<Vec<Cursor>> {
+        try_join_all(subscriptions.iter().map(async |each| self.after(each).await.map(Cursor::new))).await
     }
 
-    async fn after(self, place: &Place) -> Result<EntryId> {
+    async fn after(self, subscription: &Subscription) -> Result<EntryId> {
         match self {
             Self::Earliest => Ok(EntryId::EARLIEST),
-            Self::Latest => Ok(place.reader(EntryId::LATEST).await?.bounds().await?.acknowledged),
+            Self::Latest => Ok(subscription.reader(EntryId::LATEST).await?.bounds().await?.acknowledged),
             Self::Time(time) => {
                 // This creates a partition that the broker has deleted while it was idle.
-                let _reader = place.reader(EntryId::LATEST).await?;
-                let first = place.client.admin.get(&place.topic, &format!("messageid/{}", unix_millis(time))).await?;
+                let _reader = subscription.reader(EntryId::LATEST).await?;
+                let path = format!("messageid/{}", unix_millis(time));
+                let first = subscription.client.admin.get(&subscription.topic, &path).await?;
                 let part = |name| first.get(name).and_then(Value::as_i64).ok_or_else(|| Error::protocol(&first));
                 Ok(EntryId(part("ledgerId")?, part("entryId")?.max(0)).previous())
             }
@@ -50,22 +51,21 @@ impl PulsarStart {
 
 /// `empty` is the position of this topic without partitions.
 pub(super) async fn relocate(
-    places: &[Place],
+    subscriptions: &[Subscription],
     empty: PulsarPosition,
     request: &Relocate,
     committed: Option<&PulsarPosition>,
 ) -> Result<Option<Relocation<PulsarPosition>>> {
     let old = committed.filter(|old| old.topic == empty.topic).map(|old| old.partitions.as_slice()).unwrap_or_default();
+    let cursors = |start: PulsarStart| start.cursors(subscriptions);
     let (partitions, effect) = match request {
-        Relocate::Start => (PulsarStart::Earliest.cursors(places).await?, "continues at the oldest message".to_owned()),
-        Relocate::End => (PulsarStart::Latest.cursors(places).await?, "skips all unread messages".to_owned()),
+        Relocate::Start => (cursors(PulsarStart::Earliest).await?, "continues at the oldest message".to_owned()),
+        Relocate::End => (cursors(PulsarStart::Latest).await?, "skips all unread messages".to_owned()),
         Relocate::Time(time) => {
-            (PulsarStart::Time(*time).cursors(places).await?, "continues at the first message of that time".to_owned())
+            (cursors(PulsarStart::Time(*time)).await?, "continues at the first message of that time".to_owned())
         }
-        Relocate::At(text) => {
-            (at(text, old, &PulsarStart::Latest.cursors(places).await?)?, format!("continues at {text}"))
-        }
-        Relocate::PastLoss => return past_loss(places, empty, old).await,
+        Relocate::At(text) => (at(text, old, &cursors(PulsarStart::Latest).await?)?, format!("continues at {text}")),
+        Relocate::PastLoss => return past_loss(subscriptions, empty, old).await,
         _ => return Ok(None),
     };
     let repeats = partitions.iter().zip(old).any(|(new, old)| new != old && new.entry < old.entry);
@@ -104,20 +104,20 @@ fn at(text: &str, old: &[Cursor], ends: &[Cursor]) -> Result<Vec<Cursor>> {
 
 /// The position after the messages that the broker has lost, or `None` if it has lost none.
 async fn past_loss(
-    places: &[Place],
+    subscriptions: &[Subscription],
     empty: PulsarPosition,
     old: &[Cursor],
 ) -> Result<Option<Relocation<PulsarPosition>>> {
     let mut partitions = Vec::new();
     let mut lost = Vec::new();
-    for (index, (place, cursor)) in places.iter().zip(old).enumerate() {
-        partitions.push(match place.verify(cursor.retained(), None).await {
+    for (index, (subscription, cursor)) in subscriptions.iter().zip(old).enumerate() {
+        partitions.push(match subscription.check_loss(cursor.oldest_needed(), None).await {
             Err(Error::Lost(_)) => {
                 lost.push(index);
                 // Another cluster may have lower ids.
-                let is_other = PulsarStart::Latest.after(place).await? < cursor.entry
-                    || place.is_rebuilt(cursor.retained()).await?;
-                match place.acknowledged().await? {
+                let is_other = PulsarStart::Latest.after(subscription).await? < cursor.entry
+                    || subscription.is_rebuilt(cursor.oldest_needed()).await?;
+                match subscription.acknowledged().await? {
                     _ if is_other => Cursor::new(EntryId::EARLIEST),
                     Some(end) if cursor.compacted_to.is_some() => Cursor { compacted_to: Some(end), ..*cursor },
                     _ => Cursor::new(cursor.entry),
@@ -126,7 +126,7 @@ async fn past_loss(
             verified => verified.map(|_| *cursor)?,
         });
     }
-    lost.extend(places.len()..old.len());
+    lost.extend(subscriptions.len()..old.len());
     let effect =
         format!("gives up the missing messages of partitions {lost:?}, and continues with the oldest unread ones");
     Ok((!lost.is_empty()).then(|| Relocation::forward(PulsarPosition { partitions, ..empty }, effect)))

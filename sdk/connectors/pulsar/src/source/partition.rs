@@ -1,13 +1,17 @@
-//! Reads one partition through the job's subscription, and detects a reset or expiry that skips unread messages.
+//! Reads one partition through the job's subscription. `Reading` holds one `Partition` for each.
+//!
+//! The cursor says what the job has read. The subscription only keeps the broker from deleting the rest, and a reset,
+//! a cleared backlog or expiry can move it past unread messages. `check_gap` notices that while entries arrive, and
+//! `check_idle` while none do. If the skipped messages still exist, the caller opens the partition again, which moves
+//! the subscription back. If they may be gone, the checks fail.
 
-use std::time::{Duration, SystemTime};
-
-use tokio::time::timeout;
+use std::time::SystemTime;
 
 use super::{
     chunks::Chunks,
-    subscription::{EXPIRED, PLAIN, Place, SEAL, UNCLAIMED},
+    compacted::{self, CompactedReader},
     position::{Cursor, State},
+    subscription::{EXPIRED, NO_TRANSACTIONS, SEAL, Subscription, UNCLAIMED},
 };
 use crate::{
     error::Result,
@@ -15,227 +19,225 @@ use crate::{
     wire::{Bounds, Consumer, Entry},
 };
 
-/// After this much silence, the compacted ledger has probably ended.
-const COMPACTED_WAIT: Duration = Duration::from_millis(300);
-
 pub(super) struct Partition {
-    pub(super) place: Place,
+    pub(super) subscription: Subscription,
     pub(super) consumer: Consumer,
     pub(super) chunks: Chunks,
-    compacted: Option<Consumer>,
+    pub(super) compacted: CompactedReader,
     /// The job has acknowledged its commits up to here.
-    acknowledged: EntryId,
-    /// No unread message precedes the entry after this one.
-    cleared_to: EntryId,
+    committed_to: EntryId,
+    /// No unread message exists up to here, so the subscription may pass this entry.
+    checked_to: EntryId,
     /// This many queued entries need no check for a gap: they arrived before the subscription was last found in place.
-    proved: usize,
-    has_transactions: bool,
-    /// The job has met no transaction here. The seal stores this as [`PLAIN`].
-    is_plain: bool,
+    checked_entries: usize,
+    transactions: Transactions,
     /// The value of the property [`EXPIRED`].
-    expired: u64,
+    expired_count: u64,
 }
 
-impl Place {
-    /// Opens the partition at a cursor, which is `is_committed` unless the job has read beyond its last commit.
-    pub(super) async fn open(self, cursor: &mut Cursor, is_committed: bool) -> Result<Partition> {
+/// Whether the partition's entries belong to transactions. A broker moves a subscription past their markers by itself.
+#[derive(PartialEq, Eq)]
+enum Transactions {
+    Unknown,
+    Absent,
+    Seen,
+}
+
+/// Where the cursor is when a partition is opened.
+#[derive(PartialEq, Eq)]
+pub(super) enum OpenAt {
+    LastCommit,
+    /// The job may have read beyond its last commit.
+    LastRead,
+}
+
+/// What the caller must do after a check.
+#[derive(PartialEq, Eq)]
+pub(super) enum Action {
+    Continue,
+    /// The subscription has skipped messages that can still be read.
+    Reopen,
+}
+
+impl Partition {
+    /// Checks for loss, moves the subscription to the cursor, and updates the cursor with what the broker reports.
+    pub(super) async fn open(subscription: Subscription, cursor: &mut Cursor, at: OpenAt) -> Result<Self> {
         let now = unix_millis(SystemTime::now());
-        let mut standing = self.verify(cursor.retained(), None).await?;
-        let mut consumer = self.subscribe().await?;
+        let mut checked = subscription.check_loss(cursor.oldest_needed(), None).await?;
+        let mut consumer = subscription.subscribe().await?;
         let mut bounds = consumer.bounds().await?;
         // The subscription has moved since the check, or the admin API did not show it.
-        if Some(bounds.acknowledged) > standing.acknowledged {
-            standing = self.verify(cursor.retained(), Some(bounds.acknowledged)).await?;
+        if checked.acknowledged.is_none_or(|before| bounds.acknowledged > before) {
+            checked = subscription.check_loss(cursor.oldest_needed(), Some(bounds.acknowledged)).await?;
         }
+
         let is_new = cursor.state == State::New;
-        let is_at_start = is_new && cursor.entry == EntryId::EARLIEST;
-        // The entry to which the subscription must be moved, if it is not in the right place.
-        let first = match () {
-            () if is_at_start => Some(cursor.entry),
-            () if is_new => (bounds.acknowledged != cursor.entry).then_some(cursor.entry.next()),
-            // The subscription has passed messages that still exist.
-            () => standing.next.filter(|next| *next <= bounds.acknowledged),
+        let is_new_at_start = is_new && cursor.entry == EntryId::EARLIEST;
+        let seek_to = if is_new_at_start {
+            Some(EntryId::EARLIEST)
+        } else if is_new {
+            (bounds.acknowledged != cursor.entry).then_some(cursor.entry.next())
+        } else {
+            checked.skipped_by(bounds.acknowledged)
         };
-        if let Some(first) = first {
+        if let Some(first) = seek_to {
+            // A seek closes the consumer.
             consumer.seek(first).await?;
-            consumer = self.subscribe().await?;
+            consumer = subscription.subscribe().await?;
             bounds = consumer.bounds().await?;
         }
+
         let Bounds { acknowledged, last } = bounds;
-        if is_at_start && let Some(end) = self.compacted_end(acknowledged).await? {
+        if is_new_at_start && let Some(end) = compacted::find_end(&subscription, acknowledged).await? {
             *cursor = Cursor { state: State::Held, time: now, compacted_to: Some(end), ..*cursor };
         } else if is_new {
             *cursor = Cursor { entry: cursor.entry.max(acknowledged), state: State::Held, ..*cursor };
-            cursor.time = if cursor.has_reached(last) { now } else { cursor.time };
-        } else if first.is_none() && acknowledged.0 > cursor.entry.0 && cursor.retained() == *cursor {
-            // Nothing unread precedes the subscription. A position in its ledger keeps that provable.
-            *cursor = Cursor { entry: acknowledged, state: State::Held, ..*cursor };
+            if cursor.has_reached(last) {
+                cursor.time = now;
+            }
+        } else if seek_to.is_none() && cursor.oldest_needed() == *cursor {
+            cursor.follow_to_later_ledger(acknowledged);
         }
-        consumer.after = cursor.retained().read_through();
-        let mut partition = Partition {
-            expired: self.expired().await?,
-            is_plain: self.is_plain().await?,
-            place: self,
+        consumer.after = cursor.oldest_needed().read_through();
+
+        let expired_count = subscription.expired_count().await?;
+        let has_no_transactions = subscription.stats().await?.is_some_and(|stats| stats.has(NO_TRANSACTIONS));
+        let mut partition = Self {
+            subscription,
             consumer,
             chunks: Chunks::default(),
-            compacted: None,
-            acknowledged: EntryId::EARLIEST,
-            cleared_to: acknowledged,
-            proved: 0,
-            has_transactions: false,
+            compacted: CompactedReader::default(),
+            committed_to: EntryId::EARLIEST,
+            checked_to: acknowledged,
+            checked_entries: 0,
+            transactions: if has_no_transactions { Transactions::Absent } else { Transactions::Unknown },
+            expired_count,
         };
         // Only the messages after `cursor` were checked. If the last commit is earlier, a new seal could hide from the
         // next start that the messages in between are gone.
-        if is_committed || is_new {
-            partition.seal(acknowledged);
+        if at == OpenAt::LastCommit || is_new {
+            partition.acknowledge_with_seal(acknowledged);
             // A broker handles requests in order, so it has the seal before this position is committed.
             partition.consumer.bounds().await?;
         }
         if is_new {
-            partition.note_revision(cursor).await?;
+            partition.store_revision(cursor).await?;
         }
         Ok(partition)
     }
 
-    /// The end of the entries that only the compacted ledger still has, if there are any. `start` is the oldest
-    /// position of a subscription, which precedes them while the partition has no entry.
-    async fn compacted_end(&self, start: EntryId) -> Result<Option<EntryId>> {
-        let mut compacted =
-            Consumer::compacted(&self.client, &self.topic, &self.subscription, EntryId::EARLIEST).await?;
-        let Some(first) = compacted.next_after(EntryId::EARLIEST).await? else { return Ok(None) };
-        if first.id <= start {
-            return Ok(Some(start));
-        }
-        let last = compacted.bounds().await?.last;
-        let original = self.reader(EntryId::EARLIEST).await?.next_after(EntryId::EARLIEST).await?;
-        Ok(Some(original.map_or(last, |original| original.id.previous())).filter(|end| first.id <= *end))
-    }
-
-    /// The first entry of the compacted ledger after `after` and up to `end`, with its reader.
-    async fn first_compacted(&self, after: EntryId, end: EntryId) -> Result<Option<(Consumer, Entry)>> {
-        let mut reader = Consumer::compacted(&self.client, &self.topic, &self.subscription, after).await?;
-        let first = reader.next_after(after).await?.filter(|entry| entry.id <= end);
-        Ok(first.map(|entry| (reader, entry)))
-    }
-}
-
-impl Partition {
-    fn seal(&self, through: EntryId) {
+    fn acknowledge_with_seal(&self, through: EntryId) {
         let mut properties = vec![(SEAL, 1)];
-        properties.extend(self.place.is_first_start.then_some((UNCLAIMED, 1)));
-        properties.extend((self.expired > 0).then_some((EXPIRED, self.expired)));
-        properties.extend(self.is_plain.then_some((PLAIN, 1)));
+        properties.extend(self.subscription.is_first_start.then_some((UNCLAIMED, 1)));
+        properties.extend((self.expired_count > 0).then_some((EXPIRED, self.expired_count)));
+        properties.extend((self.transactions == Transactions::Absent).then_some((NO_TRANSACTIONS, 1)));
         self.consumer.acknowledge(through, &properties);
     }
 
     /// Acknowledges everything before a committed cursor.
     pub(super) async fn acknowledge(&mut self, cursor: Cursor) {
-        let through = cursor.retained().read_through();
-        let is_unclaimed = std::mem::take(&mut self.place.is_first_start);
-        if cursor.state == State::New || (through <= self.acknowledged && !is_unclaimed) {
+        let through = cursor.oldest_needed().read_through();
+        // The first commit removes the property `UNCLAIMED`, even if the cursor has not moved.
+        let is_first_commit = std::mem::take(&mut self.subscription.is_first_start);
+        let has_changes = is_first_commit || through > self.committed_to;
+        if cursor.state == State::New || !has_changes {
             return;
         }
-        self.acknowledged = self.acknowledged.max(through);
-        self.seal(self.acknowledged);
+        self.committed_to = self.committed_to.max(through);
+        self.acknowledge_with_seal(self.committed_to);
         // The broker moves the subscription past the transaction markers that follow. Noting that saves a later check.
-        if self.has_transactions
+        if self.transactions == Transactions::Seen
             && let Ok(bounds) = self.consumer.bounds().await
             && bounds.last == through
         {
-            self.cleared_to = self.cleared_to.max(bounds.acknowledged);
+            self.checked_to = self.checked_to.max(bounds.acknowledged);
         }
     }
 
-    /// The next entry of the compacted ledger. A reader can be moved, so only a new one confirms the ledger's end.
-    pub(super) async fn next_compacted(&mut self, cursor: Cursor, end: EntryId) -> Result<Option<Entry>> {
-        let mut after = Cursor { compacted_to: None, ..cursor }.retained().read_through();
-        if let Some(reader) = &mut self.compacted {
-            let entry = timeout(COMPACTED_WAIT, reader.next()).await.ok().transpose()?;
-            if entry.as_ref().is_some_and(|entry| entry.id <= end) {
-                return Ok(entry);
-            }
-            after = cursor.read_through();
+    /// Checks whether messages between the cursor and a received entry were skipped. A gap in the ids does not prove
+    /// that, since new ledgers and transactions also leave gaps.
+    pub(super) async fn check_gap(&mut self, cursor: Cursor, received: &Entry) -> Result<Action> {
+        if received.metadata.txnid_least_bits.is_some() {
+            self.transactions = Transactions::Seen;
+        } else if self.transactions == Transactions::Unknown {
+            self.transactions = Transactions::Absent;
         }
-        let entry;
-        (self.compacted, entry) = self.place.first_compacted(after, end).await?.unzip();
-        Ok(entry)
-    }
-
-    /// Whether messages before this entry were skipped, and can still be read. A gap in the ids does not prove that,
-    /// since new ledgers and transactions also leave gaps.
-    pub(super) async fn has_skipped(&mut self, cursor: Cursor, received: &Entry) -> Result<bool> {
-        self.has_transactions |= received.metadata.txnid_least_bits.is_some();
-        self.is_plain = !self.has_transactions;
-        let is_proved = self.proved > 0;
-        self.proved = self.proved.saturating_sub(1);
-        let cleared_to = self.cleared_to.max(cursor.read_through());
-        if is_proved || received.id <= cleared_to.next() {
-            return Ok(false);
+        if self.checked_entries > 0 {
+            self.checked_entries -= 1;
+            return Ok(Action::Continue);
+        }
+        let checked_to = self.checked_to.max(cursor.read_through());
+        if received.id <= checked_to.next() {
+            return Ok(Action::Continue);
         }
         let queued = self.consumer.queued();
         let acknowledged = self.consumer.bounds().await?.acknowledged;
-        if acknowledged <= cleared_to {
-            self.proved = queued;
+        if acknowledged <= checked_to {
+            self.checked_entries = queued;
         }
-        Ok(self.passed_message(cursor, acknowledged).await?.is_some_and(|next| next < received.id))
+        Ok(match self.first_skipped(cursor, acknowledged).await? {
+            Some(skipped) if skipped < received.id => Action::Reopen,
+            _ => Action::Continue,
+        })
     }
 
-    /// The first unread message, if the subscription has passed it.
-    async fn passed_message(&mut self, cursor: Cursor, acknowledged: EntryId) -> Result<Option<EntryId>> {
-        if acknowledged <= self.cleared_to.max(cursor.read_through()) {
+    /// The first unread message, if a subscription at `acknowledged` has passed it. Fails if it may be gone.
+    async fn first_skipped(&mut self, cursor: Cursor, acknowledged: EntryId) -> Result<Option<EntryId>> {
+        if acknowledged <= self.checked_to.max(cursor.read_through()) {
             return Ok(None);
         }
-        let standing = self.place.verify(Cursor { chunks_from: None, ..cursor }, Some(acknowledged)).await?;
-        let passed = standing.next.filter(|next| *next <= acknowledged);
-        if passed.is_none() {
-            self.cleared_to = acknowledged;
+        // The chunks of incomplete messages are in memory, so a running source does not need them again.
+        let checked = self.subscription.check_loss(Cursor { chunks_from: None, ..cursor }, Some(acknowledged)).await?;
+        let skipped = checked.skipped_by(acknowledged);
+        if skipped.is_none() {
+            self.checked_to = acknowledged;
         }
-        Ok(passed)
+        Ok(skipped)
     }
 
     /// Checks a partition that delivers nothing, and moves its cursor along with the broker's ledgers. With
-    /// `notes_time`, it also notes that nothing is unread. Returns whether skipped messages can still be read.
-    pub(super) async fn check_idle(&mut self, cursor: &mut Cursor, notes_time: bool) -> Result<bool> {
+    /// `stores_time`, the cursor also records that nothing is unread at this time.
+    pub(super) async fn check_idle(&mut self, cursor: &mut Cursor, stores_time: bool) -> Result<Action> {
         if cursor.compacted_to.is_some() || self.consumer.queued() > 0 {
-            return Ok(false);
+            return Ok(Action::Continue);
         }
         let now = unix_millis(SystemTime::now());
         let Bounds { acknowledged, last } = self.consumer.bounds().await?;
-        if self.passed_message(*cursor, acknowledged).await?.is_some() {
-            return Ok(true);
+        if self.first_skipped(*cursor, acknowledged).await?.is_some() {
+            return Ok(Action::Reopen);
         } else if !cursor.has_reached(last) {
-            return Ok(false);
+            return Ok(Action::Continue);
         }
         self.chunks.expire(now);
         cursor.chunks_from = self.chunks.oldest();
         if cursor.chunks_from.is_some() {
-            return Ok(false);
+            return Ok(Action::Continue);
         }
-        let is_committed = self.acknowledged >= cursor.entry;
-        if acknowledged.0 > cursor.entry.0 {
-            *cursor = Cursor { entry: acknowledged, state: State::Held, ..*cursor };
-        }
-        if notes_time {
+        let is_committed = self.committed_to >= cursor.entry;
+        cursor.follow_to_later_ledger(acknowledged);
+        if stores_time {
             cursor.time = cursor.time.max(now);
-            self.note_revision(cursor).await?;
+            self.store_revision(cursor).await?;
         }
-        // Clearing an empty backlog has lost nothing.
+        // Clearing even an empty backlog erases the seal. With all input committed, that has lost nothing.
         if is_committed {
-            self.seal(acknowledged);
+            self.acknowledge_with_seal(acknowledged);
         }
-        Ok(false)
+        Ok(Action::Continue)
     }
 
-    /// Lets a later start prove that nothing has expired, however long the job was stopped.
-    async fn note_revision(&mut self, cursor: &mut Cursor) -> Result<()> {
-        if self.place.lifetime_seconds.is_none() {
+    /// Stores the version of the ledger list in a cursor that has nothing unread. A later start can then prove that
+    /// nothing has expired, however long the job was stopped.
+    async fn store_revision(&mut self, cursor: &mut Cursor) -> Result<()> {
+        let subscription = &self.subscription;
+        if subscription.lifetime_seconds.is_none() {
             return Ok(());
         }
-        let (expired, ledgers) =
-            tokio::try_join!(self.place.expired(), self.place.client.admin.ledgers(&self.place.topic))?;
+        let (expired_count, ledgers) =
+            tokio::try_join!(subscription.expired_count(), subscription.client.admin.ledgers(&subscription.topic))?;
         if cursor.has_reached(self.consumer.bounds().await?.last) {
             cursor.revision = ledgers.and_then(|ledgers| ledgers.version_after(cursor.entry));
-            self.expired = expired;
+            self.expired_count = expired_count;
         }
         Ok(())
     }

@@ -68,6 +68,7 @@ pub(super) struct Evidence {
     /// Whether the broker has counted expired messages since then. It forgets them when it unloads the partition.
     pub(super) has_expired: bool,
     /// The subscription's position when the partition was last unloaded, unless transaction markers may have moved it.
+    /// It shows an expiry from before that unload.
     pub(super) unloaded_at: Option<EntryId>,
     pub(super) lifetime_seconds: Option<u64>,
     /// The revision of the ledger list. `None` without the permission to read it.
@@ -81,7 +82,7 @@ impl Cursor {
     }
 
     /// Whether its entry is a message that was read.
-    pub(super) const fn is_anchored(self) -> bool {
+    pub(super) const fn is_at_message(self) -> bool {
         matches!(self.state, State::Inside(_) | State::Read)
     }
 
@@ -91,12 +92,21 @@ impl Cursor {
     }
 
     /// The position from which the subscription must retain the partition.
-    pub(super) fn retained(self) -> Self {
+    pub(super) fn oldest_needed(self) -> Self {
         let at = |entry, state| Self { state, time: self.time, ..Self::new(entry) };
         match (self.compacted_to, self.chunks_from) {
             (Some(end), _) => at(end, State::Held),
             (None, Some(first)) => at(first, State::Inside(0)),
             (None, None) => self,
+        }
+    }
+
+    /// Moves to a subscription that the broker has taken to a later ledger. Nothing unread may precede it. A cursor in
+    /// a ledger that still exists lets the next start prove that.
+    pub(super) fn follow_to_later_ledger(&mut self, acknowledged: EntryId) {
+        if acknowledged.ledger() > self.entry.ledger() {
+            self.entry = acknowledged;
+            self.state = State::Held;
         }
     }
 
@@ -118,11 +128,14 @@ impl Cursor {
         if has_skipped || has_passed || found.has_expired || !found.is_sealed {
             return Some("messages have expired, were evicted or were skipped");
         }
+        // Expiry keeps the seal, and an unload resets its count. But a cursor younger than the TTL has lost nothing.
         let age = found.now.saturating_sub(self.time);
-        // Deleting a newer message takes two revisions: one replaces its ledger, and one removes it.
+        let may_have_expired = found.lifetime_seconds.is_some_and(|seconds| age >= seconds.saturating_mul(1000));
+        // Deleting a newer message takes two revisions: one starts a new ledger, and one removes the old. A restart of
+        // the broker takes only one.
         let is_unchanged =
             self.revision.zip(found.revision).is_some_and(|(then, now)| matches!(now.checked_sub(then), Some(0 | 1)));
-        (found.lifetime_seconds.is_some_and(|seconds| age >= seconds.saturating_mul(1000)) && !is_unchanged).then_some(
+        (may_have_expired && !is_unchanged).then_some(
             "the job was behind or stopped for longer than the topic's TTL or age quota, and the broker has deleted \
              the ledgers of that time",
         )

@@ -1,4 +1,4 @@
-//! Reads all partitions of a topic in turns.
+//! Reads all partitions of a topic in turns, and unpacks their entries into the messages that the source returns.
 
 use std::{collections::VecDeque, future::poll_fn, task::Poll, time::Duration};
 
@@ -6,10 +6,10 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    partition::Partition,
-    subscription::Place,
+    partition::{Action, OpenAt, Partition},
     position::{Cursor, State},
     record::Received,
+    subscription::Subscription,
 };
 use crate::{
     error::{Error, Result},
@@ -49,15 +49,16 @@ impl Reading {
     }
 
     /// Opens the partitions that are not open yet.
-    pub(super) async fn open(&mut self, places: Vec<Place>) -> Result<()> {
-        if places.len() < self.cursors.len() {
+    pub(super) async fn open(&mut self, subscriptions: Vec<Subscription>) -> Result<()> {
+        if subscriptions.len() < self.cursors.len() {
             let before = self.cursors.len();
-            let now = places.len();
+            let now = subscriptions.len();
             return Err(Error::Lost(format!("the topic was recreated: it had {before} partitions, and now has {now}")));
         }
-        self.cursors.resize(places.len(), Cursor::new(EntryId::EARLIEST));
-        let added = places.into_iter().zip(&mut self.cursors).skip(self.partitions.len());
-        let opening: Vec<_> = added.map(|(place, cursor)| place.open(cursor, true)).collect();
+        self.cursors.resize(subscriptions.len(), Cursor::new(EntryId::EARLIEST));
+        let added = subscriptions.into_iter().zip(&mut self.cursors).skip(self.partitions.len());
+        let opening: Vec<_> =
+            added.map(|(subscription, cursor)| Partition::open(subscription, cursor, OpenAt::LastCommit)).collect();
         self.partitions.extend(try_join_all(opening).await?);
         self.share_buffer();
         self.has_compacted = true;
@@ -74,7 +75,7 @@ impl Reading {
     async fn reopen(&mut self, index: usize) -> Result<()> {
         if let Some((partition, cursor)) = self.partitions.get_mut(index).zip(self.cursors.get_mut(index)) {
             partition.consumer.close();
-            *partition = Box::pin(partition.place.clone().open(cursor, false)).await?;
+            *partition = Box::pin(Partition::open(partition.subscription.clone(), cursor, OpenAt::LastRead)).await?;
         }
         self.share_buffer();
         Ok(())
@@ -93,17 +94,17 @@ impl Reading {
     /// Checks the partitions that deliver nothing. No message may be pending.
     pub(super) async fn check_idle(&mut self, lifetime_seconds: Option<u64>) -> Result<()> {
         let is_due = |seconds| self.noted_at.is_none_or(|at| at.elapsed() >= Self::note_interval(seconds));
-        let notes_time = lifetime_seconds.is_some_and(is_due);
-        if notes_time {
+        let stores_time = lifetime_seconds.is_some_and(is_due);
+        if stores_time {
             self.noted_at = Some(Instant::now());
         }
         let mut checks = Vec::new();
         for (partition, cursor) in self.partitions.iter_mut().zip(&mut self.cursors) {
-            partition.place.lifetime_seconds = lifetime_seconds;
-            checks.push(partition.check_idle(cursor, notes_time));
+            partition.subscription.lifetime_seconds = lifetime_seconds;
+            checks.push(partition.check_idle(cursor, stores_time));
         }
-        for (index, has_skipped) in try_join_all(checks).await?.into_iter().enumerate() {
-            if has_skipped {
+        for (index, action) in try_join_all(checks).await?.into_iter().enumerate() {
+            if action == Action::Reopen {
                 self.reopen(index).await?;
             }
         }
@@ -144,9 +145,9 @@ impl Reading {
             self.has_compacted = false;
             return Ok(());
         };
-        match partition.next_compacted(*cursor, end).await? {
+        match partition.compacted.next(&partition.subscription, *cursor, end).await? {
             Some(entry) => self.unpack(index, entry),
-            None => *cursor = cursor.retained(),
+            None => *cursor = cursor.oldest_needed(),
         }
         Ok(())
     }
@@ -155,10 +156,10 @@ impl Reading {
         poll_fn(|context| {
             for _ in 0..self.partitions.len() {
                 self.turn = (self.turn + 1) % self.partitions.len();
-                if let Some(Partition { consumer, place, .. }) = self.partitions.get_mut(self.turn)
+                if let Some(Partition { consumer, subscription, .. }) = self.partitions.get_mut(self.turn)
                     && let Poll::Ready(entry) = consumer.poll_entry(context)
                 {
-                    let entry = entry.map_err(|error| error.during(format!("cannot read {}", place.topic)));
+                    let entry = entry.map_err(|error| error.during(format!("cannot read {}", subscription.topic)));
                     return Poll::Ready((self.turn, entry));
                 }
             }
@@ -171,7 +172,7 @@ impl Reading {
         let Some((partition, cursor)) = self.partitions.get_mut(index).zip(self.cursors.get(index)) else {
             return Ok(());
         };
-        if partition.has_skipped(*cursor, &entry).await? {
+        if partition.check_gap(*cursor, &entry).await? == Action::Reopen {
             return self.reopen(index).await;
         }
         self.unpack(index, entry);
@@ -193,7 +194,7 @@ impl Reading {
         let chunks_from = partition.chunks.oldest();
         let end = Cursor { entry: id, state: State::Read, time, revision: None, chunks_from, ..*cursor };
         if let Some(whole) = whole {
-            self.pending.extend(Received::all(whole, &partition.place.topic, index, read, end));
+            self.pending.extend(Received::all(whole, &partition.subscription.topic, index, read, end));
         }
         if self.pending.is_empty() {
             *cursor = end;

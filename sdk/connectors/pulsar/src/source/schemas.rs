@@ -104,9 +104,8 @@ impl Schemas {
                 })?;
         }
         let readers = self.ids().to_vec();
-        Ok(Some(
-            self.written.entry(version).or_insert(Arc::new(Written { schema, resolved, options, readers })).clone(),
-        ))
+        let written = Arc::new(Written { schema, resolved, options, readers });
+        Ok(Some(self.written.entry(version).or_insert(written).clone()))
     }
 
     fn resolve(&mut self, topic: &Topic, version: u64, writer: &Schema) -> Schema {

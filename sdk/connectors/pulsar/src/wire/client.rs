@@ -155,9 +155,8 @@ impl Client {
         let response = response.await?.partition_metadata_response.unwrap_or_default();
         match self.check_lookup(topic, response.error, response.message.as_deref()) {
             Err(error) if error.is(ServerError::TopicNotFound) => Ok(None),
-            checked => checked
-                .map(|()| Some(response.partitions()))
-                .map_err(|error| error.during(format!("cannot look up {topic}"))),
+            Err(error) => Err(error.during(format!("cannot look up {topic}"))),
+            Ok(()) => Ok(Some(response.partitions())),
         }
     }
 

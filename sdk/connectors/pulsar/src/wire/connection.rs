@@ -159,11 +159,8 @@ async fn handshake(
         ..Default::default()
     };
     let request = frame::encode(&command!(Connect, connect: connect), None);
-    stream
-        .write_all(&request)
-        .await
-        .and(stream.flush().await)
-        .map_err(|error| Error::Unavailable(error.to_string()))?;
+    let sent = stream.write_all(&request).await.and(stream.flush().await);
+    sent.map_err(|error| Error::Unavailable(error.to_string()))?;
     let (response, _) = frame::read(&mut stream).await?;
     if let Some(error) = &response.error {
         return Err(Error::broker(error.error, &error.message));

@@ -84,25 +84,22 @@ impl Consumer {
 
     /// Becomes the only consumer of a durable subscription. A new one starts at the oldest entry.
     pub(crate) async fn exclusive(client: &Client, topic: &Topic, subscription: &str) -> Result<Self> {
-        let subscribe = pb::CommandSubscribe {
-            subscription: subscription.to_owned(),
-            sub_type: SubType::Exclusive.into(),
-            initial_position: Some(InitialPosition::Earliest.into()),
-            ..Default::default()
-        };
-        Self::subscribe(client, topic, subscribe).await
+        Self::subscribe(client, topic, Self::durable(subscription, SubType::Exclusive)).await
     }
 
     /// Joins a durable subscription, which retains all that it has not acknowledged. A new one starts at the oldest
     /// entry. Several processes may hold it, and none reads from it.
     pub(crate) async fn holder(client: &Client, topic: &Topic, subscription: &str) -> Result<Self> {
-        let subscribe = pb::CommandSubscribe {
+        Self::subscribe(client, topic, Self::durable(subscription, SubType::Failover)).await
+    }
+
+    fn durable(subscription: &str, sub_type: SubType) -> pb::CommandSubscribe {
+        pb::CommandSubscribe {
             subscription: subscription.to_owned(),
-            sub_type: SubType::Failover.into(),
+            sub_type: sub_type.into(),
             initial_position: Some(InitialPosition::Earliest.into()),
             ..Default::default()
-        };
-        Self::subscribe(client, topic, subscribe).await
+        }
     }
 
     async fn subscribe(client: &Client, topic: &Topic, subscribe: pb::CommandSubscribe) -> Result<Self> {
@@ -154,10 +151,9 @@ impl Consumer {
                 return Poll::Ready(Err(Error::Overflow("the consumer's buffer has overflowed".to_owned())));
             }
             // All entries of a dispatch that exceeded its permits are taken before the next is requested.
-            if !has_overflowed
-                && self.permits <= self.window as i64 / 2
-                && (self.permits > 0 || self.entries.is_empty())
-            {
+            let has_taken_excess = self.permits > 0 || self.entries.is_empty();
+            let is_half_used = self.permits <= self.window as i64 / 2;
+            if !has_overflowed && is_half_used && has_taken_excess {
                 let message_permits = (self.window as i64 - self.permits) as u32;
                 self.connection.send(&command!(Flow, flow: pb::CommandFlow { consumer_id: self.id, message_permits }));
                 self.permits = self.window as i64;

@@ -31,7 +31,9 @@ pub(super) struct Buffer {
 
 impl Buffer {
     fn admit(&self, bytes: usize) -> bool {
-        if (1..=self.bytes.load(SeqCst)).contains(&self.max_bytes.load(SeqCst)) {
+        let queued_bytes = self.bytes.load(SeqCst);
+        let max_bytes = self.max_bytes.load(SeqCst);
+        if max_bytes > 0 && queued_bytes >= max_bytes {
             self.has_overflowed.store(true, SeqCst);
         }
         let is_admitted = !self.has_overflowed.load(SeqCst);
@@ -64,11 +66,11 @@ impl Routes {
     pub(super) fn dispatch(&mut self, command: Box<BaseCommand>, payload: Bytes) {
         if let Some(message) = &command.message {
             // The consumer may have been dropped.
-            let _ = self
-                .consumers
-                .get(&message.consumer_id)
-                .filter(|inbox| inbox.buffer.admit(payload.len()))
-                .map(|inbox| inbox.entries.send(((&message.message_id).into(), payload)));
+            if let Some(inbox) = self.consumers.get(&message.consumer_id)
+                && inbox.buffer.admit(payload.len())
+            {
+                let _ = inbox.entries.send(((&message.message_id).into(), payload));
+            }
         } else if let Some(receipt) = &command.send_receipt {
             let id = receipt.message_id.as_ref().map_or(EntryId::EARLIEST, EntryId::from);
             self.confirm(receipt.producer_id, receipt.sequence_id, id);
@@ -87,16 +89,12 @@ impl Routes {
     fn confirm(&mut self, producer: u64, sequence: u64, id: EntryId) {
         let Some(pending) = self.producers.get_mut(&producer) else { return };
         if pending.front().is_none_or(|(next, _)| *next != sequence) {
-            self.close_producer(
-                producer,
-                &Error::protocol(format!("the receipt of message {sequence} is out of order")),
-            );
+            let error = Error::protocol(format!("the receipt of message {sequence} is out of order"));
+            self.close_producer(producer, &error);
         } else if !id.is_entry() {
             // Deduplication confirms a message that it has dropped.
-            self.close_producer(
-                producer,
-                &Error::Unavailable("the broker dropped a message as a duplicate".to_owned()),
-            );
+            let error = Error::Unavailable("the broker dropped a message as a duplicate".to_owned());
+            self.close_producer(producer, &error);
         } else if let Some((_, reply)) = pending.pop_front() {
             let _ = reply.send(Ok(id));
         }

@@ -5,7 +5,7 @@ use std::{
     fmt,
     str::FromStr,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -100,10 +100,6 @@ impl Coordinators {
         outcomes.iter().find(|(other, _)| *other == txn).map(|(_, outcome)| *outcome)
     }
 
-    fn connections(&self) -> MutexGuard<'_, HashMap<u64, Arc<Connection>>> {
-        lock(&self.connections)
-    }
-
     /// Fails if transactions are disabled.
     pub(crate) async fn own(&self) -> Result<u64> {
         let choose = async || {
@@ -116,7 +112,7 @@ impl Coordinators {
     }
 
     async fn connect(&self, tc_id: u64) -> Result<Arc<Connection>> {
-        if let Some(connection) = self.connections().get(&tc_id).filter(|connection| connection.is_open()) {
+        if let Some(connection) = lock(&self.connections).get(&tc_id).filter(|connection| connection.is_open()) {
             return Ok(connection.clone());
         }
         let topic = Topic { name: format!("{}-partition-{tc_id}", assignments().name), ..assignments() };
@@ -131,7 +127,7 @@ impl Coordinators {
             Err(error) if error.is(ServerError::NotAllowedError) => return Err(disabled()),
             checked => checked?,
         }
-        self.connections().insert(tc_id, connection.clone());
+        lock(&self.connections).insert(tc_id, connection.clone());
         Ok(connection)
     }
 
@@ -150,7 +146,7 @@ impl Coordinators {
         };
         match attempt().await {
             Err(error) if error.is(ServerError::TransactionCoordinatorNotFound) => {
-                self.connections().remove(&tc_id);
+                lock(&self.connections).remove(&tc_id);
                 attempt().await
             }
             result => result,
@@ -191,9 +187,8 @@ impl Coordinators {
             let response = response.add_partition_to_txn_response.unwrap_or_default();
             Error::check(response.error, response.message.as_deref())
         };
-        self.call(txn.coordinator, request, read)
-            .await
-            .map_err(|error| error.during(format!("cannot write in Pulsar transaction {txn}")))
+        let added = self.call(txn.coordinator, request, read).await;
+        added.map_err(|error| error.during(format!("cannot write in Pulsar transaction {txn}")))
     }
 
     async fn end(&self, txn: TxnId, action: TxnAction) -> Result<()> {
@@ -288,9 +283,8 @@ impl Coordinators {
 
     /// An error says nothing about the outcome. Success does not prove that every partition has committed.
     pub(crate) async fn commit(&self, txn: TxnId) -> Result<()> {
-        self.end(txn, TxnAction::Commit)
-            .await
-            .map_err(|error| error.during(format!("cannot commit Pulsar transaction {txn}")))
+        let ended = self.end(txn, TxnAction::Commit).await;
+        ended.map_err(|error| error.during(format!("cannot commit Pulsar transaction {txn}")))
     }
 
     /// After success the transaction is no longer open, but it may have committed.
