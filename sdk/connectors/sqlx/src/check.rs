@@ -1,6 +1,6 @@
 //! Checks a driver against a real server.
 
-use std::{any::TypeId, time::Duration};
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use ratified_runtime::{BoxError, Cause};
@@ -9,7 +9,7 @@ use uuid::Uuid;
 use crate::{
     Driver, HandlerFuture,
     connection::{Connection, within},
-    dialect::Postgres,
+    driver::is_postgres,
     failure::Failure,
     statements::{Kind, text},
 };
@@ -50,7 +50,7 @@ fn require(holds: bool, remedy: &str) -> Result<(), Failure> {
 
 impl<D: Driver> Check<'_, D> {
     fn pick(postgres: &'static str, mysql: &'static str) -> &'static str {
-        if TypeId::of::<D::Dialect>() == TypeId::of::<Postgres>() { postgres } else { mysql }
+        if is_postgres::<D>() { postgres } else { mysql }
     }
 
     fn sql(&self, sql: &str) -> String {
@@ -76,9 +76,8 @@ impl<D: Driver> Check<'_, D> {
 
     async fn queries(&self) -> Result<(), Failure> {
         require(self.pool.is_same_pool(&self.pool.clone()), "is_same_pool must be true for a clone")?;
-        let values = self
-            .run(&format!("SELECT 'a', {} UNION ALL SELECT '', 'c'; SELECT 'd'", text::<D::Dialect>("é;'")))
-            .await?;
+        let query = format!("SELECT 'a', {} UNION ALL SELECT '', 'c'; SELECT 'd'", text::<D::Dialect>("é;'"));
+        let values = self.run(&query).await?;
         require(values == ["a", "é;'", "", "c", "d"], "query must return all columns of all rows, in order")?;
         let (mut connection, _) = self.begin().await?;
         connection.execute(&self.sql("INSERT INTO $table VALUES (1); INSERT INTO $table VALUES (2)")).await?;
@@ -88,10 +87,8 @@ impl<D: Driver> Check<'_, D> {
             connection.run(Self::pick("SELECT '1051'", "DROP TABLE IF EXISTS ratified_absent; SHOW WARNINGS")).await?;
         require(warnings.has("1051"), "query must return the rows of SHOW WARNINGS")?;
         drop(connection);
-        require(
-            self.run("SELECT 'row' FROM $table").await?.len() == 2,
-            "execute must run all statements, and commit must commit them",
-        )
+        let rows = self.run("SELECT 'row' FROM $table").await?;
+        require(rows.len() == 2, "execute must run all statements, and commit must commit them")
     }
 
     async fn cancellation(&self) -> Result<(), Failure> {
@@ -121,29 +118,22 @@ impl<D: Driver> Check<'_, D> {
             (conflict, Kind::Temporary),
         ] {
             let is_right = self.run(sql).await.is_err_and(|failure| failure.kind == kind);
-            require(
-                is_right,
-                &format!("classify must return the SQLSTATE, and MySQL's number, of the error of: {sql}"),
-            )?;
+            let remedy = format!("classify must return the SQLSTATE, and MySQL's number, of the error of: {sql}");
+            require(is_right, &remedy)?;
         }
         Ok(())
     }
 
     async fn nesting(&self, nested: impl for<'a> Fn(D::Db<'a>, &'a str) -> HandlerFuture<'a>) -> Result<(), Failure> {
         let (mut connection, _) = self.begin().await?;
-        nested(D::lend(connection.inner()?), &self.sql("INSERT INTO $table VALUES (4)"))
-            .await
-            .map_err(Failure::of::<D>)?;
+        let insert = self.sql("INSERT INTO $table VALUES (4)");
+        nested(D::lend(connection.inner()?), &insert).await.map_err(Failure::of::<D>)?;
         let query = self.sql("SELECT 'row' FROM $table WHERE id = 4");
-        require(
-            connection.run(&query).await?.has("row"),
-            "the function must run its statement on the lent connection",
-        )?;
+        let is_written = connection.run(&query).await?.has("row");
+        require(is_written, "the function must run its statement on the lent connection")?;
         drop(connection);
-        require(
-            self.run(&query).await?.is_empty(),
-            "one has committed the sink's transaction; begin through the driver",
-        )
+        let is_rolled_back = self.run(&query).await?.is_empty();
+        require(is_rolled_back, "one has committed the sink's transaction; begin through the driver")
     }
 
     async fn lost_connection(&self) -> Result<(), Failure> {

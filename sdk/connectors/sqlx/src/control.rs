@@ -7,7 +7,7 @@ use std::sync::{
 use std::time::Duration;
 
 use ratified_runtime::{ClientName, SinkError, direct::Marker, spi::JobContext};
-use tokio::sync::OnceCell;
+use tokio::{sync::OnceCell, time::Instant};
 
 use crate::{
     Driver,
@@ -17,7 +17,7 @@ use crate::{
     home::Home,
     lease::Lease,
     letters::LetterTable,
-    statements::{Kind, LETTERS, MARKERS, Reply, STATE, Statements, bytes, from_base64, qualified, text},
+    statements::{Kind, LETTERS, MARKERS, Reply, STATE, Statements, from_base64, qualified, text},
 };
 
 /// One holds the handler's transaction, while another writes heartbeats or reads a large spool.
@@ -91,10 +91,6 @@ impl<D: Driver> Control<D> {
         }
     }
 
-    pub(crate) fn of_letters(self) -> Self {
-        Self { has_letters: true, ..self }
-    }
-
     pub(crate) fn set_for_letters(&self) {
         self.is_for_letters.store(true, Relaxed);
     }
@@ -118,8 +114,13 @@ impl<D: Driver> Control<D> {
         self.job.get()
     }
 
+    /// The error of one of the sink's own statements, which no record can have caused.
     pub(crate) fn failed(&self, failure: Failure) -> SinkError {
-        failure.of_control(&self.address)
+        let message = format!("database {}: {}", self.address, failure.cause);
+        match failure.kind {
+            Kind::Temporary | Kind::ReadOnly => SinkError::indeterminate(message),
+            _ => SinkError::unusable(message),
+        }
     }
 
     pub(crate) fn commit_failed(&self, failure: Failure, marker: Marker<'_>) -> SinkError {
@@ -146,6 +147,17 @@ impl<D: Driver> Control<D> {
         Box::pin(self.check_product(connection)).await?;
         self.has_connected.store(true, Relaxed);
         Box::pin(Connection::acquire(&self.pool)).await.map_err(|failure| self.failed(failure))
+    }
+
+    /// Begins a transaction, on the leased connection if there is one. Also returns when the connection left its pool.
+    pub(crate) async fn begin(&self, sql: &str) -> Result<(Connection<D>, Instant), SinkError> {
+        if let Some((mut connection, acquired_at)) = self.lease.take() {
+            connection.execute(&format!("COMMIT; {sql}")).await.map_err(|failure| self.failed(failure))?;
+            return Ok((connection, acquired_at));
+        }
+        let mut connection = self.connect().await?;
+        connection.begin(sql).await.map_err(|failure| self.failed(failure))?;
+        Ok((connection, Instant::now()))
     }
 
     /// Rejects a server that only speaks the database's protocol, before any other statement reaches it.
@@ -239,9 +251,8 @@ impl<D: Driver> Control<D> {
             self.letter_table().await?;
         }
         let Tables { markers, state, .. } = self.tables().await?;
-        self.run(&format!("UPDATE {markers} SET value = value WHERE 1 = 0; DELETE FROM {state} WHERE 1 = 0"))
-            .await
-            .map(drop)
+        let no_change = format!("UPDATE {markers} SET value = value WHERE 1 = 0; DELETE FROM {state} WHERE 1 = 0");
+        self.run(&no_change).await.map(drop)
     }
 
     pub(crate) async fn marker(&self, name: &str) -> Result<Option<String>, SinkError> {
@@ -254,19 +265,17 @@ impl<D: Driver> Control<D> {
 
     pub(crate) async fn marker_in(&self, schema: &str, name: &str) -> Result<Option<String>, SinkError> {
         let markers = qualified::<D::Dialect>(schema, MARKERS);
-        Ok(self
-            .run(&format!("SELECT {} FROM {markers} WHERE name = {}", D::Dialect::TEXT_VALUE, text::<D::Dialect>(name)))
-            .await?
-            .0
-            .pop())
+        let query =
+            format!("SELECT {} FROM {markers} WHERE name = {}", D::Dialect::TEXT_VALUE, text::<D::Dialect>(name));
+        Ok(self.run(&query).await?.0.pop())
     }
 
     /// The compare-and-set, which affects one row or none.
     pub(crate) async fn change(&self, name: &str, previous: Option<&str>, value: &str) -> Result<String, SinkError> {
         let markers = &self.tables().await?.markers;
         let name = text::<D::Dialect>(name);
-        let value = bytes::<D::Dialect>(value.as_bytes());
-        Ok(match previous.map(|previous| bytes::<D::Dialect>(previous.as_bytes())) {
+        let value = D::Dialect::bytes(value.as_bytes());
+        Ok(match previous.map(|previous| D::Dialect::bytes(previous.as_bytes())) {
             None => D::Dialect::insert_if_absent(markers, &format!("{name}, {value}")),
             Some(previous) => {
                 format!("UPDATE {markers} SET value = {value} WHERE name = {name} AND value = {previous}")
@@ -280,11 +289,9 @@ impl<D: Driver> Control<D> {
             // statement instead. The server then logs each conflict.
             let mut connection = self.connect().await?;
             let sql = format!("{}; {}; COMMIT", D::Dialect::begin_control(), D::Dialect::required(change));
-            return connection
-                .execute(&sql)
-                .await
-                .map(|()| connection.release())
-                .map_err(|failure| self.commit_failed(failure, marker));
+            connection.execute(&sql).await.map_err(|failure| self.commit_failed(failure, marker))?;
+            connection.release();
+            return Ok(());
         }
         if self.run(&D::Dialect::counted(change)).await?.0 == ["1"] { Ok(()) } else { Err(marker.conflict()) }
     }

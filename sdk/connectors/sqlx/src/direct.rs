@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 use crate::{
     Driver, SqlSink, SqlTransaction,
+    driver::is_postgres,
     failure::{Failure, Origin},
     handler::Function,
-    pipelined::is_postgres,
     pool_use::WRITES_THROUGH_POOL,
-    statements::{Expected, Kind, Scope, Statements as _, bytes, text},
+    statements::{Expected, Kind, Scope, Statements as _, text},
     transaction::{Checks, DEFAULT_TIMEOUT, Open, Prologue, SHARED_TEMPORARY_TABLE},
 };
 
@@ -311,7 +311,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectHooks for SqlSink<D, R> {
         let scope = self.scope(&transaction.name).await.ok()?;
         let checks = self.checks(transaction.attachments.is_some()).await.ok()?;
         let name = text::<D::Dialect>(&transaction.name);
-        let expected = Expected { same_table, name, marker: bytes::<D::Dialect>(marker.as_bytes()), role };
+        let expected = Expected { same_table, name, marker: D::Dialect::bytes(marker.as_bytes()), role };
         transaction.open = Some(Open::begin(self.control.clone(), scope, checks, turn, Some(expected)).await.ok()?);
         Some(transaction)
     }

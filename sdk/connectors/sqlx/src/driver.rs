@@ -1,11 +1,15 @@
 //! What the sink needs from a SQL driver.
 
-use std::error::Error;
+use std::{any::TypeId, error::Error};
 
 use async_trait::async_trait;
 use ratified_runtime::BoxError;
 
-use crate::dialect::Dialect;
+use crate::dialect::{Dialect, Postgres};
+
+pub(crate) fn is_postgres<D: Driver>() -> bool {
+    TypeId::of::<D::Dialect>() == TypeId::of::<Postgres>()
+}
 
 /// A connection pool of a SQL driver. The sink has all statements and rules, and the driver only carries them out.
 ///
@@ -23,7 +27,7 @@ use crate::dialect::Dialect;
 #[async_trait]
 #[allow(clippy::missing_errors_doc, reason = "each method returns the driver's own error, which `classify` reads")]
 pub trait Driver: Clone + Send + Sync + 'static {
-    /// [`Postgres`](crate::dialect::Postgres) or [`MySql`](crate::dialect::MySql).
+    /// [`Postgres`] or [`MySql`](crate::dialect::MySql).
     type Dialect: Dialect;
     /// A connection. Dropping it returns it to the pool.
     type Connection: Send + 'static;

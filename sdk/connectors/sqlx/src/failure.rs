@@ -139,15 +139,6 @@ impl Failure {
         let is_opaque = text.contains("db error") && !text.contains(SQLX_PREFIX) && !text.contains("ERROR: ");
         self.kind == Kind::Record && self.origin == Origin::Program && is_opaque
     }
-
-    /// The error of one of the sink's own statements, for which no record is to blame.
-    pub(crate) fn of_control(self, address: &str) -> SinkError {
-        let message = format!("database {address}: {}", self.cause);
-        match self.kind {
-            Kind::Temporary | Kind::ReadOnly => SinkError::indeterminate(message),
-            _ => SinkError::unusable(message),
-        }
-    }
 }
 
 /// This needs no failed transaction as evidence, because a dropped `db.begin()` has already rolled the failure back.

@@ -1,19 +1,19 @@
 //! Finds the control tables that have a job's position, and the name (its *spelling*) under which they know its table.
 //!
+//! The *control tables* are the sink's own, and each schema can have a pair. A *marker* there holds a job's position.
+//! A *namesake* is a table of the same name in any schema.
+//!
 //! 1. The control tables in the search path, or in the default database, are used if their marker is for this table,
 //!    unless a [rebuilt table](crate::rebuilds) has replaced it.
 //! 2. Otherwise any other readable ones with such a marker are. The job keeps using them, which fences an older copy.
 //! 3. Otherwise this is a first start, unless another marker is for a table that may have become this one.
 
-use std::sync::PoisonError;
-
 use ratified_runtime::{ClientName, SinkError, direct::Marker};
-use uuid::Uuid;
 
 use crate::{
     Driver,
     control::Control,
-    identity::{Recorded, Relation, Table, Token, tokens_in},
+    identity::{Recorded, Relation, Table},
     rebuilds::{Live, move_positions},
     statements::{LETTERS, MARKERS, Statements, qualified, text},
 };
@@ -81,9 +81,8 @@ impl<D: Driver> Control<D> {
             match recorded.relation(own, &namesakes, D::Dialect::QUOTE) {
                 Relation::Same { spelling } => {
                     let live = Live { job: &job.name, recorded, table: own, namesakes: &namesakes };
-                    return self
-                        .confirm_home(&live, Home { spelling: spelling.unwrap_or(home.spelling), ..home })
-                        .await;
+                    home.spelling = spelling.unwrap_or(home.spelling);
+                    return self.confirm_home(&live, home).await;
                 }
                 // The marker is that of another tenant's job. With the qualified name as its target, this job stops
                 // before it fences that one.
@@ -97,11 +96,8 @@ impl<D: Driver> Control<D> {
         let mut others = self.recorded_elsewhere(default.as_ref(), &job.name).await?;
         // A backup of the control tables may match too, so the best fit is sorted last and tried first.
         others.sort_by_key(|other| {
-            (
-                other.written_id() == Some(own.id.as_str()),
-                other.marker.commits.last().copied(),
-                other.control.schema == own.schema,
-            )
+            let has_table_id = other.written_id() == Some(own.id.as_str());
+            (has_table_id, other.marker.commits.last().copied(), other.control.schema == own.schema)
         });
         for other in others.into_iter().rev() {
             let relation = other.relation(own, &namesakes, D::Dialect::QUOTE);
@@ -167,10 +163,8 @@ impl<D: Driver> Control<D> {
             other.marker.commits.last() > here.marker.commits.last()
                 && matches!(other.relation(own, namesakes, D::Dialect::QUOTE), Relation::Gone | Relation::Same { .. })
         });
-        Ok(others
-            .into_iter()
-            .max_by_key(|other| other.marker.commits.last().copied())
-            .map(|other| other.control.schema))
+        let newest = others.into_iter().max_by_key(|other| other.marker.commits.last().copied());
+        Ok(newest.map(|other| other.control.schema))
     }
 
     /// Marks the position in the control tables that the job leaves as possibly outdated.
@@ -201,7 +195,7 @@ impl<D: Driver> Control<D> {
         Ok(self.catalog(D::Dialect::FIND_CONTROL).await?.pop().map(|markers| markers.schema))
     }
 
-    async fn catalog(&self, query: &str) -> Result<Vec<Table>, SinkError> {
+    pub(crate) async fn catalog(&self, query: &str) -> Result<Vec<Table>, SinkError> {
         Ok(self.run(query).await?.rows().into_iter().map(|[schema, name, id]| Table { schema, name, id }).collect())
     }
 
@@ -221,85 +215,14 @@ impl<D: Driver> Control<D> {
         Ok(Some(Recorded { tokens: self.token_rows(&control.schema).await?, control, marker }))
     }
 
-    async fn token_rows(&self, schema: &str) -> Result<Vec<(String, String)>, SinkError> {
+    pub(crate) async fn token_rows(&self, schema: &str) -> Result<Vec<(String, String)>, SinkError> {
         let markers = qualified::<D::Dialect>(schema, MARKERS);
-        let rows = self
-            .run(&format!("SELECT name, {} FROM {markers} WHERE name LIKE 'table%/%'", D::Dialect::TEXT_VALUE))
-            .await?;
-        Ok(rows.rows::<2>().into_iter().map(Into::into).collect())
-    }
-
-    /// Whether the token was stored for another spelling than the program's.
-    pub(crate) async fn is_token_of_other_table(&self, token: &str) -> Result<bool, SinkError> {
-        let own = [self.table.as_str(), &self.home().await?.spelling];
-        let rows = self.token_rows(&self.tables().await?.schema).await?;
-        Ok(tokens_in(&rows).any(|(spelling, stored)| stored.token == token && !own.contains(&spelling)))
-    }
-
-    /// A condition that holds while the table has this token. `None` if this process has not read that token.
-    pub(crate) fn token_condition(&self, token: Option<&str>) -> Option<String> {
-        match (&*self.token.lock().unwrap_or_else(PoisonError::into_inner), token) {
-            (Some((known, condition)), Some(token)) if known == token => Some(condition.clone()),
-            // The sink has no tokens.
-            (None, None) => Some("1 = 1".to_owned()),
-            _ => None,
-        }
-    }
-
-    /// A token that changes if the table is recreated without the control tables. A dump and restore recreates both.
-    pub(crate) async fn table_token(&self) -> Result<Option<String>, SinkError> {
-        self.checked_table().await?;
-        let markers = &self.tables().await?.markers;
-        // In MySQL, only the job's output has a token. Any other sink would pay a request for each transaction.
-        if !D::Dialect::HAS_STABLE_IDS && !self.is_output() {
-            return Ok(None);
-        }
-        let table_id = D::Dialect::table_id(&self.table);
-        let control_id = D::Dialect::table_id(markers);
-        let Home { spelling, table_schema, .. } = self.home().await?;
-        let plain = format!("table/{spelling}");
-        let scoped = format!("table@{table_schema}/{spelling}");
-        let query = format!(
-            "SELECT {table_id}, {control_id}; SELECT name, {} FROM {markers} WHERE name IN ({}, {})",
-            D::Dialect::TEXT_VALUE,
-            text::<D::Dialect>(&plain),
-            text::<D::Dialect>(&scoped)
-        );
-        loop {
-            let found = self.run(&query).await?.rows();
-            let [[table, control], rows @ ..] = found.as_slice() else { return Ok(None) };
-            let stored = |name: &str| rows.iter().find(|[other, _]| other == name).map(|[_, value]| value.as_str());
-            let valid = |name: &str| stored(name).and_then(Token::parse).filter(|old| old.control_id == control);
-            if let Some(current) =
-                [valid(&plain), valid(&scoped)].into_iter().flatten().find(|old| old.table_id == table)
-            {
-                let mut condition = format!("{table_id} = '{table}'");
-                if D::Dialect::HAS_STABLE_IDS {
-                    condition += &format!(" AND {control_id} = '{control}'");
-                }
-                *self.token.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some((current.token.to_owned(), condition));
-                return Ok(Some(current.token.to_owned()));
-            }
-            // Tenants that share control tables spell their tables alike. The first one keeps the plain row.
-            let namesakes = self.catalog(&D::Dialect::namesakes(&self.table)).await?;
-            let is_taken = valid(&plain).is_some_and(|old| namesakes.iter().any(|other| other.id == old.table_id));
-            let name = if is_taken || stored(&scoped).is_some() { &scoped } else { &plain };
-            // The token survives a restore, which changes the control table's id too. In MySQL it also survives a new
-            // id of a table with rows, which ALTER TABLE causes. The next round reads what won the write.
-            let token = match stored(name).and_then(Token::parse) {
-                Some(restored) if restored.control_id != control => restored.token.to_owned(),
-                Some(altered) if !D::Dialect::HAS_STABLE_IDS && !self.is_known_empty().await? => {
-                    altered.token.to_owned()
-                }
-                _ => Uuid::new_v4().to_string(),
-            };
-            self.run(&self.change(name, stored(name), &format!("{table} {control} {token}")).await?).await?;
-        }
+        let query = format!("SELECT name, {} FROM {markers} WHERE name LIKE 'table%/%'", D::Dialect::TEXT_VALUE);
+        Ok(self.run(&query).await?.rows::<2>().into_iter().map(Into::into).collect())
     }
 
     /// A table that the role may not read may have rows.
-    async fn is_known_empty(&self) -> Result<bool, SinkError> {
+    pub(crate) async fn is_known_empty(&self) -> Result<bool, SinkError> {
         Ok(if_readable(self.has_rows().await.map(Some))? == Some(false))
     }
 }

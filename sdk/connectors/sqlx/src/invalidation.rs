@@ -7,12 +7,9 @@
 //! Two events leave the token unchanged, and are marked directly: a rollback to a savepoint, and the opening of a
 //! client, which follows each takeover and each command that moves the job.
 
-use std::{
-    any::TypeId,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
+use std::sync::{
+    Mutex, PoisonError,
+    atomic::{AtomicBool, Ordering::SeqCst},
 };
 
 use ratified_runtime::SinkError;
@@ -23,9 +20,9 @@ use crate::{
     Driver,
     connection::Connection,
     control::Control,
-    dialect::Postgres,
+    driver::is_postgres,
     failure::Failure,
-    statements::{Statements as _, bytes, text},
+    statements::{Statements as _, text},
 };
 
 #[derive(Default)]
@@ -95,8 +92,8 @@ impl TokenRow {
     /// A compare-and-set that returns its row count, and a write that also recreates the row after a restore.
     fn statements<D: Driver>(&self, last: Uuid, next: Uuid) -> [String; 2] {
         let Self { table, name } = self;
-        let [last, next] = [last, next].map(|token| bytes::<D::Dialect>(token.to_string().as_bytes()));
-        if TypeId::of::<D::Dialect>() == TypeId::of::<Postgres>() {
+        let [last, next] = [last, next].map(|token| D::Dialect::bytes(token.to_string().as_bytes()));
+        if is_postgres::<D>() {
             // At SERIALIZABLE, the scan of an UPDATE would conflict with the markers of unrelated jobs.
             let update = format!("ON CONFLICT (name) DO UPDATE SET value = {next}");
             let compare_and_set = format!(

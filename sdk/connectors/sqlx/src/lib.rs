@@ -37,6 +37,7 @@ mod sink;
 mod statements;
 mod store;
 mod survey;
+mod table_token;
 mod transaction;
 
 #[cfg(feature = "tokio-postgres")]

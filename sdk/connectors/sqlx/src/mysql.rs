@@ -7,7 +7,7 @@ use crate::{
     ServerError,
     dialect::MySql,
     identity::Name,
-    statements::{Expected, Kind, Scope, Statements, bytes, text, to_base64},
+    statements::{Expected, Kind, Scope, Statements, text, to_base64},
 };
 
 const TEXT_PART_BYTES: usize = 1 << 20;
@@ -82,6 +82,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi', 'Com_replace', 'Com_replace_select')";
     const POOL_WRITES: Option<&'static str> = None;
     const RECORDS_ESCAPES: bool = true;
+    const BEGIN_IF_SETS_GUARD: bool = false;
     const AFTER_ROLLBACK: &'static str = "; SHOW WARNINGS";
 
     fn survey() -> Option<String> {
@@ -101,7 +102,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         if value.len() <= TEXT_PART_BYTES {
             return (Vec::new(), text::<Self>(value));
         }
-        let append = |part| format!("SET @ratified_text = CONCAT(@ratified_text, {})", bytes::<Self>(part));
+        let append = |part| format!("SET @ratified_text = CONCAT(@ratified_text, {})", Self::bytes(part));
         let mut requests = vec!["SET @ratified_text = _binary ''".to_owned()];
         requests.extend(value.as_bytes().chunks(TEXT_PART_BYTES).map(append));
         // A larger text would become NULL without an error.
@@ -210,11 +211,11 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     }
 
     /// Inside the transaction, the check would fix its snapshot before the handler has taken any lock.
-    fn begin_if(scope: &Scope, Expected { same_table, name, marker, .. }: &Expected) -> (String, bool) {
+    fn begin_if(scope: &Scope, Expected { same_table, name, marker, .. }: &Expected) -> String {
         let markers = &scope.markers;
         let condition =
             format!("{same_table} AND EXISTS (SELECT 1 FROM {markers} WHERE name = {name} AND value = {marker})");
-        (format!("{}; COMMIT; {}", fail_unless(&condition), Self::begin(scope)), false)
+        format!("{}; COMMIT; {}", fail_unless(&condition), Self::begin(scope))
     }
 
     /// `guards_session` means that the session had `autocommit` on, so it is the value to restore.

@@ -8,13 +8,13 @@
 //! * A deadlock either passes, or leaves another session waiting for a lock of an earlier record.
 //! * A serialization failure recurs as long as the snapshot lasts, and needs another transaction's later commit.
 
-use std::{any::TypeId, time::Duration};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::{
     Driver,
-    dialect::Postgres,
+    driver::is_postgres,
     failure::{Failure, Origin},
     handler::Handler,
     statements::{Kind, text},
@@ -29,10 +29,6 @@ const MAX_OPAQUE_CALLS: usize = 3;
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const MAY_BE_STALE: &str = "At this isolation level, that may be a serialization failure. Pass the driver's error \
     itself to Cause::invalid_record, and not its text";
-
-pub(crate) fn is_postgres<D: Driver>() -> bool {
-    TypeId::of::<D::Dialect>() == TypeId::of::<Postgres>()
-}
 
 fn max_calls<D: Driver>(failure: &Failure, call: Duration) -> usize {
     // If the handler's text names a conflict, the rollback verifies that, and no further call is needed.

@@ -10,7 +10,7 @@ use crate::{
     ServerError,
     dialect::Postgres,
     sharing,
-    statements::{Expected, Isolation, Kind, MARKERS, Scope, Statements, bytes, qualified, text, to_base64},
+    statements::{Expected, Isolation, Kind, MARKERS, Scope, Statements, qualified, text, to_base64},
 };
 
 const NO_COMMIT: &str = "a handler of SqlSink must not commit";
@@ -82,6 +82,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
          '^[[:space:]]*(insert|update|delete|merge|call|commit$)' LIMIT 1",
     );
     const RECORDS_ESCAPES: bool = false;
+    const BEGIN_IF_SETS_GUARD: bool = true;
     const AFTER_ROLLBACK: &'static str = "";
 
     fn survey() -> Option<String> {
@@ -134,7 +135,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
 
     /// The search for a conflicting key takes no predicate lock. A missing row is inserted empty, and so fails.
     fn replace_unread(table: &str, name: &str, previous: &str, value: &str) -> Option<String> {
-        let [previous, value] = [previous, value].map(|text| bytes::<Self>(text.as_bytes()));
+        let [previous, value] = [previous, value].map(|text| Self::bytes(text.as_bytes()));
         Some(format!(
             "WITH changed AS (INSERT INTO {table} AS marker VALUES ({}, '') ON CONFLICT (name) DO UPDATE SET value = \
              {value} WHERE marker.value = {previous} RETURNING octet_length(value) AS size) SELECT (1 / \
@@ -198,7 +199,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     }
 
     /// One scan finds the marker, and fails the check if it also finds the `escaped` row.
-    fn begin_if(scope: &Scope, Expected { same_table, name, marker, role }: &Expected) -> (String, bool) {
+    fn begin_if(scope: &Scope, Expected { same_table, name, marker, role }: &Expected) -> String {
         let check = format!(
             "SELECT 1 / (coalesce(bool_and(name = {name} AND value = {marker}), false) AND {same_table} AND ({}) = \
              {})::int FROM {} WHERE name IN ({name}, {})",
@@ -207,7 +208,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
             scope.markers,
             scope.escaped
         );
-        (format!("{}; {check}; {}", Self::begin(scope), chain(scope)), true)
+        format!("{}; {check}; {}", Self::begin(scope), chain(scope))
     }
 
     fn commit(scope: &Scope, change: &str) -> String {

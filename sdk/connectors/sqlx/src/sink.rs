@@ -3,7 +3,7 @@
 use std::{fmt, future::ready, sync::Arc, time::Duration};
 
 use ratified_runtime::{
-    Cause, CheckpointHint,
+    Cause, CheckpointHint, SinkError,
     author::{Capabilities, json_content},
     direct::{Direct, Spool},
     job::{DeadLetter, IntoSink},
@@ -17,10 +17,10 @@ use crate::{
     after_commit::AfterCommit,
     control::Control,
     cursor_row::MoveRow,
-    handler::{BatchSizes, Function, Handler, LARGE_BATCH},
+    driver::is_postgres,
+    handler::{BatchSizes, Function, Handler, LARGE_BATCH, guarded},
     invalidation::Invalidation,
     on_begin::OnBegin,
-    pipelined::is_postgres,
     pool_use::PoolUse,
     statements::Statements as _,
     store::Store,
@@ -253,8 +253,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     {
         let control = self.control.clone();
         let check = Arc::new(check);
-        self.declared =
-            self.declared.start_check(move |_| crate::transaction::rehearse(control.clone(), check.clone()));
+        self.declared = self.declared.start_check(move |_| run_start_check(control.clone(), check.clone()));
         self
     }
 
@@ -398,13 +397,30 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     }
 }
 
+/// Runs the user's start check. Closing the connection rolls it back.
+async fn run_start_check<D: Driver, F>(control: Arc<Control<D>>, check: Arc<F>) -> Result<(), SinkError>
+where
+    F: for<'a> StartCheck<'a, D::Db<'a>>,
+{
+    let mut connection = control.connect().await?;
+    connection.begin("START TRANSACTION").await.map_err(|failure| control.failed(failure))?;
+    let db = connection.inner().map_err(|failure| control.failed(failure))?;
+    let work = async {
+        let checking = check(D::lend(db));
+        checking.await
+    };
+    guarded::<D, _>(work, DEFAULT_TIMEOUT).await.map_err(|failure| control.failed(failure))
+}
+
 impl<D: Driver> SqlSink<D, DeadLetter> {
     /// Writes a job's dead letters to a table with the text columns `position`, `content` and `reason`. In MySQL, they
     /// must be `longtext` in the character set `utf8mb4`. The job checks the table when it starts.
     ///
     /// If the table then has a text column `job` that can hold the job's name, each letter gets that name.
     pub fn dead_letters(pool: &D, table: &str) -> Direct<Self> {
-        let control = Arc::new(Control::new(pool, table).of_letters());
+        let mut control = Control::new(pool, table);
+        control.has_letters = true;
+        let control = Arc::new(control);
         let shared = control.clone();
         let insert = Function::Each(Box::new(move |connection: &mut D::Connection, letter: &DeadLetter| {
             let control = shared.clone();

@@ -200,8 +200,10 @@ pub trait Statements: 'static {
     fn begin(scope: &Scope) -> String;
     /// Returns the value `escaped` if that row exists, or `locked` if another transaction is in the way.
     fn guard(scope: &Scope) -> String;
-    /// Like `begin`, but fails unless everything is as expected. The flag says whether it includes what `guard` does.
-    fn begin_if(scope: &Scope, expected: &Expected) -> (String, bool);
+    /// Like `begin`, but fails unless everything is as expected.
+    fn begin_if(scope: &Scope, expected: &Expected) -> String;
+    /// Whether `begin_if` also checks the role, and includes what `guard` does.
+    const BEGIN_IF_SETS_GUARD: bool;
     /// Runs deferred checks, still under the handler's role. It may return [`NOT_UNDONE`].
     const FLUSH: &'static str;
     /// Returns the rows of a [survey](crate::survey): settings with their values, and an empty name if the database has
@@ -232,10 +234,6 @@ pub(crate) fn qualified<DB: Statements>(schema: &str, table: &str) -> String {
     [schema, table].map(|name| format!("{quote}{}{quote}", name.replace(quote, &format!("{quote}{quote}")))).join(".")
 }
 
-pub(crate) fn bytes<DB: Statements>(value: &[u8]) -> String {
-    DB::bytes(value)
-}
-
 pub(crate) fn to_base64(value: &[u8]) -> String {
     STANDARD.encode(value)
 }
@@ -243,7 +241,7 @@ pub(crate) fn to_base64(value: &[u8]) -> String {
 /// An expression for any text, whatever the server's rules for escapes.
 pub(crate) fn text<DB: Statements>(value: &str) -> String {
     let is_plain = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._:@~-/".contains(&byte));
-    if is_plain { format!("'{value}'") } else { DB::text_of(&bytes::<DB>(value.as_bytes())) }
+    if is_plain { format!("'{value}'") } else { DB::text_of(&DB::bytes(value.as_bytes())) }
 }
 
 /// Both servers break their Base64 into lines.

@@ -11,7 +11,7 @@ use crate::{
     connection::Connection,
     control::Control,
     failure::Failure,
-    statements::{Reply, Statements, bytes, from_base64, text},
+    statements::{Reply, Statements, from_base64, text},
 };
 
 /// In Base64, this fits the smallest default of MySQL's `max_allowed_packet`.
@@ -51,15 +51,14 @@ pub(crate) async fn replace<D: Driver>(connection: &mut Connection<D>, object: &
     let Object { table, name, content } = object;
     let name = text::<D::Dialect>(name);
     let mut parts = content.chunks(PART_BYTES);
-    let first = format!("{name}, 0, {}", bytes::<D::Dialect>(parts.next().unwrap_or_default()));
+    let first = format!("{name}, 0, {}", D::Dialect::bytes(parts.next().unwrap_or_default()));
     // The name is usually new. A DELETE, or a read at SERIALIZABLE, would lock a range in which other jobs insert.
     if !connection.run(D::Dialect::counted(&D::Dialect::insert_if_absent(table, &first))).await?.has("1") {
-        connection
-            .run(format!("DELETE FROM {table} WHERE name = {name}; INSERT INTO {table} VALUES ({first})"))
-            .await?;
+        let overwrite = format!("DELETE FROM {table} WHERE name = {name}; INSERT INTO {table} VALUES ({first})");
+        connection.run(overwrite).await?;
     }
     for (number, part) in (1..).zip(parts) {
-        let part = bytes::<D::Dialect>(part);
+        let part = D::Dialect::bytes(part);
         connection.run(format!("INSERT INTO {table} VALUES ({name}, {number}, {part})")).await?;
     }
     Ok(())
@@ -86,11 +85,9 @@ impl<D: Driver> StateStore for Store<D> {
             return Ok(Some(content));
         }
         let name = text::<D::Dialect>(name);
-        let Reply(parts) = self
-            .query(|table| {
-                format!("SELECT {} FROM {table} WHERE name = {name} ORDER BY part", D::Dialect::BASE64_VALUE)
-            })
-            .await?;
+        let value = D::Dialect::BASE64_VALUE;
+        let Reply(parts) =
+            self.query(|table| format!("SELECT {value} FROM {table} WHERE name = {name} ORDER BY part")).await?;
         let parts: Vec<_> = parts.iter().map(|part| from_base64(part)).collect::<Result<_, _>>().map_err(Cause::new)?;
         Ok((!parts.is_empty()).then(|| parts.concat()))
     }

@@ -1,9 +1,6 @@
 //! Applies one step of a run with the real sink. Like a job, it retries, and searches a batch for rejected records.
 
-use std::{
-    any::TypeId, collections::BTreeMap, error::Error, iter::successors, ops::Range, panic::AssertUnwindSafe,
-    time::Duration,
-};
+use std::{collections::BTreeMap, error::Error, iter::successors, ops::Range, panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt as _;
 use ratified_runtime::{
@@ -20,7 +17,7 @@ use super::{
 };
 use crate::{
     Driver, DriverError, SqlSink, SqlTransaction,
-    dialect::Postgres,
+    driver::is_postgres,
     failure::KEPT_STATEMENT,
     on_begin::OnBegin,
     statements::{NOT_UNDONE, Statements as _},
@@ -138,7 +135,7 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
 
     /// Returns once a statement has waited for a lock in two polls. If the role may not see that, the timeout applies.
     async fn blocked_statement(&self) -> String {
-        let query = if TypeId::of::<D::Dialect>() == TypeId::of::<Postgres>() { POSTGRES_WAITS } else { MYSQL_WAITS };
+        let query = if is_postgres::<D>() { POSTGRES_WAITS } else { MYSQL_WAITS };
         let mut earlier = Vec::new();
         loop {
             sleep(LOCK_POLL).await;
