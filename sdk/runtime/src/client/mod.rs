@@ -37,7 +37,8 @@ use ratified_protocol::{ClientName, Code, Outcome, TxnId};
 pub use self::{
     builder::ClientBuilder,
     error::TxnError,
-    txn::{AbortedTxn, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered},
+    payload::LastCommit,
+    txn::{AbortedTxn, CommittedTxn, OpenTxn, PreparedTxn, Recovered},
 };
 use self::{release::ReleaseReason, shared::Shared};
 use crate::warnings::reported as with_stderr_warnings;

@@ -1,7 +1,7 @@
 //! Encodes and decodes a transaction's payload: the bytes that the coordinator stores with a prepare or a commit, and
-//! returns during recovery.
+//! returns during recovery. `LastCommit` gives the program the payload of its latest commit.
 
-use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload};
+use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload, TxnId};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::TxnError;
@@ -27,6 +27,33 @@ pub(super) fn payload_within_limit(bytes: Vec<u8>) -> Result<Payload, TxnError> 
     Ok(Payload::new(bytes))
 }
 
-pub(super) fn or_empty(payload: Option<Payload>) -> Payload {
-    payload.unwrap_or_else(|| Payload::new(Vec::new()))
+/// The id and payload of a client's latest commit. See [`Client::last_commit`](super::Client::last_commit).
+#[derive(Debug, Clone)]
+pub struct LastCommit {
+    id: TxnId,
+    payload: Payload,
+}
+
+impl LastCommit {
+    pub(super) fn new(id: TxnId, payload: Option<Payload>) -> Self {
+        Self { id, payload: payload.unwrap_or_default() }
+    }
+
+    /// Returns the transaction's id.
+    pub const fn id(&self) -> TxnId {
+        self.id
+    }
+
+    /// Decodes the payload from JSON.
+    ///
+    /// # Errors
+    /// [`TxnError::Payload`] if it is not JSON of this type.
+    pub fn payload<T: DeserializeOwned>(&self) -> Result<T, TxnError> {
+        decode(self.payload_bytes())
+    }
+
+    /// Returns the payload's bytes.
+    pub fn payload_bytes(&self) -> &[u8] {
+        self.payload.as_bytes()
+    }
 }

@@ -19,7 +19,7 @@ use ratified_protocol::{Code, Outcome, Txn, TxnId, TxnState};
 
 use super::{
     AbortedTxn, Client, CommittedTxn, PreparedTxn, Recovered, TxnError, TxnOutcome,
-    final_response::{abort, send_commit},
+    final_response::{abort, finish, send_commit},
     shared::{Lease, Shared},
 };
 
@@ -48,7 +48,7 @@ async fn resolve_all(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> {
                 );
                 // The error has dropped the lease, so it must be taken again.
                 if let Ok(lease) = client.lease_dropped(id) {
-                    remove(lease).await?;
+                    finish(lease, None).await?;
                 }
             }
             Ok(Some(txn)) => recovered.push(txn),
@@ -138,7 +138,7 @@ pub(super) async fn resolve(mut lease: Lease) -> Result<Option<Recovered>, TxnEr
         TxnState::Aborting | TxnState::Aborted => Recovered::Aborted(AbortedTxn::new(lease, Some(&txn))),
         // The commit has been acknowledged, so its work is already published.
         TxnState::Committed => {
-            remove(lease).await?;
+            finish(lease, None).await?;
             return Ok(None);
         }
     };
@@ -155,13 +155,9 @@ pub(super) async fn forget_if_lost(lease: Lease) -> Result<(), TxnError> {
     match client.api().get(&client.name, lease.id, None).await {
         // The restored coordinator has the transaction as unfinished, and would list it at every `open`.
         Ok(_) => abort(lease).await?.finish().await,
-        Err(error) if matches!(error.code(), Some(Code::OutcomeExpired | Code::TxnNotFound)) => remove(lease).await,
+        Err(error) if matches!(error.code(), Some(Code::OutcomeExpired | Code::TxnNotFound)) => {
+            finish(lease, None).await
+        }
         Err(error) => Err(lease.map_api_error(error)),
     }
-}
-
-async fn remove(lease: Lease) -> Result<(), TxnError> {
-    lease.client.pending_file.remove_id(lease.id).await?;
-    lease.mark_finished();
-    Ok(())
 }

@@ -16,7 +16,7 @@ use super::{
     TxnError,
     final_response::{abort, commit, finish},
     keep_alive::KeepAliveGuard,
-    payload::{decode, encode, or_empty, payload_within_limit},
+    payload::{LastCommit, decode, encode, payload_within_limit},
     shared::Lease,
 };
 use crate::{error::ApiError, warnings::reported as with_stderr_warnings};
@@ -63,13 +63,6 @@ pub struct AbortedTxn {
     reason: Option<EndReason>,
     /// Whether the coordinator still waits for this client to acknowledge the abort.
     needs_ack: bool,
-}
-
-/// The id and payload of a client's latest commit. See [`Client::last_commit`](super::Client::last_commit).
-#[derive(Debug, Clone)]
-pub struct LastCommit {
-    id: TxnId,
-    payload: Payload,
 }
 
 impl Recovered {
@@ -200,7 +193,7 @@ impl fmt::Debug for OpenTxn {
 
 impl PreparedTxn {
     pub(super) fn new(lease: Lease, payload: Option<Payload>) -> Self {
-        Self { lease, payload: or_empty(payload) }
+        Self { lease, payload: payload.unwrap_or_default() }
     }
 
     /// Returns the transaction's id.
@@ -261,7 +254,7 @@ impl CommittedTxn {
 
     /// Returns the payload's bytes.
     pub fn payload_bytes(&self) -> &[u8] {
-        self.commit.payload.as_bytes()
+        self.commit.payload_bytes()
     }
 
     /// Reports that the work is durably published. Until then, `recover` returns the transaction with its payload.
@@ -297,29 +290,5 @@ impl AbortedTxn {
     /// The coordinator is unavailable, or the pending directory cannot be written.
     pub async fn finish(self) -> Result<(), TxnError> {
         finish(self.lease, self.needs_ack.then_some(Outcome::Aborted)).await
-    }
-}
-
-impl LastCommit {
-    pub(super) fn new(id: TxnId, payload: Option<Payload>) -> Self {
-        Self { id, payload: or_empty(payload) }
-    }
-
-    /// Returns the transaction's id.
-    pub const fn id(&self) -> TxnId {
-        self.id
-    }
-
-    /// Decodes the payload from JSON.
-    ///
-    /// # Errors
-    /// [`TxnError::Payload`] if it is not JSON of this type.
-    pub fn payload<T: DeserializeOwned>(&self) -> Result<T, TxnError> {
-        decode(self.payload_bytes())
-    }
-
-    /// Returns the payload's bytes.
-    pub fn payload_bytes(&self) -> &[u8] {
-        self.payload.as_bytes()
     }
 }
