@@ -194,10 +194,13 @@ pub(super) struct Reporter {
     recovered_at: u64,
     /// The inputs that were committed before the present attempt.
     attempt_start: u64,
-    /// Whether the first `open` found a position, and whether it found output.
-    resumed: Option<(bool, bool)>,
+    /// The first `open` found a position.
+    pub(super) has_resumed: bool,
+    /// The first `open` found output.
+    had_output: bool,
     client: String,
     destination: String,
+    /// `None` before the first `open`.
     logged_at: Option<Instant>,
     pub(super) gauges: Arc<JobGauges>,
     started_at: Option<Instant>,
@@ -213,11 +216,12 @@ impl Reporter {
 
     pub(super) fn opened(&mut self, client: &str, sink: &DynJobSink) {
         self.attempt_start = self.committed.records_in;
-        if self.resumed.is_some() {
+        if self.logged_at.is_some() {
             return;
         }
         let is_resumed = sink.position().is_some_and(|position| !position.is_empty());
-        self.resumed = Some((is_resumed, sink.has_written()));
+        self.has_resumed = is_resumed;
+        self.had_output = sink.has_written();
         self.client = client.to_owned();
         self.logged_at = Some(Instant::now());
         let destination = sink.sink().capabilities().described().join(", ");
@@ -225,13 +229,9 @@ impl Reporter {
         self.destination = destination;
     }
 
-    pub(super) fn has_resumed(&self) -> bool {
-        self.resumed.is_some_and(|(has_position, _)| has_position)
-    }
-
     /// Whether only earlier runs have read and written something.
     pub(super) fn has_nothing_new(&self) -> bool {
-        self.resumed == Some((true, true)) && self.committed.records_in == 0
+        self.has_resumed && self.had_output && self.committed.records_in == 0
     }
 
     pub(super) fn restarting(&mut self, client: &str, error: &JobError, delay: Duration) {

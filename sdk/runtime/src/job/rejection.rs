@@ -79,14 +79,7 @@ impl Blamed {
     }
 
     pub(super) fn timer(letter: DeadLetter) -> Self {
-        Self {
-            letter,
-            ordinal: TIMER,
-            identity: Identity::Ordinal,
-            is_letter_rejected: false,
-            is_output: true,
-            is_consumed_output: false,
-        }
+        Self { ordinal: TIMER, identity: Identity::Ordinal, is_output: true, ..Self::unreadable(letter) }
     }
 
     pub(super) fn is(&self, ordinal: u64, letter: &DeadLetter) -> bool {

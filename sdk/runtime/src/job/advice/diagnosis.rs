@@ -19,7 +19,6 @@ use crate::{
         JobError,
         definition::{Definition, clients::redrive_client},
         repeat::Repeatability,
-        state::CommittedState,
     },
     redact::escaped,
 };
@@ -76,7 +75,9 @@ pub(in crate::job) async fn published(
     // Dead letters may be elsewhere, and then survive a restore of the output.
     Ok(match inspector.of_main_sink().published(client).await? {
         // The rows may have been restored without the records.
-        Ok(None) if !has_records && found.has_published => Err("it has no record of any commit".to_owned()),
+        LastPublished::NoCommit if !has_records && found.has_published => {
+            LastPublished::Unknown("it has no record of any commit".to_owned())
+        }
         published => published,
     })
 }
@@ -171,15 +172,15 @@ async fn compare(
 
     // 1. Place the destination's last commit. One whose output may be lost counts only if it is the unknown output.
     let mut published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
-    let is_later = matches!(&published, Ok(Some(last)) if Some(last.write.txn) > last_write(&found));
+    let is_later = matches!(&published, LastPublished::Commit(last) if Some(last.write.txn) > last_write(&found));
     if !(is_later && stop_of(error) == Some(Stop::UnknownOutput)) {
-        published = Published::verified(published);
+        published = published.verified();
     }
     let last_commit = match facts.last_commit {
         LastCommit::Same => LastCommit::Same,
         _ => place(&published, &found, error),
     };
-    let is_unverified = matches!(&published, Ok(Some(last)) if last.loss.is_some());
+    let is_unverified = matches!(&published, LastPublished::Commit(last) if last.loss.is_some());
     let Some(source) = source else {
         // Another client may have written this partition's output, so a difference proves nothing.
         if last_commit == LastCommit::Same || is_unverified {
@@ -190,15 +191,15 @@ async fn compare(
     facts.last_commit = last_commit;
 
     // 2. Find how far the job has read. If the destination is ahead, its commit says so.
-    let published = published.ok().flatten();
-    let in_destination = position_in(source, published.as_ref().map(|last| &last.position[..]))?;
+    let published = published.commit();
+    let in_destination = position_in(source, published.map(|last| &last.position[..]))?;
     let mut reached = position_in(source, found.position.as_deref())?;
     let mut notes = found.lineage.notes.clone();
     if let Some(last) = published.filter(|_| last_commit == LastCommit::Later || is_unverified) {
         notes = last.notes();
         reached.clone_from(&in_destination);
         source.restore_sample(notes.sample.as_ref());
-        let checked = check_resumable(job, client, source, &last, Check::Passive).await;
+        let checked = check_resumable(job, client, source, last, Check::Passive).await;
         if checked.is_err_and(|error| !error.is_temporary()) {
             facts.last_commit = LastCommit::Unrecorded;
         }
@@ -229,9 +230,9 @@ fn last_write(found: &Inspection) -> Option<TxnId> {
 /// Where the destination's last commit lies, relative to the job's.
 fn place(published: &LastPublished, found: &Inspection, error: &JobError) -> LastCommit {
     let txn = match published {
-        Err(_) => return LastCommit::Unrecorded,
-        Ok(Some(last)) if last.loss.is_some() => return LastCommit::Unverified,
-        Ok(last) => last.as_ref().map(|last| last.write.txn),
+        LastPublished::Unknown(_) => return LastCommit::Unrecorded,
+        LastPublished::Commit(last) if last.loss.is_some() => return LastCommit::Unverified,
+        _ => published.commit().map(|last| last.write.txn),
     };
     if loss_of(error) == Some(Loss::DestinationBehind) {
         // Redriven rows are missing, or the job's state has gone back with the destination.
@@ -255,8 +256,7 @@ pub(in crate::job) async fn check_resumable(
     check: Check,
 ) -> Result<Option<JobError>, JobError> {
     let Some(stored) = Checkpoint::of_commit(Some(&commit.position))? else { return Ok(None) };
-    let store = job.settings.config.state_store.clone();
-    CommittedState::load(client.to_string(), store, Some(stored.state)).await.map_err(JobError::State)?;
+    job.load_state(client, Some(stored.state)).await?;
     let position = source.position_decoder()(stored.position)?;
     let can_repeat = Repeatability::of(source.capabilities());
     let checked = match check {

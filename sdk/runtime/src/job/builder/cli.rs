@@ -198,11 +198,7 @@ fn report_printer(job: &DynJob) -> impl Fn(&CommandReport) + Clone + use<> {
             && (is_listed || IN_PROCESS.are_several())
             && report.clients.iter().any(ClientStatus::needs_operator)
         {
-            print(&format!(
-                "  {:<12} add --job {name}
-",
-                "commands"
-            ));
+            print(&format!("  {:<12} add --job {name}\n", "commands"));
         }
     }
 }

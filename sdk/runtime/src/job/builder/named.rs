@@ -175,13 +175,11 @@ impl DynJob {
         if let Some(hint) = sinks.letter_hint() {
             settings.config.set_letter_hint(hint);
         }
+        let has_embedded_coordinator = process.coordinator.is_none() && !process.is_in_destination;
         let usage = Usage {
             has_commands: process.has_commands || request.is_some(),
             job: settings.usage.job.take(),
-            state_dir: process
-                .state_dir
-                .clone()
-                .filter(|_| process.coordinator.is_none() && !process.is_in_destination),
+            state_dir: process.state_dir.clone().filter(|_| has_embedded_coordinator),
         };
         settings.usage = usage.clone();
         settings.config.letter_destination = sinks.letter_destination();
@@ -228,29 +226,24 @@ fn choose_state_store(
     steps: &DynSteps,
 ) -> Result<(), Cause> {
     let in_state_dir = |dir: &PathBuf| -> Arc<dyn StateStore> { Arc::new(StateDirectory::new(dir.join("state"))) };
-    let configured_store = settings.config.state_store.clone();
-    settings.config.state_store = configured_store.clone().or(process.state_dir.as_ref().map(in_state_dir));
-    settings.config.keeps_spare_snapshots = configured_store.is_some() || !process.is_in_destination;
-    if settings.is_standby && !process.is_in_destination {
-        check_standby(
-            process.state_dir.as_deref(),
-            &process.durable_dirs,
-            &sinks.capabilities(),
-            configured_store.as_ref(),
-        )?;
-    }
-    if process.is_in_destination {
-        let capabilities = sinks.capabilities();
-        check_directories(&capabilities, configured_store.as_ref(), &process.durable_dirs)?;
-        if configured_store.is_none() {
-            let beside_output = capabilities.services.state_store.map(|create| create());
-            settings.config.keeps_spare_snapshots =
-                beside_output.as_ref().is_some_and(|store| store.outlives_restores());
-            settings.earlier_store = std::mem::replace(&mut settings.config.state_store, beside_output);
+    let configured = settings.config.state_store.clone();
+    settings.config.state_store = configured.clone().or(process.state_dir.as_ref().map(in_state_dir));
+    settings.config.keeps_spare_snapshots = true;
+    let capabilities = sinks.capabilities();
+    if !process.is_in_destination {
+        if settings.is_standby {
+            check_standby(process.state_dir.as_deref(), &process.durable_dirs, &capabilities, configured.as_ref())?;
         }
-        let limit = steps().states().iter().map(|state| state.max_bytes()).sum();
-        check_state(limit, settings.config.state_store.is_some())?;
+        return Ok(());
     }
+    check_directories(&capabilities, configured.as_ref(), &process.durable_dirs)?;
+    if configured.is_none() {
+        let beside_output = capabilities.services.state_store.map(|create| create());
+        settings.config.keeps_spare_snapshots = beside_output.as_ref().is_some_and(|store| store.outlives_restores());
+        settings.earlier_store = std::mem::replace(&mut settings.config.state_store, beside_output);
+    }
+    let limit = steps().states().iter().map(|state| state.max_bytes()).sum();
+    check_state(limit, settings.config.state_store.is_some())?;
     Ok(())
 }
 

@@ -109,9 +109,8 @@ impl<S: TwoPhaseSink> NamedSink<S> {
     /// # Errors
     /// See [`RuntimeError`]. Opening again is always safe.
     pub async fn open(self) -> Result<JobSink<S>, RuntimeError> {
-        open(self.configured, self.process, Start::Agreed, self.is_standby.then_some(self.timing))
-            .await
-            .map(JobSink::new)
+        let standby = self.is_standby.then_some(self.timing);
+        open(self.configured, self.process, Start::Agreed, standby).await.map(JobSink::new)
     }
 
     /// See [`SinkBuilder::open_from_destination`](crate::SinkBuilder::open_from_destination).
@@ -119,9 +118,8 @@ impl<S: TwoPhaseSink> NamedSink<S> {
     /// # Errors
     /// See [`RuntimeError`]. Opening again is always safe.
     pub async fn open_from_destination(self) -> Result<JobSink<S>, RuntimeError> {
-        open(self.configured, self.process, Start::FromDestination, self.is_standby.then_some(self.timing))
-            .await
-            .map(JobSink::new)
+        let standby = self.is_standby.then_some(self.timing);
+        open(self.configured, self.process, Start::FromDestination, standby).await.map(JobSink::new)
     }
 }
 

@@ -9,12 +9,11 @@
 
 use std::{mem, sync::atomic::Ordering};
 
-use ratified_protocol::ClientName;
-
 use super::{
     Command, CommandReport,
     consent::{Consent, is_covered},
-    operator::{Operator, Part},
+    operator::Operator,
+    part::Part,
 };
 use crate::{
     boxed::boxed,
@@ -111,7 +110,7 @@ impl Operator {
             self.reject_if_running(&part.client, &now)?;
             let last_txn = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
             if last_txn(&now) != last_txn(&part.found) || now.newest_record != part.found.newest_record {
-                return Err(changed(&part.client));
+                return Err(part.changed_since_preview());
             }
             part.found.item = now.item;
         }
@@ -129,12 +128,6 @@ impl Operator {
             self.consent = Consent::Pending;
         }
     }
-}
-
-pub(super) fn changed(client: &ClientName) -> JobError {
-    JobError::Command(format!(
-        "{client} has committed since the preview, so nothing was changed; run the command again"
-    ))
 }
 
 fn outdated_preview(plan: &CommandReport) -> JobError {

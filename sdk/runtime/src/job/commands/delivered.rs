@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use siphasher::sip128::SipHasher13;
 
+use super::{
+    part::Part,
+    planned::{Move, resolve_in_place},
+};
 use crate::{
     commit::Notes,
     connector::{
@@ -13,6 +17,9 @@ use crate::{
     },
     job::{DeadLetter, JobError, decode_position, encode_position},
 };
+
+pub(super) const IN_DOUBT: &str =
+    "a dead letter that may have been redriven before is sent only with `redrive --again`";
 
 /// By the hash of a letter's position and id: the hash of its content, and [`Memory::replays`] at its delivery.
 pub(super) type Delivered = BTreeMap<u128, (u64, u32)>;
@@ -77,4 +84,27 @@ impl Memory {
             _ => Verdict::Doubtful,
         }
     }
+}
+
+/// Whether the set of delivered letters still says which of them the destination has, after a command's other moves.
+#[derive(PartialEq, Eq)]
+pub(super) enum Deliveries {
+    Trusted,
+    InDoubt,
+}
+
+/// The move of `redrive`'s part. It outdates the set if that is in doubt, or if the part differs from its destination.
+pub(super) fn plan_doubt(part: &Part, deliveries: Deliveries) -> Result<Option<Move>, JobError> {
+    let stored = part.checkpoint()?;
+    let problem = part.found.problem.as_ref();
+    let has_doubtful_letters = deliveries == Deliveries::InDoubt && stored.is_some();
+    if problem.is_none() && !has_doubtful_letters {
+        return Ok(resolve_in_place(part));
+    }
+    let mut memory = Memory::of(stored.as_ref())?;
+    memory.replays = memory.replays.saturating_add(1);
+    memory.has_gaps |= part.is_behind();
+    let checkpoint = memory.checkpoint(stored.map_or(&[][..], |stored| stored.state), "dead letters in doubt")?;
+    let repair = (problem.is_some() || part.found.has_other_store).then(|| part.repair_keeping_pending());
+    Ok(Some(Move { repair, ..Move::new(checkpoint, IN_DOUBT) }))
 }

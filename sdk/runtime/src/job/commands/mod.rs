@@ -14,11 +14,14 @@ mod confirmation;
 mod consent;
 mod delivered;
 mod exports;
+mod inspect;
 mod letter_owners;
 mod moves;
 mod operator;
 mod other_sink;
+mod part;
 mod pause;
+mod planned;
 #[cfg(feature = "cli")]
 pub(super) mod recipients;
 mod redrive;
@@ -28,6 +31,7 @@ mod report;
 mod returns;
 mod seek;
 mod shared;
+mod shared_return;
 mod skip;
 mod status;
 

@@ -2,11 +2,7 @@
 
 use ratified_protocol::ClientName;
 
-use super::{
-    Command, SeekTarget,
-    moves::{Move, repair},
-    operator::{Operator, Part},
-};
+use super::{Command, SeekTarget, operator::Operator, part::Part, planned::Move};
 use crate::{
     commit::{Inspection, OtherSink},
     connector::{erased::DynSink as _, position::Checkpoint},
@@ -58,7 +54,7 @@ impl Operator {
             Some(source) => check_resume(&self.job, source, other, store).await.map(drop),
             None => {
                 let stored = Checkpoint::of_commit(other.position.as_deref())?;
-                self.load_state(part, stored.map(|stored| stored.state)).await.map(drop)
+                self.job.load_state(&part.client, stored.map(|stored| stored.state)).await.map(drop)
             }
         };
         checked.map_err(|error| {
@@ -69,7 +65,7 @@ impl Operator {
         })?;
         let after = described(other).map(|position| format!(", after {position}")).unwrap_or_default();
         let effect = format!("accept: continues from the other sink's last commit{after}");
-        let repair = repair(part, false, None).filter(|_| part.found.problem.is_some());
-        Ok(Move::new(other.position.clone().unwrap_or_default(), effect, repair))
+        let repair = part.found.problem.is_some().then(|| part.repair_keeping_pending());
+        Ok(Move { repair, ..Move::new(other.position.clone().unwrap_or_default(), effect) })
     }
 }

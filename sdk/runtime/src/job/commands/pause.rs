@@ -35,7 +35,7 @@ impl Operator {
             return Err(JobError::Command(format!("{name} cannot pause, because {why}; stop all its copies instead")));
         }
         let owners = self.required_copies()?.replicas.alive(Role::Owner);
-        let found = self.glance().await?;
+        let found = self.job.glance().await?;
         self.reject_if_running(&name, &found)?;
         self.report.changes.push(format!("{name}: {PAUSE_EFFECT}"));
         // A job can also wait or park before its first `open`.
@@ -47,12 +47,12 @@ impl Operator {
         }
         // Other commands and copies may have started during the question.
         self.wait_for_other_commands().await?;
-        self.reject_if_running(&name, &self.glance().await?)?;
+        self.reject_if_running(&name, &self.job.glance().await?)?;
         self.request_job().await?;
         self.store_pause("no reason was given").await?;
         let owner = self.wait_for_owner().await?;
         self.report.is_applied = true;
-        let found = self.glance().await?;
+        let found = self.job.glance().await?;
         // A job that was never opened has no transaction, and its first `open` sees the pause.
         if found.item.is_none() {
             return Ok(());
@@ -76,10 +76,8 @@ impl Operator {
     pub(super) async fn store_pause(&self, default_reason: &str) -> Result<(), JobError> {
         let copies = self.required_copies()?;
         let owner = &self.job.options.settings.owner;
-        let pause = match (
-            self.request.options.reason.as_str(),
-            copies.flags.paused().filter(|pause| pause.cause != UNFINISHED),
-        ) {
+        let earlier = copies.flags.paused().filter(|pause| pause.cause != UNFINISHED);
+        let pause = match (self.request.options.reason.as_str(), earlier) {
             ("", Some(earlier)) => earlier.clone(),
             ("", None) => Interruption::now(owner, default_reason),
             (reason, _) => Interruption::now(owner, reason),
@@ -105,14 +103,10 @@ impl Operator {
     /// `resume`.
     pub(super) fn pauses_at_reset(&self) -> bool {
         let was_promised = matches!(&self.consent, Consent::Given(effects) if effects.contains(&Effect::Pause));
-        was_promised
-            || self.copies.as_ref().is_some_and(|copies| {
-                let is_running = self.is_preview() && !copies.replicas.alive(Role::Owner).is_empty();
-                let may_have_copies = copies.had_owner || copies.follows_command || is_running;
-                self.job.settings.parks
-                    || copies.flags.paused().is_some()
-                    || (copies.yield_to_commands && may_have_copies)
-            })
+        let Some(copies) = &self.copies else { return was_promised };
+        let is_running = self.is_preview() && !copies.replicas.alive(Role::Owner).is_empty();
+        let has_waiting_copies = copies.yield_to_commands && (copies.had_owner || copies.follows_command || is_running);
+        was_promised || self.job.settings.parks || copies.flags.paused().is_some() || has_waiting_copies
     }
 
     pub(super) async fn resume(&mut self) -> Result<(), JobError> {
@@ -149,7 +143,7 @@ impl Operator {
     /// `None` if nothing keeps the job from running.
     async fn plan_resume(&self) -> Result<Option<Resumption>, JobError> {
         let flags = &self.required_copies()?.flags;
-        let found = self.glance().await?;
+        let found = self.job.glance().await?;
         let was_reset = match found.last_txn() {
             None => flags.paused().is_some() && has_reset_partition(&self.job).await?,
             last => is_reset(&found) && !flags.was_resumed_after(last),

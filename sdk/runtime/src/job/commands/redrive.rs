@@ -16,7 +16,8 @@ use super::{
     delivered::{Delivered, Memory, Verdict, identity, is_outdated},
     exports::{Exported, read_letters},
     letter_owners::Sorted,
-    operator::{Operator, Part},
+    operator::Operator,
+    part::Part,
 };
 use crate::{
     commit::{DynJobSink, Inspector, Notes, RuntimeError},
@@ -74,6 +75,7 @@ impl Operator {
         names.extend(notes.iter().flat_map(|notes| notes.earlier_names.clone()));
         let committed =
             parts.iter().filter(|part| part.source.is_some()).find_map(|part| part.position().ok().flatten());
+        // The first part's source parses the letters. The last part is `redrive`'s own client, which commits them.
         let [Part { source: Some(source), .. }, .., own @ Part { source: None, .. }] = parts else {
             return Err(JobError::Command(
                 "the job has no partition, or its name is too long to append `.redrive`".to_owned(),
@@ -82,7 +84,7 @@ impl Operator {
         source.restore_choices(committed.as_ref());
         let memory = Memory::of(own.checkpoint()?.as_ref())?;
         let stored = own.checkpoint()?.map(|stored| stored.state.to_vec());
-        let mut state = self.load_state(own, stored.as_deref()).await?;
+        let mut state = self.job.load_state(&own.client, stored.as_deref()).await?;
         let mut delivered = StateCell::new(State::version(1).allow_missing());
         state.restore(vec![&mut delivered]).await.map_err(JobError::State)?;
         let sorted = self.read_sorted(path, &names).await?;
@@ -127,18 +129,14 @@ impl Operator {
     }
 
     /// Reads the letters once, so that the command sends those that its preview has counted.
-    async fn read_letters(&mut self, path: &Path) -> Result<&[Exported], JobError> {
+    async fn read_sorted(&mut self, path: &Path, names: &[ClientName]) -> Result<Sorted, JobError> {
         if self.letters.is_none() {
             let owned = path.to_owned();
             let read = tokio::task::spawn_blocking(move || read_letters(&owned)).await.map_err(io::Error::other);
             let unreadable = |error| JobError::Command(format!("cannot read {}: {error}", path.display()));
             self.letters = Some(read.flatten().map_err(unreadable)?);
         }
-        Ok(self.letters.as_deref().unwrap_or_default())
-    }
-
-    async fn read_sorted(&mut self, path: &Path, names: &[ClientName]) -> Result<Sorted, JobError> {
-        let letters = self.read_letters(path).await?.to_vec();
+        let letters = self.letters.clone().unwrap_or_default();
         let unnamed = letters.iter().filter(|letter| letter.job.is_none());
         let commits: BTreeSet<_> = unnamed.filter_map(Exported::commit).collect();
         let owners = self.job.sinks.capabilities().services.commit_owners(&Vec::from_iter(commits)).await;
@@ -252,12 +250,9 @@ impl Delivery<'_> {
             if self.failed.contains_key(&key_of(letter)) {
                 continue;
             }
-            match self.transform(letter).await? {
-                Ok(more) => {
-                    outputs.append(more);
-                    sent.push(identity(letter));
-                }
-                Err(why) => drop(self.failed.insert(key_of(letter), why)),
+            if let Some(more) = self.transform(letter).await? {
+                outputs.append(more);
+                sent.push(identity(letter));
             }
         }
         if !outputs.is_empty() {
@@ -274,19 +269,22 @@ impl Delivery<'_> {
         Ok(())
     }
 
-    /// A letter's outputs, or the reason why it is still rejected.
-    async fn transform(&mut self, letter: &DeadLetter) -> Result<Result<Batch, String>, JobError> {
-        let record = match self.source.parse_letter(letter).await {
-            Err(error) if error.is_invalid_record() => return Ok(Err(error.to_string())),
-            parsed => parsed.map_err(JobError::Source)?,
+    /// A letter's outputs. `None` if it is still rejected, which is then recorded in `failed`.
+    async fn transform(&mut self, letter: &DeadLetter) -> Result<Option<Batch>, JobError> {
+        let why = match self.source.parse_letter(letter).await {
+            Err(error) if error.is_invalid_record() => error.to_string(),
+            Err(error) => return Err(JobError::Source(error)),
+            Ok(record) => match self.step.apply(record, &mut NoRefetch).await {
+                Ok(emitted) => {
+                    let rejection = rejected_inputs(&emitted, self.find_letters).pop().map(|input| input.reason);
+                    let Some(why) = rejection else { return Ok(Some(emitted.records)) };
+                    why
+                }
+                Err(Failure { cause, .. }) => cause.to_string(),
+            },
         };
-        Ok(match self.step.apply(record, &mut NoRefetch).await {
-            Ok(emitted) => {
-                let rejection = rejected_inputs(&emitted, self.find_letters).pop().map(|input| input.reason);
-                rejection.map_or(Ok(emitted.records), Err)
-            }
-            Err(Failure { cause, .. }) => Err(cause.to_string()),
-        })
+        self.failed.insert(key_of(letter), why);
+        Ok(None)
     }
 }
 

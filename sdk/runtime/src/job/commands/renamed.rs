@@ -1,17 +1,17 @@
 //! `accept` for a renamed job: it takes over the position and the state that it had under its other name.
 
+use ratified_protocol::ClientName;
+
 use super::{
-    moves::{Move, resolving},
-    operator::{Operator, Part},
+    operator::Operator,
+    part::Part,
+    planned::{History, Move},
 };
 use crate::{
     boxed::boxed,
     commit::{Action, Inspector},
     connector::position::Checkpoint,
-    job::{
-        JobError, advice::diagnosis::described, checks::renames::OtherName, definition::clients::redrive_client,
-        state::CommittedState,
-    },
+    job::{JobError, advice::diagnosis::described, checks::renames::OtherName, definition::clients::redrive_client},
 };
 
 const MAX_EARLIER_NAMES: usize = 5;
@@ -22,7 +22,7 @@ impl Operator {
         inspector: &Inspector,
         part: &mut Part,
         OtherName { client, mut found }: OtherName,
-    ) -> Result<Option<Move>, JobError> {
+    ) -> Result<Move, JobError> {
         // The lock of a state directory already excludes the other name.
         if !self.job.options.authority.is_exclusive() {
             self.reject_if_running(&client, &found)?;
@@ -38,16 +38,18 @@ impl Operator {
         let description = described(&found).unwrap_or_default();
         let position = match Checkpoint::of_commit(found.position.as_deref())? {
             Some(stored) => {
-                let state = self.copy_state(part, client.as_str(), stored.state).await?;
+                let state = self.copy_state(&client, &part.client, stored.state).await?;
                 Checkpoint { state: &state, ..stored }.encode(&description)
             }
             None => Vec::new(),
         };
         let effect = format!("accept: takes over from {client}, and continues after {description}");
-        let mut planned = Move::new(position, effect, None);
+        let mut planned = Move::new(position, effect);
 
         let mut notes = found.lineage.notes.clone();
-        part.source.iter_mut().for_each(|source| source.restore_sample(notes.sample.as_ref()));
+        if let Some(source) = &mut part.source {
+            source.restore_sample(notes.sample.as_ref());
+        }
         // The new name does not know which dead letters were redriven.
         if let Some((redrive, newest)) = redrive_client(&client).zip(found.last_txn())
             && inspector.glance(&redrive).await?.has_output()
@@ -58,20 +60,19 @@ impl Operator {
         notes.earlier_names.insert(0, client);
         notes.earlier_names.truncate(MAX_EARLIER_NAMES);
         planned.notes = Some(Box::new(notes));
-        Ok(resolving(part, Some(planned), false))
+        Ok(planned.resolving(part, History::Keep))
     }
 
     /// A large snapshot is stored under its client's name, so this copies it. The sequence (0, 0) precedes every
     /// commit.
-    async fn copy_state(&self, part: &mut Part, from: &str, stored: &[u8]) -> Result<Vec<u8>, JobError> {
+    async fn copy_state(&self, from: &ClientName, to: &ClientName, stored: &[u8]) -> Result<Vec<u8>, JobError> {
         let mut step = self.job.transformation().step;
         if !step.properties.is_stateful || self.is_preview() {
             return Ok(stored.to_vec());
         }
-        let store = self.job.settings.config.state_store.clone();
-        let mut earlier = CommittedState::load(from.to_owned(), store, Some(stored)).await.map_err(JobError::State)?;
+        let mut earlier = self.job.load_state(from, Some(stored)).await?;
         earlier.restore(step.states()).await.map_err(JobError::State)?;
-        let mut own = self.load_state(part, None).await?;
+        let mut own = self.job.load_state(to, None).await?;
         own.clock = earlier.clock;
         Ok(own.save(step.states(), (0, 0)).await.map_err(JobError::State)?.encode())
     }

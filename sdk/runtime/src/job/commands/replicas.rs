@@ -13,13 +13,10 @@ use std::time::Duration;
 use ratified_protocol::ClientName;
 use tokio::time::{Instant, sleep};
 
-use super::{
-    ClientStatus, Command,
-    operator::{Operator, Part},
-};
+use super::{ClientStatus, Command, operator::Operator, part::Part};
 use crate::{
     boxed::boxed,
-    commit::{Beat, Flags, Heartbeat, Inspection, Inspector, LastStop, Liveness, Replicas, Role, RuntimeError},
+    commit::{Beat, Flags, Heartbeat, LastStop, Liveness, Replicas, Role, RuntimeError},
     job::{JobError, repeat::Repeatability},
     redact::escaped,
 };
@@ -109,7 +106,7 @@ impl Operator {
         if !self.has_working_owner() {
             return Ok(false);
         }
-        let found = self.glance().await?;
+        let found = self.job.glance().await?;
         if found.lineage.notes.failing_input.is_some() {
             return Ok(false);
         }
@@ -234,11 +231,6 @@ impl Operator {
     pub(super) fn is_beside_owner(&self, part: &Part) -> bool {
         let has_owner = self.copies.as_ref().is_some_and(|copies| !copies.replicas.alive(Role::Owner).is_empty());
         has_owner && self.is_preview() && self.overrides_claim(&part.client)
-    }
-
-    pub(super) fn glance(&self) -> impl Future<Output = Result<Inspection, RuntimeError>> + use<> {
-        let job = self.job.clone();
-        boxed(async move { Inspector::new(&job.sink_builder(None)).await?.glance(&job.name).await })
     }
 
     /// Ends the parking once its input is passed. A quiet source may never let a copy prove its progress.

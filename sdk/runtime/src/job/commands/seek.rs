@@ -3,11 +3,12 @@
 use super::{
     SeekTarget,
     consent::Consent,
-    moves::{Move, move_error, resolving},
-    operator::{Operator, Part},
+    operator::Operator,
+    part::Part,
+    planned::{History, Move, move_error, resolve_in_place},
 };
 use crate::{
-    connector::Rows,
+    connector::{Rows, erased::Position},
     job::{JobError, Relocate, Relocation},
 };
 
@@ -21,17 +22,17 @@ impl Operator {
     pub(super) async fn plan_initial(&mut self, part: &mut Part, has_started: bool) -> Result<Option<Move>, JobError> {
         // Output or state that the job has left elsewhere shows that this is no first deploy.
         self.check_problem(part).await?;
-        let is_of_other_source = part.position().is_err();
         // The table may get rows before the job's first run, so a new job always stores its start.
-        if has_started || !(part.lacks_state || is_of_other_source || part.found.last.is_none()) {
+        let lacks_position = part.lacks_state || is_of_other_source(part) || part.found.last.is_none();
+        if has_started || !lacks_position {
             return Ok(None);
         }
         let relocation = Relocation::back(None, "starts where the program says, like a new job");
-        let mut planned = self.plan_move(part, "seek", Some(relocation), true).await?;
-        if let Some(planned) = planned.as_mut().filter(|_| part.lacks_state) {
+        let mut planned = self.plan_move(part, "seek", relocation, History::Discard).await?;
+        if part.lacks_state {
             planned.effect += "; if the job has run before, its earlier input is applied a second time";
         }
-        Ok(resolving(part, planned, true))
+        Ok(Some(planned.resolving(part, History::Discard)))
     }
 
     pub(super) async fn plan_seek(&mut self, part: &mut Part, target: &SeekTarget) -> Result<Option<Move>, JobError> {
@@ -42,29 +43,10 @@ impl Operator {
             SeekTarget::Next => Relocate::Next,
             SeekTarget::Start | SeekTarget::Initial | SeekTarget::Destination => Relocate::Start,
         };
-        // Another kind of source may have stored the position. Any move may then repeat input.
-        let committed = part.position().ok();
         let is_start = request == Relocate::Start;
-        let mut relocation = match &mut part.source {
-            Some(source) => {
-                source.relocate(&request, committed.as_ref().and_then(Option::as_ref)).await.map_err(move_error)?
-            }
-            None => None,
-        };
-        let is_stopped = part.found.problem.is_some()
-            || part.found.undecided.is_some()
-            || part.lacks_state
-            || part.other_name.is_some();
-        if is_start && relocation.is_none() && (committed.is_none() || is_stopped) {
-            relocation = Some(Relocation::back(None, "starts from the beginning"));
-        }
-        if relocation.is_none() && part.lacks_state && request != Relocate::Next {
-            // The target is the start, as is the end of an empty input. It must be stored all the same.
-            relocation = Some(Relocation::back(None, "starts from the beginning"));
-        }
-        let is_declared_forward =
-            self.request.options.is_forward && relocation.as_ref().is_some_and(|relocation| relocation.is_unordered);
-        if let Some(relocation) = relocation.as_mut().filter(|_| is_declared_forward) {
+        let Some(mut relocation) = find_relocation(part, &request).await? else { return Ok(resolve_in_place(part)) };
+        let is_declared_forward = self.request.options.is_forward && relocation.is_unordered;
+        if is_declared_forward {
             if self.may_have_moved() {
                 return Err(JobError::Command(MAY_HAVE_PASSED.to_owned()));
             }
@@ -74,30 +56,25 @@ impl Operator {
             relocation.repeats = false;
             relocation.effect += "; --forward declares that it repeats none";
         }
-        if committed.is_none() {
-            relocation.iter_mut().for_each(|relocation| relocation.repeats = true);
-        }
-        let is_overlap = request == Relocate::Next && relocation.as_ref().is_some_and(|relocation| relocation.repeats);
+        // Any move may repeat input if the stored position cannot be compared with the new one.
+        relocation.repeats |= is_of_other_source(part);
+        let repeats = relocation.repeats;
+        let is_overlap = request == Relocate::Next && repeats;
         if is_overlap && self.job.rows().await != Rows::Keyed {
             return Err(JobError::Command(OVERLAP.to_owned()));
         }
-        let repeats = relocation.as_ref().is_some_and(|relocation| relocation.repeats);
-        let mut planned = self.plan_move(part, "seek", relocation, is_start).await?;
-        if let Some(planned) = &mut planned {
-            planned.is_declared_forward = is_declared_forward;
-        }
-        let mut planned = resolving(part, planned, is_start);
-        if let Some(planned) = planned.as_mut().filter(|_| repeats)
-            && self.job.rows().await == Rows::Appended
-        {
+        let history = if is_start { History::Discard } else { History::Keep };
+        let mut planned = self.plan_move(part, "seek", relocation, history).await?.resolving(part, history);
+        planned.is_declared_forward = is_declared_forward;
+        if repeats && self.job.rows().await == Rows::Appended {
             planned.effect += "; output that the destination still has is written a second time";
         }
         let has_own_start = part.source.as_ref().is_some_and(|source| source.capabilities().states_its_start());
-        if let Some(planned) = planned.as_mut().filter(|_| is_start && has_own_start && part.lacks_state) {
+        if is_start && has_own_start && part.lacks_state {
             planned.effect +=
                 ". This is not where the program starts; for a first deploy, use `seek --to initial` instead";
         }
-        Ok(planned)
+        Ok(Some(planned))
     }
 
     /// Whether the job has been running since the operator chose a position.
@@ -109,4 +86,27 @@ impl Operator {
             Consent::Given(_) => false,
         }
     }
+}
+
+/// Whether another kind of source has stored the position, so that this one cannot decode it.
+fn is_of_other_source(part: &Part) -> bool {
+    part.position().is_err()
+}
+
+/// Requests the new position from the source. `None` if the part is already there, and need not store that.
+async fn find_relocation(part: &mut Part, request: &Relocate) -> Result<Option<Relocation<Position>>, JobError> {
+    let committed = part.position().ok().flatten();
+    if let Some(source) = &mut part.source
+        && let Some(relocation) = source.relocate(request, committed.as_ref()).await.map_err(move_error)?
+    {
+        return Ok(Some(relocation));
+    }
+    let is_stopped = part.found.problem.is_some() || part.found.undecided.is_some() || part.other_name.is_some();
+    let must_store_start = match request {
+        Relocate::Start => part.lacks_state || is_stopped || is_of_other_source(part),
+        Relocate::Next => false,
+        // The target is the start, as is the end of an empty input. It must be stored all the same.
+        _ => part.lacks_state,
+    };
+    Ok(must_store_start.then(|| Relocation::back(None, "starts from the beginning")))
 }

@@ -1,24 +1,22 @@
-//! Commands on a source whose splits store positions for each other.
+//! Support for a source whose splits share commits: one split, the *lead*, stores the positions of others with its own.
+//!
+//! A command moves each part by itself. It therefore first works out each part's own position, and fences the leads.
+//! It then stores those positions, the leads' last, so that a crash in between loses none.
 
 use std::sync::Arc;
 
 use ratified_protocol::{ClientName, MaybeKnown, TxnState};
 
 use super::{
-    confirmation::changed,
-    moves::{Move, gone_before, move_error, repair, resolving},
-    operator::{Operator, Part},
-    returns::{accept_partial, is_partial, loss_of, unknown_end},
+    operator::Operator,
+    part::Part,
+    planned::{Move, move_error},
 };
 use crate::{
-    commit::{Inspector, Published, Unchanged},
-    connector::{
-        Source,
-        erased::{DynSource, Position},
-        position::{Checkpoint, RecentRejections},
-    },
+    commit::{Inspector, Unchanged},
+    connector::{Source, erased::Position},
     error::Cause,
-    job::{JobError, advice::diagnosis::published},
+    job::JobError,
 };
 
 /// Tells commands where each split stands, if a *lead* split commits the positions of others together with its own.
@@ -103,34 +101,9 @@ impl<Src: Source> SharedPositions<Position> for Erased<Src> {
     }
 }
 
-/// What a return to the destination's last commits does about commits that it has lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Gaps {
-    /// `seek --to destination` reads their input again.
-    Filled,
-    /// `accept` gives their output up.
-    Kept,
-}
-
-impl Gaps {
-    fn keeps(self, part: &Part) -> bool {
-        self == Self::Kept && part.found.problem.as_ref().is_some_and(|problem| problem.is_loss())
-    }
-}
-
-pub(super) fn has_diverged(part: &Part) -> bool {
-    part.found.problem.is_some() || part.found.pending > 0 || part.found.is_mid_commit
-}
-
-fn encoded(source: &dyn DynSource, position: Option<&Position>, state: &[u8]) -> Result<Vec<u8>, JobError> {
-    let Some(position) = position else { return Ok(Vec::new()) };
-    let checkpoint = Checkpoint { position: &position.encode()?, recent: RecentRejections::default(), state };
-    Ok(checkpoint.encode(&source.describe(position)))
-}
-
 /// The move that gives a part the position that another has stored for it.
-pub(super) fn write_back(part: &Part) -> Option<Move> {
-    Some(Move::new(part.resolved.clone()?, "stores the position that it shared with other partitions", None))
+pub(super) fn store_own_position(part: &Part) -> Option<Move> {
+    Some(Move::new(part.resolved.clone()?, "stores the position that it shared with other partitions"))
 }
 
 impl Operator {
@@ -143,8 +116,8 @@ impl Operator {
         let sources = parts.iter_mut().filter(|part| part.source.is_some());
         for ((part, (_, stored)), own) in sources.zip(stored).zip(resolved) {
             part.is_lead = stored.as_ref().is_some_and(|stored| shared.is_lead(stored));
-            if let Some(source) = part.source.as_ref().filter(|_| own != stored) {
-                part.resolved = Some(encoded(&**source, own.as_ref(), &[])?);
+            if own != stored {
+                part.resolved = Some(part.encode(own.as_ref(), &[])?);
             }
         }
         Ok(())
@@ -159,112 +132,29 @@ impl Operator {
                 opened.unfinished.iter().filter(|txn| txn.state == MaybeKnown::Known(TxnState::Prepared));
             // A prepared transaction that the inspection did not see could still move the position.
             if prepared.any(|txn| Some(txn.txn_id) != part.found.undecided) {
-                return Err(changed(&part.client));
+                return Err(part.changed_since_preview());
             }
-            part.found.item.iter_mut().for_each(|item| item.epoch = opened.epoch);
+            if let Some(item) = &mut part.found.item {
+                item.epoch = opened.epoch;
+            }
         }
         Ok(())
     }
 
     /// Gives every part its own position, the leads last.
-    pub(super) async fn dissolve(&mut self, inspector: &Inspector, parts: &mut [Part]) -> Result<(), JobError> {
+    pub(super) async fn store_own_positions(
+        &mut self,
+        inspector: &Inspector,
+        parts: &mut [Part],
+    ) -> Result<(), JobError> {
         for is_lead in [false, true] {
             for part in parts.iter_mut().filter(|part| part.is_lead == is_lead) {
-                let Some(planned) = write_back(part) else { continue };
-                self.apply(part, planned, false).await?;
+                let Some(planned) = store_own_position(part) else { continue };
+                self.apply(part, planned).await?;
                 part.found = inspector.inspect(&part.client).await?;
                 part.resolved = None;
             }
         }
         Ok(())
-    }
-
-    /// The moves of `seek --to destination` for the parts with a source. `None` if each part has only its own records.
-    pub(super) async fn plan_shared_return(
-        &mut self,
-        inspector: &Inspector,
-        parts: &mut [Part],
-        has_records: bool,
-        gaps: Gaps,
-    ) -> Result<Option<Vec<Option<Move>>>, JobError> {
-        let Some(shared) = self.shared.clone().filter(|_| parts.iter().any(has_diverged)) else { return Ok(None) };
-        let mut records = Vec::new();
-        let mut commits = Vec::new();
-        for part in parts.iter_mut().filter(|part| part.source.is_some()) {
-            let published = published(inspector, &part.client, &part.found, has_records).await?;
-            let published = if gaps == Gaps::Kept { published } else { Published::verified(published) };
-            let position = published.as_ref().ok().and_then(Option::as_ref).map(|commit| &commit.position[..]);
-            let committed = part.decode(part.found.position.as_deref()).ok().flatten();
-            let mut split =
-                SplitRecords::new(part.client.clone(), committed, part.decode(position)?, has_diverged(part));
-            // A commit is published only onto its predecessors, so a later one proves all that the coordinator knows.
-            let last = published.as_ref().ok().and_then(Option::as_ref).map(|commit| commit.write.txn);
-            split.is_complete = last > part.found.last_txn() || gaps.keeps(part);
-            records.push(split);
-            commits.push(published);
-        }
-        let Some(positions) = shared.restore(&records).map_err(move_error)? else { return Ok(None) };
-        let mut moves = Vec::new();
-        let sources = parts.iter_mut().filter(|part| part.source.is_some());
-        for ((part, published), position) in sources.zip(commits).zip(positions) {
-            let is_backward = part.position().ok().flatten() != position && !part.is_behind();
-            let gone = if is_backward { gone_before(part, position.as_ref()).await } else { String::new() };
-            let planned = match published {
-                _ if gaps.keeps(part) => Ok(self.keep_gap(part, position)?),
-                Ok(published) => self.return_to(part, published, position, gaps)?,
-                Err(why) => Err(why),
-            };
-            match planned {
-                Ok(mut planned) => {
-                    planned.iter_mut().for_each(|planned| planned.effect += &gone);
-                    moves.push(planned);
-                }
-                Err(why) => return Err(self.cannot_return(part, &unknown_end(part, &why)).await),
-            }
-        }
-        Ok(Some(moves))
-    }
-
-    fn keep_gap(&self, part: &Part, position: Option<Position>) -> Result<Option<Move>, JobError> {
-        let Some(source) = &part.source else { return Ok(None) };
-        let state = part.checkpoint()?.map_or(&[][..], |stored| stored.state);
-        Ok(resolving(part, Some(Move::new(encoded(&**source, position.as_ref(), state)?, "accept", None)), false))
-    }
-
-    /// The inner error says why the part cannot return.
-    fn return_to(
-        &self,
-        part: &Part,
-        published: Option<Published>,
-        position: Option<Position>,
-        gaps: Gaps,
-    ) -> Result<Result<Option<Move>, String>, JobError> {
-        let is_unchanged = !has_diverged(part) && position == part.position()?;
-        let Some(source) = part.source.as_ref().filter(|_| !is_unchanged) else {
-            return Ok(Ok(resolving(part, None, false)));
-        };
-        let stored = Checkpoint::of_commit(published.as_ref().map(|commit| &commit.position[..]))?;
-        let state = stored.map_or(&[][..], |stored| stored.state);
-        let description =
-            position.as_ref().map_or_else(|| "its start".to_owned(), |position| source.describe(position));
-        let own = part.decode(published.as_ref().map(|commit| &commit.position[..]))?;
-        if self.job.transformation().step.properties.is_stateful
-            && own.map(|own| source.describe(&own)) != position.as_ref().map(|_| description.clone())
-        {
-            return Ok(Err("it has no transform state for its last output".to_owned()));
-        }
-        let checkpoint = encoded(&**source, position.as_ref(), state)?;
-        let loss = published.as_ref().map(loss_of).unwrap_or_default();
-        let is_partial = gaps == Gaps::Kept && published.as_ref().is_some_and(is_partial);
-        let command = if gaps == Gaps::Kept { "accept" } else { "seek" };
-        let effect = format!("{command}: continues after {description}, where the destination's output ends{loss}");
-        let replays_after = has_diverged(part).then(|| published.as_ref().map(|commit| commit.write.txn));
-        let repair = repair(part, true, published).filter(|_| has_diverged(part) || part.found.has_other_store);
-        let mut planned = Move::new(checkpoint, effect, repair);
-        planned.replays_after = replays_after;
-        if is_partial {
-            accept_partial(&mut planned);
-        }
-        Ok(Ok(Some(planned)))
     }
 }

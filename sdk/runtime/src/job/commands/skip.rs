@@ -1,16 +1,14 @@
 //! `skip`: runs the ordinary driver without committing to find what stops the job, and then again to pass it.
+//!
+//! A run that commits nothing is a *rehearsal*. `Permissions` lists the inputs that a run may *pass*, that is, make
+//! dead letters. Each rehearsal that fails adds its input to the list, until one succeeds.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use ratified_protocol::{ClientName, beginning};
 use tokio::sync::Mutex;
 
-use super::{
-    confirmation::changed,
-    consent::Effect,
-    moves::{Move, move_error},
-    operator::{Operator, Part},
-};
+use super::{consent::Effect, operator::Operator, part::Part, planned::Move};
 use crate::{
     boxed::boxed,
     commit::Inspector,
@@ -27,28 +25,25 @@ use crate::{
 
 const SHOWN_BYTES: usize = 200;
 const SHOWN_OTHERS: usize = 20;
-/// A rehearsal is a run that commits nothing. Each finds one more input: an earlier one, or one of the same
-/// transaction.
+/// Each rehearsal finds one more input: an earlier one, or one of the same transaction.
 const MAX_REHEARSALS: usize = 100;
 
 enum Skip {
-    Inputs(Permissions, String),
+    Inputs(InputSkip),
     File(Move),
 }
 
-impl Skip {
-    fn effect(&self) -> &str {
-        match self {
-            Self::Inputs(_, effect) | Self::File(Move { effect, .. }) => effect,
-        }
-    }
+#[derive(Clone)]
+struct InputSkip {
+    permissions: Permissions,
+    effect: String,
 }
 
 /// What the rehearsals of one part have found after this checkpoint.
 pub(super) struct Rehearsed {
     client: ClientName,
     checkpoint: Option<Vec<u8>>,
-    found: Option<(Permissions, String)>,
+    found: Option<InputSkip>,
 }
 
 struct Run {
@@ -73,13 +68,14 @@ impl Operator {
             self.check_problem(part).await?;
             let skip = match self.plan_once(inspector, part).await {
                 Err(JobError::Source(error)) if !error.is_temporary() && !error.is_lost() => {
-                    Some(Skip::File(self.plan_aside(part).await?.ok_or(JobError::Source(error))?))
+                    let past_file = self.plan_past(part, "skip", Relocate::PastFailure).await?;
+                    Some(Skip::File(past_file.ok_or(JobError::Source(error))?))
                 }
-                planned => planned?,
+                planned => planned?.map(Skip::Inputs),
             };
-            if let Some(skip) = &skip {
-                self.report.changes.push(format!("{}: {}", part.client, skip.effect()));
-                self.effects.push(Effect::Skip(part.client.clone(), skip.effect().to_owned()));
+            if let Some(Skip::Inputs(InputSkip { effect, .. }) | Skip::File(Move { effect, .. })) = &skip {
+                self.report.changes.push(format!("{}: {effect}", part.client));
+                self.effects.push(Effect::Skip(part.client.clone(), effect.clone()));
             }
             skips.push(skip);
         }
@@ -89,11 +85,11 @@ impl Operator {
         if !self.confirm(inspector, parts).await? {
             return Ok(());
         }
-        self.dissolve(inspector, parts).await?;
+        self.store_own_positions(inspector, parts).await?;
         for (part, skip) in parts.iter_mut().zip(skips) {
             match skip {
-                Some(Skip::File(planned)) => self.apply(part, planned, false).await?,
-                Some(Skip::Inputs(permissions, effect)) => self.pass(inspector, part, permissions, &effect).await?,
+                Some(Skip::File(planned)) => self.apply(part, planned).await?,
+                Some(Skip::Inputs(skip)) => self.pass(inspector, part, skip).await?,
                 None => {}
             }
         }
@@ -102,37 +98,26 @@ impl Operator {
     }
 
     /// Reuses the preview's result if the part has not moved, because a rehearsal repeats the transform's side effects.
-    async fn plan_once(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Skip>, JobError> {
+    async fn plan_once(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<InputSkip>, JobError> {
         let checkpoint = part.encoded().map(<[u8]>::to_vec);
         let is_current = |earlier: &Rehearsed| earlier.client == part.client && earlier.checkpoint == checkpoint;
         if let Some(index) = self.rehearsed.iter().position(is_current) {
-            let found = self.rehearsed.swap_remove(index).found;
-            return Ok(found.map(|(permissions, effect)| Skip::Inputs(permissions, effect)));
+            return Ok(self.rehearsed.swap_remove(index).found);
         }
-        let skip = self.plan_skip(inspector, part).await?;
-        let found = match &skip {
-            Some(Skip::Inputs(permissions, effect)) => Some((permissions.clone(), effect.clone())),
-            _ => None,
-        };
-        self.rehearsed.push(Rehearsed { client: part.client.clone(), checkpoint, found });
-        Ok(skip)
+        let found = self.plan_skip(inspector, part).await?;
+        self.rehearsed.push(Rehearsed { client: part.client.clone(), checkpoint, found: found.clone() });
+        Ok(found)
     }
 
-    async fn plan_aside(&mut self, part: &mut Part) -> Result<Option<Move>, JobError> {
-        let committed = part.position()?;
-        let Some(source) = &mut part.source else { return Ok(None) };
-        let relocation = source.relocate(&Relocate::PastFailure, committed.as_ref()).await.map_err(move_error)?;
-        self.plan_move(part, "skip", relocation, false).await
-    }
-
-    async fn plan_skip(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Skip>, JobError> {
+    async fn plan_skip(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<InputSkip>, JobError> {
         let can_repeat = repeatability(part);
         let mut permissions = Permissions::default();
+        // A rehearsal would use up the input of a channel, so the real run passes the first input that fails.
         if !can_repeat.after_restart() {
             permissions.failures_from = Some(0);
             permissions.passes_timers = true;
             let effect = format!("skip: runs the job, and the first input that stops it {}", self.fate());
-            return Ok(Some(Skip::Inputs(permissions, effect)));
+            return Ok(Some(InputSkip { permissions, effect }));
         }
         if let Some(txn) = part.found.undecided {
             let why = format!("{txn} is undecided, so the next input is unknown; run the job first");
@@ -147,11 +132,11 @@ impl Operator {
             if let Some(letter) = allowance.passed().iter().find(|letter| letter.details.is_forbidden) {
                 return Err(JobError::Command(letter.why_forbidden()));
             }
-            let was_searching = std::mem::take(&mut ignores_boundaries);
+            let ignored_boundaries = std::mem::take(&mut ignores_boundaries);
             let error = match result {
-                Ok(()) if was_searching => return Err(did_not_recur()),
+                Ok(()) if ignored_boundaries => return Err(did_not_recur()),
                 Ok(()) => {
-                    return Ok(self.effect_of(&allowance.passed()).map(|effect| Skip::Inputs(permissions, effect)));
+                    return Ok(self.effect_of(&allowance.passed()).map(|effect| InputSkip { permissions, effect }));
                 }
                 // The record that it refers to may be in a checkpoint that the rehearsal has aborted.
                 Err(error)
@@ -164,34 +149,33 @@ impl Operator {
                         "skip: makes {rejected} of {records} inputs dead letters, up to {position}, and those that \
                          follow until the job is within its budget again. Most common cause: {cause}"
                     );
-                    return Ok(Some(Skip::Inputs(Permissions { exceeds_budget: true, ..permissions }, effect)));
+                    permissions.exceeds_budget = true;
+                    return Ok(Some(InputSkip { permissions, effect }));
                 }
                 Err(error) => error,
             };
             let is_new =
                 |input: &Arc<Blamed>| !permissions.inputs.iter().any(|known| known.is(input.ordinal, &input.letter));
-            match blamed(&error).filter(is_new) {
-                // An input that fails again after it was dropped from the list is needed together with the others.
-                Some(input)
-                    if can_repeat.in_parts()
-                        && !found_before.insert((input.ordinal, input.letter.position.clone())) =>
-                {
-                    permissions.inputs.push(input)
-                }
-                Some(input) if can_repeat.in_parts() => {
-                    keep_passed_before(&mut permissions, &input, &allowance.passed());
-                    permissions.inputs.push(input);
-                }
-                Some(input) if matches!(error, JobError::Transform(_)) && permissions.failures_from.is_none() => {
-                    permissions.failures_from = Some(input.ordinal);
-                    permissions.passes_temporary = error.is_temporary();
-                }
-                Some(input) => permissions.inputs.push(input),
+            let Some(input) = blamed(&error).filter(is_new) else {
                 // No search names an input inside a source transaction, so one rehearsal ignores the boundaries.
-                None if !can_repeat.in_parts() && !was_searching && scope_of(&error).is_some() => {
-                    ignores_boundaries = true
+                ignores_boundaries = !can_repeat.in_parts() && !ignored_boundaries && scope_of(&error).is_some();
+                if ignores_boundaries {
+                    continue;
                 }
-                None => return Err(error),
+                return Err(error);
+            };
+            if can_repeat.in_parts() {
+                // An input that fails again after it was dropped from the list is needed together with the others.
+                let is_first_failure = found_before.insert((input.ordinal, input.letter.position.clone()));
+                if is_first_failure {
+                    keep_passed_before(&mut permissions, &input, &allowance.passed());
+                }
+                permissions.inputs.push(input);
+            } else if matches!(error, JobError::Transform(_)) && permissions.failures_from.is_none() {
+                permissions.failures_from = Some(input.ordinal);
+                permissions.passes_temporary = error.is_temporary();
+            } else {
+                permissions.inputs.push(input);
             }
         }
         Err(JobError::Command(format!(
@@ -246,19 +230,15 @@ impl Operator {
         is_shared && !std::mem::replace(&mut self.separates_inputs, true)
     }
 
-    async fn pass(
-        &mut self,
-        inspector: &Inspector,
-        part: &mut Part,
-        permissions: Permissions,
-        effect: &str,
-    ) -> Result<(), JobError> {
+    /// Runs the job for real, with the permissions that the preview has found.
+    async fn pass(&mut self, inspector: &Inspector, part: &mut Part, skip: InputSkip) -> Result<(), JobError> {
+        let InputSkip { permissions, effect } = skip;
         let was_previewed = repeatability(part).after_restart();
         let exceeds_budget = permissions.exceeds_budget;
-        let mut run = self.run(part, Allowance::new(permissions.clone(), None), effect).await?;
+        let mut run = self.run(part, Allowance::new(permissions.clone(), None), &effect).await?;
         if was_previewed && self.separate_inputs(&run) {
             inspect_unmoved(inspector, part).await?;
-            run = self.run(part, Allowance::new(permissions, None), effect).await?;
+            run = self.run(part, Allowance::new(permissions, None), &effect).await?;
         }
         let Run { result, allowance, committed } = run;
         let passed = allowance.passed();
@@ -310,7 +290,7 @@ impl Operator {
 async fn inspect_unmoved(inspector: &Inspector, part: &mut Part) -> Result<(), JobError> {
     let found = inspector.inspect(&part.client).await?;
     if found.last_txn() != part.found.last_txn() {
-        return Err(changed(&part.client));
+        return Err(part.changed_since_preview());
     }
     part.found = found;
     Ok(())

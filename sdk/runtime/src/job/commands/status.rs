@@ -2,11 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{
-    ClientStatus,
-    operator::{Operator, Part},
-    report::Claim,
-};
+use super::{ClientStatus, operator::Operator, part::Part, report::Claim};
 use crate::{
     boxed::boxed,
     commit::{Conflict, Inspection, Inspector, LACKS_CLAIMS, Liveness, RuntimeError},
@@ -53,9 +49,8 @@ impl Operator {
         if parts.iter().any(|part| part.found.lacks_claims) {
             self.report.notes.push(LACKS_CLAIMS.to_owned());
         }
-        self.report
-            .notes
-            .extend(parts.iter().find_map(|part| part.found.other_job.as_deref().map(advice::other_targets)));
+        let note = parts.iter().find_map(|part| part.found.other_job.as_deref().map(advice::other_targets));
+        self.report.notes.extend(note);
         let unresolved = self.resolve_shared(&mut parts).err();
         self.report.notes.extend(unresolved.map(|error| error.to_string()));
         parts.retain(|part| part.source.is_some() || part.found.item.is_some());
@@ -106,6 +101,7 @@ impl Operator {
         {
             problem = None;
         }
+        // A job whose destination is new may start over by itself, and then has no problem.
         if let Some(inspector) = inspector.filter(|_| problem.is_some() && source.is_some())
             && self.job.settings.requires_position != Some(true)
             && problem.as_ref().and_then(Conflict::of) != Some(Conflict::HasRows)
@@ -114,6 +110,7 @@ impl Operator {
             let starts_over = boxed(builder.starts_over(inspector, client, found)).await;
             problem.take_if(|_| starts_over.unwrap_or(false));
         }
+        // A position under another sink or name explains any other problem, so it replaces that.
         if inspector.is_some()
             && source.is_some()
             && let Ok(Some(other)) = self.other_sink(client).await

@@ -14,16 +14,16 @@ use ratified_protocol::ClientName;
 
 use self::{clients::redrive_client, settings::Settings, split::Split};
 use super::{
-    DeadLetter, JobReport, OwnFiles, StateStore,
+    DeadLetter, JobError, JobReport, OwnFiles, StateStore,
     driver::witness::Witness,
     rejects::{JobSinks, Transformation},
-    state,
+    state::{self, CommittedState},
     step::DynStep,
 };
 use crate::{
     boxed::boxed,
     caller_loop::JobSinkBuilder,
-    commit::{DynSinkBuilder, Replicas, RuntimeError},
+    commit::{DynSinkBuilder, Inspection, Inspector, Replicas, RuntimeError},
     connector::{
         IndexStorage, Rows,
         erased::{DynSink as _, Position, PositionDecoder},
@@ -105,6 +105,21 @@ impl Definition {
             Err(RuntimeError::Setup(_)) if !self.settings.is_standby => Ok(None),
             connected => connected.map(Some),
         }
+    }
+
+    /// Reads the stored state of the job's own client, without comparing it with the destination's output.
+    pub(super) async fn glance(&self) -> Result<Inspection, RuntimeError> {
+        boxed(async { Inspector::new(&self.sink_builder(None)).await?.glance(&self.name).await }).await
+    }
+
+    /// Loads the transform's state that a client's checkpoint holds or refers to.
+    pub(super) async fn load_state(
+        &self,
+        client: &ClientName,
+        state: Option<&[u8]>,
+    ) -> Result<CommittedState, JobError> {
+        let store = self.settings.config.state_store.clone();
+        CommittedState::load(client.to_string(), store, state).await.map_err(JobError::State)
     }
 
     pub(super) fn transformation(&self) -> Transformation {

@@ -53,19 +53,17 @@ pub struct Summary {
 
 impl Summary {
     pub(in crate::job) fn new(name: ClientName) -> Self {
-        let (records_in, records_out, dead_letters, commits, restarts, resumed, elapsed) = Default::default();
-        let ended = Ended::EndOfInput;
         Self {
             name,
-            records_in,
-            records_out,
-            dead_letters,
-            commits,
-            restarts,
+            records_in: 0,
+            records_out: 0,
+            dead_letters: 0,
+            commits: 0,
+            restarts: 0,
             waiting_files: 0,
-            resumed,
-            ended,
-            elapsed,
+            resumed: false,
+            ended: Ended::EndOfInput,
+            elapsed: Duration::ZERO,
             earlier_destination: None,
             notices: Vec::new(),
             reload_hint: None,

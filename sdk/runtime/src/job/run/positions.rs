@@ -10,12 +10,14 @@ use tokio::sync::OnceCell;
 use super::splits::Splits;
 use crate::{
     boxed::boxed,
-    commit::{Action, DynSinkBuilder, Inspection, Inspector, Ownership, Revision, RuntimeError, reposition},
+    commit::{
+        Action, DynSinkBuilder, Inspection, Inspector, LastPublished, Ownership, Revision, RuntimeError, reposition,
+    },
     connector::{
         Rows,
         position::{Checkpoint, RecentRejections},
     },
-    job::{JobError, StopHandle, decode_position, definition::split::Split, encode_position, state::CommittedState},
+    job::{JobError, StopHandle, decode_position, definition::split::Split, encode_position},
 };
 
 /// A client's committed position, as it was read or written at one moment.
@@ -204,8 +206,9 @@ impl JobStore {
                 return Ok(found);
             }
             let last = match inspector.of_main_sink().published(client).await? {
-                Ok(last) => last,
-                Err(why) => return Ok(PublishedPosition { problem: Some(why), ..found }),
+                LastPublished::Commit(last) => Some(last),
+                LastPublished::NoCommit => None,
+                LastPublished::Unknown(why) => return Ok(PublishedPosition { problem: Some(why), ..found }),
             };
             let is_finished = last.as_ref().is_some_and(|last| last.is_done && Some(last.write.txn) >= newest);
             if let Some(last) = last {
@@ -260,9 +263,7 @@ impl JobStore {
     ) -> BoxFuture<'a, Result<Revision, JobError>> {
         boxed(async move {
             if !state.is_empty() {
-                let store = self.splits.job.settings.config.state_store.clone();
-                let mut state =
-                    CommittedState::load(client.to_string(), store, Some(state)).await.map_err(JobError::State)?;
+                let mut state = self.splits.job.load_state(client, Some(state)).await?;
                 state.restore(self.splits.job.transformation().step.states()).await.map_err(JobError::State)?;
             }
             Ok(reposition(&self.builder, client, expected, checkpoint).await?)

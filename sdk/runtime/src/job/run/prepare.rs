@@ -30,12 +30,9 @@ pub(super) async fn prepare(
     {
         return Err(other.error(client).into());
     }
-    if earlier.is_none() {
-        boxed(check_rows(job, source, client)).await?;
-        check_restore(job, source, client).await?;
+    if let Some(earlier) = earlier {
+        return switch(job, client, builder, earlier).await;
     }
-    match earlier {
-        Some(earlier) => switch(job, client, builder, earlier).await,
-        None => Ok(()),
-    }
+    boxed(check_rows(job, source, client)).await?;
+    check_restore(job, source, client).await
 }

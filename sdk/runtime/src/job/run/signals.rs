@@ -43,19 +43,14 @@ impl Registration {
 pub(super) fn register(stop: StopHandle) -> io::Result<Arc<Registration>> {
     let mut jobs = JOBS.lock().unwrap_or_else(PoisonError::into_inner);
     if jobs.is_none() {
-        start_listener()?;
+        let signals = Signals::new([SIGTERM, SIGINT])?;
+        std::thread::Builder::new().name("ratified-signals".to_owned()).spawn(move || listen(signals))?;
     }
     let jobs = jobs.get_or_insert_default();
     let job = Arc::new(Registration { stop, was_signalled: false.into() });
     jobs.retain(|job| job.strong_count() > 0);
     jobs.push(Arc::downgrade(&job));
     Ok(job)
-}
-
-fn start_listener() -> io::Result<()> {
-    let signals = Signals::new([SIGTERM, SIGINT])?;
-    std::thread::Builder::new().name("ratified-signals".to_owned()).spawn(move || listen(signals))?;
-    Ok(())
 }
 
 fn listen(mut signals: Signals) {

@@ -153,7 +153,7 @@ impl Splits {
                 return Err(self.advisor.examine(error, &client, is_alone.then_some(&mut *source as _)).await);
             }
         }
-        let mut counted = Counted { supervisor: self.supervisor(source, split), splits: self, has_resumed };
+        let mut counted = CountedSupervisor { supervisor: self.supervisor(source, split), splits: self, has_resumed };
         let found_nothing = counted.supervisor.driver.reporter.found_nothing.clone();
         let warn_if_empty = async {
             found_nothing.notified().await;
@@ -268,24 +268,25 @@ impl Splits {
 }
 
 /// Adds a split's totals to the summary, also when its future is dropped.
-struct Counted<'a> {
+struct CountedSupervisor<'a> {
     supervisor: Supervisor,
     splits: &'a Splits,
     /// Known in advance for a split whose position this process has written.
     has_resumed: Option<bool>,
 }
 
-impl Drop for Counted<'_> {
+impl Drop for CountedSupervisor<'_> {
     fn drop(&mut self) {
-        let totals = self.supervisor.totals();
+        let Driver { reporter, earlier_destination, .. } = &self.supervisor.driver;
+        let totals = reporter.committed;
         self.splits.update(|summary| {
             summary.records_in += totals.rows_in;
             summary.records_out += totals.rows_out;
             summary.dead_letters += totals.rejected;
             summary.commits += totals.commits;
-            summary.restarts += self.supervisor.driver.reporter.restarts;
-            summary.earlier_destination = summary.earlier_destination.take().or(self.supervisor.earlier_destination());
-            summary.resumed |= self.has_resumed.unwrap_or_else(|| self.supervisor.driver.reporter.has_resumed());
+            summary.restarts += reporter.restarts;
+            summary.earlier_destination = summary.earlier_destination.take().or(earlier_destination.clone());
+            summary.resumed |= self.has_resumed.unwrap_or(reporter.has_resumed);
         });
     }
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     backoff::jittered,
     boxed::boxed,
-    commit::{Heartbeat, Inspection, Inspector, Replicas, Role, RuntimeError},
+    commit::{Heartbeat, Replicas, Role, RuntimeError},
     connector::erased::{DynSink as _, Position},
     job::{
         JobError, JobReport,
@@ -211,7 +211,7 @@ impl Standby<'_> {
                     .await?;
             }
         }
-        let last_commit = self.glance().await?.last_txn();
+        let last_commit = job.glance().await?.last_txn();
         splits.has_opened.store(true, Relaxed);
         Ok(Observation::Started { last_commit })
     }
@@ -236,17 +236,12 @@ impl Standby<'_> {
     }
 
     async fn read_holder(&mut self) -> Result<Option<String>, RuntimeError> {
-        Ok(self.glance().await?.holder.map(|(_, holder)| holder))
+        Ok(self.splits.job.glance().await?.holder.map(|(_, holder)| holder))
     }
 
     async fn read_last_commit(&mut self) -> Result<Observation, RuntimeError> {
-        let found = self.glance().await?;
+        let found = self.splits.job.glance().await?;
         Ok(Observation::LastCommit { txn: found.last_txn(), is_reset: is_reset(&found) })
-    }
-
-    fn glance(&self) -> impl Future<Output = Result<Inspection, RuntimeError>> + use<> {
-        let job = self.splits.job.clone();
-        boxed(async move { Inspector::new(&job.sink_builder(None)).await?.glance(&job.name).await })
     }
 
     async fn prepare(&mut self) -> Result<Observation, JobError> {

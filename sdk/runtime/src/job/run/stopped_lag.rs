@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::splits::Splits;
 use crate::{
     boxed::boxed,
-    commit::{Inspector, metrics::JobGauges},
+    commit::metrics::JobGauges,
     connector::{erased::Position, position::Checkpoint},
     job::{JobError, JobState, LagProbe, SourceProgress, definition::Definition, driver::lag},
 };
@@ -50,7 +50,7 @@ const fn is_stopped(state: &JobState) -> bool {
 
 /// Reads the position each time, because a command can move it.
 async fn measure(job: &Definition, probe: &dyn LagProbe<Position>) -> Result<SourceProgress, JobError> {
-    let found = Inspector::new(&job.sink_builder(None)).await?.glance(&job.name).await?;
+    let found = job.glance().await?;
     let stored = Checkpoint::of_commit(found.position.as_deref())?;
     let position = stored.map(|stored| (job.source_type.decode_position)(stored.position)).transpose()?;
     probe.lag(position.as_ref()).await.map_err(JobError::Source)

@@ -1,4 +1,5 @@
-//! Runs a driver, and reopens it after temporary failures.
+//! Runs one split's driver in *attempts*. Each opens the client, and reads from the last commit until the job ends or
+//! fails. A temporary failure leads to another attempt after a backoff.
 
 use std::{
     sync::{
@@ -15,12 +16,12 @@ use tokio::time::{Instant, timeout};
 use super::permit::Permit;
 use crate::{
     boxed::boxed,
-    commit::{EarlierDestination, Ownership, RuntimeError},
+    commit::{Ownership, RuntimeError},
     connector::erased::Position,
     job::{
         JobError, JobReport, Readiness, RetryPolicy,
         driver::{Attempt, Driver},
-        progress::{Totals, restarts_counter},
+        progress::restarts_counter,
         repeat::Repeatability,
     },
 };
@@ -58,16 +59,8 @@ impl Supervisor {
         driver.sink.settings.opener = Some(ownership.clone());
         let is_continuing = epoch.is_some();
         driver.retry = Some(policy);
-        let (readiness, start_check) = Default::default();
-        Self { driver, policy, is_continuing, ownership, has_opened, readiness, start_check, permit: None }
-    }
-
-    pub(super) fn totals(&self) -> Totals {
-        self.driver.reporter.committed
-    }
-
-    pub(super) fn earlier_destination(&self) -> Option<EarlierDestination> {
-        self.driver.earlier_destination.clone()
+        let readiness = Readiness::default();
+        Self { driver, policy, is_continuing, ownership, has_opened, readiness, start_check: None, permit: None }
     }
 
     /// Returns the report of the last attempt, or `None` if a stop left it nothing to report.
@@ -128,32 +121,35 @@ impl Supervisor {
             if self.separate_inputs(&error).await {
                 continue;
             }
-            let delay = if error.is_temporary() && self.has_opened.load(Relaxed) && !stop.is_stopped() {
-                let reporter = &self.driver.reporter;
-                if reporter.checkpoints > commits || reporter.caught_up_at >= Some(started + STABLE_AFTER) {
-                    restarts = 0;
-                }
-                let Some(delay) = self.policy.delay(restarts) else {
-                    return Err(JobError::RestartsExhausted { restarts, last: Box::new(error) });
-                };
-                let delay = delay.max(error.retry_after().unwrap_or_default());
-                self.driver.reporter.restarting(client.as_str(), &error, delay);
-                // A step that cannot be retried by itself may fail too often for a whole checkpoint ever to commit.
-                // Small checkpoints also commit the inputs before a blocked record.
-                let may_be_of_input = matches!(error, JobError::Transform(_)) || error.blockage().is_some();
-                self.driver.starts_slowly = may_be_of_input && (restarts > 0 || self.driver.starts_slowly);
-                if matches!(error, JobError::Transform(_)) {
-                    self.driver.read_size.reset();
-                } else if restarts >= RESTARTS_AT_FULL_SIZE {
-                    self.driver.read_size.halve();
-                }
-                restarts += 1;
-                outage = Some(error);
-                delay
-            } else {
+            let may_retry = error.is_temporary() && self.has_opened.load(Relaxed) && !stop.is_stopped();
+            if !may_retry {
                 return Err(self.final_error(error).await);
+            }
+            let was_stable = self.driver.reporter.caught_up_at >= Some(started + STABLE_AFTER);
+            if was_stable || self.driver.reporter.checkpoints > commits {
+                restarts = 0;
+            }
+            let Some(delay) = self.policy.delay(restarts) else {
+                return Err(JobError::RestartsExhausted { restarts, last: Box::new(error) });
             };
+            let delay = delay.max(error.retry_after().unwrap_or_default());
+            self.driver.reporter.restarting(client.as_str(), &error, delay);
+            self.shrink_next_attempt(&error, restarts);
+            restarts += 1;
+            outage = Some(error);
             let _ = timeout(delay, stop.stopped()).await;
+        }
+    }
+
+    fn shrink_next_attempt(&mut self, error: &JobError, restarts: u32) {
+        // A step that cannot be retried by itself may fail too often for a whole checkpoint ever to commit.
+        // Small checkpoints also commit the inputs before a blocked record.
+        let may_be_of_input = matches!(error, JobError::Transform(_)) || error.blockage().is_some();
+        self.driver.starts_slowly = may_be_of_input && (restarts > 0 || self.driver.starts_slowly);
+        if matches!(error, JobError::Transform(_)) {
+            self.driver.read_size.reset();
+        } else if restarts >= RESTARTS_AT_FULL_SIZE {
+            self.driver.read_size.halve();
         }
     }
 
