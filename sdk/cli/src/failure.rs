@@ -30,9 +30,9 @@ pub(crate) enum Exit {
 /// Ends a command with an exit code and a message for stderr.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
-    exit: Exit,
+    pub(crate) exit: Exit,
     /// Empty if there is nothing to print.
-    message: String,
+    pub(crate) message: String,
 }
 
 impl Failure {
@@ -43,14 +43,6 @@ impl Failure {
     /// Creates a failure without a message, for a command whose output already explains the exit code.
     pub(crate) fn silent(exit: Exit) -> Self {
         Self::new(exit, "")
-    }
-
-    pub(crate) const fn exit(&self) -> Exit {
-        self.exit
-    }
-
-    pub(crate) fn message(&self) -> &str {
-        &self.message
     }
 
     pub(crate) fn report(&self) -> ExitCode {

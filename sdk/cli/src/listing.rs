@@ -3,7 +3,7 @@
 use ratified_protocol::{Escaped, List};
 use ratified_runtime::ApiError;
 
-use crate::failure::Failure;
+use crate::{failure::Failure, text::Table};
 
 /// The largest page that the coordinator returns.
 const MAX_PAGE_SIZE: u32 = 1000;
@@ -29,6 +29,12 @@ pub(crate) async fn fetch_pages<T>(
         list.items.extend(page.items);
         list.next_page_token = page.next_page_token;
     }
+}
+
+/// Formats the items as a table, or returns the line `if_empty`, and adds the footer.
+pub(crate) fn format_list<T>(list: &List<T>, if_empty: &str, table: fn(&[T]) -> Table) -> String {
+    let body = if list.items.is_empty() { format!("{if_empty}\n") } else { table(&list.items).to_string() };
+    body + &footer(list)
 }
 
 /// Returns the lines below a table that `--limit` or missing permissions may have cut short. Otherwise it is empty.

@@ -19,9 +19,9 @@ pub(crate) async fn retry_until_response<T>(send: impl AsyncFn() -> Result<T, Ap
     let mut is_outage_reported = false;
     loop {
         match send().await.map_err(Failure::from) {
-            Err(failure) if failure.exit() == Exit::NoResponse => {
+            Err(failure) if failure.exit == Exit::NoResponse => {
                 if !is_outage_reported {
-                    eprintln!("ratify: {}\nratify: retrying until the coordinator responds", failure.message());
+                    eprintln!("ratify: {}\nratify: retrying until the coordinator responds", failure.message);
                     is_outage_reported = true;
                 }
                 sleep(POLL_INTERVAL).await;

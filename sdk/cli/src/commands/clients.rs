@@ -3,12 +3,12 @@
 //! A client is the stable name under which a job runs its transactions, like Kafka's `transactional.id`. Its owner is
 //! the process that opened it last. Each open raises the client's epoch, which fences earlier owners.
 
-use ratified_protocol::{ClientItem, List};
+use ratified_protocol::ClientItem;
 use ratified_runtime::{ClientQuery, CoordinatorApi, TxnState};
 
 use crate::{
     failure::Failure,
-    listing::{fetch_pages, footer},
+    listing::{fetch_pages, format_list},
     output::Printer,
     text::{Table, format_time, or_dash},
 };
@@ -27,10 +27,7 @@ pub(crate) async fn run(
         api.clients(&query).await
     })
     .await?;
-    printer.print(&list, |list: &List<ClientItem>| match list.items.as_slice() {
-        [] => format!("no clients\n{}", footer(list)),
-        items => format!("{}{}", table(items), footer(list)),
-    })
+    printer.print(&list, |list| format_list(list, "no clients", table))
 }
 
 pub(super) fn table(clients: &[ClientItem]) -> Table {

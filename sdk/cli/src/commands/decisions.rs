@@ -10,7 +10,7 @@ use ratified_protocol::{ParticipantName, StuckItem};
 use ratified_runtime::CoordinatorApi;
 
 use super::stuck;
-use crate::{failure::Failure, listing::footer, output::Printer};
+use crate::{failure::Failure, listing::format_list, output::Printer};
 
 pub(crate) async fn run(
     api: &CoordinatorApi,
@@ -21,8 +21,5 @@ pub(crate) async fn run(
     let waits_for_participant = |item: &StuckItem| item.waits_for.participants.contains(participant);
     // With a minimum age of zero and no client prefix, the list of stuck transactions has every unfinished one.
     let list = stuck::fetch(api, limit, Duration::ZERO, None, waits_for_participant).await?;
-    printer.print(&list, |list| match list.items.as_slice() {
-        [] => format!("{participant} has nothing to apply\n{}", footer(list)),
-        items => format!("{}{}", stuck::table(items), footer(list)),
-    })
+    printer.print(&list, |list| format_list(list, &format!("{participant} has nothing to apply"), stuck::table))
 }

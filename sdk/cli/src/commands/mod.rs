@@ -1,4 +1,4 @@
-//! One file for each command. Its `run` function sends the requests and prints the result.
+//! One file for each command. It sends the requests and prints the result.
 //!
 //! Terms that the commands share:
 //!

@@ -3,12 +3,12 @@
 //! A participant stages data for a transaction. It polls the coordinator for the decision, applies it and acknowledges
 //! it. The transaction stays unfinished until that acknowledgement arrives.
 
-use ratified_protocol::{List, ParticipantItem};
+use ratified_protocol::ParticipantItem;
 use ratified_runtime::{CoordinatorApi, spi::ParticipantQuery};
 
 use crate::{
     failure::Failure,
-    listing::{fetch_pages, footer},
+    listing::{fetch_pages, format_list},
     output::Printer,
     text::{Table, format_duration, or_dash},
 };
@@ -23,10 +23,7 @@ pub(crate) async fn run(
         api.participants(&ParticipantQuery { prefix: prefix.clone(), page_size: Some(page_size), page_token }).await
     })
     .await?;
-    printer.print(&list, |list: &List<ParticipantItem>| match list.items.as_slice() {
-        [] => format!("no participants\n{}", footer(list)),
-        items => format!("{}{}", table(items), footer(list)),
-    })
+    printer.print(&list, |list| format_list(list, "no participants", table))
 }
 
 fn table(participants: &[ParticipantItem]) -> Table {

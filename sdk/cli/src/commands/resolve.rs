@@ -143,11 +143,11 @@ async fn resolve_each(
                 printer.print_line(&resolved, format_resolved)?;
             }
             Err(failure) => {
-                eprintln!("ratify: {} {}: {}", txn.client_name, txn.txn_id, failure.message());
+                eprintln!("ratify: {} {}: {}", txn.client_name, txn.txn_id, failure.message);
                 if first_error_exit.is_none() {
-                    first_error_exit = Some(failure.exit());
+                    first_error_exit = Some(failure.exit);
                 }
-                if failure.exit() == Exit::NoResponse {
+                if failure.exit == Exit::NoResponse {
                     break;
                 }
             }

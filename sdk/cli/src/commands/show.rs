@@ -18,24 +18,12 @@ use crate::{
 /// The most unfinished transactions that are shown with their client.
 const MAX_UNFINISHED_SHOWN: u32 = 100;
 
-pub(crate) async fn run(
-    api: &CoordinatorApi,
-    printer: Printer,
-    client: &ClientName,
-    txn_id: Option<TxnId>,
-) -> Result<(), Failure> {
-    match txn_id {
-        Some(txn_id) => show_txn(api, printer, client, txn_id).await,
-        None => show_client(api, printer, client).await,
-    }
-}
-
-async fn show_txn(api: &CoordinatorApi, printer: Printer, client: &ClientName, txn_id: TxnId) -> Result<(), Failure> {
+pub(crate) async fn txn(api: &CoordinatorApi, printer: Printer, client: &ClientName, id: TxnId) -> Result<(), Failure> {
     // With `None`, the coordinator responds at once instead of waiting for the transaction to finish.
-    let txn = api.get(client, txn_id, None).await?;
+    let txn = api.get(client, id, None).await?;
     // The text output of an unfinished transaction ends with the next steps that `ratify stuck` suggests.
     let needs_next_steps = !txn.state.is_terminal() && !printer.is_json();
-    let stuck_item = if needs_next_steps { stuck::fetch_one(api, client, txn_id).await? } else { None };
+    let stuck_item = if needs_next_steps { stuck::fetch_one(api, client, id).await? } else { None };
     printer.print(&txn, |txn| {
         let mut text = txn_details(txn).to_string();
         if let Some(item) = stuck_item {
@@ -102,7 +90,7 @@ struct ClientView {
     preserver: PreserverResponse,
 }
 
-async fn show_client(api: &CoordinatorApi, printer: Printer, name: &ClientName) -> Result<(), Failure> {
+pub(crate) async fn client(api: &CoordinatorApi, printer: Printer, name: &ClientName) -> Result<(), Failure> {
     // This request goes first, because it fails for an unknown client.
     let preserver = api.preserver(name).await?;
 

@@ -50,7 +50,7 @@ async fn fetch_stuck_text(api: &CoordinatorApi) -> Result<String, Failure> {
     match stuck::fetch(api, MAX_STUCK_SHOWN, STUCK_AFTER, None, |_| true).await {
         Ok(list) if list.items.is_empty() => Ok(format!("no transactions stuck for 1m or longer\n{}", footer(&list))),
         Ok(list) => Ok(format!("{}{}", stuck::table(&list.items), hidden_rows_note(list.visible.as_deref()))),
-        Err(failure) if failure.exit() == Exit::NoResponse => Ok(format!("{}\n", failure.message())),
+        Err(failure) if failure.exit == Exit::NoResponse => Ok(format!("{}\n", failure.message)),
         Err(failure) => Err(failure),
     }
 }

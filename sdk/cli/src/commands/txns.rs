@@ -1,13 +1,13 @@
 //! `ratify txns`: lists unfinished transactions. With `--state committed` or `--state aborted`, it lists the finished
 //! transactions whose outcomes the coordinator still retains.
 
-use ratified_protocol::{List, Txn};
+use ratified_protocol::Txn;
 use ratified_runtime::{CoordinatorApi, TxnQuery};
 
 use crate::{
     args::TxnsArgs,
     failure::Failure,
-    listing::{fetch_pages, footer},
+    listing::{fetch_pages, format_list},
     output::Printer,
     text::{Table, format_time, or_dash},
 };
@@ -25,10 +25,7 @@ pub(crate) async fn run(api: &CoordinatorApi, printer: Printer, args: &TxnsArgs)
         api.txns(&query).await
     })
     .await?;
-    printer.print(&list, |list: &List<Txn>| match list.items.as_slice() {
-        [] => format!("no transactions\n{}", footer(list)),
-        items => format!("{}{}", table(items), footer(list)),
-    })
+    printer.print(&list, |list| format_list(list, "no transactions", table))
 }
 
 pub(super) fn table(txns: &[Txn]) -> Table {

@@ -191,12 +191,8 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
     /// # Errors
     /// [`HalfError::NotKnown`]: it was never sent, or its outcome is no longer kept.
     pub async fn state_of(&self, id: &HalfId) -> Result<HalfState, HalfError> {
-        let txn = self
-            .instance
-            .coordinator
-            .get(&id.client, id.txn_id, None)
-            .await
-            .map_err(|error| to_half_error(id, error))?;
+        let response = self.instance.coordinator.get(&id.client, id.txn_id, None).await;
+        let txn = response.map_err(|error| to_half_error(id, error))?;
         Ok(match txn.state.outcome() {
             None => HalfState::Unknown,
             Some(Outcome::Committed) => HalfState::Committed,

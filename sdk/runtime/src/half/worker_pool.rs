@@ -53,12 +53,6 @@ impl<K: Ord> Drop for KeyGuard<K> {
     }
 }
 
-enum Admission {
-    Added,
-    AlreadyActive,
-    PoolFull,
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -80,21 +74,14 @@ impl<K: Ord + Clone + Send + Sync + 'static> WorkerPool<K> {
         let Some(tasks) = tasks.as_mut() else { return false };
         // A `JoinSet` keeps finished tasks until they are joined.
         while tasks.try_join_next().is_some() {}
-        let admission = self.shared.update_keys(|keys| {
-            if keys.contains(key) {
-                Admission::AlreadyActive
-            } else if keys.len() >= MAX_TASKS {
-                Admission::PoolFull
-            } else {
-                keys.insert(key.clone());
-                Admission::Added
-            }
-        });
-        match admission {
-            Admission::Added => {}
-            Admission::AlreadyActive => return true,
-            Admission::PoolFull => return false,
+        // No key can be added after these checks, because `tasks` stays locked.
+        if lock(&self.shared.active_keys).contains(key) {
+            return true;
         }
+        if lock(&self.shared.active_keys).len() >= MAX_TASKS {
+            return false;
+        }
+        self.shared.update_keys(|keys| keys.insert(key.clone()));
         let guard = KeyGuard { shared: self.shared.clone(), key: key.clone() };
         let work = reported(work);
         // The task captures all of `guard`, because it implements `Drop`, and so frees the key when it ends.

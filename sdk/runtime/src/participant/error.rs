@@ -127,18 +127,16 @@ pub(super) fn to_participant_error(
 ) -> ParticipantError {
     let client = txn.client.clone();
     let txn_id = txn.txn_id;
-    match error {
-        ApiError::Rejected(problem) => match problem.code.known() {
-            Some(Code::Fenced | Code::EpochUnknown) => ParticipantError::Fenced { client, problem },
-            Some(Code::ParticipantRetired) => ParticipantError::Retired { participant: participant.clone() },
-            Some(Code::InvalidTxnState | Code::OutcomeAborted | Code::OutcomeCommitted) => {
-                ParticipantError::TooLate { client, txn_id, problem }
-            }
-            Some(code @ (Code::TxnNotFound | Code::ClientNotFound | Code::OutcomeExpired)) => {
-                ParticipantError::Forgotten { client, txn_id, code }
-            }
-            _ => ApiError::Rejected(problem).into(),
-        },
-        error => error.into(),
+    let ApiError::Rejected(problem) = error else { return error.into() };
+    match problem.code.known() {
+        Some(Code::Fenced | Code::EpochUnknown) => ParticipantError::Fenced { client, problem },
+        Some(Code::ParticipantRetired) => ParticipantError::Retired { participant: participant.clone() },
+        Some(Code::InvalidTxnState | Code::OutcomeAborted | Code::OutcomeCommitted) => {
+            ParticipantError::TooLate { client, txn_id, problem }
+        }
+        Some(code @ (Code::TxnNotFound | Code::ClientNotFound | Code::OutcomeExpired)) => {
+            ParticipantError::Forgotten { client, txn_id, code }
+        }
+        _ => ApiError::Rejected(problem).into(),
     }
 }

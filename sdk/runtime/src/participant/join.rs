@@ -45,7 +45,7 @@ impl<S: TwoPhaseSink> Participant<S> {
             Err(JoinFailure::MaybeRegistered(error)) => return Err(error),
         }
         (shared.observer)(ParticipantPoint::Joined);
-        Ok(Branch::new(joined, shared.clone()))
+        Ok(Branch { joined, shared: shared.clone() })
     }
 }
 

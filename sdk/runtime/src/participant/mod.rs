@@ -76,8 +76,7 @@ use std::{
 use ratified_protocol::{ClientName, Epoch, ParticipantName, TxnId};
 use tokio::sync::watch;
 
-pub(crate) use self::builder::ParticipantPoint;
-pub(crate) use self::builder::ParticipantReport;
+pub(crate) use self::builder::{ParticipantPoint, ParticipantReport};
 use self::joined_txn::JoinedTxn;
 pub use self::{builder::ParticipantBuilder, error::ParticipantError, prepare::Branch};
 use crate::{

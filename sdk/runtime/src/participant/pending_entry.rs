@@ -45,8 +45,7 @@ impl<H: AnyHandle + DeserializeOwned> PendingEntry<H> {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, ParticipantError> {
         let wire: Wire<'_> = serde_json::from_slice(bytes).map_err(|error| undecodable(error.to_string()))?;
         if wire.version != VERSION {
-            let why = format!("version {} is unknown", wire.version);
-            return Err(ParticipantError::Undecodable { why });
+            return Err(undecodable(format!("version {} is unknown", wire.version)));
         }
         let handle = wire.handle.map(|raw| handle::decode(raw.get().as_bytes())).transpose().map_err(undecodable)?;
         Ok(Self { client: wire.client, epoch: wire.epoch, handle })

@@ -15,8 +15,8 @@ use crate::connector::{SinkWriter, TwoPhaseSink};
 /// A participant's part of one transaction. Dropping it does not abort the transaction. The owner must not commit until
 /// the branch is flushed.
 pub struct Branch<S: TwoPhaseSink> {
-    joined: Arc<JoinedTxn<S>>,
-    shared: Arc<Shared<S>>,
+    pub(super) joined: Arc<JoinedTxn<S>>,
+    pub(super) shared: Arc<Shared<S>>,
 }
 
 impl<S: TwoPhaseSink> fmt::Debug for Branch<S> {
@@ -26,10 +26,6 @@ impl<S: TwoPhaseSink> fmt::Debug for Branch<S> {
 }
 
 impl<S: TwoPhaseSink> Branch<S> {
-    pub(super) fn new(joined: Arc<JoinedTxn<S>>, shared: Arc<Shared<S>>) -> Self {
-        Self { joined, shared }
-    }
-
     /// Returns the transaction id.
     pub fn txn_id(&self) -> TxnId {
         self.joined.txn.txn_id
