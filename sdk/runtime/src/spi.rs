@@ -17,7 +17,7 @@ pub use crate::{
     commit::{Action, EarlierDestination, EngineDriven, Interruption, Point, metrics},
     connector::{
         BlockEncoder, BlockFormat, BlockRead, CapabilitiesExt, ChangedInput, CommitRecord, Decider, DirectHooks,
-        EncodedBlock, IndexStorage, JobContext, LagProbe, LineSample, Notices, OwnFiles, PartitionRun, RecordChange,
+        EncodedBlock, IndexStorage, JobContext, JobInfo, LagProbe, LineSample, Notices, PartitionRun, RecordChange,
         Replacement, Replay, SinkRecordHooks, Slot, SourceHooks, SourceRecordHooks, WrappedCommitter, WrappedWriter,
         WriterCapabilities, WriterHooks, WriterRecordHooks,
         author::{

@@ -41,7 +41,7 @@ pub use self::{
         WriterHooks, WriterRecordHooks,
     },
     job_context::JobContext,
-    job_info::{IndexStorage, JobInfo, JobInfo as OwnFiles, is_durable},
+    job_info::{IndexStorage, JobInfo, is_durable},
     letter::DeadLetter,
     line_sample::LineSample,
     notices::Notices,

@@ -83,4 +83,4 @@ pub use crate::connector::{
     DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress, StateStore,
     position::{decode_position, encode_position},
 };
-pub(crate) use crate::connector::{LagProbe, OwnFiles, position::PositionError};
+pub(crate) use crate::connector::{JobInfo, LagProbe, position::PositionError};

@@ -9,7 +9,7 @@ use std::{
 };
 
 use glob::{MatchOptions, Pattern};
-use ratified_runtime::spi::OwnFiles;
+use ratified_runtime::spi::JobInfo;
 
 use super::{Result, found::Relative, settings::Filter};
 use crate::{
@@ -65,7 +65,7 @@ impl Selection {
     /// other files in the same directories, and of those that logs are rotated to, it visits those that are wanted.
     pub(super) fn list(
         &self,
-        own: &OwnFiles,
+        own: &JobInfo,
         is_wanted: impl Fn(&str) -> bool,
         mut visit: impl FnMut(String, &Metadata, bool, Relative),
     ) -> Result<()> {

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::spi::{IndexStorage, Notices, OwnFiles};
+use ratified_runtime::spi::{IndexStorage, JobInfo, Notices};
 
 use super::{
     bucket::client::Client,
@@ -36,7 +36,7 @@ pub(crate) struct Settings {
     pub(crate) pages: Option<Arc<StoredPages>>,
     /// The pages of runs that kept their state in the destination, if this one does not.
     pub(crate) earlier_pages: Option<Arc<StoredPages>>,
-    pub(crate) own: OwnFiles,
+    pub(crate) own: JobInfo,
     pub(crate) notices: Notices,
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use ratified_runtime::{Cause, spi::OwnFiles};
+use ratified_runtime::{Cause, spi::JobInfo};
 
 /// What happens to a cell whose number would be printed differently.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(crate) enum Spelling {
 pub(crate) struct TextColumns {
     names: Arc<OnceLock<(Vec<String>, Spelling)>>,
     /// The access to the job's sink. `None` unless the row type is a map or a `Value`, since no other asks the sink.
-    job: Option<OwnFiles>,
+    job: Option<JobInfo>,
 }
 
 impl TextColumns {
@@ -32,11 +32,11 @@ impl TextColumns {
 
     /// Returns a clone that will ask the sink. Its `job` is a placeholder until `join`.
     pub(crate) fn for_any_sink(&self) -> Self {
-        Self { names: self.names.clone(), job: Some(OwnFiles::default()) }
+        Self { names: self.names.clone(), job: Some(JobInfo::default()) }
     }
 
-    /// Replaces the placeholder. The job passes `OwnFiles` to `SourceHooks::exclude` before any other call.
-    pub(crate) fn join(&mut self, job: &OwnFiles) {
+    /// Replaces the placeholder. The job passes `JobInfo` to `SourceHooks::exclude` before any other call.
+    pub(crate) fn join(&mut self, job: &JobInfo) {
         if let Some(own) = &mut self.job {
             own.clone_from(job);
         }

@@ -16,7 +16,7 @@ use ratified_runtime::{
         SourceProgress,
     },
     spi::{
-        BlockFormat, BlockRead, CauseExt as _, IndexStorage, JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks,
+        BlockFormat, BlockRead, CauseExt as _, IndexStorage, JobHooks, JobInfo, LagProbe, Replay, Runner, SourceHooks,
         SourceRecordHooks, is_durable,
     },
 };
@@ -412,7 +412,7 @@ impl<T: Send + 'static> SourceHooks<DirectoryPosition> for DirectorySource<T> {
         self.reader = None;
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
+    fn exclude(&mut self, own: &JobInfo) {
         self.settings.own = own.clone();
         self.text_columns.join(own);
         let pages_in =

@@ -12,7 +12,7 @@ use ratified_runtime::{
     Cause,
     job::{DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities},
     spi::{
-        BlockFormat, BlockRead, ChangedInput as _, JobHooks, LagProbe, LineSample, OwnFiles, Replacement, Replay,
+        BlockFormat, BlockRead, ChangedInput as _, JobHooks, JobInfo, LagProbe, LineSample, Replacement, Replay,
         Runner, SourceHooks, SourceRecordHooks, at_input,
     },
 };
@@ -299,7 +299,7 @@ impl<T: Send + 'static> SourceHooks<FilePosition> for FileSource<T> {
         Some(&mut self.sample)
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
+    fn exclude(&mut self, own: &JobInfo) {
         self.text_columns.join(own);
     }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ratified_avro::{Adoption, NodeSet, ReadOptions, Readers, Schema};
-use ratified_runtime::{Cause, spi::OwnFiles};
+use ratified_runtime::{Cause, spi::JobInfo};
 
 use super::client::{Registered, SchemaRegistry};
 use crate::{
@@ -217,7 +217,7 @@ impl Schemas {
     }
 
     /// Rejects the documents that the job's sink would change.
-    pub(crate) async fn for_sink(&self, job: &OwnFiles) -> Result<Self, Cause> {
+    pub(crate) async fn for_sink(&self, job: &JobInfo) -> Result<Self, Cause> {
         let mut schemas = self.clone();
         let has_documents = !self.parts.is_empty() || self.has_connect_json;
         schemas.options.rejects_quoted_json = has_documents && job.sink_takes_json_text().await?;

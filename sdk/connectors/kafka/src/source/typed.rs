@@ -10,8 +10,7 @@ use ratified_runtime::{
     Cause,
     job::{DeadLetter, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
     spi::{
-        CauseExt as _, JobHooks as _, LagProbe, OwnFiles, PartitionRun, Replay, SourceHooks, SourceRecordHooks,
-        at_input,
+        CauseExt as _, JobHooks as _, JobInfo, LagProbe, PartitionRun, Replay, SourceHooks, SourceRecordHooks, at_input,
     },
 };
 
@@ -58,7 +57,7 @@ impl Schemas {
         None
     }
 
-    async fn for_sink(&self, _: &OwnFiles) -> Result<Self, Cause> {
+    async fn for_sink(&self, _: &JobInfo) -> Result<Self, Cause> {
         Ok(Self)
     }
 
@@ -90,7 +89,7 @@ pub struct KafkaTyped<T, S = KafkaSource> {
     /// The record, such as `orders-3@120`, that `skip` has named. It becomes a dead letter instead of stopping the job.
     passed: Option<String>,
     /// Tells the source whether the job's sink takes JSON text.
-    job: OwnFiles,
+    job: JobInfo,
 }
 
 impl<T, S: fmt::Debug> fmt::Debug for KafkaTyped<T, S> {
@@ -147,7 +146,7 @@ impl<T: 'static, S> KafkaTyped<T, S> {
     }
 
     pub(crate) fn with_decoder(source: S, decoder: Arc<Decoder<T>>) -> Self {
-        Self { source, decoder, blocked: None, passed: None, job: OwnFiles::default() }
+        Self { source, decoder, blocked: None, passed: None, job: JobInfo::default() }
     }
 
     /// Passes each value on with its key, headers, timestamp and offset.
@@ -339,7 +338,7 @@ impl<T: Send + 'static> SourceHooks<KafkaPosition> for KafkaTyped<T> {
         self.source.can_replay(from, to).await
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
+    fn exclude(&mut self, own: &JobInfo) {
         self.job = own.clone();
     }
 

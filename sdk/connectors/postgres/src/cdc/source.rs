@@ -14,7 +14,7 @@ use ratified_runtime::{
         DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
         SourceProgress,
     },
-    spi::{JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks},
+    spi::{JobHooks, JobInfo, LagProbe, Replay, Runner, SourceHooks},
 };
 use tokio::sync::watch;
 use tokio_postgres::error::SqlState;
@@ -134,7 +134,7 @@ pub struct CdcSource {
     /// The last read belongs to a span, which another attempt may fill with other records.
     is_in_span: bool,
     snapshot_rows: watch::Sender<Option<u64>>,
-    job: OwnFiles,
+    job: JobInfo,
     /// The job's sink would write the document `"123"` without its quotes.
     rejects_quoted_json: bool,
 }
@@ -171,7 +171,7 @@ impl CdcSource {
             phase: Phase::Closed,
             monitor: None,
             memory: Memory::default(),
-            job: OwnFiles::default(),
+            job: JobInfo::default(),
             rejects_quoted_json: false,
             position: CdcPosition::default(),
             acknowledged: Lsn::default(),
@@ -525,7 +525,7 @@ impl Source for CdcSource {
 
 #[async_trait]
 impl SourceHooks<CdcPosition> for CdcSource {
-    fn exclude(&mut self, own: &OwnFiles) {
+    fn exclude(&mut self, own: &JobInfo) {
         self.job = own.clone();
     }
 

@@ -10,7 +10,7 @@ use ratified_runtime::{
         DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
         SourceProgress,
     },
-    spi::{JobHooks, LagProbe, OwnFiles, Runner, SourceHooks},
+    spi::{JobHooks, JobInfo, LagProbe, Runner, SourceHooks},
 };
 
 use super::{
@@ -176,7 +176,7 @@ impl<T: Send + 'static> SourceHooks<PulsarPosition> for PulsarSource<T> {
         Some(Arc::new(Lag { client, topic, subscription, caught_up_at: Default::default() }))
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
+    fn exclude(&mut self, own: &JobInfo) {
         self.schemas.job = own.clone();
     }
 

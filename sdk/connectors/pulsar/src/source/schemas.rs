@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use magnetar_proto::pb::schema::Type;
 use ratified_avro::{Adoption, Problem, ReadOptions, Readers, Schema, read_datum_with};
 use ratified_files::parse_json_line;
-use ratified_runtime::spi::OwnFiles;
+use ratified_runtime::spi::JobInfo;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 
 use super::record::Received;
@@ -33,7 +33,7 @@ pub(super) struct Schemas {
     /// The program's own reader schema.
     pub(super) reader: Option<Arc<Schema>>,
     /// Tells whether the job's sink would change a document.
-    pub(super) job: OwnFiles,
+    pub(super) job: JobInfo,
     readers: Readers,
     latest: Option<u64>,
     pub(super) is_open: bool,

@@ -14,7 +14,7 @@ use ratified_protocol::ClientName;
 
 use self::{clients::redrive_client, settings::Settings, split::Split};
 use super::{
-    DeadLetter, JobError, JobReport, OwnFiles, StateStore,
+    DeadLetter, JobError, JobInfo, JobReport, StateStore,
     driver::witness::Witness,
     rejects::{JobSinks, Transformation},
     state::{self, CommittedState},
@@ -64,10 +64,10 @@ impl Definition {
         self.options.authority.coordinator().is_some()
     }
 
-    pub(super) fn own_files(&self) -> OwnFiles {
+    pub(super) fn own_files(&self) -> JobInfo {
         let clients: Vec<_> = redrive_client(&self.name).into_iter().chain([self.name.clone()]).collect();
         let capabilities = self.sinks.capabilities();
-        let mut own = OwnFiles::new(&clients, &capabilities, self.state_dir.as_deref());
+        let mut own = JobInfo::new(&clients, &capabilities, self.state_dir.as_deref());
         own.has_steps = (self.steps)().properties.is_chain;
         let storage = |store| IndexStorage {
             store,

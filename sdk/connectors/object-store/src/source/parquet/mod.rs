@@ -31,7 +31,7 @@ use ratified_runtime::{
         DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities,
         SourceProgress,
     },
-    spi::{DeadLetterExt as _, JobHooks, LagProbe, OwnFiles, Replay, Runner, SourceHooks},
+    spi::{DeadLetterExt as _, JobHooks, JobInfo, LagProbe, Replay, Runner, SourceHooks},
 };
 
 use self::file::ParquetFile;
@@ -378,7 +378,7 @@ impl SourceHooks<ParquetPosition> for ParquetSource {
         self.files.clear_cache();
     }
 
-    fn exclude(&mut self, own: &OwnFiles) {
+    fn exclude(&mut self, own: &JobInfo) {
         self.files.exclude(own);
     }
 

@@ -29,7 +29,7 @@ use self::{
 use crate::{
     connector::SourceHooks,
     error::{Cause, CauseExt as _},
-    job::{DeadLetter, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    job::{DeadLetter, JobInfo, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
 };
 
 pub use self::{
@@ -412,7 +412,7 @@ where
     R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
     C: Clone + Serialize + DeserializeOwned + PartialEq + fmt::Debug + Send + Sync + 'static,
 {
-    fn exclude(&mut self, own: &OwnFiles) {
+    fn exclude(&mut self, own: &JobInfo) {
         self.splitter.splits = own.splits_pages;
     }
 

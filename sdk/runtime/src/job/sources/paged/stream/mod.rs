@@ -36,7 +36,7 @@ use super::{
 use crate::{
     connector::SourceHooks,
     error::{BoxError, Cause, CauseExt as _},
-    job::{DeadLetter, LagProbe, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    job::{DeadLetter, JobInfo, LagProbe, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
 };
 
 /// A read waits no longer, because it holds the source.
@@ -466,7 +466,7 @@ where
     R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
     C: Clone + Serialize + DeserializeOwned + PartialEq + fmt::Debug + Send + Sync + 'static,
 {
-    fn exclude(&mut self, own: &OwnFiles) {
+    fn exclude(&mut self, own: &JobInfo) {
         self.splitter.splits = own.splits_pages;
     }
 
