@@ -43,9 +43,9 @@ pub enum FileSourceError {
         advice: &'static str,
     },
     /// A line is malformed, and the source declares no encoding.
-    #[error("{}: line {line} is not UTF-8 text; set encoding to the file's encoding, such as windows-1252, only \
-        if all input has it. It would garble UTF-8 text, so convert mixed input with iconv instead. If only some lines \
-        are damaged, set encoding to UTF-8, which makes them dead letters", path.display())]
+    #[error("{}: line {line} is not UTF-8 text; set encoding to the file's encoding, such as windows-1252, or \
+        convert the file with iconv. If only some lines are damaged, set encoding to UTF-8, which makes them dead \
+        letters", path.display())]
     #[non_exhaustive]
     Encoding {
         /// The file.

@@ -15,7 +15,7 @@ use encoding_rs::Encoding;
 use ratified_runtime::author::escaped;
 
 use super::{
-    encoding::{self, Converter, TextEncoding},
+    encoding::{self, AlreadyUtf8, Converter, TextEncoding},
     json_array::Elements,
     plain_file::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp, for_each_chunk},
     read_options::Tail,
@@ -137,6 +137,7 @@ impl DecodedFile {
     fn explain(&self, error: io::Error) -> io::Error {
         let why = match error.kind() {
             _ if error.raw_os_error().is_some() => return error,
+            _ if error.get_ref().is_some_and(|cause| cause.is::<AlreadyUtf8>()) => return error,
             io::ErrorKind::UnexpectedEof => "is truncated; run again when the file is complete".to_owned(),
             io::ErrorKind::InvalidData if self.is_array => format!("is invalid ({error}); correct the file"),
             _ => format!("cannot be decompressed ({error}); restore the file"),

@@ -21,8 +21,8 @@ const MALFORMED: u8 = 0xff;
 /// The character encoding of a file. Parse it from a [WHATWG label](https://encoding.spec.whatwg.org/#names-and-labels)
 /// such as `latin1`, `shift_jis` or `utf-16le`.
 ///
-/// A byte order mark decides the encoding. Otherwise the declared one applies, or else UTF-8. Nothing is detected from
-/// the text, so a wrong declaration can load wrong characters: every byte is valid in Windows-1252, for example.
+/// A byte order mark decides the encoding. Otherwise the declared one applies, or else UTF-8. A UTF-8 file stops the job
+/// if a legacy encoding is declared. One legacy encoding is not told from another.
 ///
 /// Without a declared encoding, a malformed line [stops the job](crate::FileSourceError::Encoding). With one, it is a
 /// dead letter. A `CsvSource` or `LineSource` that is read outside a job, or through `CustomSource`, always returns it
@@ -63,10 +63,48 @@ pub(crate) fn to_convert(start: &[u8], declared: Option<TextEncoding>) -> Option
     (is_text && encoding != UTF_8).then_some(encoding)
 }
 
-/// Reads text of another encoding as UTF-8, without its byte order mark.
+/// The error of a [`Converter`] whose input is UTF-8 already.
+#[derive(Debug, Error)]
+#[error("this is UTF-8 text, but the source declares {0}; remove that setting, or give the file a byte order mark")]
+pub(super) struct AlreadyUtf8(&'static str);
+
+/// Counts the sequences of bytes that are not ASCII. A legacy decoder accepts UTF-8 text, and garbles it.
+#[derive(Debug, Default)]
+struct Utf8Evidence {
+    characters: usize,
+    malformed: usize,
+    /// The end of the last chunk, if the next one may complete a character there.
+    unfinished: Vec<u8>,
+}
+
+impl Utf8Evidence {
+    fn add(&mut self, chunk: &[u8]) {
+        if self.unfinished.is_empty() && chunk.is_ascii() {
+            return;
+        }
+        let bytes = [&self.unfinished, chunk].concat();
+        let mut last_malformed: &[u8] = &[];
+        for piece in bytes.utf8_chunks() {
+            self.characters += piece.valid().bytes().filter(|byte| *byte >= 0xc0).count();
+            if !last_malformed.is_empty() {
+                self.malformed += 1;
+            }
+            last_malformed = piece.invalid();
+        }
+        self.unfinished = last_malformed.to_vec();
+    }
+
+    /// A UTF-8 file may have some damage, and legacy text has some UTF-8 sequences by chance.
+    fn is_utf8(&self) -> bool {
+        self.characters > 4 * self.malformed
+    }
+}
+
+/// Reads text of another encoding as UTF-8, without its byte order mark. Fails at its end with [`AlreadyUtf8`].
 pub(crate) struct Converter<R> {
     input: BufReader<R>,
     decoder: Decoder,
+    evidence: Utf8Evidence,
     output: Vec<u8>,
     /// The number of bytes of `output` that have been read.
     returned: usize,
@@ -77,15 +115,22 @@ impl<R: Read> Converter<R> {
     pub(crate) fn new(input: R, encoding: &'static Encoding) -> Self {
         let input = BufReader::with_capacity(CHUNK_BYTES, input);
         let decoder = encoding.new_decoder_with_bom_removal();
-        Self { input, decoder, output: Vec::with_capacity(CHUNK_BYTES), returned: 0, has_ended: false }
+        Self { input, decoder, evidence: Utf8Evidence::default(), output: Vec::new(), returned: 0, has_ended: false }
     }
 
     fn convert(&mut self) -> io::Result<()> {
         let input = self.input.fill_buf()?;
         let is_last = input.is_empty();
+        if is_last && self.evidence.is_utf8() {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, AlreadyUtf8(self.decoder.encoding().name())));
+        }
         // One byte stays free for `MALFORMED`.
         self.output.resize(CHUNK_BYTES - 1, 0);
         let (result, read, written) = self.decoder.decode_to_utf8_without_replacement(input, &mut self.output, is_last);
+        // UTF-16 has no such evidence: many of its characters are valid UTF-8.
+        if self.decoder.encoding().is_ascii_compatible() {
+            self.evidence.add(input.split_at(read).0);
+        }
         self.input.consume(read);
         self.output.truncate(written);
         self.returned = 0;

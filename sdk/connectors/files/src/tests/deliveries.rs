@@ -145,6 +145,24 @@ async fn other_encodings_are_read_or_rejected_whole() {
 }
 
 #[tokio::test]
+async fn utf8_text_stops_a_source_that_declares_another_encoding() {
+    let names = |count| "Zoë\n".repeat(count).into_bytes();
+    let across_chunks =
+        format!("{}Zoë\n", "a".repeat(crate::bytes::plain_file::CHUNK_BYTES - "name\nZo".len() - 1)).into_bytes();
+    let damaged = [names(9), b"Ren\xe9\n".to_vec()].concat();
+    for label in ["windows-1252", "gbk"] {
+        for text in [&names(1), &across_chunks, &damaged] {
+            let content = [b"name\n", &text[..]].concat();
+            let error = rows::<Map>(content, |csv| csv.encoding(label.parse().unwrap())).await.unwrap_err();
+            assert!(error.contains("this is UTF-8 text, but the source declares"), "{error}");
+        }
+    }
+    // The first name is valid UTF-8 by chance.
+    let legacy = rows::<(String,)>(b"name\nNESTL\xc9\xae\nRen\xe9\n", |csv| csv.encoding(TextEncoding::WINDOWS_1252));
+    assert_eq!(legacy.await.unwrap(), [Some(("NESTLÉ®".to_owned(),)), Some(("René".to_owned(),))]);
+}
+
+#[tokio::test]
 async fn a_source_that_stopped_at_malformed_text_resumes_once_its_encoding_is_declared() {
     let (_dir, path) = file(b"Ada\nRen\xe9\n");
     let mut source = FileSource::from(LineSource::new(&path));
