@@ -118,6 +118,7 @@ pub(crate) use self::{
         Unchanged, lacks_state,
     },
     task::OwnedTask,
+    write::{StageOutcome, Then},
 };
 pub use self::{
     error::RuntimeError,

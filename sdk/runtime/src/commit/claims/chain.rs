@@ -281,7 +281,7 @@ impl<'a> Chain<'a> {
     /// Fails if the destination explains a writer's failure by another owner or a lost commit. Otherwise the claim is
     /// held afterwards, unless the destination is down.
     pub(crate) async fn diagnose(&self) -> Result<()> {
-        self.destination.status.until_fewer_than(1).await?;
+        self.destination.status.until_all_published().await?;
         match self.check().await {
             Ok(_) | Err(RuntimeError::Sink { error: SinkError::Retry { .. }, .. }) => Ok(()),
             Err(error) => Err(error),

@@ -40,7 +40,7 @@ pub(crate) async fn record_for(claim: &WriterClaim, place: &Place, txn: TxnId) -
     };
     if is_publishing {
         // Publishing changes the records, so this waits until no commit is queued.
-        claim.destination.status.until_fewer_than(1).await?;
+        claim.destination.status.until_all_published().await?;
     }
     let mut ledger = claim.ledger();
     ledger.sink_checks_records = true;

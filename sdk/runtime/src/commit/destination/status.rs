@@ -90,7 +90,11 @@ impl Status {
         self.0.progress.borrow().clone()
     }
 
-    /// Waits until fewer than `count` commits are queued, or the runtime has stopped. With 1, all are published.
+    pub(crate) fn until_all_published(&self) -> impl Future<Output = Result<()>> {
+        self.until_fewer_than(1)
+    }
+
+    /// Waits until fewer than `count` commits are unfinished. Fails if the runtime has stopped.
     pub(crate) async fn until_fewer_than(&self, count: usize) -> Result<()> {
         let mut progress = self.0.progress.subscribe();
         // This cannot fail, because the sender lives as long as `self`.

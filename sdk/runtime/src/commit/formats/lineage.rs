@@ -174,15 +174,15 @@ impl Lineage {
     }
 
     /// Encodes a commit with the first form of the lineage that fits the payload limit, so that the lineage never fails
-    /// a commit. The forms are: all of it; all but the predecessor's handle; only the predecessor's id and places,
-    /// `accepted` and `is_engine`; and none. A lineage that has only defaults is not stored.
+    /// a commit. If none fits, or the lineage has only defaults, it is not stored.
     pub(crate) fn payload(&self, mut envelope: Envelope) -> Result<Payload> {
-        let without_handle = || self.previous.clone().map(|write| Write { handle: String::new(), ..write });
         let Self { accepted, is_engine, .. } = *self;
-        let least = || Self { previous: without_handle(), accepted, is_engine, ..Self::default() };
-        let shorter: [&dyn Fn() -> Self; 3] =
-            [&|| self.clone(), &|| Self { previous: without_handle(), ..self.clone() }, &least];
-        for lineage in shorter.iter().map(|shorten| shorten()).filter(|lineage| *lineage != Self::default()) {
+        let previous = || self.previous.clone().map(|write| Write { handle: String::new(), ..write });
+        let complete = || self.clone();
+        let without_handle = || Self { previous: previous(), ..self.clone() };
+        let minimal = || Self { previous: previous(), accepted, is_engine, ..Self::default() };
+        let forms: [&dyn Fn() -> Self; 3] = [&complete, &without_handle, &minimal];
+        for lineage in forms.iter().map(|form| form()).filter(|lineage| *lineage != Self::default()) {
             envelope.lineage = serde_json::to_vec(&lineage).ok();
             if let Ok(payload) = envelope.to_payload() {
                 return Ok(payload);

@@ -28,6 +28,8 @@ pub(crate) struct Recorded {
     /// The process that wrote the newest head.
     pub(crate) owner: Option<String>,
     pub(crate) targets: Vec<String>,
+    /// The epoch and the checkpoint number of the newest head, or zeros if there is none.
+    pub(crate) head_sequence: (u64, u64),
     pub(crate) last: Option<LastCommitted>,
     /// A later direct commit that is not visible, and may still become so.
     pub(crate) undecided: Option<(TxnId, Payload)>,
@@ -40,6 +42,19 @@ pub(crate) enum Outcomes {
     Observe,
     /// Ends the transaction. Only the owner of the newest epoch may.
     Settle(RetryLimit),
+}
+
+#[derive(PartialEq, Eq)]
+enum Listing {
+    Current,
+    /// A listed record is gone, because a running job has replaced it.
+    Outdated,
+}
+
+pub(crate) enum FirstHead {
+    Decided,
+    /// The head was removed, and an earlier owner must be fenced again.
+    Withdrawn,
 }
 
 impl Recorded {
@@ -78,20 +93,20 @@ impl HeadLog<'_> {
     pub(crate) async fn read(&self, outcomes: Outcomes) -> Result<Recorded> {
         for _ in 0..MAX_READINGS {
             let mut found = Recorded { lists: self.claim.records.list().await?, ..Recorded::default() };
-            let Some(sequence) = self.read_head(&mut found).await? else { continue };
-            if self.read_direct_commits(&mut found, sequence, outcomes).await? {
+            if self.read_head(&mut found).await? == Listing::Current
+                && self.read_direct_commits(&mut found, outcomes).await? == Listing::Current
+            {
                 return Ok(found);
             }
         }
         Err(store_error(SinkError::determinate(format!("the records of {} keep changing", self.claim.client()))))
     }
 
-    /// Returns the head's epoch and number: `(0, 0)` without a head, and `None` if it was replaced meanwhile.
-    async fn read_head(&self, found: &mut Recorded) -> Result<Option<(u64, u64)>> {
+    async fn read_head(&self, found: &mut Recorded) -> Result<Listing> {
         for (head, may_be_torn) in heads_in(&found.lists).written() {
             let values = self.claim.records.values(Key::Head(head)).await?;
             if values.is_empty() {
-                return Ok(None);
+                return Ok(Listing::Outdated);
             }
             let decoded = values.iter().map(|value| serde_json::from_slice::<HeadValue>(value));
             // Each sink's store has a copy of the head, and one complete copy is enough.
@@ -100,7 +115,8 @@ impl HeadLog<'_> {
                     found.owner = Some(value.owner);
                     found.targets = value.targets;
                     found.last = value.commit.map(|commit| commit.reported(head.number));
-                    return Ok(Some((head.epoch, head.number)));
+                    found.head_sequence = (head.epoch, head.number);
+                    break;
                 }
                 // A crash leaves incomplete JSON, and the head before it then counts. `Data` is another format.
                 Some(Err(error)) if !may_be_torn || error.classify() == Category::Data => {
@@ -110,24 +126,23 @@ impl HeadLog<'_> {
                 _ => {}
             }
         }
-        Ok(Some((0, 0)))
+        Ok(Listing::Current)
     }
 
-    /// Returns `false` if a record was replaced meanwhile.
-    async fn read_direct_commits(&self, found: &mut Recorded, head: (u64, u64), outcomes: Outcomes) -> Result<bool> {
+    async fn read_direct_commits(&self, found: &mut Recorded, outcomes: Outcomes) -> Result<Listing> {
         let keys = found.lists.iter().flat_map(|records| &records.0);
         let commits = keys.filter_map(|key| if let Key::Commit(txn) = key { Some(*txn) } else { None });
         let later: BTreeSet<_> = commits.filter(|txn| Some(*txn) > found.last_txn()).collect();
         for txn in later.into_iter().rev() {
             let values = self.claim.records.values(Key::Commit(txn)).await?;
             if values.is_empty() {
-                return Ok(false);
+                return Ok(Listing::Outdated);
             }
             let value = values.iter().find_map(|value| serde_json::from_slice::<CommitValue>(value).ok());
             // `sequence` is the record's epoch and number; one that a coordinator's job wrote has none. The head's
             // writer has ended all transactions before the head, and a staged commit counts only through a head.
             let Some(CommitValue { payload, sequence: Some(sequence), .. }) = value else { continue };
-            if sequence <= head || !is_direct(&payload) {
+            if sequence <= found.head_sequence || !is_direct(&payload) {
                 continue;
             }
             let is_done = found.lists.iter().any(|records| records.is_done(txn));
@@ -139,7 +154,7 @@ impl HeadLog<'_> {
                 found.undecided.get_or_insert((txn, payload));
             }
         }
-        Ok(true)
+        Ok(Listing::Current)
     }
 
     async fn has_committed(&self, txn: TxnId, payload: &Payload, outcomes: Outcomes) -> Result<bool> {
@@ -157,15 +172,15 @@ impl HeadLog<'_> {
     }
 
     /// Like `write_head`, for a takeover. If a failover has restored an earlier owner's claim, that owner can make
-    /// direct commits that this head would hide. The head is then removed, and `false` tells the caller to fence again.
-    pub(crate) async fn try_first_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<bool> {
+    /// direct commits that this head would hide. The head is then withdrawn.
+    pub(crate) async fn try_first_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<FirstHead> {
         let claim = self.claim;
         let (head, lists) = self.put_head(token, commit).await?;
         if claim.is_superseded(&lists) || !has_earlier_claim(claim.id, lists.iter().flat_map(Records::claims)) {
-            return self.decide_head(head, &lists).await.map(|()| true);
+            return self.decide_head(head, &lists).await.map(|()| FirstHead::Decided);
         }
         claim.records.delete(Key::Head(head)).await?;
-        if heads_in(&lists).decide(head) { Ok(false) } else { Err(restored(claim.client())) }
+        if heads_in(&lists).decide(head) { Ok(FirstHead::Withdrawn) } else { Err(restored(claim.client())) }
     }
 
     async fn put_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(Head, Vec<Records>)> {

@@ -76,7 +76,7 @@ impl Decisions for HeadRecords {
         keep_staged: &mut (dyn FnMut() + Send),
     ) -> Result<()> {
         // The next owner finishes only the commit that the newest head names, so its predecessor must be published.
-        claim.destination.status.until_fewer_than(1).await?;
+        claim.destination.status.until_all_published().await?;
         // The next owner may adopt the head even if writing it fails here.
         keep_staged();
         let limit = RetryLimit::Until(Instant::now() + timeout);

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 pub(crate) use self::{
     coordinator::Coordinator,
     direct::{direct_payload, load_ledger, missing, record_commit, settle, unrecorded},
-    head_log::{HeadLog, Outcomes, Recorded, restored},
+    head_log::{FirstHead, HeadLog, Outcomes, Recorded, restored},
     heads::HeadRecords,
     requests::{
         LOOKUP_TIMEOUT, client_item, commit_without_output, complete_unfinished, find_owner, list_transactions, whole,

@@ -208,7 +208,7 @@ impl DynEngineSink {
     }
 
     pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<()>> {
-        boxed(self.transactions.session.status.until_fewer_than(1))
+        boxed(self.transactions.session.status.until_all_published())
     }
 
     pub(crate) fn close(mut self) -> BoxFuture<'static, Result<()>> {

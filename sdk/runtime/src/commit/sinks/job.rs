@@ -16,7 +16,7 @@ use crate::{
         recover::{Finished, OpenReport, Recovery},
         rules::{Acked, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, Progress, RecoveryInput, RecoveryRules},
         takeover::{DynSinkBuilder, OpenContext, Opened, Repair},
-        write::{Deciding, Drive, QueuedCommit, Sealed, Transactions, direct, staged},
+        write::{Deciding, Drive, QueuedCommit, Sealed, StageOutcome, Then, Transactions, direct, staged},
     },
     connector::{
         Slot, TxnContext,
@@ -183,7 +183,7 @@ impl DynJobSink {
     }
 
     pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<()>> {
-        boxed(self.transactions.session.status.until_fewer_than(1))
+        boxed(self.transactions.session.status.until_all_published())
     }
 
     pub(crate) fn unfinished(&self) -> usize {
@@ -309,10 +309,9 @@ impl DynJobSink {
         self.transactions.decider.is_some()
     }
 
-    /// `is_last`: `seal` follows.
-    pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<()> {
+    pub(crate) async fn stage(&mut self, records: &mut Batch, then: Then) -> Result<()> {
         self.check()?;
-        self.transactions.stage(records, is_last).await
+        self.transactions.stage(records, then).await
     }
 
     pub(crate) async fn try_stage(
@@ -320,7 +319,7 @@ impl DynJobSink {
         records: &mut Batch,
         checked: &mut usize,
         rejected: Option<&mut Rejected>,
-    ) -> Result<Result<()>> {
+    ) -> Result<StageOutcome> {
         self.check()?;
         self.transactions.try_stage(records, checked, rejected).await
     }

@@ -19,7 +19,7 @@ use crate::{
         error::{Conflict, Result, RuntimeError},
         formats::{ClaimValue, Lineage, Liveness, Records},
         rules::{ClientToOpen, Condition, HeadCommit, NO_STORE, Obstacle, Progress, are_disjoint, heads_in},
-        settle::{HeadLog, HeadRecords, Outcomes, Owner, Recorded, restored},
+        settle::{FirstHead, HeadLog, HeadRecords, Outcomes, Owner, Recorded, restored},
     },
     connector::{Key, Slot},
     error::Cause,
@@ -242,10 +242,11 @@ impl Takeover<'_> {
         }
         claim.ledger().next_checkpoint = Progress::resumed(found.last.as_ref())?.checkpoint().as_u64();
         let commit = found.last.as_ref().and_then(HeadCommit::of);
-        if may_repeat {
-            return Ok(log.try_first_head(self.heads.token, commit).await?.then_some((found, staged)));
+        if !may_repeat {
+            log.write_head(self.heads.token, commit).await?;
+        } else if let FirstHead::Withdrawn = log.try_first_head(self.heads.token, commit).await? {
+            return Ok(None);
         }
-        log.write_head(self.heads.token, commit).await?;
         Ok(Some((found, staged)))
     }
 }

@@ -13,7 +13,7 @@ impl Transactions {
     pub(crate) async fn close(&mut self) -> Result<()> {
         let end = Instant::now() + self.settings.close_deadline;
         self.abort_open(RetryLimit::Until(end)).await;
-        let _ = timeout_at(end, self.session.status.until_fewer_than(1)).await;
+        let _ = timeout_at(end, self.session.status.until_all_published()).await;
         let progress = self.session.status.now();
         self.queue.stop();
         self.session.status.close();

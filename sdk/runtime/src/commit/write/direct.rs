@@ -55,7 +55,7 @@ pub(crate) async fn commit(transactions: &mut Transactions, sealed: &mut Sealed,
     let limit = transactions.settings.open_limit();
     let claim = session.required_claim()?;
     // The predecessor's records are complete only once it is published.
-    session.status.until_fewer_than(1).await?;
+    session.status.until_all_published().await?;
     claim.ledger().set_next_checkpoint(&sealed.txn);
     let mut is_recorded = !transactions.has_other_parts();
     if let Some(record) = &mut sealed.txn.record {

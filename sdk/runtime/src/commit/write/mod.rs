@@ -21,7 +21,7 @@ use sync_wrapper::SyncWrapper;
 use tokio::time::Instant;
 
 use self::{keep_alive::KeepAlive, queue::CommitQueue};
-pub(crate) use self::{queue::QueuedCommit, session::Session, writer::Writer};
+pub(crate) use self::{queue::QueuedCommit, restage::StageOutcome, session::Session, writer::Writer};
 use crate::{
     backoff::{Retrier, RetryLimit},
     boxed::boxed,
@@ -50,6 +50,13 @@ pub(crate) enum Deciding {
     FromOpen,
     /// Not at all, in at-least-once mode.
     Never,
+}
+
+/// What follows a batch in its transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Then {
+    MoreRecords,
+    Seal,
 }
 
 pub(crate) struct Drive {
@@ -223,7 +230,7 @@ impl Transactions {
         self.buffer.get_mut().append(records);
         if self.buffer.get_mut().len() >= self.settings.batch_records {
             self.session.status.until_fewer_than(self.settings.max_pending).await?;
-            self.flush(false).await?;
+            self.flush(Then::MoreRecords).await?;
         }
         Ok(())
     }
@@ -232,12 +239,15 @@ impl Transactions {
         if self.open.is_some() {
             return Ok(());
         }
-        // Some sinks need a job's earlier commits published first, and a limit of 1 waits for all of them. A writer
-        // that does not exist yet may turn out to need that too.
-        let is_ordered = self.drive.deciding == Deciding::FromOpen
+        // A writer that does not exist yet may turn out to read earlier commits.
+        let needs_earlier_commits = self.drive.deciding == Deciding::FromOpen
             && (self.sink.capabilities().is_ordered
                 || self.writer.as_mut().is_none_or(|writer| writer.get_mut().capabilities().reads_earlier_commits));
-        self.session.status.until_fewer_than(if is_ordered { 1 } else { self.settings.max_pending }).await?;
+        if needs_earlier_commits {
+            self.session.status.until_all_published().await?;
+        } else {
+            self.session.status.until_fewer_than(self.settings.max_pending).await?;
+        }
         self.begin().await
     }
 
@@ -307,8 +317,8 @@ impl Transactions {
         }
     }
 
-    /// Sends the buffer to the sink. `is_last` is set if `pre_commit` follows.
-    async fn flush(&mut self, is_last: bool) -> Result<()> {
+    /// Sends the buffer to the sink.
+    async fn flush(&mut self, then: Then) -> Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         if self.buffer.get_mut().is_empty() {
             return Ok(());
@@ -318,8 +328,8 @@ impl Transactions {
         let count = records.len() as u64;
         if self.settings.keeps_records {
             // A direct writer with a commit record can then save round trips, because `pre_commit` follows at once.
-            let is_single = is_last && count == self.records && open.txn.record.is_some();
-            self.write_and_keep(records, is_single).await?;
+            let is_single_batch = then == Then::Seal && count == self.records && open.txn.record.is_some();
+            self.write_and_keep(records, is_single_batch).await?;
         } else {
             let written = writer_of(&mut self.writer)?.write(&open.txn, &mut open.handle, records).await;
             written.map_err(|error| WriterCall::Write.failed(error))?;
@@ -338,7 +348,7 @@ impl Transactions {
 
     /// Flushes the OPEN transaction, so that it can be prepared or committed; `None` if there is none.
     pub(crate) async fn seal(&mut self, checkpoint: Option<CheckpointId>) -> Result<Option<Sealed>> {
-        self.flush(true).await?;
+        self.flush(Then::Seal).await?;
         let mut retrier = self.step_retrier(WriterCall::PreCommit);
         let Some(open) = &self.open else {
             return self.cancel_reserved(self.settings.open_limit()).await.map(|()| None);

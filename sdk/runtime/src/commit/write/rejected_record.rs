@@ -1,7 +1,7 @@
 //! Finds the record that the sink has rejected, for a program's own loop. A sink often reports a violated constraint
 //! without its record. The transaction is then staged again in shorter prefixes, each of which is aborted.
 
-use super::Transactions;
+use super::{StageOutcome, Transactions};
 use crate::{
     commit::error::{Result, RuntimeError},
     connector::erased::Batch,
@@ -12,9 +12,9 @@ const MAX_KEPT_BYTES: u64 = 20 << 20;
 
 impl Transactions {
     /// Writes a batch and keeps it for a later search. An error's record index counts from the transaction's start.
-    pub(super) async fn write_and_keep(&mut self, mut records: Batch, is_single: bool) -> Result<()> {
+    pub(super) async fn write_and_keep(&mut self, mut records: Batch, is_single_batch: bool) -> Result<()> {
         let earlier = usize::try_from(self.records).unwrap_or(usize::MAX).saturating_sub(records.len());
-        let written = self.write_borrowed(&mut records, is_single).await;
+        let written = self.write_borrowed(&mut records, is_single_batch).await;
         let kept = self.kept.get_mut();
         kept.append(records);
         let bytes = self.bytes.saturating_add(kept.shallow_bytes() as u64);
@@ -44,7 +44,7 @@ impl Transactions {
     /// `None` if the failure does not recur, or another one intervenes.
     async fn bisect(&mut self, records: &mut Batch, mut error: RuntimeError) -> Option<RuntimeError> {
         // No record may be blamed for a commit that is not visible yet.
-        self.session.status.until_fewer_than(1).await.ok()?;
+        self.session.status.until_all_published().await.ok()?;
         let count = records.len();
         // The lengths of the longest prefix that passes, and of the shortest that fails. `count + 1` means that none
         // has failed yet. A single record needs no trial.
@@ -76,8 +76,10 @@ impl Transactions {
 
     async fn probe(&mut self, records: &mut Batch) -> Result<()> {
         self.discard().await?;
-        self.try_stage(records, &mut 0, None).await??;
-        self.seal(None).await.map(drop)
+        match self.try_stage(records, &mut 0, None).await? {
+            StageOutcome::Staged => self.seal(None).await.map(drop),
+            StageOutcome::Declined(error) => Err(error),
+        }
     }
 }
 

@@ -1,32 +1,38 @@
 //! Staging for a caller that keeps its records, and can abort a transaction and stage them again.
 
-use super::Transactions;
+use super::{Then, Transactions};
 use crate::{
     backoff::Retrier,
-    commit::error::{Result, WriterCall},
+    commit::error::{Result, RuntimeError, WriterCall},
     connector::erased::{Batch, Rejected},
     error::SinkError,
 };
 
+#[must_use]
+pub(crate) enum StageOutcome {
+    Staged,
+    /// Nothing was staged, and the transaction is still usable.
+    Declined(RuntimeError),
+}
+
 impl Transactions {
-    /// `is_last`: the transaction is sealed next.
-    pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<()> {
-        let is_single = is_last && self.open.is_none();
+    pub(crate) async fn stage(&mut self, records: &mut Batch, then: Then) -> Result<()> {
+        let is_single_batch = then == Then::Seal && self.open.is_none();
         self.ensure_open().await?;
         let count = records.len() as u64;
-        self.write_borrowed(records, is_single).await?;
+        self.write_borrowed(records, is_single_batch).await?;
         self.records += count;
         self.count_written(count);
         Ok(())
     }
 
-    /// Writes a batch, which the caller normally keeps. `is_single`: it is the transaction's only batch.
-    pub(crate) async fn write_borrowed(&mut self, records: &mut Batch, is_single: bool) -> Result<()> {
+    /// Writes a batch, which the caller normally keeps.
+    pub(crate) async fn write_borrowed(&mut self, records: &mut Batch, is_single_batch: bool) -> Result<()> {
         let mut retrier = self.step_retrier(WriterCall::Write);
         let count = records.len();
         loop {
             let (writer, open) = self.writing()?;
-            open.txn.is_single_batch = is_single;
+            open.txn.is_single_batch = is_single_batch;
             let written = writer.write_borrowed(&open.txn, &mut open.handle, records).await;
             open.txn.is_single_batch = false;
             match written {
@@ -49,14 +55,14 @@ impl Transactions {
         Ok(())
     }
 
-    /// Checks the records from `checked` on, advancing it, then tries to stage all. An inner error has staged nothing.
+    /// Checks the records from `checked` on, advancing it, then tries to stage all. An error ends the transaction.
     /// With `rejected`, the sink may leave out records and list them there.
     pub(crate) async fn try_stage(
         &mut self,
         records: &mut Batch,
         checked: &mut usize,
         mut rejected: Option<&mut Rejected>,
-    ) -> Result<Result<()>> {
+    ) -> Result<StageOutcome> {
         self.ensure_open().await?;
         let count = records.len() as u64;
         let writer = self.writing()?.0;
@@ -65,7 +71,7 @@ impl Transactions {
         }
         while let Some(record) = records.get(*checked) {
             if let Err(error) = writer.check_record(record) {
-                return Ok(Err(WriterCall::Write.error(error.at_record(*checked))));
+                return Ok(StageOutcome::Declined(WriterCall::Write.error(error.at_record(*checked))));
             }
             *checked += 1;
         }
@@ -79,12 +85,12 @@ impl Transactions {
         };
         retrier.log_recovery();
         if let Err(error) = tried {
-            return Ok(Err(WriterCall::Write.error(error)));
+            return Ok(StageOutcome::Declined(WriterCall::Write.error(error)));
         }
         let count = count.saturating_sub(rejected.map_or(0, |rejected| rejected.len() as u64));
         self.records += count;
         self.count_written(count);
-        Ok(Ok(()))
+        Ok(StageOutcome::Staged)
     }
 
     /// Aborts the open transaction and drops the writer. The epoch stays, so a fenced job cannot take its client back.

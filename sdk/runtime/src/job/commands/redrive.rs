@@ -20,7 +20,7 @@ use super::{
     part::Part,
 };
 use crate::{
-    commit::{DynJobSink, Inspector, Notes, RuntimeError},
+    commit::{DynJobSink, Inspector, Notes, RuntimeError, Then},
     connector::erased::{Batch, DynSink, DynSource},
     error::ErrorScope,
     job::{
@@ -256,7 +256,7 @@ impl Delivery<'_> {
             }
         }
         if !outputs.is_empty() {
-            self.sink.stage(&mut outputs, true).await?;
+            self.sink.stage(&mut outputs, Then::Seal).await?;
             self.sink.seal().await?;
         }
         let replays = self.memory.replays;

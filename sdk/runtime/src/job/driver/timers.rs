@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::Attempt;
 use crate::{
     boxed::boxed,
-    commit::RuntimeError,
+    commit::{RuntimeError, Then},
     connector::erased::Batch,
     error::{Cause, ErrorScope},
     job::{
@@ -114,10 +114,10 @@ impl Attempt<'_> {
         let size = self.chunk_records();
         let sink = self.checkpoints.sink();
         for mut chunk in records.take_chunks(size) {
-            sink.stage(&mut chunk, false).await?;
+            sink.stage(&mut chunk, Then::MoreRecords).await?;
         }
         if !records.is_empty() {
-            sink.stage(&mut records, true).await?;
+            sink.stage(&mut records, Then::Seal).await?;
         }
         sink.seal().await
     }

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::{attempt::Attempt, policy::Arrival};
 use crate::{
+    commit::Then,
     connector::erased::Batch,
     error::Cause,
     job::{
@@ -81,7 +82,7 @@ impl Attempt<'_> {
         // A batch that was read ahead already has a suitable size.
         if reads_ahead && self.unsent.is_empty() && !is_collecting {
             self.unsent = records;
-            return self.rejects.stage(sink, &mut self.unsent, false).await;
+            return self.rejects.stage(sink, &mut self.unsent, Then::MoreRecords).await;
         }
         self.unsent.append(records);
         let rejects = self.rejects.status();
@@ -94,7 +95,7 @@ impl Attempt<'_> {
         self.send_chunks().await?;
         let sink = self.checkpoints.sink();
         if reads_ahead {
-            self.rejects.stage(sink, &mut self.unsent, false).await?;
+            self.rejects.stage(sink, &mut self.unsent, Then::MoreRecords).await?;
         } else if !self.rejects.status().is_rejecting() && !self.unsent.is_empty() {
             // The keep-alives of an open transaction let a slow job notice that it was fenced.
             sink.begin().await?;
@@ -111,7 +112,7 @@ impl Attempt<'_> {
         let size = self.chunk_records();
         let mut chunks = self.unsent.take_chunks(size).into_iter();
         while let Some(mut chunk) = chunks.next() {
-            if let Err(error) = self.rejects.stage(self.checkpoints.sink(), &mut chunk, false).await {
+            if let Err(error) = self.rejects.stage(self.checkpoints.sink(), &mut chunk, Then::MoreRecords).await {
                 // The checkpoint may outlive an outage, so the other chunks return to their places.
                 let remainder = mem::take(&mut self.unsent);
                 for chunk in chunks.chain([remainder]) {
@@ -127,6 +128,6 @@ impl Attempt<'_> {
         if self.unsent.len() > self.chunk_records() {
             self.send_chunks().await?;
         }
-        self.rejects.stage(self.checkpoints.sink(), &mut self.unsent, true).await
+        self.rejects.stage(self.checkpoints.sink(), &mut self.unsent, Then::Seal).await
     }
 }

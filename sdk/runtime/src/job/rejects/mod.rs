@@ -51,7 +51,7 @@ use super::{
     step::EmittedBatch,
 };
 use crate::{
-    commit::{DynJobSink, RuntimeError},
+    commit::{DynJobSink, RuntimeError, Then},
     connector::{
         DeadLetter, PartitionRun,
         erased::{Batch, DynSink, Position},
@@ -311,17 +311,12 @@ impl Rejects {
     }
 
     /// Sends a batch to the sink, unless the sink has already rejected the checkpoint. Leaves `batch` empty.
-    pub(super) async fn stage(
-        &mut self,
-        sink: &mut DynJobSink,
-        batch: &mut Batch,
-        is_last: bool,
-    ) -> Result<(), JobError> {
+    pub(super) async fn stage(&mut self, sink: &mut DynJobSink, batch: &mut Batch, then: Then) -> Result<(), JobError> {
         let sent = batch.len();
         if sent == 0 {
             return Ok(());
         }
-        let staged = if self.sink_error.is_none() { sink.stage(batch, is_last).await } else { Ok(()) };
+        let staged = if self.sink_error.is_none() { sink.stage(batch, then).await } else { Ok(()) };
         self.buffer.keep(batch, sent);
         self.defer_error(sink, staged).await
     }

@@ -31,7 +31,7 @@ use super::{
     topics::Topics,
 };
 use crate::{
-    commit::RuntimeError,
+    commit::{RuntimeError, Then},
     connector::{
         Services,
         erased::{Batch, Position, Slots},
@@ -419,7 +419,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         let sink = self.checkpoints.sink();
         let staged = async {
             sink.discard().await?;
-            sink.stage(&mut Batch::default(), false).await?;
+            sink.stage(&mut Batch::default(), Then::MoreRecords).await?;
             sink.seal().await
         };
         staged.await.map_err(|error| Interrupt::Fatal(error.into()))

@@ -8,7 +8,7 @@ use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use super::{Interrupt, Search, stop::is_of_sink, stride::Stride};
 use crate::{
-    commit::{RuntimeError, WriterCall},
+    commit::{RuntimeError, StageOutcome, WriterCall},
     connector::erased::{Batch, Portion, Slots},
     error::{ErrorScope, SinkError},
     job::{
@@ -119,14 +119,14 @@ impl<C: Checkpoints> Search<'_, C> {
             let is_kept = records.len() == chunk.len();
             outputs.put(chunk.iter().copied().map(single), vec![records]);
             let error = match staged {
-                Ok(Ok(())) => {
+                Ok(StageOutcome::Staged) => {
                     self.written = self.written + written;
                     stride.accepted(chunk.len());
                     queue.drain(..chunk.len());
                     continue;
                 }
-                Ok(Err(error)) if is_kept && error.blames_a_record() => error,
-                Ok(Err(error)) | Err(error) => return Err(self.interrupt(error, Some(input))),
+                Ok(StageOutcome::Declined(error)) if is_kept && error.blames_a_record() => error,
+                Ok(StageOutcome::Declined(error)) | Err(error) => return Err(self.interrupt(error, Some(input))),
             };
             stride.rejected(chunk.len(), error.record_index().filter(|index| *index < chunk.len()));
             match chunk.len() {

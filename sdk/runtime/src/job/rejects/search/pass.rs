@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Failure, Interrupt, Search, stride::Stride};
 use crate::{
-    commit::{RuntimeError, WriterCall},
+    commit::{RuntimeError, StageOutcome, WriterCall},
     error::{ErrorScope, MayBeStale, SinkError},
     job::{
         JobError,
@@ -220,9 +220,8 @@ impl<C: Checkpoints> Search<'_, C> {
             group.is_checked |= end <= checked;
             group.is_present &= is_kept;
         }
-        // An inner error leaves the transaction usable. An outer one ends it.
         match staged {
-            Ok(Ok(())) => {
+            Ok(StageOutcome::Staged) => {
                 written.records_out -= left_out.len() as u64;
                 written.rows_out -= left_out.len() as u64;
                 self.written = self.written + written;
@@ -232,10 +231,10 @@ impl<C: Checkpoints> Search<'_, C> {
                 };
                 Ok(Tried::Staged(left_out.into_iter().filter_map(of_input).collect()))
             }
-            Ok(Err(error)) if error.blames_a_record() => {
+            Ok(StageOutcome::Declined(error)) if error.blames_a_record() => {
                 Ok(Tried::Declined { suspect: named_offset(&error, &ends), error })
             }
-            Ok(Err(error)) | Err(error) => {
+            Ok(StageOutcome::Declined(error)) | Err(error) => {
                 let suspect = named_offset(&error, &ends).and_then(|offset| chunk.get(offset).copied());
                 Err(self.interrupt(error, suspect))
             }
