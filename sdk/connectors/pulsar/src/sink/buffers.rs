@@ -14,6 +14,7 @@ use std::{
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use magnetar_proto::pb::ServerError;
+use ratified_runtime::Outcome;
 use reqwest::Method;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -160,16 +161,17 @@ impl Buffers {
         Ok(open)
     }
 
-    /// The status of each span of a manifest. With `is_committed`, the coordinator is known to have committed.
-    pub(super) async fn statuses(&self, attempt: &Attempt, is_committed: bool) -> Result<Vec<Status>> {
+    /// The status of each span of a manifest. `known` is the coordinator's decision, if that is known.
+    pub(super) async fn statuses(&self, attempt: &Attempt, known: Option<Outcome>) -> Result<Vec<Status>> {
         self.has_had_access.fetch_or(attempt.manifest.confirms, Relaxed);
         let txn = attempt.txn;
-        let status = |span: Span| retrying(self.client.pulsar.timeout, move || self.status(txn, span, is_committed));
+        let status = |span: Span| retrying(self.client.pulsar.timeout, move || self.status(txn, span, known));
         let statuses = stream::iter(attempt.manifest.rows.clone()).map(status).buffered(CONCURRENT_REQUESTS);
         statuses.try_collect().await.map_err(|error| error.during(format!("cannot confirm Pulsar transaction {txn}")))
     }
 
-    async fn status(&self, txn: TxnId, span: Span, is_committed: bool) -> Result<Status> {
+    async fn status(&self, txn: TxnId, span: Span, known: Option<Outcome>) -> Result<Status> {
+        let is_committed = known == Some(Outcome::Committed);
         let partition = span.topic(&self.output);
         let Some(buffer) = self.buffer(&partition).await? else { return Ok(Status::Unknown) };
         self.note_progress(&partition, &buffer);

@@ -123,7 +123,7 @@ impl Commits<'_> {
             return self.session.coordinators.abort(txn).await.map(|()| None);
         }
         if let Some(mut output) = output {
-            let batches = Arc::new(std::mem::take(&mut output.sent));
+            let batches = Arc::new(std::mem::take(&mut output.retained));
             lock(&self.session.unconfirmed).insert(self.log.topic.clone(), (txn, batches));
             self.session.keep(self.settings, output);
         }
@@ -141,7 +141,7 @@ impl Commits<'_> {
             if own == Some(attempt.txn) || known == Some(Outcome::Aborted) {
                 continue;
             }
-            let statuses = self.session.buffers.statuses(&attempt, known.is_some()).await?;
+            let statuses = self.session.buffers.statuses(&attempt, known).await?;
             // Nothing proves that this attempt has committed (rule 2), so there is nothing to complete.
             if known.is_none() && !statuses.contains(&Status::Committed) {
                 continue;

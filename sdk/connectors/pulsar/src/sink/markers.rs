@@ -235,7 +235,8 @@ impl MarkerLog {
     ) -> Result<EntryId> {
         self.read_to(intent, &[txn], intent).await?;
         let earlier = &self.history.identity;
-        let identity = output.and_then(|output| Some(earlier.after(&output.creation_times()?, output.written())));
+        let identity =
+            output.and_then(|output| Some(earlier.after(&output.creation_times()?, output.written_partitions())));
         let identity = serde_json::to_string(identity.as_ref().unwrap_or(earlier)).map_err(Error::protocol)?;
         let mut metadata = Kind::Marker(txn).metadata();
         metadata.properties.extend(key_values([(OUTPUT.to_owned(), identity)]));

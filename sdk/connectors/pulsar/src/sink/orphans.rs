@@ -43,7 +43,7 @@ impl Orphans {
         if let Some(outcome) = self.coordinators.outcome(attempt.txn) {
             return Ok(outcome);
         }
-        if let Some(outcome) = manifest::outcome(&self.buffers.statuses(attempt, false).await?) {
+        if let Some(outcome) = manifest::outcome(&self.buffers.statuses(attempt, None).await?) {
             return Ok(outcome);
         }
         if self.accepted.contains(&attempt.txn) {

@@ -1,4 +1,7 @@
-//! The producers of the output topic.
+//! Writes a transaction's messages to the partitions of the output topic, for `transactions.rs` and `repair.rs`.
+//!
+//! `push` adds a message to a batch, `send` sends the full batches, and `flush` sends the rest and awaits the broker's
+//! receipts. Sent batches are *retained* for a *repair*, which sends them again if Pulsar drops the commit.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -31,11 +34,35 @@ struct Partition {
     producer: Producer,
     /// When the broker created it. It cannot be deleted while the producer is open.
     created: Option<u64>,
-    /// Whether the transaction's coordinator knows of this partition.
-    is_added: bool,
+    /// Whether it had a Key_Shared subscription when the producer was opened.
+    had_key_shared: bool,
+    /// Whether the transaction's coordinator knows of this partition. It must, before the first batch is sent.
+    is_in_txn: bool,
     batches: Batches,
     /// The transaction's stored entries.
     span: Option<Span>,
+}
+
+impl Partition {
+    async fn open(client: &Client, topic: Topic, index: usize, schema: Option<&PulsarSchema>) -> Result<Self> {
+        let producer = Producer::open(client, &topic, schema).await?;
+        let stats = client.admin.statistics(&topic, "stats").await?.unwrap_or_default();
+        let created = stats.get("topicCreationTimeStamp").and_then(Value::as_u64).filter(|time| *time > 0);
+        let batches = Batches::new(index);
+        let had_key_shared = has_key_shared(&stats);
+        Ok(Self { topic, producer, created, had_key_shared, is_in_txn: false, batches, span: None })
+    }
+
+    fn must_join_txn(&self) -> bool {
+        !self.is_in_txn && !self.batches.is_empty()
+    }
+}
+
+/// What to do if the broker rejects a schema permanently.
+#[derive(PartialEq, Eq)]
+pub(super) enum IfRejected {
+    OmitSchema,
+    Fail,
 }
 
 /// The partitions' producers and batches. They serve one transaction at a time, and are reused after its commit.
@@ -44,22 +71,20 @@ pub(super) struct Output {
     pub(super) schema: Option<Arc<TopicSchema>>,
     /// The versions of the other schemas that were offered to the broker; `None` if it has rejected one.
     registered: Vec<(PulsarSchema, Option<u64>)>,
-    /// Whether the sink has tried to derive a schema from its records.
-    pub(super) has_inferred: bool,
-    /// Whether the broker has accepted a producer without the topic's schema.
-    accepts_any: bool,
+    pub(super) has_tried_to_infer_schema: bool,
+    has_opened_without_schema: bool,
+    /// Whether the topic has a Key_Shared subscription. By default, each batch then holds only one key.
     pub(super) has_key_shared: bool,
     /// Modulo the number of partitions, the one that takes messages without a key until its batch is full.
-    sticky: usize,
-    /// The partitions that have full batches.
-    ready: Vec<usize>,
+    keyless_partition: usize,
+    partitions_to_send: Vec<usize>,
     buffered_bytes: usize,
     /// The partition, weight and receipt of each entry in flight.
     unconfirmed: VecDeque<(usize, usize, Receipt)>,
     unconfirmed_bytes: usize,
     /// Every batch of the transaction with its partition, or none if they are too large.
-    pub(super) sent: Vec<(usize, Batch)>,
-    sent_bytes: usize,
+    pub(super) retained: Vec<(usize, Batch)>,
+    retained_bytes: usize,
     pub(super) listed_at: Instant,
 }
 
@@ -88,16 +113,16 @@ impl Output {
             partitions: Vec::new(),
             schema: None,
             registered: Vec::new(),
-            has_inferred: false,
-            accepts_any: false,
+            has_tried_to_infer_schema: false,
+            has_opened_without_schema: false,
             has_key_shared: false,
-            sticky: uuid::Uuid::new_v4().as_fields().1.into(),
-            ready: Vec::new(),
+            keyless_partition: uuid::Uuid::new_v4().as_fields().1.into(),
+            partitions_to_send: Vec::new(),
             buffered_bytes: 0,
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
-            sent: Vec::new(),
-            sent_bytes: 0,
+            retained: Vec::new(),
+            retained_bytes: 0,
             listed_at: Instant::now(),
         }
     }
@@ -108,40 +133,21 @@ impl Output {
 
     /// Opens the partitions that have no producer yet, and looks for a schema and for Key_Shared subscriptions.
     pub(super) async fn discover(&mut self, client: &Client, settings: &Settings) -> Result<()> {
-        let topic = &settings.topic;
-        let partitions = client.partitions(topic).await?;
+        let topics = client.partitions(&settings.topic).await?;
         if self.schema.as_ref().is_none_or(|known| known.schema.is_inferred()) {
-            let found = match &settings.schema {
-                Some(schema) => Some((None, schema.clone())),
-                None => client.schema(topic, None).await?.map(|(version, schema)| (Some(version), schema)),
-            };
-            self.schema = match found {
-                Some((version, schema)) => {
-                    // A raw sink encodes nothing, so it can write with any type of schema.
-                    if !settings.is_raw {
-                        schema.require_supported(topic)?;
-                    }
-                    Some(Arc::new(TopicSchema::new(version, schema, topic)?))
-                }
-                None => None,
-            };
+            self.schema = find_schema(client, settings).await?;
         }
         let schema = self.schema.as_ref().map(|known| &known.schema);
-        let open = |(index, topic): (usize, Topic)| async move {
-            let producer = Producer::open(client, &topic, schema).await?;
-            let stats = client.admin.statistics(&topic, "stats").await?.unwrap_or_default();
-            let created = stats.get("topicCreationTimeStamp").and_then(Value::as_u64).filter(|time| *time > 0);
-            let partition =
-                Partition { topic, producer, created, is_added: false, batches: Batches::new(index), span: None };
-            Result::<_>::Ok((partition, has_key_shared(&stats)))
-        };
-        let added = try_join_all(partitions.into_iter().enumerate().skip(self.partitions.len()).map(open)).await?;
+        let unopened = topics.into_iter().enumerate().skip(self.partitions.len());
+        let opened = try_join_all(unopened.map(|(index, topic)| Partition::open(client, topic, index, schema))).await?;
+        // Of the partitions that were already open, only the first is checked for a new subscription.
         if let Some(first) = self.partitions.first().filter(|_| !self.has_key_shared) {
             let stats = client.admin.statistics(&first.topic, "stats").await;
             self.has_key_shared = stats.is_ok_and(|stats| stats.as_ref().is_some_and(has_key_shared));
         }
-        self.has_key_shared |= added.iter().any(|(_, has_key_shared)| *has_key_shared);
-        self.partitions.extend(added.into_iter().map(|(partition, _)| partition));
+        self.has_key_shared |= opened.iter().any(|partition| partition.had_key_shared);
+        self.partitions.extend(opened);
+        // The version of a schema that the program has set is known only once a producer has opened with it.
         if let Some((known, first)) = self.schema.as_mut().and_then(Arc::get_mut).zip(self.partitions.first()) {
             known.version = known.version.or(first.producer.schema_version);
         }
@@ -154,8 +160,8 @@ impl Output {
         self.partitions.iter().map(|partition| partition.created).collect()
     }
 
-    pub(super) fn written(&self) -> impl Iterator<Item = usize> {
-        self.partitions.iter().enumerate().filter(|(_, partition)| partition.is_added).map(|(index, _)| index)
+    pub(super) fn written_partitions(&self) -> impl Iterator<Item = usize> {
+        self.partitions.iter().enumerate().filter(|(_, partition)| partition.is_in_txn).map(|(index, _)| index)
     }
 
     /// Complete after a [`flush`](Self::flush).
@@ -163,19 +169,19 @@ impl Output {
         self.partitions.iter().filter_map(|partition| partition.span).collect()
     }
 
-    /// The topic's version of a schema. One that `is_optional` may be rejected.
+    /// Adds a schema to the topic, and returns its version. Without a version, the messages do not use it.
     pub(super) async fn register(
         &mut self,
         client: &Client,
         schema: &PulsarSchema,
-        is_optional: bool,
+        if_rejected: IfRejected,
     ) -> Result<Option<u64>> {
         if let Some((_, version)) = self.registered.iter().find(|(known, _)| known == schema) {
             return Ok(*version);
         }
         let Some(first) = self.partitions.first() else { return Ok(None) };
         let version = match client.register(&first.topic, schema).await {
-            Err(error) if is_optional && !error.is_temporary() => {
+            Err(error) if if_rejected == IfRejected::OmitSchema && !error.is_temporary() => {
                 tracing::info!(%error, "writing without that schema");
                 None
             }
@@ -186,10 +192,9 @@ impl Output {
     }
 
     /// The program did not request the derived schema, so records that do not fit go without it if the broker allows.
-    pub(super) async fn do_without_schema(&mut self, client: &Client) -> Result<()> {
-        let Some(first) = self.partitions.first().filter(|_| self.schema.is_some() && !self.accepts_any) else {
-            return Ok(());
-        };
+    pub(super) async fn check_schema_is_optional(&mut self, client: &Client) -> Result<()> {
+        let needs_check = self.schema.is_some() && !self.has_opened_without_schema;
+        let Some(first) = self.partitions.first().filter(|_| needs_check) else { return Ok(()) };
         let unfit =
             format!("the records do not fit the JSON schema that a sink has derived for {}", first.topic.whole());
         let remedy = "correct them, set PulsarSink::schema, or delete the topic's schema";
@@ -198,7 +203,7 @@ impl Output {
             Err(error) => return Err(Error::Permanent(format!("{unfit}; {remedy}. The broker enforces it: {error}"))),
             Ok(_) => tracing::warn!("{unfit}, so they have no schema and typed consumers may fail; {remedy}"),
         }
-        self.accepts_any = true;
+        self.has_opened_without_schema = true;
         Ok(())
     }
 
@@ -212,7 +217,7 @@ impl Output {
     ) -> Result<bool, SinkError> {
         let count = self.partitions.len().max(1);
         let key = envelope.metadata.partition_key.as_ref();
-        let index = key.map_or(self.sticky % count, |key| settings.hashing.partition(key, count));
+        let index = key.map_or(self.keyless_partition % count, |key| settings.hashing.partition(key, count));
         let partition =
             self.partitions.get_mut(index).ok_or_else(|| SinkError::unusable("the topic has no partitions"))?;
         let bytes = entry_bytes(envelope, value);
@@ -227,26 +232,25 @@ impl Output {
         let limits = Limits { messages: settings.batch_messages, entry_bytes: limit, is_by_key };
         self.buffered_bytes += partition.batches.push(envelope, value, version, limits);
         if !partition.batches.full.is_empty() {
-            self.ready.push(index);
-            if index == self.sticky % count {
-                self.sticky += 1;
+            self.partitions_to_send.push(index);
+            if index == self.keyless_partition % count {
+                self.keyless_partition += 1;
             }
         }
         if self.buffered_bytes >= MAX_BUFFERED_BYTES {
             self.close_batches();
         }
-        Ok(!self.ready.is_empty())
+        Ok(!self.partitions_to_send.is_empty())
     }
 
     fn close_batches(&mut self) {
         self.partitions.iter_mut().for_each(|partition| partition.batches.close());
-        self.ready = (0..self.partitions.len()).collect();
+        self.partitions_to_send = (0..self.partitions.len()).collect();
     }
 
     pub(super) async fn send(&mut self, sending: Sending<'_>) -> Result<()> {
-        while let Some(index) = self.ready.pop() {
-            if self.partitions.get(index).is_some_and(|partition| !partition.is_added && !partition.batches.is_empty())
-            {
+        while let Some(index) = self.partitions_to_send.pop() {
+            if self.partitions.get(index).is_some_and(Partition::must_join_txn) {
                 self.add_partitions(sending).await?;
             }
             while let Some(partition) = self.partitions.get_mut(index)
@@ -259,18 +263,18 @@ impl Output {
                 self.unconfirmed.push_back((index, weight, send_batch(&mut partition.producer, &batch, sending)));
                 self.unconfirmed_bytes += weight;
                 self.retain(index, batch);
-                self.confirm(sending.settings, MAX_UNCONFIRMED_BYTES).await?;
+                self.await_receipts(sending.settings, MAX_UNCONFIRMED_BYTES).await?;
             }
         }
         Ok(())
     }
 
     fn retain(&mut self, index: usize, batch: Batch) {
-        self.sent_bytes += batch.bytes();
-        if self.sent_bytes <= MAX_RETAINED_BYTES {
-            self.sent.push((index, batch));
+        self.retained_bytes += batch.bytes();
+        if self.retained_bytes <= MAX_RETAINED_BYTES {
+            self.retained.push((index, batch));
         } else {
-            self.sent.clear();
+            self.retained.clear();
         }
     }
 
@@ -279,35 +283,36 @@ impl Output {
         let missing = || Error::Unavailable(format!("{} has no partition {index}", sending.settings.topic));
         self.buffered_bytes += batch.bytes();
         self.partitions.get_mut(index).ok_or_else(missing)?.batches.full.push_back(batch);
-        self.ready.push(index);
+        self.partitions_to_send.push(index);
         self.send(sending).await
     }
 
     async fn add_partitions(&mut self, sending: Sending<'_>) -> Result<()> {
         sending.check_deadline()?;
-        let new = self.partitions.iter_mut().filter(|partition| !partition.is_added && !partition.batches.is_empty());
-        let add = |partition: &mut Partition| {
-            partition.is_added = true;
-            partition.topic.to_string()
-        };
-        sending.coordinators.add_partitions(sending.txn, new.map(add).collect()).await
+        let mut topics = Vec::new();
+        for partition in self.partitions.iter_mut().filter(|partition| partition.must_join_txn()) {
+            partition.is_in_txn = true;
+            topics.push(partition.topic.to_string());
+        }
+        sending.coordinators.add_partitions(sending.txn, topics).await
     }
 
     /// Sends every batch, and waits until all are stored.
     pub(super) async fn flush(&mut self, sending: Sending<'_>) -> Result<()> {
         self.close_batches();
         self.send(sending).await?;
-        self.confirm(sending.settings, 0).await
+        self.await_receipts(sending.settings, 0).await
     }
 
-    /// Waits for the broker's receipts until at most `max_bytes` are in flight.
-    async fn confirm(&mut self, settings: &Settings, max_bytes: usize) -> Result<()> {
+    /// Extends the spans with the broker's receipts, until at most `max_bytes` are in flight.
+    async fn await_receipts(&mut self, settings: &Settings, max_bytes: usize) -> Result<()> {
         while self.unconfirmed_bytes > max_bytes
-            && let Some((index, bytes, receipt)) = self.unconfirmed.pop_front()
+            && let Some((index, weight, receipt)) = self.unconfirmed.pop_front()
         {
             let id = receipt.wait().await.map_err(|error| error.during("cannot store a batch in Pulsar"))?;
-            self.unconfirmed_bytes -= bytes;
+            self.unconfirmed_bytes -= weight;
             if let Some(Partition { topic, span, .. }) = self.partitions.get_mut(index) {
+                // An unpartitioned topic is its own only partition, and has no index.
                 let partition = (*topic != settings.topic).then_some(index);
                 let span = span.get_or_insert(Span { partition, first: id, last: id, entries: 0 });
                 span.last = id;
@@ -319,19 +324,31 @@ impl Output {
 
     pub(super) fn reset(&mut self) {
         for partition in &mut self.partitions {
-            partition.is_added = false;
+            partition.is_in_txn = false;
             partition.span = None;
         }
-        self.sent.clear();
-        self.sent_bytes = 0;
+        self.retained.clear();
+        self.retained_bytes = 0;
     }
 }
 
-fn send_batch(
-    producer: &mut Producer,
-    Batch { metadata, payload, count, .. }: &Batch,
-    sending: Sending<'_>,
-) -> Receipt {
+/// The schema that the program has set, or else the topic's newest.
+async fn find_schema(client: &Client, settings: &Settings) -> Result<Option<Arc<TopicSchema>>> {
+    let topic = &settings.topic;
+    let found = match &settings.schema {
+        Some(schema) => Some((None, schema.clone())),
+        None => client.schema(topic, None).await?.map(|(version, schema)| (Some(version), schema)),
+    };
+    let Some((version, schema)) = found else { return Ok(None) };
+    // A raw sink encodes nothing, so it can write with any type of schema.
+    if !settings.is_raw {
+        schema.require_supported(topic)?;
+    }
+    Ok(Some(Arc::new(TopicSchema::new(version, schema, topic)?)))
+}
+
+fn send_batch(producer: &mut Producer, batch: &Batch, sending: Sending<'_>) -> Receipt {
+    let Batch { metadata, payload, count, .. } = batch;
     let compressed = sending.settings.compression.apply(payload);
     let mut metadata = metadata.clone();
     metadata.num_messages_in_batch = Some(*count as i32);

@@ -18,7 +18,7 @@ use super::{
     confirm::Commits,
     encoding::{Envelope, Format, Serde, TopicSchema},
     markers::MarkerLog,
-    output::{Output, Sending},
+    output::{IfRejected, Output, Sending},
     session::{IfMissing, Session},
 };
 use crate::{
@@ -157,23 +157,24 @@ impl<R> PulsarSink<R> {
         let fits = |schema: &TopicSchema| records.first().is_none_or(|first| serde.fits(first, schema));
         match &output.schema {
             Some(known) if !known.schema.is_inferred() || fits(known) => return Ok(Some(known.clone())),
-            None if std::mem::replace(&mut output.has_inferred, true) => return Ok(None),
+            None if std::mem::replace(&mut output.has_tried_to_infer_schema, true) => return Ok(None),
             _ => {}
         }
         if let Some(schema) = serde.infer(records, topic)
-            && let Some(version) = output.register(&self.session.client, &schema, true).await?
+            && let Some(version) = output.register(&self.session.client, &schema, IfRejected::OmitSchema).await?
         {
             output.schema = Some(Arc::new(TopicSchema::new(Some(version), schema, topic)?));
             return Ok(output.schema.clone());
         }
-        output.do_without_schema(&self.session.client).await.map(|()| None)
+        output.check_schema_is_optional(&self.session.client).await.map(|()| None)
     }
 
     /// The output's version of a raw message's schema. One without a schema must fit the topic's.
     async fn version_for(&self, output: &mut Output, message: &PulsarMessage) -> Result<Option<u64>, SinkError> {
         if let Some(schema) = &message.schema {
             let is_text = matches!(schema.kind(), Type::Json | Type::String);
-            if let Some(version) = output.register(&self.session.client, schema, is_text).await? {
+            let if_rejected = if is_text { IfRejected::OmitSchema } else { IfRejected::Fail };
+            if let Some(version) = output.register(&self.session.client, schema, if_rejected).await? {
                 return Ok(Some(version));
             }
         }
@@ -181,7 +182,7 @@ impl<R> PulsarSink<R> {
         match known.check(value) {
             Err(_) if value.is_empty() => Ok(None),
             Err(_) if known.schema.is_inferred() => {
-                Ok(output.do_without_schema(&self.session.client).await.map(|()| None)?)
+                Ok(output.check_schema_is_optional(&self.session.client).await.map(|()| None)?)
             }
             checked => checked.map(|()| known.version),
         }
@@ -264,7 +265,7 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
                     let value = if is_tombstone { &[] } else { &encoded[..] };
                     let is_unfit = has_value && schema.as_ref().is_some_and(|schema| schema.is_too_narrow(value));
                     if is_unfit {
-                        output.do_without_schema(&self.session.client).await?;
+                        output.check_schema_is_optional(&self.session.client).await?;
                     }
                     (envelope, value, schema.as_ref().and_then(|schema| schema.version).filter(|_| !is_unfit))
                 }

@@ -27,14 +27,14 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     async fn seek(&mut self, position: Option<&PulsarPosition>) -> Result<(), Cause> {
         // This closes the consumers, which would keep the subscription busy.
         self.reading = Reading::new(position.map(|position| position.partitions.clone()).unwrap_or_default());
-        self.failure = None;
+        self.deferred_error = None;
         let subscriptions = self.subscriptions_for(position).await?;
         self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
         if position.is_none() {
             self.reading.cursors = self.start.cursors(&subscriptions).await?;
         }
         self.reading.open(subscriptions).await?;
-        self.has_moved = position.is_none_or(|position| position.partitions != self.reading.cursors);
+        self.must_commit_start = position.is_none_or(|position| position.partitions != self.reading.cursors);
         if self.is_bounded && self.ends.is_none() {
             self.ends = Some(self.reading.ends().await?);
         }
@@ -53,7 +53,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<PulsarRecord<T>>, Cause> {
-        if let Some(error) = &self.failure {
+        if let Some(error) = &self.deferred_error {
             return Err(error.clone().into());
         }
         let has_reached = |(cursor, end): (&position::Cursor, &EntryId)| cursor.has_reached(*end);
@@ -66,10 +66,10 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         let mut records = Vec::new();
         match self.fill(&mut records, max_records).await {
             Err(error) if records.is_empty() => return Err(error.into()),
-            Ok(Err(cause)) if records.is_empty() => return Err(cause),
+            Ok(Some(unreadable)) if records.is_empty() => return Err(unreadable),
             // The cursors have passed these records, so an error waits for the next read. An unreadable message stays
             // pending, and that read finds it again.
-            filled => self.failure = filled.err(),
+            filled => self.deferred_error = filled.err(),
         }
         Ok(if records.is_empty() { Read::Idle } else { Read::Records(records) })
     }
@@ -79,7 +79,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        let capabilities = SourceCapabilities::default().bounded(self.is_bounded).commits_start(self.has_moved);
+        let capabilities = SourceCapabilities::default().bounded(self.is_bounded).commits_start(self.must_commit_start);
         capabilities
             .starts_at_end(self.start == PulsarStart::Latest)
             .has_explicit_start(self.start != PulsarStart::Earliest)
@@ -90,11 +90,8 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         Some(self.record(record.received.clone()))
     }
 
-    fn advance(
-        &self,
-        position: &PulsarPosition,
-        PulsarRecord { received, .. }: &PulsarRecord<T>,
-    ) -> Option<PulsarPosition> {
+    fn advance(&self, position: &PulsarPosition, record: &PulsarRecord<T>) -> Option<PulsarPosition> {
+        let received = &record.received;
         let mut partitions = position.partitions.clone();
         partitions.resize(partitions.len().max(received.partition + 1), position::Cursor::new(EntryId::EARLIEST));
         *partitions.get_mut(received.partition)? = received.cursor;
@@ -120,10 +117,10 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         committed: Option<&PulsarPosition>,
     ) -> Result<Option<Relocation<PulsarPosition>>, Cause> {
         let subscriptions = self.subscriptions_at(committed).await?;
-        let own = committed.filter(|position| self.is_own(position) && *request != Relocate::Start);
+        let own = committed.filter(|position| self.is_in_topic(position) && *request != Relocate::Start);
         let schemas = own.map(|position| position.schemas.clone()).unwrap_or_default();
         let empty = PulsarPosition { schemas, ..self.position_of(Vec::new()) };
-        if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&subscriptions).await? {
+        if self.is_of_other_job(&subscriptions, committed).await? {
             if *request != Relocate::PastLoss {
                 return Err(Cause::new(format!("{}; take it over with `accept` first", self.foreign_subscription())));
             }
@@ -147,7 +144,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     async fn release(&mut self, committed: Option<&PulsarPosition>) -> Result<(), Cause> {
         if self.client.partition_count(&self.topic).await?.is_some() {
             let subscriptions = self.subscriptions_at(committed).await?;
-            if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&subscriptions).await? {
+            if self.is_of_other_job(&subscriptions, committed).await? {
                 tracing::warn!("{}, so it was not removed", self.foreign_subscription());
                 return Ok(());
             }
@@ -181,7 +178,7 @@ impl<T: Send + 'static> SourceHooks<PulsarPosition> for PulsarSource<T> {
     }
 
     fn pass_unreadable(&mut self, letter: &DeadLetter) {
-        self.passed = Some(letter.position.clone());
+        self.message_to_skip = Some(letter.position.clone());
     }
 }
 
@@ -211,7 +208,7 @@ impl<T: Send + 'static> JobHooks for PulsarSource<T> {
     const HAS_LARGE_RECORDS: bool = true;
 
     async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
-        self.guards_subscription = true;
+        self.checks_subscription_owner = true;
         let name = self.client.pulsar.subscription_name(&format!("ratified-{}", job.name()));
         job.run(if self.subscription.is_some() { self } else { self.subscription(&name) }).await
     }

@@ -108,20 +108,20 @@ pub struct PulsarSource<T> {
     decode: Decode<T>,
     schemas: Schemas,
     reading: Reading,
-    /// Where a bounded source ends.
+    /// Where a bounded source ends in each partition. The first `seek` sets this.
     ends: Option<Vec<EntryId>>,
     /// How long the topic's settings keep an unread message, if they are readable and limit that.
     lifetime_seconds: Option<u64>,
-    has_warned: bool,
+    has_warned_of_unreadable_settings: bool,
     /// Set under `Job::named`, whose commands can take a subscription over.
-    guards_subscription: bool,
-    /// The last `seek` chose or changed the position, which the job must then commit before it reads.
-    has_moved: bool,
+    checks_subscription_owner: bool,
+    /// Set if the last `seek` chose or changed the position.
+    must_commit_start: bool,
     bytes_read: u64,
     /// The error of the next read, after the records that preceded it were returned.
-    failure: Option<Error>,
+    deferred_error: Option<Error>,
     /// The topic and id of a message that the command `skip` passes.
-    passed: Option<String>,
+    message_to_skip: Option<String>,
 }
 
 type Decode<T> = fn(&Received) -> Result<T, Problem>;
@@ -132,8 +132,9 @@ impl PulsarSource<PulsarMessage> {
     /// # Errors
     /// The topic's name is invalid.
     pub fn raw(pulsar: &Pulsar, topic: &str) -> Result<Self, Cause> {
-        let source = Self::new(pulsar, topic, |received| Ok(received.message.clone()))?;
-        Ok(Self { schemas: Schemas::new(false), ..source })
+        let mut source = Self::new(pulsar, topic, |received| Ok(received.message.clone()))?;
+        source.schemas.is_raw = true;
+        Ok(source)
     }
 }
 
@@ -190,16 +191,16 @@ impl<T> PulsarSource<T> {
             is_bounded: false,
             discovery_interval: Duration::from_secs(10),
             decode,
-            schemas: Schemas::new(true),
+            schemas: Schemas::default(),
             reading: Reading::new(Vec::new()),
             ends: None,
             lifetime_seconds: None,
-            has_warned: false,
-            guards_subscription: false,
-            has_moved: false,
+            has_warned_of_unreadable_settings: false,
+            checks_subscription_owner: false,
+            must_commit_start: false,
             bytes_read: 0,
-            failure: None,
-            passed: None,
+            deferred_error: None,
+            message_to_skip: None,
         })
     }
 
@@ -269,28 +270,30 @@ impl<T> PulsarSource<T> {
 
     /// The subscription to each partition, if the job may read from this position.
     async fn subscriptions_for(&mut self, position: Option<&PulsarPosition>) -> Result<Vec<Subscription>, Cause> {
-        if let Some(PulsarPosition { topic, .. }) = position.filter(|position| !self.is_own(position)) {
+        if let Some(PulsarPosition { topic, .. }) = position.filter(|position| !self.is_in_topic(position)) {
             return Err(Cause::new(format!(
                 "the job has read {topic}, not {}; correct the name, or use `seek --to start`",
                 self.topic
             )));
         }
         let mut subscriptions = self.subscriptions_at(position).await?;
-        if position.is_none() && self.is_claimed(&subscriptions).await? {
+        if self.is_of_other_job(&subscriptions, position).await? {
             return Err(self.foreign_subscription());
         }
         subscriptions.iter_mut().for_each(|subscription| subscription.is_first_start = position.is_none());
         Ok(subscriptions)
     }
 
-    fn is_own(&self, position: &PulsarPosition) -> bool {
+    fn is_in_topic(&self, position: &PulsarPosition) -> bool {
         position.topic == self.topic.to_string()
     }
 
-    /// A job without a position would acknowledge the unread messages of the job that has one.
-    async fn is_claimed(&self, subscriptions: &[Subscription]) -> Result<bool> {
-        Ok(self.guards_subscription
-            && try_join_all(subscriptions.iter().map(Subscription::is_claimed)).await?.contains(&true))
+    /// A job without a position in this topic would acknowledge the unread messages of the job that has one.
+    async fn is_of_other_job(&self, subscriptions: &[Subscription], position: Option<&PulsarPosition>) -> Result<bool> {
+        if !self.checks_subscription_owner || position.is_some_and(|position| self.is_in_topic(position)) {
+            return Ok(false);
+        }
+        Ok(try_join_all(subscriptions.iter().map(Subscription::is_claimed)).await?.contains(&true))
     }
 
     fn foreign_subscription(&self) -> Cause {
@@ -309,7 +312,8 @@ impl<T> PulsarSource<T> {
         // A job that has used the admin API waits for it, because it would otherwise skip the checks for lost messages.
         admin.set_optional(pulsar.trusts_settings || position.is_none_or(|position| position.lacks_admin));
         let expiry = admin.expiry(&self.topic).await?;
-        if expiry.is_none() && !pulsar.trusts_settings && !std::mem::replace(&mut self.has_warned, true) {
+        let may_miss_loss = expiry.is_none() && !pulsar.trusts_settings;
+        if may_miss_loss && !std::mem::replace(&mut self.has_warned_of_unreadable_settings, true) {
             let also = ", nor a cleared backlog, a recreated topic or another job on its subscription";
             tracing::warn!(
                 "cannot read the settings of {}, so the job may not notice messages that expire while it is stopped{}; \
@@ -355,8 +359,8 @@ impl<T> PulsarSource<T> {
         self.reading.check_idle(self.lifetime_seconds).await
     }
 
-    /// Adds records until there are enough. The inner error names a message that stops the job.
-    async fn fill(&mut self, records: &mut Vec<PulsarRecord<T>>, max_records: usize) -> Result<Result<(), Cause>> {
+    /// Adds records until there are enough. Stops early at a message that stops the job, and returns its error.
+    async fn fill(&mut self, records: &mut Vec<PulsarRecord<T>>, max_records: usize) -> Result<Option<Cause>> {
         let limit = self.bytes_read + MAX_READ_BYTES;
         while records.len() < max_records && self.bytes_read < limit {
             let wait = if records.is_empty() { IDLE_WAIT } else { Duration::ZERO };
@@ -367,17 +371,17 @@ impl<T> PulsarSource<T> {
                 Ok(()) => decoded(self.decode, received),
             };
             if let Err(Problem::Mismatch(why)) = &value
-                && self.passed != Some(received.place())
+                && self.message_to_skip != Some(received.place())
             {
                 let name = std::any::type_name::<T>();
                 let why = format!("cannot read {} as {name}: {why}. Change the type", received.place());
-                return Ok(Err(at_input(Cause::new(why.clone()), received.dead_letter(why)).after_commit()));
+                return Ok(Some(at_input(Cause::new(why.clone()), received.dead_letter(why)).after_commit()));
             }
             self.bytes_read += received.message.bytes() as u64;
             let value = value.map_err(|problem| problem.to_string());
             records.extend(self.reading.take().map(|received| PulsarRecord { value, received }));
         }
-        Ok(Ok(()))
+        Ok(None)
     }
 }
 

@@ -27,9 +27,10 @@ pub(super) struct Written {
     pub(super) readers: Vec<u64>,
 }
 
+#[derive(Default)]
 pub(super) struct Schemas {
     /// A raw source only passes schemas on.
-    is_typed: bool,
+    pub(super) is_raw: bool,
     /// The program's own reader schema.
     pub(super) reader: Option<Arc<Schema>>,
     /// Tells whether the job's sink would change a document.
@@ -43,19 +44,14 @@ pub(super) struct Schemas {
 }
 
 impl Schemas {
-    pub(super) fn new(is_typed: bool) -> Self {
-        let (reader, job, readers, latest, is_open, fetched, written) = Default::default();
-        Self { is_typed, reader, job, readers, latest, is_open, fetched, written }
-    }
-
     pub(super) fn ids(&self) -> &[u64] {
         self.readers.ids()
     }
 
     /// Restores the reader schema from a position's versions, and adds the topic's newest.
     pub(super) async fn open(&mut self, client: &Client, topic: &Topic, stored: &[u64]) -> Result<()> {
-        *self = Self { reader: self.reader.take(), job: self.job.clone(), ..Self::new(self.is_typed) };
-        if !self.is_typed {
+        *self = Self { is_raw: self.is_raw, reader: self.reader.take(), job: self.job.clone(), ..Self::default() };
+        if self.is_raw {
             return Ok(());
         }
         for version in stored.iter().filter(|_| self.reader.is_none()).copied().collect::<Vec<_>>() {
@@ -88,10 +84,10 @@ impl Schemas {
         }
         let Some(schema) = self.fetch(client, topic, version).await? else { return Ok(None) };
         let mut resolved = None;
-        if self.is_typed {
+        if !self.is_raw {
             schema.require_supported(topic)?;
         }
-        if self.is_typed && schema.kind() == Type::Avro {
+        if !self.is_raw && schema.kind() == Type::Avro {
             let invalid = |cause| Error::Permanent(format!("cannot use schema version {version} of {topic}: {cause}"));
             resolved = Some(self.resolve(topic, version, &schema.parsed().map_err(invalid)?));
         }
