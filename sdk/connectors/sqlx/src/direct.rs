@@ -1,11 +1,12 @@
-//! The sink's side of the commit protocol.
+//! Implements `DirectSink`, which the runtime calls: runs the handler in one database transaction (`transaction`), and
+//! commits that with the marker. A transaction *decides* a checkpoint if its commit is the checkpoint's commit.
 
 use async_trait::async_trait;
 use ratified_runtime::{
     SinkError,
     author::Capabilities,
     direct::{DirectSink, Marker},
-    spi::{CommittedPosition, DirectHooks},
+    spi::{CommittedPosition, DirectHooks, Positions},
 };
 use siphasher::sip::SipHasher13;
 use tokio::time::timeout;
@@ -25,11 +26,11 @@ const STALE_READS: &str = "several records have shared a transaction at REPEATAB
     isolation(Isolation::RepeatableRead)";
 
 /// Identifies the transactions of one marker and table.
-fn lock(marker: &str, table: &str) -> i64 {
+fn lock_id(marker: &str, table: &str) -> i64 {
     (SipHasher13::new().hash(format!("{marker}/{table}").as_bytes()) >> 1).cast_signed()
 }
 
-/// Outside the handler, no record is to blame.
+/// Outside the handler, no record can have caused a failure.
 fn without_record(mut failure: Failure) -> Failure {
     if failure.kind == Kind::Record {
         failure.kind = Kind::Permanent;
@@ -115,7 +116,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
             schema: tables.schema.clone(),
             markers: tables.markers.clone(),
             escaped: text::<D::Dialect>(&format!("escaped/{name}/{table}")),
-            lock: lock(name, table),
+            lock: lock_id(name, table),
             guards_session: tables.guards_session,
             idle_timeout: self.timeout.max(DEFAULT_TIMEOUT),
             isolation: self.isolation,
@@ -140,6 +141,29 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         if !had_several && open.applied > 1 && open.reads.is_none() && self.has_stale_reads.get() == Some(&true) {
             self.notices.add(STALE_READS);
         }
+    }
+
+    /// Runs the program's `cursor_row` function, if it has one.
+    async fn move_cursor_row(
+        &self,
+        transaction: &mut SqlTransaction<D>,
+        positions: &Positions,
+    ) -> Result<(), SinkError> {
+        let Some(move_row) = &self.move_row else { return Ok(()) };
+        let open = self.open(transaction).await?;
+        open.guard_again().await?;
+        let moved =
+            async { self.handler.caller(self.timeout).run::<D>(move_row(open.connection.inner()?, positions)).await };
+        let Err(failure) = moved.await else { return Ok(()) };
+        Err(open.fail(without_record(failure)).await)
+    }
+
+    async fn invalidate_cache(&self, transaction: &mut SqlTransaction<D>) -> Result<(), SinkError> {
+        let open = self.open(transaction).await?;
+        // This empty call only runs the `on_invalidate` callbacks, and catches their panics.
+        let Err(failure) = self.handler.caller(self.timeout).run::<D>(async { Ok(()) }).await else { return Ok(()) };
+        open.guard_again().await?;
+        Err(open.fail(failure).await)
     }
 
     async fn fail(&self, open: &mut Open<D>, failure: Failure) -> SinkError {
@@ -216,12 +240,12 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
     }
 
     async fn commit(&self, mut transaction: SqlTransaction<D>, marker: Marker<'_>) -> Result<(), SinkError> {
-        let is_of_job = self.control.job().is_some_and(|job| job.name.as_str() == transaction.name);
-        if is_of_job && marker.previous.is_none() {
+        let is_main_client = self.control.job().is_some_and(|job| job.name.as_str() == transaction.name);
+        if is_main_client && marker.previous.is_none() {
             // The table must be recognizable from the job's first position on, even before any output.
             self.control.table_token().await?;
         }
-        if is_of_job && transaction.open.is_none() {
+        if is_main_client && transaction.open.is_none() {
             self.control.note_move(&transaction.name).await?;
         }
         let objects = transaction.attachments.take().map(|attachments| attachments.take()).unwrap_or_default();
@@ -230,24 +254,12 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         }
         let positions = marker.positions.filter(|_| !self.is_redrive(&transaction));
         let notifications = self.after_commit.prepare(positions)?;
-        if let Some((move_row, positions)) = self.move_row.as_ref().zip(positions) {
-            let open = self.open(&mut transaction).await?;
-            open.guard_again().await?;
-            let moved = async {
-                self.handler.caller(self.timeout).run::<D>(move_row(open.connection.inner()?, positions)).await
-            };
-            if let Err(failure) = moved.await {
-                return Err(open.fail(without_record(failure)).await);
-            }
+        if let Some(positions) = positions {
+            self.move_cursor_row(&mut transaction, positions).await?;
         }
         if !notifications.is_empty() && self.handler.invalidation.is_due() {
             // The last record may have been undone, and `after_commit` must not find it in the program's cache.
-            let open = self.open(&mut transaction).await?;
-            // This empty call only runs the `on_invalidate` callbacks, and catches their panics.
-            if let Err(failure) = self.handler.caller(self.timeout).run::<D>(async { Ok(()) }).await {
-                open.guard_again().await?;
-                return Err(open.fail(failure).await);
-            }
+            self.invalidate_cache(&mut transaction).await?;
         }
         self.flush(&mut transaction).await?;
         let change = self.control.change(&transaction.name, marker.previous, marker.value).await?;
@@ -269,7 +281,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         // This runs whenever a client opens. Its last owner may have been a command, or a version without a cache.
         self.handler.invalidation.mark_stale();
         let table = &self.control.home().await?.spelling;
-        self.control.evict(lock(&self.control.marker_name(key), table)).await
+        self.control.evict(lock_id(&self.control.marker_name(key), table)).await
     }
 
     async fn target_id(&self) -> Result<Option<String>, SinkError> {
