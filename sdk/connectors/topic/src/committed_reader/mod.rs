@@ -256,7 +256,12 @@ impl TopicReader {
     /// Fetches the frames that the state machine needs next. Returns [`Resume::Later`] if they are not available yet,
     /// also after a temporary error: an outage of the log must not stop the job.
     async fn fetch(&mut self, next: &Next) -> Result<Resume, Cause> {
-        match self.try_fetch(next).await {
+        let fetched = match next {
+            Next::Deliver(_) => Ok(Resume::Now),
+            Next::Read(from) => self.read_frames(*from).await,
+            Next::Get(positions) => self.get_frames(positions).await,
+        };
+        match fetched {
             Err(SinkError::Retry { cause, .. }) => {
                 tracing::warn!(error = %cause, "topic read failed; retrying");
                 tokio::time::sleep(READ_WAIT).await;
@@ -266,30 +271,23 @@ impl TopicReader {
         }
     }
 
-    async fn try_fetch(&mut self, next: &Next) -> Result<Resume, SinkError> {
+    /// Fetches single frames, such as the earlier frames of a transaction that has committed.
+    async fn get_frames(&mut self, positions: &[Position]) -> Result<Resume, SinkError> {
         let log = self.topic.log().clone();
-        match next {
-            // `Get` requests single frames, such as the earlier frames of a transaction that has committed.
-            Next::Deliver(_) => Ok(Resume::Now),
-            Next::Read(from) => self.read_frames(*from).await,
-            Next::Get(positions) => {
-                let mut resume = Resume::Now;
-                let frames = futures_util::future::join_all(positions.iter().map(|at| log.get(*at))).await;
-                for (at, frame) in positions.iter().zip(frames) {
-                    // The state machine needs the log's start only to decide whether a missing frame was trimmed, so a
-                    // frame that was found saves the request for the bounds.
-                    let log_start = match frame {
-                        Ok(Some(_)) => Position::default(),
-                        _ => log.bounds().await?.first,
-                    };
-                    let frame = frame?;
-                    if self.reader.supply_frame(*at, frame, log_start).map_err(from_reader_error)? == Resume::Later {
-                        resume = Resume::Later;
-                    }
-                }
-                Ok(resume)
+        let mut resume = Resume::Now;
+        let frames = futures_util::future::join_all(positions.iter().map(|at| log.get(*at))).await;
+        for (at, frame) in positions.iter().zip(frames) {
+            // The state machine needs the log's start only to decide whether a missing frame was trimmed, so a frame
+            // that was found saves the request for the bounds.
+            let log_start = match frame {
+                Ok(Some(_)) => Position::default(),
+                _ => log.bounds().await?.first,
+            };
+            if self.reader.supply_frame(*at, frame?, log_start).map_err(from_reader_error)? == Resume::Later {
+                resume = Resume::Later;
             }
         }
+        Ok(resume)
     }
 }
 

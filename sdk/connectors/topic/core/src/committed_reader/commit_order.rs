@@ -61,19 +61,14 @@ impl TxnDelivery {
         };
         let Some(at) = progress.remaining_frames.pop_front() else { return Ok(Vec::new()) };
 
-        // The frame may also hold the chunks of other transactions. The error message calls a chunk a part.
+        // The frame may also hold the chunks of other transactions.
         let mut messages = Vec::new();
         for item in frame.items {
             let Item::Data(data) = item else { continue };
             if data.txn_id != txn_id {
                 continue;
             }
-            if data.index != progress.extracted_chunks {
-                let expected = progress.extracted_chunks;
-                let found = data.index;
-                let why = format!("part {expected} of {txn_id} is missing: there is part {found}");
-                return Err(Damaged::new(why).at(at));
-            }
+            data.check_index(progress.extracted_chunks, at)?;
             progress.extracted_chunks = progress.extracted_chunks.saturating_add(1);
             messages.extend(data.messages);
         }

@@ -256,17 +256,10 @@ impl PrepareRecords {
             return Ok(Visibility::Skip);
         }
         // If the expected index is unknown, this chunk is accepted and the count continues from it.
-        let expected_index = record.next_chunk;
-        record.next_chunk = Some(data.index.saturating_add(1));
-        match expected_index {
-            Some(expected) if expected != data.index => {
-                let txn_id = data.txn_id;
-                let found = data.index;
-                let why = format!("part {expected} of {txn_id} is missing: there is part {found}");
-                Err(Damaged::new(why).at(chunk_place.at))
-            }
-            _ => Ok(Visibility::Deliver),
+        if let Some(expected) = record.next_chunk.replace(data.index.saturating_add(1)) {
+            data.check_index(expected, chunk_place.at)?;
         }
+        Ok(Visibility::Deliver)
     }
 
     fn put(&mut self, cursor_at: Position, record_place: Place, frames: Vec<Position>) {

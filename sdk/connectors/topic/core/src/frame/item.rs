@@ -99,6 +99,15 @@ pub struct Data {
     pub messages: Vec<Message>,
 }
 
+impl Data {
+    /// Fails unless this chunk, in the frame at `at`, has the `expected` index. The message calls a chunk a part.
+    pub(crate) fn check_index(&self, expected: u32, at: Position) -> Result<(), Damaged> {
+        let Self { txn_id, index, .. } = self;
+        let missing = || Damaged::new(format!("part {expected} of {txn_id} is missing: there is part {index}")).at(at);
+        if *index == expected { Ok(()) } else { Err(missing()) }
+    }
+}
+
 /// A prepare record: it lists the frames that hold a transaction's chunks. Readers never deliver an unlisted chunk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepared {

@@ -41,8 +41,8 @@ const MARKER: u8 = 3;
 const PLAIN: u8 = 4;
 const FENCE: u8 = 5;
 const SNAPSHOT: u8 = 6;
-const SEEN: u8 = 7;
-const GONE: u8 = 8;
+const PROGRESS: u8 = 7;
+const UNREGISTER: u8 = 8;
 
 /// The log is damaged or was written by a newer release. The caller must stop.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -243,8 +243,8 @@ impl Item {
             Self::Plain(messages) => encode_item(PLAIN, messages),
             Self::Fence(epoch) => encode_item(FENCE, epoch),
             Self::Snapshot(state) => encode_item(SNAPSHOT, state),
-            Self::Progress(position) => encode_item(SEEN, position),
-            Self::Unregister => encode_item(GONE, &()),
+            Self::Progress(position) => encode_item(PROGRESS, position),
+            Self::Unregister => encode_item(UNREGISTER, &()),
         }
     }
 
@@ -257,8 +257,8 @@ impl Item {
             PLAIN => Self::Plain(decode_body(rest)?),
             FENCE => Self::Fence(decode_body(rest)?),
             SNAPSHOT => Self::Snapshot(decode_body(rest)?),
-            SEEN => Self::Progress(decode_body(rest)?),
-            GONE => Self::Unregister,
+            PROGRESS => Self::Progress(decode_body(rest)?),
+            UNREGISTER => Self::Unregister,
             _ => {
                 return Err(Damaged::new(format!("items of kind {kind} are not supported; upgrade Ratified")));
             }

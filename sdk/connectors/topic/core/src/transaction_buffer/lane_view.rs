@@ -98,8 +98,7 @@ impl LaneView {
         self.bytes_since_snapshot = self.bytes_since_snapshot.saturating_add(frame_bytes as u64);
         for (change, index) in changes.iter().zip(0..) {
             self.items_since_snapshot = self.items_since_snapshot.saturating_add(1);
-            // `ended` is `Some` only for a marker that ends an ongoing transaction.
-            let ended = self.state.apply_change(Place { at, item: index }, *change);
+            let was_ongoing = self.state.apply_change(Place { at, item: index }, *change).is_some();
             match change {
                 StateChange::Snapshot(_) => {
                     self.last_snapshot = Some(at);
@@ -108,14 +107,10 @@ impl LaneView {
                 }
                 StateChange::Marker(txn_id, outcome) => {
                     self.open_txns.remove(txn_id);
-                    if ended.is_none() {
-                        self.aborted_before_data.insert(*txn_id, *outcome);
-                    }
+                    let outcomes = if was_ongoing { &mut self.recent_outcomes } else { &mut self.aborted_before_data };
+                    outcomes.insert(*txn_id, *outcome);
                 }
                 _ => {}
-            }
-            if let Some((txn_id, outcome)) = ended {
-                self.recent_outcomes.insert(txn_id, outcome);
             }
         }
     }

@@ -77,6 +77,14 @@ impl Validator<'_> {
         self.last_completed_refresh <= queued.refreshes_at_submit
     }
 
+    /// Returns the append or refresh that must come first, or `None` if the view has everything before the request.
+    fn update_view_first(&self, queued: &QueuedRequest) -> Option<Action> {
+        if !self.next_frame.is_empty() {
+            return Some(Action::WaitForNextFrame);
+        }
+        self.needs_refresh(queued).then_some(Action::Refresh)
+    }
+
     /// Stores the epoch of the client's newest process, so that older processes are rejected.
     fn fence(&self, queued: &QueuedRequest, epoch: Epoch) -> Action {
         if self.lane.state.owner() < epoch {
@@ -94,11 +102,8 @@ impl Validator<'_> {
 
     /// Clears the owner's epoch, so that a client can move to a coordinator whose epochs start again at 1.
     fn reset_fence(&self, queued: &QueuedRequest) -> Action {
-        if !self.next_frame.is_empty() {
-            return Action::WaitForNextFrame;
-        }
-        if self.needs_refresh(queued) {
-            return Action::Refresh;
+        if let Some(action) = self.update_view_first(queued) {
+            return action;
         }
         let state = &self.lane.state;
         if state.owner() < Epoch::FIRST {
@@ -223,11 +228,8 @@ impl Validator<'_> {
             return Action::Respond(LaneResponse::CommittedBefore);
         }
         // The remaining cases need a view that is newer than the request. `head` is its newest frame.
-        if !self.next_frame.is_empty() {
-            return Action::WaitForNextFrame;
-        }
-        if self.needs_refresh(queued) {
-            return Action::Refresh;
+        if let Some(action) = self.update_view_first(queued) {
+            return action;
         }
         let head = self.lane.head_position().unwrap_or_default();
         if head < prepared_at {
@@ -269,11 +271,8 @@ impl Validator<'_> {
     }
 
     fn list(&self, queued: &QueuedRequest) -> Action {
-        if !self.next_frame.is_empty() {
-            return Action::WaitForNextFrame;
-        }
-        if self.needs_refresh(queued) {
-            return Action::Refresh;
+        if let Some(action) = self.update_view_first(queued) {
+            return action;
         }
         Action::Respond(LaneResponse::Staged(self.lane.state.ongoing().keys().copied().collect()))
     }

@@ -154,6 +154,12 @@ impl Store {
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn refreshed_view(&self) -> Result<MutexGuard<'_, LogView>, SinkError> {
+        let mut view = self.view();
+        self.refresh(&mut view)?;
+        Ok(view)
+    }
+
     /// Reads the offsets from `END`. Fails if that file is no longer the one that this store opened.
     fn read_offsets(&self) -> Result<LogOffsets, SinkError> {
         let path = self.dir.join("END");
@@ -175,20 +181,16 @@ impl Store {
     fn open_segment(&self, offset: u64, offsets: LogOffsets) -> Result<Option<Segment>, SinkError> {
         let Some(segment) = Segment::open_containing(&self.dir, offset, offsets)? else {
             // Read `END` again, because the trim may be newer than `offsets`.
-            let is_trimmed = offset < self.read_offsets()?.first_base;
-            return if is_trimmed {
-                Ok(None)
-            } else {
-                Err(damaged_error(&self.dir, &format!("offset {offset} is in no file")))
-            };
+            if offset < self.read_offsets()?.first_base {
+                return Ok(None);
+            }
+            return Err(damaged_error(&self.dir, &format!("offset {offset} is in no file")));
         };
         let length = segment.file.metadata().map_err(at("stat", &segment.path))?.len();
         let expected = segment.end - segment.base;
         if length < expected {
-            return Err(damaged_error(
-                &segment.path,
-                &format!("it has {length} bytes, not {expected}, or the next file is missing"),
-            ));
+            let reason = format!("it has {length} bytes, not {expected}, or the next file is missing");
+            return Err(damaged_error(&segment.path, &reason));
         }
         Ok(Some(segment))
     }
@@ -353,12 +355,7 @@ impl Store {
     }
 
     pub(super) fn last(&self, lane: &LaneName) -> Result<Option<(Position, Bytes)>, SinkError> {
-        let head = {
-            let mut view = self.view();
-            self.refresh(&mut view)?;
-            view.heads.get(lane).copied()
-        };
-        let Some(head) = head else { return Ok(None) };
+        let Some(head) = self.refreshed_view()?.heads.get(lane).copied() else { return Ok(None) };
         Ok(self.get(head)?.map(|frame| (head, frame)))
     }
 
@@ -425,11 +422,10 @@ impl Store {
         from: Position,
         max_bytes: usize,
     ) -> Result<Vec<ReadFrame>, SinkError> {
-        let (mut cursor, offsets) = {
-            let mut view = self.view();
-            self.refresh(&mut view)?;
-            (view.heads.get(lane).copied(), view.offsets)
-        };
+        let view = self.refreshed_view()?;
+        let mut cursor = view.heads.get(lane).copied();
+        let offsets = view.offsets;
+        drop(view);
         let mut positions = Vec::new();
         let mut segment: Option<Segment> = None;
         while let Some(position) = cursor.filter(|at| *at >= from && at.as_u64() > offsets.first_base) {
@@ -459,9 +455,7 @@ impl Store {
     }
 
     pub(super) fn lanes(&self) -> Result<Vec<LaneName>, SinkError> {
-        let mut view = self.view();
-        self.refresh(&mut view)?;
-        Ok(view.heads.keys().cloned().collect())
+        Ok(self.refreshed_view()?.heads.keys().cloned().collect())
     }
 
     /// Returns the range of positions. A position is a record's end, so it is always greater than its segment's base.
