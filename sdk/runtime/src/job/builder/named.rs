@@ -58,6 +58,18 @@ impl DynJobSource {
         };
         Self { source_type, start: Box::new(|job| (input.start)(Runner::new(job))) }
     }
+
+    async fn run(self, runner: DynRunner, splits: &Splits) -> Result<Summary, RunError> {
+        splits.run(async { (self.start)(runner).await }).await
+    }
+
+    /// A command leaves its result in its request.
+    async fn run_command(self, runner: DynRunner, splits: &Splits) -> Result<Summary, RunError> {
+        match (self.start)(runner).await {
+            Ok(()) => Ok(Summary::new(splits.job.name.clone())),
+            Err(error) => Err(splits.explain(error).await),
+        }
+    }
 }
 
 pub(super) struct DynJob {
@@ -159,6 +171,7 @@ impl DynJob {
         })
     }
 
+    /// Completes the settings, and starts the process. That calls `start_job` once it has chosen what decides commits.
     async fn launch(self, request: Option<Arc<Request>>) -> Result<Summary, RunError> {
         let Self { source, steps, configured, previous_sink, mut settings, process } = self;
         let health = process.health.clone();
@@ -186,15 +199,7 @@ impl DynJob {
         let has_own_store = settings.config.state_store.is_some();
         choose_state_store(&mut settings, &process, &sinks, &steps).map_err(RunError::setup)?;
         let job_name = name.clone();
-        let job = move |mut context: Context| -> BoxFuture<'static, _> {
-            let options = &mut context.options;
-            let has_coordinator =
-                options.authority.coordinator().is_some() || options.settings.earlier_authority.is_some();
-            if let Some(previous) = previous_sink.filter(|_| !has_coordinator && request.is_none()) {
-                let store = if has_own_store { None } else { previous.capabilities().services.state_store };
-                settings.earlier_store = store.map(|create| create());
-                options.settings.earlier_sink = Some(Arc::new(previous.with_letters_of(&sinks)));
-            }
+        let start_job = move |context: Context| -> BoxFuture<'static, _> {
             let Context { options, is_embedded, state_dir, durable_dirs, stop, readiness } = context;
             let mut job = Definition {
                 name,
@@ -207,14 +212,25 @@ impl DynJob {
                 durable_dirs,
                 witness: OnceLock::new(),
             };
+            // With a coordinator, the position does not depend on the sink.
+            let has_coordinator = job.has_coordinator() || job.options.settings.earlier_authority.is_some();
+            if let Some(previous) = previous_sink.filter(|_| !has_coordinator && request.is_none()) {
+                let store = if has_own_store { None } else { previous.capabilities().services.state_store };
+                job.settings.earlier_store = store.map(|create| create());
+                job.options.settings.earlier_sink = Some(Arc::new(previous.with_letters_of(&job.sinks)));
+            }
             Box::pin(async move {
-                if request.is_some() {
+                let is_command = request.is_some();
+                if is_command {
                     postpone_switch(&mut job).await?;
                 }
-                run_source(source, Arc::new(Splits::new(job, stop, readiness, health)), request, is_embedded).await
+                let splits = Arc::new(Splits::new(job, stop, readiness, health));
+                let runner = DynRunner::new(splits.clone(), request, is_embedded);
+                if is_command { source.run_command(runner, &splits).await } else { source.run(runner, &splits).await }
             })
         };
-        reported(in_job_span(job_name, process.run(Box::new(job)))).await.map_err(|error| error.with_usage(&usage))
+        let result = reported(in_job_span(job_name, process.run(Box::new(start_job)))).await;
+        result.map_err(|error| error.with_usage(&usage))
     }
 }
 
@@ -242,25 +258,7 @@ fn choose_state_store(
         settings.config.keeps_spare_snapshots = beside_output.as_ref().is_some_and(|store| store.outlives_restores());
         settings.earlier_store = std::mem::replace(&mut settings.config.state_store, beside_output);
     }
-    let limit = steps().states().iter().map(|state| state.max_bytes()).sum();
+    let limit = steps().chain.states().iter().map(|state| state.max_bytes()).sum();
     check_state(limit, settings.config.state_store.is_some())?;
     Ok(())
-}
-
-/// A command leaves its result in the request.
-async fn run_source(
-    source: DynJobSource,
-    splits: Arc<Splits>,
-    request: Option<Arc<Request>>,
-    is_embedded: bool,
-) -> Result<Summary, RunError> {
-    let is_command = request.is_some();
-    let runner = DynRunner::new(splits.clone(), request, is_embedded);
-    if !is_command {
-        return splits.run(async { (source.start)(runner).await }).await;
-    }
-    match (source.start)(runner).await {
-        Ok(()) => Ok(Summary::new(splits.job.name.clone())),
-        Err(error) => Err(splits.explain(error).await),
-    }
 }

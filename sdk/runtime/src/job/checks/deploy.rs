@@ -1,4 +1,6 @@
 //! Checks that a new copy of a job can run, before it replaces one that does.
+//!
+//! Opening the job's client fences the running copy. That copy keeps committing during these checks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,13 +19,20 @@ use crate::{
 };
 
 /// The running copy can delete the snapshot or the input of a commit that was just read.
-const MAX_READINGS: usize = 5;
+const MAX_TRIES: usize = 5;
 const PAUSE: Duration = Duration::from_millis(200);
 /// For a job that parks, whose service must start while the source is down.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long such a job retries the checks of its sink before it checks whether its source is down.
 const FIRST_TRY: Duration = Duration::from_secs(2);
 const SAMPLE_RECORDS: usize = 64;
+
+#[derive(PartialEq)]
+enum Scope {
+    Everything,
+    /// A heartbeat without a claim may be that of a dead copy. Only a state that cannot be loaded then fails the check.
+    StateOnly,
+}
 
 /// The checks that do not disturb a running copy. Returns the result of [`DynSinkBuilder::before_switch`].
 ///
@@ -43,6 +52,7 @@ pub(in crate::job) async fn check_beside_owner(
     Ok(earlier)
 }
 
+/// Checks the sink and then the last commit, if another copy may be running.
 async fn check_takeover(
     job: &Definition,
     source: &mut dyn DynSource,
@@ -52,7 +62,7 @@ async fn check_takeover(
 ) -> Result<(), JobError> {
     let deadline = builder.settings.open_deadline;
     let first_try = if job.settings.parks { deadline.min(FIRST_TRY) } else { deadline };
-    let beside_claim = match boxed(builder.check_before_takeover_within(&job.name, first_try)).await {
+    let inspector_if_claimed = match boxed(builder.check_before_takeover_within(&job.name, first_try)).await {
         // A mirror's check reads its source, on which the service must not depend. `open` repeats that check.
         Err(error) if job.settings.parks && error.is_temporary() => {
             let found = boxed(Inspector::new(builder)).await?.glance(&job.name).await?;
@@ -63,53 +73,59 @@ async fn check_takeover(
         }
         checked => checked?,
     };
-    // `None` means that no claim was found. A heartbeat alone may be that of a dead copy, so the check must then
-    // reject nothing that could run, and only a state that cannot be loaded counts.
-    let checks_only_state = beside_claim.is_none();
-    let inspector = match beside_claim {
-        Some(inspector) => inspector,
+    let (inspector, scope) = match inspector_if_claimed {
+        Some(inspector) => (inspector, Scope::Everything),
         None if has_heartbeat && job.transformation().step.properties.is_stateful => {
-            boxed(Inspector::new(builder)).await?
+            (boxed(Inspector::new(builder)).await?, Scope::StateOnly)
         }
         // No copy can be disturbed, so `open` goes first.
         None => return Ok(()),
     };
-    let mut found = inspector.glance(&job.name).await?;
-    let mut readings = 0;
+    check_last_commit(job, source, &inspector, scope, store).await
+}
+
+/// Runs `check_resume` on the last commit. After a failure, it inspects the job again to see whether to try once more.
+async fn check_last_commit(
+    job: &Definition,
+    source: &mut dyn DynSource,
+    inspector: &Inspector,
+    scope: Scope,
+    store: Option<Arc<dyn StateStore>>,
+) -> Result<(), JobError> {
+    let mut checked = inspector.glance(&job.name).await?;
+    let mut tries = 0;
     let mut had_problem = false;
     loop {
-        let error = match check_resume(job, source, &found, store.clone()).await {
-            Err(error @ JobError::State(_)) if found.other_job.is_none() => error,
+        let error = match check_resume(job, source, &checked, store.clone()).await {
+            Err(error @ JobError::State(_)) if checked.other_job.is_none() => error,
             Err(JobError::Source(cause)) if job.settings.parks && cause.is_temporary() => return Ok(()),
-            _ if checks_only_state => return Ok(()),
+            _ if scope == Scope::StateOnly => return Ok(()),
             Ok(Some(position)) => return boxed(check_record_type(job, source, &position)).await,
             Ok(None) => return Ok(()),
             Err(error) => error,
         };
-        readings += 1;
+        tries += 1;
         sleep(PAUSE).await;
-        let now = inspector.inspect(&job.name).await?;
-        let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
-        let has_moved = last(&now) != last(&found);
+        let latest = inspector.inspect(&job.name).await?;
+        let has_new_commit = latest.last_txn() != checked.last_txn();
         // A commit during an inspection looks like a problem too, but the next inspection then shows that commit.
-        let has_problem = !has_moved && (now.problem.is_some() || now.has_other_store);
-        if has_problem && had_problem && (now.newest_record, now.pending) == (found.newest_record, found.pending) {
+        let has_problem = !has_new_commit && (latest.problem.is_some() || latest.has_other_store);
+        let is_unchanged = latest.newest_record == checked.newest_record && latest.pending == checked.pending;
+        if has_problem && had_problem && is_unchanged {
             // No copy is repairing this, and only `open` can tell the true position.
             return Ok(());
         }
         had_problem = has_problem;
+        let mut is_worth_retry = has_new_commit || has_problem || error.is_temporary();
         // Only `open` can settle an undecided commit, so it is enough that the job can continue after that.
-        let mut may_pass = has_moved || has_problem || error.is_temporary();
-        if let Some(next) = now.if_committed()?.filter(|_| !has_moved) {
-            match check_resume(job, source, &next, store.clone()).await {
-                Ok(_) => return Ok(()),
-                Err(other) => may_pass |= other.is_temporary(),
-            }
+        if let Some(undecided) = latest.if_committed()?.filter(|_| !has_new_commit) {
+            let Err(later_error) = check_resume(job, source, &undecided, store.clone()).await else { return Ok(()) };
+            is_worth_retry |= later_error.is_temporary();
         }
-        if readings == MAX_READINGS || !may_pass {
+        if tries == MAX_TRIES || !is_worth_retry {
             return Err(error);
         }
-        found = now;
+        checked = latest;
     }
 }
 
@@ -124,7 +140,7 @@ pub(in crate::job) async fn check_resume(
     let position = stored.as_ref().map(|stored| source.position_decoder()(stored.position)).transpose()?;
     let state = CommittedState::load(job.name.to_string(), store, stored.map(|stored| stored.state));
     let mut state = state.await.map_err(JobError::State)?;
-    state.restore(job.transformation().step.states()).await.map_err(JobError::State)?;
+    state.restore(job.transformation().step.chain.states()).await.map_err(JobError::State)?;
     source.restore_sample(found.lineage.notes.sample.as_ref());
     let limit = if job.settings.parks { SOURCE_TIMEOUT } else { Duration::MAX };
     let checked = timeout(limit, source.check_position(position.as_ref())).await;
@@ -145,7 +161,7 @@ async fn check_record_type(job: &Definition, source: &mut dyn DynSource, committ
     };
     let inputs = source.preview(committed, if check.is_some() { SAMPLE_RECORDS } else { 0 }).await.map_err(unfit)?;
     let Some(check) = check.filter(|_| !inputs.is_empty()) else { return Ok(()) };
-    let Ok(emitted) = step.apply(inputs, &mut NoRefetch).await else { return Ok(()) };
+    let Ok(emitted) = step.chain.apply(inputs, &mut NoRefetch).await else { return Ok(()) };
     let Some(checking) = check(job.name.clone(), job.sinks.items.outputs(emitted.records)) else { return Ok(()) };
     match checking.await {
         Err(error @ SinkError::Rejected(_)) => Err(RuntimeError::Sink { call: "sink.start_check", error }.into()),

@@ -162,7 +162,7 @@ impl Operator {
                 let empty = self.job.load_state(&part.client, None).await?;
                 // The sequence only names a stored snapshot. (0, 0) precedes every commit, so a later cleanup can
                 // remove it.
-                empty.save(step.states(), (0, 0)).await.map_err(JobError::State)?.encode()
+                empty.save(step.chain.states(), (0, 0)).await.map_err(JobError::State)?.encode()
             }
             kept => kept.unwrap_or_default(),
         };

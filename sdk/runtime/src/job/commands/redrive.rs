@@ -274,7 +274,7 @@ impl Delivery<'_> {
         let why = match self.source.parse_letter(letter).await {
             Err(error) if error.is_invalid_record() => error.to_string(),
             Err(error) => return Err(JobError::Source(error)),
-            Ok(record) => match self.step.apply(record, &mut NoRefetch).await {
+            Ok(record) => match self.step.chain.apply(record, &mut NoRefetch).await {
                 Ok(emitted) => {
                     let rejection = rejected_inputs(&emitted, self.find_letters).pop().map(|input| input.reason);
                     let Some(why) = rejection else { return Ok(Some(emitted.records)) };

@@ -71,9 +71,9 @@ impl Operator {
             return Ok(stored.to_vec());
         }
         let mut earlier = self.job.load_state(from, Some(stored)).await?;
-        earlier.restore(step.states()).await.map_err(JobError::State)?;
+        earlier.restore(step.chain.states()).await.map_err(JobError::State)?;
         let mut own = self.job.load_state(to, None).await?;
         own.clock = earlier.clock;
-        Ok(own.save(step.states(), (0, 0)).await.map_err(JobError::State)?.encode())
+        Ok(own.save(step.chain.states(), (0, 0)).await.map_err(JobError::State)?.encode())
     }
 }

@@ -1,6 +1,6 @@
-//! `skip`: runs the ordinary driver without committing to find what stops the job, and then again to pass it.
+//! `skip`: runs the ordinary driver without committing to find what stops the job, and then again to skip it.
 //!
-//! A run that commits nothing is a *rehearsal*. `Permissions` lists the inputs that a run may *pass*, that is, make
+//! A run that commits nothing is a *rehearsal*. `Permissions` lists the inputs that a run may skip, which makes them
 //! dead letters. Each rehearsal that fails adds its input to the list, until one succeeds.
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -89,7 +89,7 @@ impl Operator {
         for (part, skip) in parts.iter_mut().zip(skips) {
             match skip {
                 Some(Skip::File(planned)) => self.apply(part, planned).await?,
-                Some(Skip::Inputs(skip)) => self.pass(inspector, part, skip).await?,
+                Some(Skip::Inputs(skip)) => self.skip_inputs(inspector, part, skip).await?,
                 None => {}
             }
         }
@@ -112,10 +112,10 @@ impl Operator {
     async fn plan_skip(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<InputSkip>, JobError> {
         let can_repeat = repeatability(part);
         let mut permissions = Permissions::default();
-        // A rehearsal would use up the input of a channel, so the real run passes the first input that fails.
+        // A rehearsal would use up the input of a channel, so the real run skips the first input that fails.
         if !can_repeat.after_restart() {
             permissions.failures_from = Some(0);
-            permissions.passes_timers = true;
+            permissions.skips_timer_outputs = true;
             let effect = format!("skip: runs the job, and the first input that stops it {}", self.fate());
             return Ok(Some(InputSkip { permissions, effect }));
         }
@@ -128,16 +128,15 @@ impl Operator {
         for _ in 0..MAX_REHEARSALS {
             let Run { result, allowance, .. } =
                 self.rehearse(inspector, part, &permissions, ignores_boundaries).await?;
+            let skipped = allowance.skipped_letters();
             // Without a dead-letter sink, no writer has seen these letters.
-            if let Some(letter) = allowance.passed().iter().find(|letter| letter.details.is_forbidden) {
+            if let Some(letter) = skipped.iter().find(|letter| letter.details.is_forbidden) {
                 return Err(JobError::Command(letter.why_forbidden()));
             }
             let ignored_boundaries = std::mem::take(&mut ignores_boundaries);
             let error = match result {
                 Ok(()) if ignored_boundaries => return Err(did_not_recur()),
-                Ok(()) => {
-                    return Ok(self.effect_of(&allowance.passed()).map(|effect| InputSkip { permissions, effect }));
-                }
+                Ok(()) => return Ok(self.effect_of(&skipped).map(|effect| InputSkip { permissions, effect })),
                 // The record that it refers to may be in a checkpoint that the rehearsal has aborted.
                 Err(error)
                     if scope_of(&error) == Some(ErrorScope::Reference) && allowance.has_aborted_checkpoints() =>
@@ -168,12 +167,12 @@ impl Operator {
                 // An input that fails again after it was dropped from the list is needed together with the others.
                 let is_first_failure = found_before.insert((input.ordinal, input.letter.position.clone()));
                 if is_first_failure {
-                    keep_passed_before(&mut permissions, &input, &allowance.passed());
+                    keep_skipped_before(&mut permissions, &input, &skipped);
                 }
                 permissions.inputs.push(input);
             } else if matches!(error, JobError::Transform(_)) && permissions.failures_from.is_none() {
                 permissions.failures_from = Some(input.ordinal);
-                permissions.passes_temporary = error.is_temporary();
+                permissions.skips_temporary = error.is_temporary();
             } else {
                 permissions.inputs.push(input);
             }
@@ -192,8 +191,8 @@ impl Operator {
         }
     }
 
-    fn effect_of(&self, passed: &[DeadLetter]) -> Option<String> {
-        let (DeadLetter { position, content, reason, .. }, others) = passed.split_first()?;
+    fn effect_of(&self, skipped: &[DeadLetter]) -> Option<String> {
+        let (DeadLetter { position, content, reason, .. }, others) = skipped.split_first()?;
         let mut effect =
             format!("skip: {position} {}: {reason}. Its content is {:?}", self.fate(), beginning(content, SHOWN_BYTES));
         if let Some(last) = others.last() {
@@ -231,7 +230,7 @@ impl Operator {
     }
 
     /// Runs the job for real, with the permissions that the preview has found.
-    async fn pass(&mut self, inspector: &Inspector, part: &mut Part, skip: InputSkip) -> Result<(), JobError> {
+    async fn skip_inputs(&mut self, inspector: &Inspector, part: &mut Part, skip: InputSkip) -> Result<(), JobError> {
         let InputSkip { permissions, effect } = skip;
         let was_previewed = repeatability(part).after_restart();
         let exceeds_budget = permissions.exceeds_budget;
@@ -241,14 +240,14 @@ impl Operator {
             run = self.run(part, Allowance::new(permissions, None), &effect).await?;
         }
         let Run { result, allowance, committed } = run;
-        let passed = allowance.passed();
+        let skipped = allowance.skipped_letters();
         match result {
             // The search has committed the rejected input's replacement, and given up the inputs after it.
             Err(JobError::Rejected(rejection))
-                if rejection.input.as_ref().is_some_and(|input| passed.contains(&input.letter)) => {}
+                if rejection.input.as_ref().is_some_and(|input| skipped.contains(&input.letter)) => {}
             result => result?,
         }
-        let note = match self.effect_of(&passed) {
+        let note = match self.effect_of(&skipped) {
             _ if exceeds_budget => format!("{} inputs became dead letters", committed.rejected),
             Some(_) if was_previewed => return Ok(()),
             Some(effect) => effect,
@@ -297,11 +296,11 @@ async fn inspect_unmoved(inspector: &Inspector, part: &mut Part) -> Result<(), J
 }
 
 /// A later input fails only if the run cannot end before it, as within one page.
-fn keep_passed_before(permissions: &mut Permissions, input: &Blamed, passed: &[DeadLetter]) {
+fn keep_skipped_before(permissions: &mut Permissions, input: &Blamed, skipped: &[DeadLetter]) {
     permissions.inputs.retain(|known| {
         known.ordinal < input.ordinal
             && known.identity != Identity::Position
-            && passed.iter().any(|letter| letter.position == known.letter.position)
+            && skipped.iter().any(|letter| letter.position == known.letter.position)
     });
 }
 

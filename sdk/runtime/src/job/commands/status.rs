@@ -88,42 +88,43 @@ impl Operator {
         self.report.notes.extend(choices);
     }
 
-    async fn problem_of(&mut self, inspector: Option<&Inspector>, part: &mut Part) -> Option<String> {
+    /// The error with which the part would stop at its next start.
+    async fn find_problem(&mut self, inspector: Option<&Inspector>, part: &mut Part) -> Option<RuntimeError> {
         let Part { client, found, source, .. } = part;
-        let mut source = source.as_deref_mut().filter(|_| *client == self.job.name);
         // While the job runs, its commits move between the reads of an inspection.
         let mut problem = found.problem.clone().filter(|_| !found.is_held_by_owner());
+        let Some(inspector) = inspector else { return problem };
         // A job that restarts or changes its owner has no claim for a moment.
         if problem.is_some()
-            && let Some(inspector) = inspector
-            && let Ok(now) = inspector.glance(client).await
-            && (now.last_txn() != found.last_txn() || now.pending < found.pending)
+            && let Ok(latest) = inspector.glance(client).await
+            && (latest.last_txn() != found.last_txn() || latest.pending < found.pending)
         {
             problem = None;
         }
+        // The other checks apply only to the job's own client.
+        let Some(source) = source.as_deref_mut().filter(|_| *client == self.job.name) else { return problem };
         // A job whose destination is new may start over by itself, and then has no problem.
-        if let Some(inspector) = inspector.filter(|_| problem.is_some() && source.is_some())
-            && self.job.settings.requires_position != Some(true)
-            && problem.as_ref().and_then(Conflict::of) != Some(Conflict::HasRows)
-        {
+        let may_start_over = self.job.settings.requires_position != Some(true)
+            && problem.as_ref().and_then(Conflict::of) != Some(Conflict::HasRows);
+        if problem.is_some() && may_start_over {
             let builder = self.job.sink_builder(None);
             let starts_over = boxed(builder.starts_over(inspector, client, found)).await;
             problem.take_if(|_| starts_over.unwrap_or(false));
         }
         // A position under another sink or name explains any other problem, so it replaces that.
-        if inspector.is_some()
-            && source.is_some()
-            && let Ok(Some(other)) = self.other_sink(client).await
-        {
-            problem = other.check(client, found.item.as_ref().map(|item| item.epoch)).err().or(problem);
+        if let Ok(Some(other_sink)) = self.other_sink(client).await {
+            problem = other_sink.check(client, found.item.as_ref().map(|item| item.epoch)).err().or(problem);
         }
-        if let Some(source) = source.as_deref_mut().filter(|_| inspector.is_some())
-            && let Ok(Some(other)) = boxed(other_name(&self.job, source)).await
-        {
-            problem = Some(other.error(client));
+        if let Ok(Some(renamed)) = boxed(other_name(&self.job, source)).await {
+            problem = Some(renamed.error(client));
         }
-        let Some(problem) = problem else {
-            let input = found.lineage.notes.failing_input.as_ref()?;
+        problem
+    }
+
+    /// Explains the part's problem, or else the input that it keeps retrying.
+    async fn describe_problem(&mut self, inspector: Option<&Inspector>, part: &mut Part) -> Option<String> {
+        let Some(problem) = self.find_problem(inspector, part).await else {
+            let input = part.found.lineage.notes.failing_input.as_ref()?;
             let first = if self.job.settings.can_wait() { "" } else { "stop the job and " };
             let skip = self.job.settings.usage.quote("skip");
             return Some(format!("{input}. If only this input is at fault, {first}use {skip}"));
@@ -131,18 +132,19 @@ impl Operator {
         let has_ids = matches!(problem, RuntimeError::SinkAhead { .. }) || problem.is_loss();
         let details = if has_ids { format!(". Details: {}", advice::fact(&problem)) } else { String::new() };
         let problem = JobError::from(problem);
-        let facts = boxed(diagnose(&self.job, &problem, client, source.map(|source| source as _))).await;
+        let source = part.source.as_deref_mut().filter(|_| part.client == self.job.name);
+        let facts = boxed(diagnose(&self.job, &problem, &part.client, source.map(|source| source as _))).await;
         Some(advice::explain(&problem, &facts).on_one_line(self.job.settings.usage.job.as_ref()) + &details)
     }
 
     async fn status_of(&mut self, inspector: Option<&Inspector>, mut part: Part) -> ClientStatus {
-        let problem = self.problem_of(inspector, &mut part).await;
+        let problem = self.describe_problem(inspector, &mut part).await;
         let position = part.position().ok();
         let Part { client, mut source, found, .. } = part;
-        let present = source
-            .as_mut()
-            .zip(position.as_ref().and_then(Option::as_ref))
-            .map(|(source, at)| source.describe_in_full(at));
+        let described_by_source = match (&mut source, &position) {
+            (Some(source), Some(Some(position))) => Some(source.describe_in_full(position)),
+            _ => None,
+        };
         let mut lag = SourceProgress::default();
         if let Some((probe, position)) = source.and_then(|mut source| source.lag_probe()).zip(position) {
             match tokio::time::timeout(STATUS_TIMEOUT, probe.lag(position.as_ref())).await {
@@ -162,7 +164,7 @@ impl Operator {
         };
         ClientStatus {
             client,
-            position: present.or_else(|| described(&found)),
+            position: described_by_source.or_else(|| described(&found)),
             lag,
             last_commit: found.last.map(|last| (last.txn_id, last.end_time)),
             pending: found.pending,

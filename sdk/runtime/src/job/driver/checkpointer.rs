@@ -143,7 +143,7 @@ impl Checkpoints for Checkpointer<'_> {
     async fn restore_state(&mut self) -> Result<(), JobError> {
         let Some(transformation) = &self.stateful else { return Ok(()) };
         let mut transformation = transformation.lock().await;
-        let states = transformation.step.states();
+        let states = transformation.step.chain.states();
         let restored = match &self.rehearsed_state {
             Some(snapshot) => state::restore(states, snapshot).map_err(Cause::new),
             None => self.state.restore(states).await,
@@ -186,7 +186,7 @@ impl<'d> Checkpointer<'d> {
         };
         let mut transformation = transformation.lock().await;
         let next = self.runtime.next_sequence();
-        self.state.save(transformation.step.states(), next).await.map(Some).map_err(JobError::State)
+        self.state.save(transformation.step.chain.states(), next).await.map(Some).map_err(JobError::State)
     }
 
     /// Saves the state now if the sink is about to begin a transaction. That would otherwise stay open meanwhile, and
@@ -237,7 +237,7 @@ impl<'d> Checkpointer<'d> {
     async fn abort_rehearsed(&mut self, inputs: u64) -> Result<(), JobError> {
         self.runtime.discard().await?;
         if let Some(transformation) = &self.stateful {
-            let snapshot = state::snapshot(transformation.lock().await.step.states()).await;
+            let snapshot = state::snapshot(transformation.lock().await.step.chain.states()).await;
             self.rehearsed_state = Some(snapshot.map_err(|why| JobError::State(Cause::new(why)))?);
         }
         let mut history = self.history.lock().await;

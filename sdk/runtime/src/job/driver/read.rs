@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     connector::erased::{AnyBlockFormat, Batch, BatchSize, DynRead},
-    error::{Cause, CauseExt as _},
+    error::CauseExt as _,
     job::{
         JobError, StopHandle,
         batch::{Mark, ReadInfo, SharedSource},
@@ -29,6 +29,14 @@ const STOP_GRACE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(u32::MAX as u64);
 
 type Inputs = (ReadInfo, Batch);
+
+#[derive(PartialEq)]
+enum SourceState {
+    Active,
+    Idle,
+    RateLimited(Duration),
+    Ended,
+}
 
 #[derive(Clone, Copy)]
 struct Idle {
@@ -143,40 +151,41 @@ impl Reader {
         let format = self.next_format(requested);
         let mut source = self.source.lock().await;
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
-        // A source that fails more often than checkpoints are due would otherwise never get anywhere.
-        let keep_progress = |cause: Cause| if cause.is_temporary() { cause.after_commit() } else { cause };
         let read = match &format {
             Some(format) => source.read_blocks(self.block_records(requested), format).await,
             None => source.read(requested).await.map(|read| (read, None)),
         };
-        let rate_limit = read.as_ref().err().and_then(Cause::retry_after);
-        let read = if rate_limit.is_some() { Ok((DynRead::Records(Batch::default()), None)) } else { read };
-        let (read, encoded) = read.map_err(keep_progress).map_err(JobError::Source)?;
-        let (records, is_idle, is_last) = match read {
-            DynRead::Records(records) => (records, false, false),
-            DynRead::Idle => (Batch::default(), true, false),
-            DynRead::End => (Batch::default(), false, true),
+        let (records, encoded_inputs, state) = match read {
+            Ok((DynRead::Records(records), encoded_inputs)) => (records, encoded_inputs, SourceState::Active),
+            Ok((DynRead::Idle, _)) => (Batch::default(), None, SourceState::Idle),
+            Ok((DynRead::End, _)) => (Batch::default(), None, SourceState::Ended),
+            Err(cause) => match cause.retry_after() {
+                Some(wait) => (Batch::default(), None, SourceState::RateLimited(wait)),
+                // A source that fails more often than checkpoints are due would otherwise never get anywhere.
+                None if cause.is_temporary() => return Err(JobError::Source(cause.after_commit())),
+                None => return Err(JobError::Source(cause)),
+            },
         };
-        let count = encoded.unwrap_or(records.len());
-        let is_encoded = encoded.is_some();
-        let mut end = Mark { is_idle, ..Mark::of(&mut **source) };
+        let count = encoded_inputs.unwrap_or(records.len());
+        let is_encoded = encoded_inputs.is_some();
+        let mut end = Mark { is_idle: state == SourceState::Idle, ..Mark::of(&mut **source) };
         end.is_boundary |= self.config.ignores_boundaries();
         let runs = if self.counts_partitions && !is_encoded { source.partition_runs(&records) } else { Vec::new() };
-        let BatchSize { rows, bytes: memory, multi_row: batches } = if is_encoded {
+        let size = if is_encoded {
             BatchSize { rows: count as u64, ..BatchSize::default() }
         } else {
             source.measure(&records)
         };
-        let memory = memory.unwrap_or(0);
+        let memory = size.bytes.unwrap_or(0);
+        // A search needs the inputs again. Without copies it rereads them, and compares their fingerprints.
         let is_needed_again = self.pace.needs_copies() && !is_encoded;
         let copies = if is_needed_again { source.copy_records(&records, 0..count) } else { Batch::default() };
         let may_reread = is_needed_again && self.takes_fingerprints && copies.is_empty();
         let fingerprints =
             if may_reread { Fingerprints::new(&source.record_ids(&records)) } else { Fingerprints::default() };
         drop(source);
-        let counted =
-            end.progress.bytes_read.and_then(|after| usize::try_from(after.saturating_sub(bytes_before)).ok());
-        let bytes = counted.unwrap_or(memory);
+        let bytes_read = end.progress.bytes_read.map(|after| after.saturating_sub(bytes_before));
+        let bytes = bytes_read.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(memory);
         if let Some(blocks) = &mut self.blocks
             && format.is_some()
         {
@@ -184,27 +193,28 @@ impl Reader {
         }
         self.pace.read(count, bytes.max(memory) + records.shallow_bytes());
         self.records_read = self.records_read.saturating_add(count);
-        self.has_ended = is_last;
+        self.has_ended = state == SourceState::Ended;
         let read_at = Instant::now();
-        self.idle = match rate_limit {
-            Some(wait) => Some(self.rate_limited(read_at, wait)),
-            None => is_idle.then(|| self.idle_at(read_at)),
+        self.idle = match state {
+            SourceState::RateLimited(wait) => Some(self.rate_limited(read_at, wait)),
+            SourceState::Idle => Some(self.idle_at(read_at)),
+            SourceState::Active | SourceState::Ended => None,
         };
         let info = ReadInfo {
             read_at,
             requested,
             count,
-            rows,
+            rows: size.rows,
             bytes,
             memory,
-            batches,
+            batches: size.multi_row,
             copies,
             fingerprints,
             letters: Vec::new(),
             runs,
             end,
             is_encoded,
-            is_last,
+            is_last: self.has_ended,
         };
         Ok((info, records))
     }

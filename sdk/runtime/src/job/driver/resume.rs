@@ -184,8 +184,8 @@ async fn restore(
     let loaded = CommittedState::load(client.to_string(), config.state_store.clone(), stored).await;
     let mut state = loaded.map_err(JobError::State)?;
     state.keeps_spares = config.keeps_spare_snapshots;
-    state.restore(transform.step.states()).await.map_err(JobError::State)?;
-    let mut timers = transform.step.timers();
+    state.restore(transform.step.chain.states()).await.map_err(JobError::State)?;
+    let mut timers = transform.step.chain.timers();
     state.clock = (!timers.is_empty()).then(|| state.clock.unwrap_or_else(Clock::starting_now));
     // The clock stays, so that the job's next run fires the timers that `skip` has left.
     if config.allowance.as_ref().is_some_and(|allowance| !allowance.fires_timers()) {

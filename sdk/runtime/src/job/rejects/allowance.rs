@@ -43,9 +43,9 @@ pub(in crate::job) struct Permissions {
     /// From this input on, the first that fails is skipped, with all others that fail before the next boundary.
     pub(in crate::job) failures_from: Option<u64>,
     /// A temporary error counts as such a failure.
-    pub(in crate::job) passes_temporary: bool,
+    pub(in crate::job) skips_temporary: bool,
     /// A rejected output of a timer counts as such a failure too. No rehearsal could look for it.
-    pub(in crate::job) passes_timers: bool,
+    pub(in crate::job) skips_timer_outputs: bool,
     /// The first run of checkpoints that exceed the dead-letter budget is committed.
     pub(in crate::job) exceeds_budget: bool,
 }
@@ -164,7 +164,7 @@ impl Allowance {
     /// A first rehearsal fires timers to see whether they stop the job. Otherwise they are left to the job's next run.
     pub(in crate::job) fn fires_timers(&self) -> bool {
         let is_wanted = self.permissions.is_empty()
-            || self.permissions.passes_timers
+            || self.permissions.skips_timer_outputs
             || self.permissions.inputs.iter().any(|input| input.ordinal == TIMER);
         // The job never fires a timer inside a transaction of its source.
         is_wanted && !self.ignores_boundaries()
@@ -176,7 +176,7 @@ impl Allowance {
         let skipped = &self.progress().skipped;
         match skipped.get(&ordinal) {
             Some(skipped) => skipped.is_by_output,
-            None if ordinal == TIMER && self.permissions.passes_timers => skipped.is_empty(),
+            None if ordinal == TIMER && self.permissions.skips_timer_outputs => skipped.is_empty(),
             None if ordinal == TIMER => self.fires_timers() && !self.permissions.is_empty(),
             None => self.rehearsal.is_none() && self.may_skip_failure(ordinal) && skipped.is_empty(),
         }
@@ -204,7 +204,7 @@ impl Allowance {
         self.progress().skipped.retain(|skipped, _| *skipped < ordinal);
     }
 
-    pub(in crate::job) fn passed(&self) -> Vec<DeadLetter> {
+    pub(in crate::job) fn skipped_letters(&self) -> Vec<DeadLetter> {
         self.progress().skipped.values().flat_map(|skipped| skipped.letters.clone()).collect()
     }
 

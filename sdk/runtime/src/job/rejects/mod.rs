@@ -495,8 +495,6 @@ pub(super) fn measure(sink: &dyn DynSink, find_letters: FindLetters, records: &B
     let size = sink.measure(records);
     // A dead letter has no size, so it was counted as one row.
     let letters = find_letters(records).len() as u64;
-    (
-        Totals { records_out: records.len() as u64 - letters, rows_out: size.rows - letters, ..Totals::default() },
-        size.bytes,
-    )
+    let records_out = records.len() as u64 - letters;
+    (Totals { records_out, rows_out: size.rows - letters, ..Totals::default() }, size.bytes)
 }

@@ -67,20 +67,15 @@ impl Transformation {
         let failed =
             |cause: Cause| if cause.is_temporary() { JobError::Transform(cause) } else { JobError::Timer(cause) };
         let mut rejected = Vec::new();
-        let mut outputs = self.step.tick(firing.last, firing.tick, &mut rejected).await.map_err(failed)?;
+        let mut outputs = self.step.chain.tick(firing.last, firing.tick, &mut rejected).await.map_err(failed)?;
         self.allowance.iter().for_each(|allowance| allowance.forget_outputs(TIMER));
         for (number, cause) in (1..).zip(rejected) {
-            let letter = DeadLetter::new(
-                format!("rejection {number} of {}", firing.position),
-                "",
-                redacted(&cause, MAX_STORED_BYTES),
-            );
+            let position = format!("rejection {number} of {}", firing.position);
+            let letter = DeadLetter::new(position, "", redacted(&cause, MAX_STORED_BYTES));
             match self.allowance.as_ref().filter(|allowance| allowance.may_skip_outputs(TIMER)) {
                 Some(allowance) => allowance.skip_output(TIMER, letter.clone()),
                 None if self.letters.is_some() => {}
-                None => {
-                    return Err(JobError::Timer(cause.blaming(Some(Arc::new(Blamed::timer(letter))))));
-                }
+                None => return Err(JobError::Timer(cause.blaming(Some(Arc::new(Blamed::timer(letter)))))),
             }
             outputs.append(self.replacement(letter));
         }
@@ -124,7 +119,7 @@ impl Transformation {
         input: usize,
     ) -> Result<EmittedBatch, JobError> {
         let cause = match self.transform(record, inputs, input).await {
-            Err(JobError::Transform(cause)) if !cause.is_temporary() || allowance.permissions.passes_temporary => cause,
+            Err(JobError::Transform(cause)) if !cause.is_temporary() || allowance.permissions.skips_temporary => cause,
             result => return result,
         };
         let letter = cause.input().map_or(letter, |blamed| blamed.letter.clone());
@@ -184,7 +179,7 @@ impl Transformation {
     }
 
     async fn run_steps(&mut self, records: Batch, inputs: &mut Inputs, first: usize) -> Result<EmittedBatch, JobError> {
-        let mut emitted = match self.step.apply(records, &mut Refetcher { inputs, first }).await {
+        let mut emitted = match self.step.chain.apply(records, &mut Refetcher { inputs, first }).await {
             Ok(emitted) if emitted.failures.is_empty() => return Ok(emitted),
             Ok(emitted) => emitted,
             Err(Failure { input, cause }) => return Err(self.failed(inputs, first + input, cause).await),

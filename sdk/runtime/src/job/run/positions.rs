@@ -264,7 +264,7 @@ impl JobStore {
         boxed(async move {
             if !state.is_empty() {
                 let mut state = self.splits.job.load_state(client, Some(state)).await?;
-                state.restore(self.splits.job.transformation().step.states()).await.map_err(JobError::State)?;
+                state.restore(self.splits.job.transformation().step.chain.states()).await.map_err(JobError::State)?;
             }
             Ok(reposition(&self.builder, client, expected, checkpoint).await?)
         })

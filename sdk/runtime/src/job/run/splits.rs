@@ -1,4 +1,6 @@
 //! Creates a supervised driver for each split of a job, and sums their results.
+//!
+//! A job without partitions has no `Split`, and runs as the *whole job* under its own name.
 
 use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
@@ -18,10 +20,10 @@ use crate::{
     commit::Loss,
     connector::{
         Notices, Rows, SourceCapabilities,
-        erased::{DynSink, DynSource, Position},
+        erased::{DynSink, DynSource},
     },
     job::{
-        Ended, Health, JobError, JobReport, Readiness, StopHandle,
+        Ended, Health, JobError, Readiness, StopHandle,
         advice::{Advisor, diagnosis::loss_of, message::Line},
         checks::redriven::check_redriven,
         definition::{Definition, clients::redrive_client, split::Split},
@@ -75,20 +77,20 @@ impl Splits {
             client_gauge(self.job.name.as_str(), "ratified_job_fenced", "1 if another instance took the job over.");
         fenced.set(0);
         active_gauge(self.job.name.as_str()).set(1);
-        let run = async {
+        let check_and_run = async {
             tokio::select! {
                 biased;
                 checked = boxed(self.start()) => checked?,
                 () = self.stop.stopped() => {
                     // The source may be bounded, and a script must not take this for a finished load.
-                    self.update(|summary| summary.has_unread_input = true);
+                    self.update_summary(|summary| summary.has_unread_input = true);
                     return Ok(());
                 }
             }
             run_source.await
         };
-        let run = async {
-            let Err(error) = run.await else { return Ok(()) };
+        let run_and_explain = async {
+            let Err(error) = check_and_run.await else { return Ok(()) };
             active_gauge(self.job.name.as_str()).set(0);
             let error = self.explain(error).await;
             fenced.set(u8::from(error.is_fenced()));
@@ -96,7 +98,7 @@ impl Splits {
         };
         let result = tokio::select! {
             biased;
-            result = run => result,
+            result = run_and_explain => result,
             never = boxed(self.control.watch()) => match never {},
         };
         if result.is_ok() && !self.stop.is_stopped() {
@@ -105,7 +107,11 @@ impl Splits {
         }
         self.save_stop().await;
         result?;
-        let summary = self.update(|summary| summary.clone());
+        Ok(self.final_summary(started))
+    }
+
+    fn final_summary(&self, started: Instant) -> Summary {
+        let summary = self.update_summary(|summary| summary.clone());
         let ended = match summary.report {
             Some((ended, _)) => ended,
             None if self.stop.is_stopped() => Ended::Stopped,
@@ -115,7 +121,7 @@ impl Splits {
         let notices = of_sinks.iter().chain([&self.notices]).flat_map(Notices::take).collect();
         let summary = Summary { ended, notices, elapsed: started.elapsed(), ..summary };
         tracing::info!("{summary}");
-        Ok(summary)
+        summary
     }
 
     pub(in crate::job) async fn explain(&self, error: JobError) -> RunError {
@@ -123,7 +129,7 @@ impl Splits {
         RunError::of(error, &facts).with_usage(&self.job.settings.usage)
     }
 
-    fn update<T>(&self, change: impl FnOnce(&mut Summary) -> T) -> T {
+    fn update_summary<T>(&self, change: impl FnOnce(&mut Summary) -> T) -> T {
         change(&mut self.summary.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -137,21 +143,9 @@ impl Splits {
         let capabilities = source.capabilities();
         let is_whole_job = split.is_none();
         let has_resumed = split.as_ref().and_then(|split| split.has_resumed);
-        let (client, stop) = split.as_ref().map_or((&self.job.name, &self.stop), |split| (&split.client, &split.stop));
-        let client = client.clone();
         let takes_turns = is_whole_job && self.job.settings.can_wait();
         if !takes_turns {
-            let prepared = tokio::select! {
-                biased;
-                () = stop.stopped() => Ok(()),
-                prepared = boxed(prepare(&self.job, &mut *source, &client, self.job.sink_builder(split.as_ref()))) => {
-                    prepared
-                }
-            };
-            if let Err(error) = prepared {
-                let is_alone = client == self.job.name;
-                return Err(self.advisor.examine(error, &client, is_alone.then_some(&mut *source as _)).await);
-            }
+            self.prepare_split(&mut *source, split.as_ref()).await?;
         }
         let mut counted = CountedSupervisor { supervisor: self.supervisor(source, split), splits: self, has_resumed };
         let found_nothing = counted.supervisor.driver.reporter.found_nothing.clone();
@@ -177,13 +171,32 @@ impl Splits {
             Ok(report) => report,
             Err(error) => return Err(self.examine(error, &mut counted.supervisor).await),
         };
-        let has_ended = report.as_ref().is_some_and(|report| report.ended == Ended::EndOfInput);
-        if is_whole_job && has_ended && counted.supervisor.driver.reporter.has_nothing_new() {
+        let ended = report.as_ref().map(|report| report.ended);
+        if is_whole_job && ended == Some(Ended::EndOfInput) && counted.supervisor.driver.reporter.has_nothing_new() {
             let hint = boxed(self.reload_hint(capabilities)).await;
-            self.update(|summary| summary.reload_hint = hint);
+            self.update_summary(|summary| summary.reload_hint = hint);
         }
-        self.add_report(report, capabilities.is_bounded, is_whole_job);
+        self.update_summary(|summary| {
+            summary.has_unread_input |= capabilities.is_bounded && ended.is_none_or(|ended| ended == Ended::Stopped);
+            let Some(report) = report else { return };
+            summary.waiting_files += report.waiting_files;
+            if is_whole_job {
+                summary.report = Some((report.ended, (self.job.source_type.typed_report)(report)));
+            }
+        });
         Ok(())
+    }
+
+    /// Runs the start checks, unless a stop interrupts them.
+    async fn prepare_split(&self, source: &mut dyn DynSource, split: Option<&Split>) -> Result<(), JobError> {
+        let (client, stop) = split.map_or((&self.job.name, &self.stop), |split| (&split.client, &split.stop));
+        let prepared = tokio::select! {
+            biased;
+            () = stop.stopped() => Ok(()),
+            prepared = boxed(prepare(&self.job, &mut *source, client, self.job.sink_builder(split))) => prepared,
+        };
+        let Err(error) = prepared else { return Ok(()) };
+        Err(self.advisor.examine(error, client, (*client == self.job.name).then_some(&mut *source as _)).await)
     }
 
     /// Collects the facts about an error while the source is at hand.
@@ -202,17 +215,6 @@ impl Splits {
         if let Some(witness) = self.job.witness.get().filter(|_| is_restore) {
             witness.record_restore().await;
         }
-    }
-
-    fn add_report(&self, report: Option<JobReport<Position>>, is_bounded: bool, is_whole_job: bool) {
-        self.update(|summary| {
-            summary.has_unread_input |=
-                is_bounded && report.as_ref().is_none_or(|report| report.ended == Ended::Stopped);
-            summary.waiting_files += report.as_ref().map_or(0, |report| report.waiting_files);
-            if let Some(report) = report.filter(|_| is_whole_job) {
-                summary.report = Some((report.ended, (self.job.source_type.typed_report)(report)));
-            }
-        });
     }
 
     /// For a job that has nothing to do: how to load its input again, if the destination is empty.
@@ -279,7 +281,7 @@ impl Drop for CountedSupervisor<'_> {
     fn drop(&mut self) {
         let Driver { reporter, earlier_destination, .. } = &self.supervisor.driver;
         let totals = reporter.committed;
-        self.splits.update(|summary| {
+        self.splits.update_summary(|summary| {
             summary.records_in += totals.rows_in;
             summary.records_out += totals.rows_out;
             summary.dead_letters += totals.rejected;

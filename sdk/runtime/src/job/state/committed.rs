@@ -77,8 +77,7 @@ struct Tracked {
 
 pub(in crate::job) struct CommittedState {
     client_name: String,
-    /// The prefix of the client's snapshots in the store.
-    client: String,
+    snapshot_prefix: String,
     store: Option<Arc<dyn StateStore>>,
     /// `None` before the job's first commit.
     last: Option<Saved>,
@@ -103,7 +102,7 @@ impl CommittedState {
         stored: Option<&[u8]>,
     ) -> Result<Self, Cause> {
         let mut state = Self {
-            client: format::prefix(&client),
+            snapshot_prefix: format::prefix(&client),
             client_name: client,
             store,
             last: None,
@@ -128,7 +127,7 @@ impl CommittedState {
     }
 
     async fn fetch(&self, reference: Reference) -> Result<Vec<u8>, Cause> {
-        let name = reference.name(&self.client);
+        let name = reference.name(&self.snapshot_prefix);
         let problem = match self.store()?.get(&name).await? {
             Some(snapshot) if reference.matches(&snapshot) => return Ok(snapshot),
             Some(_) => "does not match its checksum; restore it from a backup",
@@ -176,7 +175,8 @@ impl CommittedState {
             _ if snapshot.len() <= MAX_INLINE_BYTES => None,
             _ => {
                 let reference = Reference::new(next, &snapshot);
-                self.store()?.put_for_commit(&self.client_name, &reference.name(&self.client), snapshot).await?;
+                let name = reference.name(&self.snapshot_prefix);
+                self.store()?.put_for_commit(&self.client_name, &name, snapshot).await?;
                 Some(reference)
             }
         };
@@ -229,7 +229,7 @@ impl CommittedState {
     fn needed(&self) -> BTreeSet<String> {
         let recent = self.recent.iter().filter(|commit| commit.has_output).map(|commit| commit.reference);
         let references = self.last.iter().map(|last| last.reference).chain(recent);
-        references.flatten().map(|reference| reference.name(&self.client)).collect()
+        references.flatten().map(|reference| reference.name(&self.snapshot_prefix)).collect()
     }
 
     /// Removes superseded and aborted snapshots, unless a backup holds them. This is safe in a fenced job too: its
@@ -247,7 +247,7 @@ impl CommittedState {
             let holds = names.iter().filter(|name| hold::expiry(name).is_some());
             let unneeded = names.iter().filter(|name| !needed.contains(*name));
             let obsolete: Vec<_> =
-                holds.chain(format::written_before(unneeded, &self.client, next).skip(spares)).collect();
+                holds.chain(format::written_before(unneeded, &self.snapshot_prefix, next).skip(spares)).collect();
             for name in obsolete {
                 store.delete(name).await?;
             }

@@ -8,18 +8,20 @@ use super::{Checkpointed, EmittedBatch, Failure, NoRefetch, Period, Properties, 
 use crate::{connector::erased::Batch, error::Cause};
 
 pub(in crate::job) struct DynStep {
-    pub(super) inner: Box<dyn ApplyBatch>,
+    pub(in crate::job) chain: Box<dyn ApplyBatch>,
     pub(in crate::job) properties: Properties,
 }
 
 #[async_trait]
-pub(super) trait ApplyBatch: Send {
+pub(in crate::job) trait ApplyBatch: Send {
     async fn apply(&mut self, inputs: Batch, source: &mut dyn RefetchBatch) -> Result<EmittedBatch, Failure>;
 
+    /// The states of the chain, in order.
     fn states(&mut self) -> Vec<&mut dyn Checkpointed>;
 
     fn timers(&self) -> Vec<Period>;
 
+    /// Fires the timers that have become due since `last`, and returns their outputs.
     async fn tick(&mut self, last: SystemTime, tick: Tick, rejected: &mut Vec<Cause>) -> Result<Batch, Cause>;
 }
 
@@ -39,34 +41,7 @@ impl RefetchBatch for NoRefetch {
 
 impl DynStep {
     pub(in crate::job) fn new<I: Send + 'static, O: Send + 'static>(step: Step<I, O>) -> Self {
-        Self { properties: step.properties, inner: Box::new(step) }
-    }
-
-    pub(in crate::job) async fn apply(
-        &mut self,
-        inputs: Batch,
-        source: &mut dyn RefetchBatch,
-    ) -> Result<EmittedBatch, Failure> {
-        self.inner.apply(inputs, source).await
-    }
-
-    /// The states of the chain, in order.
-    pub(in crate::job) fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
-        self.inner.states()
-    }
-
-    pub(in crate::job) fn timers(&self) -> Vec<Period> {
-        self.inner.timers()
-    }
-
-    /// Fires the timers that have become due since `last`, and returns their outputs.
-    pub(in crate::job) async fn tick(
-        &mut self,
-        last: SystemTime,
-        tick: Tick,
-        rejected: &mut Vec<Cause>,
-    ) -> Result<Batch, Cause> {
-        self.inner.tick(last, tick, rejected).await
+        Self { properties: step.properties, chain: Box::new(step) }
     }
 }
 

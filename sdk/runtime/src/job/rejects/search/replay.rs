@@ -108,11 +108,8 @@ impl<C: Checkpoints> Search<'_, C> {
     pub(super) async fn rejection(&mut self, input: usize, error: RuntimeError) -> Result<Rejection, JobError> {
         self.last_error = error.clone();
         if let Some(Firing { position, .. }) = &self.firing {
-            let input = Some(Arc::new(Blamed::timer(DeadLetter::new(
-                position,
-                "",
-                redacted(reason(&error), MAX_STORED_BYTES),
-            ))));
+            let letter = DeadLetter::new(position, "", redacted(reason(&error), MAX_STORED_BYTES));
+            let input = Some(Arc::new(Blamed::timer(letter)));
             return Ok(Rejection { position: position.clone(), error, input });
         }
         let fetched = self.rejects.inputs.rejection(input, error).await;

@@ -19,6 +19,15 @@ use crate::{
 const BLOCKED_FOR: Duration = Duration::from_secs(2);
 const BLOCKED_RETRY: Duration = Duration::from_millis(400);
 
+/// What a pass shows about the sink's own errors.
+enum Trial {
+    Failed(JobError),
+    /// No such error has occurred, although the sink may have rejected a record.
+    Passed,
+    /// An unrelated fatal error has ended the pass.
+    Inconclusive,
+}
+
 impl<C: Checkpoints> Search<'_, C> {
     /// Without a dead-letter sink, ends the piece before a rejected input. Under `skip`, it may end after that input.
     pub(super) async fn stop_at(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
@@ -99,7 +108,7 @@ impl<C: Checkpoints> Search<'_, C> {
         let began = Instant::now();
         while began.elapsed() < BLOCKED_FOR {
             sleep(BLOCKED_RETRY).await;
-            if self.fails(self.piece.inputs.start..input + 1).await.flatten().is_none() {
+            if !matches!(self.trial(self.piece.inputs.start..input + 1).await, Trial::Failed(_)) {
                 return false;
             }
         }
@@ -113,36 +122,45 @@ impl<C: Checkpoints> Search<'_, C> {
     /// `None` if the failure does not recur, or the sink fails whatever it gets.
     async fn first_failing(&mut self) -> Option<(usize, JobError)> {
         let Range { start, end } = self.piece.inputs;
-        let mut failing = self.sent_end.min(end);
+        let mut failing_end = self.sent_end.min(end);
         let mut with_outputs =
             self.groups.iter().enumerate().take(end).skip(start).filter(|(_, group)| group.count > 0);
         let (first, _) = with_outputs.next()?;
         let second = with_outputs.next().map(|(input, _)| input);
-        if let Some(error) = self.fails(start..first + 1).await? {
+        match self.trial(start..first + 1).await {
             // The next record often waits for the same thing, so its failure would not show that the sink is broken.
-            if error.blockage().is_some() {
-                return Some((first, error));
+            Trial::Failed(error) if error.blockage().is_some() => return Some((first, error)),
+            Trial::Failed(error) => {
+                let without_first = second.map_or(start..start, |second| second..second + 1);
+                let Trial::Passed = self.trial(without_first).await else { return None };
+                // The last pass shows whether the input or its letter has failed.
+                return match self.trial(start..first + 1).await {
+                    Trial::Failed(repeated) => Some((first, repeated)),
+                    Trial::Passed => Some((first, error)),
+                    Trial::Inconclusive => None,
+                };
             }
-            let other = second.map_or(start..start, |second| second..second + 1);
-            let is_broken = self.fails(other).await?.is_some();
-            // The last pass shows whether the input or its letter has failed.
-            return if is_broken { None } else { Some((first, self.fails(start..first + 1).await?.unwrap_or(error))) };
+            Trial::Passed => {}
+            Trial::Inconclusive => return None,
         }
-        let mut passing = first + 1;
-        while passing + 1 < failing {
-            let middle = passing.midpoint(failing);
-            if self.fails(start..middle).await?.is_some() { failing = middle } else { passing = middle }
+        let mut passing_end = first + 1;
+        while passing_end + 1 < failing_end {
+            let middle = passing_end.midpoint(failing_end);
+            match self.trial(start..middle).await {
+                Trial::Failed(_) => failing_end = middle,
+                Trial::Passed => passing_end = middle,
+                Trial::Inconclusive => return None,
+            }
         }
-        Some((passing, self.fails(start..(passing + 1).min(end)).await??))
+        let Trial::Failed(error) = self.trial(start..(passing_end + 1).min(end)).await else { return None };
+        Some((passing_end, error))
     }
 
-    /// Runs a pass, and returns the sink's own error if it causes one. The outer `None` is an unrelated fatal error.
-    async fn fails(&mut self, inputs: Range<usize>) -> Option<Option<JobError>> {
+    async fn trial(&mut self, inputs: Range<usize>) -> Trial {
         match self.pass(inputs).await {
-            Err(Interrupt::Fatal(error)) => {
-                (is_of_sink(&error) || error.is_shared_transaction()).then_some(Some(error))
-            }
-            _ => Some(None),
+            Err(Interrupt::Fatal(error)) if is_of_sink(&error) || error.is_shared_transaction() => Trial::Failed(error),
+            Err(Interrupt::Fatal(_)) => Trial::Inconclusive,
+            _ => Trial::Passed,
         }
     }
 }

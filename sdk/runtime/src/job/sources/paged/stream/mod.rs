@@ -126,7 +126,7 @@ pub struct StreamSource<R, C = String> {
     /// How long the source has waited for pages that were all before its position.
     behind_wait: Duration,
     /// The time spent waiting for pages since the last full read. Even a backlog arrives with short gaps.
-    waited: Duration,
+    wait_since_full_read: Duration,
     bytes_read: u64,
     lag: Arc<Lag>,
 }
@@ -153,7 +153,7 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
             commits_start: false,
             cursor_wait: Duration::ZERO,
             behind_wait: Duration::ZERO,
-            waited: Duration::ZERO,
+            wait_since_full_read: Duration::ZERO,
             bytes_read: 0,
             lag: Arc::default(),
         }
@@ -260,7 +260,8 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         let first = first.ok().or_else(|| self.connection.check_silence().err().map(Err));
         let pages_behind = self.assembler.pages_behind();
         let (batch, flow, mut ending) = self.take_ready_pages(first, max_records);
-        self.waited = if batch.has_more && ending.is_none() { Duration::ZERO } else { self.waited + waited };
+        let is_full = batch.has_more && ending.is_none();
+        self.wait_since_full_read = if is_full { Duration::ZERO } else { self.wait_since_full_read + waited };
         let has_moved = batch.end != batch.start;
         let is_drained = !batch.has_more || (!has_moved && ending.is_some());
         // An error without `after_commit` discards the batch, because the job must stay before it.
@@ -269,19 +270,11 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
             self.received = batch.end.clone();
             self.cache.push(batch);
         }
-        let is_waiting = self.assembler.needs_cursor() && !has_moved;
-        self.cursor_wait = if is_waiting { self.cursor_wait + started.elapsed() } else { Duration::ZERO };
-        if self.cursor_wait / CURSOR_TIMEOUTS > self.connection.timeout {
-            let why = format!(
-                "its records have had no cursor for {:.0?}; {NEEDS_CURSOR}, or raise timeout",
-                self.cursor_wait
-            );
-            ending = Some(Ending::Failed(Cause::new(why)));
-        }
+        let awaits_cursor = self.assembler.needs_cursor() && !has_moved;
+        self.cursor_wait = if awaits_cursor { self.cursor_wait + started.elapsed() } else { Duration::ZERO };
         self.behind_wait = if pages_behind > 0 { self.behind_wait + waited } else { Duration::ZERO };
-        if self.assembler.pages_behind() > pages_behind && self.behind_wait > self.connection.timeout {
-            let why = format!("it has sent only earlier cursors for {:.0?}; {STAYS_BEHIND}", self.behind_wait);
-            ending = Some(Ending::Failed(Cause::new(why).with_remedy(SEEK_TO_CURSOR)));
+        if let Err(error) = self.check_waits(pages_behind) {
+            ending = Some(Ending::Failed(error));
         }
         self.has_ended = flow == Flow::End;
         // After an error, the stream cannot continue without the page that was rejected.
@@ -290,7 +283,22 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         } else if let Some(ending) = ending {
             self.reconnect(ending);
         }
-        is_drained && self.waited >= READ_WAIT && self.connection.is_working()
+        is_drained && self.wait_since_full_read >= READ_WAIT && self.connection.is_working()
+    }
+
+    /// Fails if the feed has for too long sent only pages before the position, or only records without a cursor.
+    fn check_waits(&self, earlier_pages_behind: u64) -> Result<(), Cause> {
+        if self.assembler.pages_behind() > earlier_pages_behind && self.behind_wait > self.connection.timeout {
+            let why = format!("it has sent only earlier cursors for {:.0?}; {STAYS_BEHIND}", self.behind_wait);
+            return Err(Cause::new(why).with_remedy(SEEK_TO_CURSOR));
+        }
+        if self.cursor_wait / CURSOR_TIMEOUTS > self.connection.timeout {
+            return Err(Cause::new(format!(
+                "its records have had no cursor for {:.0?}; {NEEDS_CURSOR}, or raise timeout",
+                self.cursor_wait
+            )));
+        }
+        Ok(())
     }
 
     /// Assembles `next` and the pages that follow it without a wait.

@@ -24,6 +24,7 @@ const REMEMBERED_CURSORS: usize = 1 << 16;
 
 pub(super) type Compare<C> = Box<dyn Fn(&C, &C) -> Ordering + Send + Sync>;
 
+/// What to do with a page.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Admission {
     /// All its records were read before.
@@ -45,25 +46,23 @@ pub(super) enum Admission {
 #[derive(Debug, Clone, Copy, Default)]
 struct Replay {
     /// The records before the position's cursor. They are either counted ones in smaller pages, or late events.
-    earlier: usize,
+    before_cursor: usize,
     /// The records at the position's cursor.
-    own: usize,
-    /// The value of `own` at the record that has the digest `Group::last`, if that has come.
+    at_cursor: usize,
+    /// The value of `at_cursor` at the record that has the digest `Group::last`, if that has come.
     last_found: Option<usize>,
 }
 
 impl Replay {
     /// How many records of the next page are counted ones, if the count and the digest agree that they end there.
-    fn end_in<R: Serialize, C>(&self, records: &[R], group: &Group<C>) -> Option<usize> {
-        let end = group.records.checked_sub(self.earlier + self.own)?;
+    fn counted_prefix<R: Serialize, C>(&self, records: &[R], group: &Group<C>) -> Option<usize> {
+        let end = group.records.checked_sub(self.before_cursor + self.at_cursor)?;
         has_digest(records.get(end.checked_sub(1)?..end)?, &to_value, group.last).then_some(end)
     }
 
-    /// Lowers the count if the feed has deleted counted records, and new ones were dropped in their place.
-    fn lower_count<C>(&self, group: &mut Group<C>) -> bool {
-        let Some(records) = self.last_found.filter(|found| *found < self.own) else { return false };
-        group.records = records;
-        true
+    /// `last_found`, if more records were dropped after the last counted one.
+    fn last_found_early(&self) -> Option<usize> {
+        self.last_found.filter(|found| *found < self.at_cursor)
     }
 }
 
@@ -128,7 +127,7 @@ impl<C> Order<C> {
         let admission = match (direction, self.replay) {
             (Ordering::Less, _) => self.admit_earlier(records, cursor, at),
             (Ordering::Equal, Some(replay)) => self.admit_same(records, replay, at),
-            (Ordering::Equal, None) => self.extend(records, 0),
+            (Ordering::Equal, None) => self.admit_new_at_cursor(records, 0),
             (Ordering::Greater, Some(replay)) => self.admit_later(records, replay, at),
             (Ordering::Greater, None) => Admission::Advance { skipped: 0 },
         };
@@ -148,10 +147,11 @@ impl<C> Order<C> {
         self.pages_behind += 1;
         let follows_previous = self.previous(at).is_some_and(|previous| (self.compare)(cursor, previous).is_gt());
         if let Some((replay, group)) = self.replay.as_mut().zip(at.group.as_ref()).filter(|_| follows_previous) {
-            if replay.end_in(records, group).is_some() {
-                replay.own = group.records;
+            if replay.counted_prefix(records, group).is_some() {
+                // All counted records have come under earlier cursors, so none is left to drop at the position's own.
+                replay.at_cursor = group.records;
             }
-            replay.earlier += records.len();
+            replay.before_cursor += records.len();
         }
         Admission::Drop
     }
@@ -167,49 +167,52 @@ impl<C> Order<C> {
                 group.insert(Group { records: counted, ..Group::after(None) })
             }
         };
-        let divided_end = if replay.earlier > 0 { replay.end_in(records, group) } else { None };
-        let missing = divided_end.unwrap_or(group.records.saturating_sub(replay.own));
-        let repeats = records.get(..missing).unwrap_or(records);
+        // Pages with earlier cursors count as repeats only if the digest confirms that.
+        let counted_prefix = if replay.before_cursor > 0 { replay.counted_prefix(records, group) } else { None };
+        let to_drop = counted_prefix.unwrap_or(group.records.saturating_sub(replay.at_cursor));
+        let repeats = records.get(..to_drop).unwrap_or(records);
         if let Some(index) = repeats.iter().rposition(|record| has_exact_digest(record, group.last)) {
-            replay.last_found = Some(replay.own + index + 1);
+            replay.last_found = Some(replay.at_cursor + index + 1);
         }
-        replay.own += repeats.len();
-        if missing > records.len() {
+        replay.at_cursor += repeats.len();
+        if to_drop > records.len() {
             self.replay = Some(replay);
             return Admission::Drop;
         }
-        // The records after it are either counted ones in another order, or new ones in place of deleted ones.
-        if divided_end.is_none() && replay.last_found.is_some_and(|found| found < replay.own) {
+        // The extra dropped records are either counted ones in another order, or new ones in place of deleted ones.
+        if counted_prefix.is_none() && replay.last_found_early().is_some() {
             return Admission::Reordered;
         }
         self.replay = None;
         // A record may differ in each connection, as with a time of receipt. The count therefore holds until it is
         // disproved.
-        self.unseen_last = (replay.last_found.is_none() && missing > 0).then_some(group.last);
-        match records.get(missing..) {
+        self.unseen_last = (replay.last_found.is_none() && to_drop > 0).then_some(group.last);
+        match records.get(to_drop..) {
             Some([]) | None => Admission::Drop,
-            Some(new) => self.extend(new, missing),
+            Some(new) => self.admit_new_at_cursor(new, to_drop),
         }
     }
 
-    fn extend<R: Serialize>(&self, new: &[R], skipped: usize) -> Admission {
+    fn admit_new_at_cursor<R: Serialize>(&self, new: &[R], skipped: usize) -> Admission {
         let is_reordered = self.unseen_last.is_some_and(|last| new.iter().any(|record| has_exact_digest(record, last)));
         if is_reordered { Admission::Reordered } else { Admission::Extend { skipped } }
     }
 
     fn admit_later<R: Serialize>(&mut self, records: &[R], replay: Replay, at: &mut StreamPosition<C>) -> Admission {
         let has_previous = self.previous(at).is_some();
-        let Some(group) = at.group.as_mut().filter(|group| replay.own < group.records) else {
+        let Some(group) = at.group.as_mut().filter(|group| replay.at_cursor < group.records) else {
             return Admission::Advance { skipped: 0 };
         };
-        if replay.lower_count(group) {
+        // The feed has deleted counted records, and new ones were dropped in their place.
+        if let Some(lower_count) = replay.last_found_early() {
+            group.records = lower_count;
             return Admission::Reconnect;
         }
         if !has_previous || replay.last_found.is_some() {
             return Admission::Advance { skipped: 0 };
         }
         // The feed has either joined the counted records with later ones, or it no longer has them.
-        if let Some(skipped) = replay.end_in(records, group) {
+        if let Some(skipped) = replay.counted_prefix(records, group) {
             return Admission::Advance { skipped };
         }
         self.ignores_previous = true;
