@@ -11,6 +11,8 @@ use thiserror::Error;
 
 use crate::position::FilePosition;
 
+pub(crate) type Result<T, E = FileSourceError> = std::result::Result<T, E>;
+
 const REMOVED: &str = "the file was removed or renamed before it was read to its end";
 
 /// Why a file source stopped. No record was skipped: the next run resumes from the last commit.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::{
-    BatchFormat, FileSourceError,
+    BatchFormat,
     batches::convert_block,
     bytes::input::Input,
     csv::{
         CsvSource, columns::Mismatch, error::RowError, reader::RowReader, row::RowFault, rows::CsvRows, shape::Shape,
     },
-    error::BatchError,
+    error::{BatchError, Result},
     records::{
         blocks::Block,
         decode::{Decode, Demand, Reader},
@@ -42,11 +42,7 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
         self.rows.lacks_header()
     }
 
-    fn decode(
-        &mut self,
-        demand: Demand<'_, F::Batch>,
-        out: &mut Vec<FileRecord<F::Batch>>,
-    ) -> Result<(), FileSourceError> {
+    fn decode(&mut self, demand: Demand<'_, F::Batch>, out: &mut Vec<FileRecord<F::Batch>>) -> Result<()> {
         let format = &*self.format;
         let decimal_comma = self.rows.decimal_comma();
         let has_ambiguous_points = self.rows.has_ambiguous_points();

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use super::{BatchFormat, convert_block};
 use crate::{
     bytes::{input::Input, json_array::Arrays},
-    error::{BatchError, FileSourceError, failed},
+    error::{BatchError, Result, failed},
     json::{JsonLinesSource, columns::JsonColumns},
     lines::source::TextLines,
     records::{
@@ -37,12 +37,8 @@ impl<F: BatchFormat> Reader for JsonBatches<F> {
 }
 
 impl<F: BatchFormat> Decode<F::Batch> for JsonBatches<F> {
-    fn decode(
-        &mut self,
-        demand: Demand<'_, F::Batch>,
-        out: &mut Vec<FileRecord<F::Batch>>,
-    ) -> Result<(), FileSourceError> {
-        self.lines.limit_lines(self.max_lines());
+    fn decode(&mut self, demand: Demand<'_, F::Batch>, out: &mut Vec<FileRecord<F::Batch>>) -> Result<()> {
+        self.lines.blocks.limit_lines(self.max_lines());
         let format = &*self.format;
         let columns = JsonColumns::new(&self.columns, |name| format.rejects_string(name));
         let convert = |block: &Block<'_>| {

@@ -46,7 +46,7 @@ impl Content {
         match self {
             Self::Plain(file) => file.stamp.length,
             Self::Decoded(file) => file.length(),
-            Self::Rows(index) => index.length(),
+            Self::Rows(file) => file.length(),
         }
     }
 
@@ -54,7 +54,7 @@ impl Content {
         match self {
             Self::Plain(_) => false,
             Self::Decoded(file) => file.is_truncated,
-            Self::Rows(index) => index.is_incomplete(),
+            Self::Rows(file) => file.is_incomplete(),
         }
     }
 
@@ -62,7 +62,7 @@ impl Content {
         match self {
             Self::Plain(file) => file.stamp,
             Self::Decoded(file) => file.stamp(),
-            Self::Rows(index) => index.stamp,
+            Self::Rows(file) => file.stamp,
         }
     }
 
@@ -71,7 +71,7 @@ impl Content {
         match self {
             Self::Plain(file) => file.read(offset, length, buffer),
             Self::Decoded(file) => file.read(offset, length, buffer),
-            Self::Rows(index) => index.read(offset, length, buffer),
+            Self::Rows(file) => file.read(offset, length, buffer),
         }
     }
 
@@ -80,7 +80,7 @@ impl Content {
         match self {
             Self::Plain(file) => file.is_intact(is_at_end && !follow),
             Self::Decoded(file) => file.is_intact(is_at_end),
-            Self::Rows(index) => index.is_intact(),
+            Self::Rows(file) => file.is_intact(),
         }
     }
 

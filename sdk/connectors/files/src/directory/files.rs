@@ -12,7 +12,7 @@ use super::{
     bucket::objects::Objects,
     finished::{Diff, Finished},
     found::{Found, identity, incomplete, tag},
-    listing::Selection,
+    listing::{ListedFile, Selection},
     position::{Current, DirectoryPosition, Entry, State, hash},
     rewrite::{Content, OnRewrite},
     settings::Settings,
@@ -81,9 +81,9 @@ impl<T: Send + 'static> Files<T> {
         let mut diff = Diff::default();
         let mut seen = HashSet::new();
         let is_wanted = |name: &str| scope == Scope::Wide || finished.get(name).is_some();
-        self.selection.list(&self.settings.own, is_wanted, |name, metadata, is_selected, relative| {
+        let compare = |ListedFile { name, metadata, is_selected, relative }| {
             let known = finished.get(&name);
-            let found = Found { relative, ..Found::new(name, metadata, self.settings.settle_time(), is_selected) };
+            let found = Found { relative, ..Found::new(name, &metadata, self.settings.settle_time(), is_selected) };
             seen.extend(known.map(|known| known.name));
             diff.total_bytes += if is_selected || known.is_some() { found.size } else { 0 };
             let is_settling = known.is_some_and(|known| known.stamp == incomplete(found.stamp) && found.is_fresh);
@@ -96,7 +96,8 @@ impl<T: Send + 'static> Files<T> {
                 }
                 _ => diff.changed.push(found),
             }
-        })?;
+        };
+        self.selection.list(&self.settings.own, is_wanted, compare)?;
         diff.absent = match self.settings.only {
             None => finished.absent(&seen),
             Some(_) => self.former_forms(&diff.changed, finished),
@@ -125,7 +126,7 @@ impl<T: Send + 'static> Files<T> {
             return objects.listed(name);
         }
         let path = self.path(name);
-        let is_selected = self.selection.selects(name, false);
+        let is_selected = self.selection.selects_file(name);
         match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(failed(&path)(error)),

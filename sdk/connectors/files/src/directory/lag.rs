@@ -1,6 +1,6 @@
 //! Measures how many bytes of a directory or a bucket a committed position has not read.
 
-use std::{fs::Metadata, time::Duration};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use ratified_runtime::{Cause, job::SourceProgress, spi::LagProbe};
@@ -9,7 +9,7 @@ use super::{
     Result,
     found::{Found, stamp},
     index::Index,
-    listing::Selection,
+    listing::{ListedFile, Selection},
     position::{DirectoryPosition, State, hash},
     settings::Settings,
 };
@@ -48,14 +48,14 @@ fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64
     // The offsets of a binary file count rows instead of bytes.
     let counts_rows = settings.options.binary.is_some();
     let mut bytes = 0;
-    let add_unread = |name: String, metadata: &Metadata, _, _| {
+    let add_unread = |ListedFile { name, metadata, .. }| {
         let size = metadata.len();
         let read = match (current(&name), entries.get(&hash(&name)).filter(|entry| entry.state != State::Gone)) {
             (Some(current), _) if counts_rows => {
                 (u128::from(size) * u128::from(current.at.offset) / u128::from(current.length.max(1))) as u64
             }
             (Some(current), _) => current.at.offset,
-            (None, Some(entry)) if settings.is_unchanged(entry, stamp(metadata)) => size,
+            (None, Some(entry)) if settings.is_unchanged(entry, stamp(&metadata)) => size,
             (None, Some(entry)) if !counts_rows => entry.end.offset,
             (None, _) => 0,
         };

@@ -1,4 +1,5 @@
-//! Finds the files of a directory or glob.
+//! Finds the files of a directory or glob. A file is *selected* if the glob and the filter accept its name. A listing
+//! can also include other files, because a selected log may have been rotated to a name that is not selected.
 
 use std::{
     collections::BTreeSet,
@@ -36,6 +37,20 @@ pub(crate) struct Selection {
     only: Option<Arc<BTreeSet<String>>>,
 }
 
+pub(super) struct ListedFile {
+    /// The path relative to the root.
+    pub(super) name: String,
+    pub(super) metadata: Metadata,
+    pub(super) is_selected: bool,
+    pub(super) relative: Relative,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    File,
+    Directory,
+}
+
 impl Selection {
     /// An existing path is taken literally. In any other, the pattern starts at the first component with a wildcard.
     pub(crate) fn of(settings: &crate::directory::settings::Settings) -> Result<Self> {
@@ -61,28 +76,47 @@ impl Selection {
         Ok(Self { root, pattern, levels, hides_underscores: settings.options.binary.is_some(), filter, only })
     }
 
-    /// Visits each file with its path relative to the root and whether it is selected, in no particular order. Of the
-    /// other files in the same directories, and of those that logs are rotated to, it visits those that are wanted.
+    /// Visits the selected files, in no particular order. Also visits the other files that `is_wanted` accepts, both in
+    /// the same directories and in those that logs are rotated to. Leaves out the files of the job itself, `own`.
     pub(super) fn list(
         &self,
         own: &JobInfo,
         is_wanted: impl Fn(&str) -> bool,
-        mut visit: impl FnMut(String, &Metadata, bool, Relative),
+        mut visit: impl FnMut(ListedFile),
     ) -> Result<()> {
         if let Some(only) = &self.only {
             for name in only.iter() {
                 let path = self.root.join(name);
-                match fs::metadata(&path) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    metadata => visit(name.clone(), &metadata.map_err(failed(&path))?, true, None),
-                }
+                let metadata = match fs::metadata(&path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    metadata => metadata.map_err(failed(&path))?,
+                };
+                visit(ListedFile { name: name.clone(), metadata, is_selected: true, relative: None });
             }
             return Ok(());
         }
-        let root = self.root.canonicalize().map_err(failed(&self.root))?;
-        let own = own.around(&root);
-        let mut dirs = vec![(String::new(), root.clone())];
-        // The selected files whose older generations may be in other directories.
+        let real_root = self.root.canonicalize().map_err(failed(&self.root))?;
+        let logs = self.walk(&real_root, own, &is_wanted, &mut visit)?;
+        for (name, relative) in self.elsewhere(&real_root, &logs).into_iter().filter(|(name, _)| is_wanted(name)) {
+            if let Some(metadata) = fs::metadata(self.root.join(&name)).ok().filter(Metadata::is_file) {
+                visit(ListedFile { name, metadata, is_selected: false, relative });
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits the files in the directories that the pattern reaches. Returns the selected links and `*.log` files,
+    /// whose older generations may be in other directories.
+    fn walk(
+        &self,
+        real_root: &Path,
+        own: &JobInfo,
+        is_wanted: impl Fn(&str) -> bool,
+        mut visit: impl FnMut(ListedFile),
+    ) -> Result<Vec<String>> {
+        let own = own.around(real_root);
+        // Each directory still to list, as a prefix of names and as a path without links.
+        let mut dirs = vec![(String::new(), real_root.to_owned())];
         let mut logs = Vec::new();
         // A glob with an extension may pick input out of a sink's directory.
         let takes_any_type = self.levels.last().is_none_or(|level| !level.as_str().contains('.'));
@@ -96,49 +130,48 @@ impl Selection {
                 let entry = entry.map_err(failed(&dir))?;
                 let path = entry.path();
                 let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
-                let as_dir = self.selects(&name, true);
-                let as_file = self.selects(&name, false);
-                let as_neighbour = !as_file
-                    && entry.file_name().to_str().is_some_and(|own| !self.is_ignored(own, false))
-                    && is_wanted(&name);
-                if !(as_dir || as_file || as_neighbour) {
+                // The name alone decides first, which saves the metadata of most other files.
+                let is_selected_dir = self.selects_dir(&name);
+                let is_selected_file = self.selects_file(&name);
+                let is_selected = is_selected_dir || is_selected_file;
+                let is_visible = || entry.file_name().to_str().is_some_and(|last| !self.is_ignored(last, Kind::File));
+                let is_listed_file = is_selected_file || (is_visible() && is_wanted(&name));
+                if !is_selected_dir && !is_listed_file {
                     continue;
                 }
                 let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
-                if as_file && (is_link || name.ends_with(".log")) {
+                if is_selected_file && (is_link || name.ends_with(".log")) {
                     logs.push(name.clone());
                 }
                 let metadata = match fs::metadata(&path) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound || !(as_dir || as_file) => continue,
+                    Err(error) if error.kind() == io::ErrorKind::NotFound || !is_selected => continue,
                     metadata => metadata.map_err(failed(&path))?,
                 };
-                let is_listed =
-                    if metadata.is_dir() { as_dir } else { (as_file || as_neighbour) && metadata.is_file() };
+                let is_listed = if metadata.is_dir() { is_selected_dir } else { is_listed_file && metadata.is_file() };
                 let target = if is_link { path.canonicalize().ok() } else { None };
                 let real = target.unwrap_or_else(|| real_dir.join(entry.file_name()));
                 let is_own = own.contains(&real) || (takes_any_type && own.is_in_output(&real));
-                if !is_listed || is_own || (is_link && self.is_alias(&path, metadata.is_dir())) {
+                if !is_listed || is_own || (is_link && self.is_alias(&path, &metadata)) {
                     continue;
                 }
                 if entry.file_name().to_str().is_none() {
                     return Err(invalid(&path, "the name is not UTF-8; rename it".to_owned()));
                 }
-                if metadata.is_dir() { dirs.push((name + "/", real)) } else { visit(name, &metadata, as_file, None) }
+                if metadata.is_dir() {
+                    dirs.push((name + "/", real));
+                } else {
+                    visit(ListedFile { name, metadata, is_selected: is_selected_file, relative: None });
+                }
             }
         }
-        for (name, log) in self.elsewhere(&root, &logs).into_iter().filter(|(name, _)| is_wanted(name)) {
-            if let Some(metadata) = fs::metadata(self.root.join(&name)).ok().filter(Metadata::is_file) {
-                visit(name, &metadata, false, log);
-            }
-        }
-        Ok(())
+        Ok(logs)
     }
 
     /// The possible generations of these logs in directories that are not listed. Outside the root, names are absolute.
     fn elsewhere(&self, real_root: &Path, logs: &[String]) -> Vec<(String, Relative)> {
         let paths: Vec<_> = logs.iter().map(|name| real_root.join(name)).collect();
         let name_of = |path: &Path| Some(path.strip_prefix(real_root).unwrap_or(path).to_str()?.to_owned());
-        let is_unlisted = |dir: &Path| name_of(dir).is_some_and(|name| !name.is_empty() && !self.selects(&name, true));
+        let is_unlisted = |dir: &Path| name_of(dir).is_some_and(|name| !name.is_empty() && !self.selects_dir(&name));
         let found = generations::elsewhere(&Vec::from_iter(paths.iter().map(PathBuf::as_path)), &is_unlisted);
         let named = |(log, path, kinship): (usize, PathBuf, Kinship)| {
             let name = name_of(&path).filter(|_| path.parent().is_some_and(is_unlisted))?;
@@ -150,29 +183,32 @@ impl Selection {
         found
     }
 
-    pub(super) fn selects(&self, name: &str, is_dir: bool) -> bool {
+    pub(super) fn selects_file(&self, name: &str) -> bool {
         if let Some(only) = &self.only {
             return only.contains(name);
         }
-        let depth = name.split('/').count();
-        if Path::new(name).is_absolute()
-            || (1..).zip(name.split('/')).any(|(at, level)| self.is_ignored(level, is_dir || at < depth))
-        {
-            return false;
-        }
-        if !is_dir {
-            // A key may have brackets, and only a listing shows that.
-            return (self.pattern.matches_with(name, OPTIONS) || self.pattern.as_str() == name)
-                && self.filter.as_ref().is_none_or(|filter| filter.0(name));
-        }
-        // A directory is entered if the pattern goes deeper, and matches it up to the first `**`.
+        // A key may have brackets, and only a listing shows that.
+        let matches = || self.pattern.matches_with(name, OPTIONS) || self.pattern.as_str() == name;
+        !self.is_excluded(name, Kind::File) && matches() && self.filter.as_ref().is_none_or(|filter| filter.0(name))
+    }
+
+    /// A directory is entered if the pattern goes deeper, and matches it up to the first `**`.
+    fn selects_dir(&self, name: &str) -> bool {
         let fixed = || self.levels.iter().take_while(|level| level.as_str() != "**");
-        (depth < self.levels.len() || fixed().count() < self.levels.len())
-            && fixed().zip(name.split('/')).all(|(level, name)| level.matches(name))
+        let goes_deeper = name.split('/').count() < self.levels.len() || fixed().count() < self.levels.len();
+        let matches = || fixed().zip(name.split('/')).all(|(level, name)| level.matches(name));
+        !self.is_excluded(name, Kind::Directory) && goes_deeper && matches()
+    }
+
+    /// Whether a path is outside the root, or has a component that is ignored.
+    fn is_excluded(&self, name: &str, kind: Kind) -> bool {
+        let kinds = std::iter::once(kind).chain(std::iter::repeat(Kind::Directory));
+        Path::new(name).is_absolute() || name.rsplit('/').zip(kinds).any(|(level, kind)| self.is_ignored(level, kind))
     }
 
     /// Hidden and temporary names, and markers such as `_SUCCESS`, are ignored unless the pattern spells that out.
-    fn is_ignored(&self, name: &str, is_dir: bool) -> bool {
+    fn is_ignored(&self, name: &str, kind: Kind) -> bool {
+        let is_dir = kind == Kind::Directory;
         let spelled = || self.levels.iter().filter(|level| level.matches(name)).map(Pattern::as_str);
         let starts = |prefix| name.starts_with(prefix) && !spelled().any(|level| level.starts_with(prefix));
         let ends = |suffix| name.ends_with(suffix) && !spelled().any(|level| level.ends_with(suffix));
@@ -184,10 +220,11 @@ impl Selection {
     }
 
     /// Whether a link, such as `latest.csv`, leads to something that is also read under its own name.
-    fn is_alias(&self, link: &Path, is_dir: bool) -> bool {
+    fn is_alias(&self, link: &Path, metadata: &Metadata) -> bool {
         let Ok(target) = link.canonicalize() else { return false };
         let Ok(root) = self.root.canonicalize() else { return false };
-        target.strip_prefix(root).is_ok_and(|name| self.selects(&name.to_string_lossy(), is_dir))
+        let Ok(name) = target.strip_prefix(root).map(Path::to_string_lossy) else { return false };
+        if metadata.is_dir() { self.selects_dir(&name) } else { self.selects_file(&name) }
     }
 }
 

@@ -53,5 +53,4 @@ pub use self::{
     position::DirectoryPosition,
     rewrite::OnRewrite,
 };
-
-type Result<T, E = crate::error::FileSourceError> = std::result::Result<T, E>;
+use crate::error::Result;

@@ -207,7 +207,7 @@ impl Planner {
             let infixed = infixed.iter().map(|(log, kinship)| (log.as_str(), *kinship == Kinship::Named));
             for (origin, is_named) in rotated::origins(&file.name).map(|origin| (origin, true)).chain(infixed) {
                 let entry = draft.finished.get(origin);
-                let is_input = || entry.is_some() || (is_named && files.selection.selects(origin, false));
+                let is_input = || entry.is_some() || (is_named && files.selection.selects_file(origin));
                 if is_copy || !is_input() {
                     continue;
                 }

@@ -137,7 +137,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
                     continue;
                 }
                 if let Some(objects) = &self.files.objects {
-                    objects.rest();
+                    objects.drop_downloads();
                 }
                 if Instant::now() < self.next_listing {
                     break;

@@ -56,10 +56,10 @@ impl JsonColumns {
             if may_have { serde_json::from_str(line).unwrap_or_default() } else { BTreeMap::new() };
         let mut object = open.trim_ascii_end().to_owned();
         for Member { column, key, value } in &self.0 {
-            match own.contains_key(&column.name) {
-                true if column.is_partition => {}
-                true => return Err(column.conflict()),
-                false => object.extend([if object.ends_with('{') { "" } else { "," }, key, ":", value]),
+            if !own.contains_key(&column.name) {
+                object.extend([if object.ends_with('{') { "" } else { "," }, key, ":", value]);
+            } else if !column.is_partition {
+                return Err(column.conflict());
             }
         }
         Ok((object + "}").into())

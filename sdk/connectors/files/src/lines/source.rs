@@ -211,7 +211,7 @@ impl JobSource for LineSource {
 pub(crate) struct TextLines {
     reader: LineReader,
     skip_blank_lines: bool,
-    blocks: Blocks,
+    pub(crate) blocks: Blocks,
 }
 
 impl TextLines {
@@ -224,10 +224,6 @@ impl TextLines {
         parse: impl Fn(&str) -> Result<T, String> + Send + Sync + 'static,
     ) -> Decoder<T> {
         Box::new(ParsedLines { lines: self, parse })
-    }
-
-    pub(crate) fn limit_lines(&mut self, max: usize) {
-        self.blocks.limit_lines(max);
     }
 
     pub(crate) fn read_blocks<T: Send>(

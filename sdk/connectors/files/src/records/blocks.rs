@@ -131,14 +131,14 @@ impl<'a> Block<'a> {
 pub(crate) struct Blocks {
     max_lines: usize,
     /// The offset of the line that was declined last.
-    declined: Option<u64>,
+    declined_at: Option<u64>,
     /// The last record was a JSON object that is not a line of its own, so the next ones probably are too.
     pub(crate) has_objects: bool,
 }
 
 impl Default for Blocks {
     fn default() -> Self {
-        Self { max_lines: usize::MAX, declined: None, has_objects: false }
+        Self { max_lines: usize::MAX, declined_at: None, has_objects: false }
     }
 }
 
@@ -156,7 +156,7 @@ impl Blocks {
         convert: impl Fn(&Block<'_>) -> Converted<T> + Sync,
         out: &mut Vec<FileRecord<T>>,
     ) -> Result<bool, FileSourceError> {
-        if self.declined.take() == Some(input.position().offset) {
+        if self.declined_at.take() == Some(input.position().offset) {
             return Ok(false);
         }
         // A second block for each thread evens out their work.
@@ -181,18 +181,10 @@ impl Blocks {
             }
         };
         let Some(last) = spans.last() else { return Ok(false) };
-        let lines_each = spans.len().div_ceil((last.next / MIN_PARALLEL_BYTES).clamp(1, max_blocks));
-        let converted = cpu::map(spans.chunks(lines_each).enumerate().collect(), |(index, spans)| {
-            convert(&Block::new(&file, text, spans, first_line + (index * lines_each) as u64))
-        });
-        let mut lines = 0;
-        for (mut records, accepted) in converted {
-            out.append(&mut records);
-            lines += accepted;
-            if accepted < lines_each {
-                break;
-            }
-        }
+        let block_lines = spans.len().div_ceil((last.next / MIN_PARALLEL_BYTES).clamp(1, max_blocks));
+        let convert_lines =
+            |spans: &[LineSpan], first: usize| convert(&Block::new(&file, text, spans, first_line + first as u64));
+        let lines = convert_in_parallel(&spans, block_lines, convert_lines, out);
         let bytes = match &objects {
             _ if lines == 0 => None,
             Some(objects) => objects.ends.get(lines - 1).copied(),
@@ -202,11 +194,32 @@ impl Blocks {
         input.set_lines(first_line - 1 + lines as u64);
         // The next read converts fewer lines after a declined one, and more otherwise.
         if lines < spans.len() {
-            self.declined = (lines > 0).then(|| input.position().offset);
+            // Without accepted lines, the caller takes the general path at once.
+            self.declined_at = (lines > 0).then(|| input.position().offset);
             self.max_lines = (spans.len() / 2).max(2 * lines).max(1);
         } else {
             self.max_lines = self.max_lines.max(2 * lines);
         }
         Ok(lines > 0)
     }
+}
+
+/// Appends the records of the lines before the first declined one, and returns the number of those lines. `convert`
+/// gets the lines of one block and the index of the first.
+fn convert_in_parallel<T: Send>(
+    spans: &[LineSpan],
+    block_lines: usize,
+    convert: impl Fn(&[LineSpan], usize) -> Converted<T> + Sync,
+    out: &mut Vec<FileRecord<T>>,
+) -> usize {
+    let blocks = spans.chunks(block_lines).enumerate().collect();
+    let mut lines = 0;
+    for (mut records, accepted) in cpu::map(blocks, |(index, spans)| convert(spans, index * block_lines)) {
+        out.append(&mut records);
+        lines += accepted;
+        if accepted < block_lines {
+            break;
+        }
+    }
+    lines
 }

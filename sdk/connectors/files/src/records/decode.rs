@@ -1,4 +1,4 @@
-//! The interface of a format's decoder, and the loop that reads one batch from it.
+//! The interface of a format's decoder, and the loop that collects the records of one read from it.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl<T> Demand<'_, T> {
 }
 
 impl<T: Send + 'static> Demand<'_, T> {
-    /// Reads a job's next batch like [`fill`], and stops at text that needs a declared encoding.
+    /// Reads a job's next records like [`fill`], and stops at text that needs a declared encoding.
     pub(crate) fn fill(
         self,
         decoder: &mut Decoder<T>,
@@ -92,19 +92,19 @@ pub(crate) trait Decode<T>: Reader {
             result => return result,
         };
         let mut at = FilePosition::default();
-        let mut unreadable = None;
+        let mut unreadable_start = None;
         self.input().seek(&at)?;
-        let limit = self.input().end_at(Some(to.offset));
+        let previous_end = self.input().end_at(Some(to.offset));
         while let (records, end) = reread(self, at, 1)?
             && let Some(record) = records.first()
         {
-            unreadable = record.value().is_none().then_some(at);
+            unreadable_start = record.value().is_none().then_some(at);
             at = end;
         }
-        self.input().end_at(limit);
+        self.input().end_at(previous_end);
         // The input has noted where the half line ended, and would otherwise cut the completed line there again.
         self.input().forget_early_ends();
-        match unreadable {
+        match unreadable_start {
             Some(line_start) if at.offset == to.offset => self.input().seek(&line_start),
             _ => Err(grown),
         }
@@ -129,7 +129,7 @@ pub(crate) fn first_records<T: Send + 'static>(
 
 /// A preview checks the record type before a job starts, so it fails only for a column that the type requires. The
 /// job's own read reports any other error.
-pub(crate) fn unless_unfit<R>(preview: Result<Vec<R>, FileSourceError>) -> Result<Vec<R>, FileSourceError> {
+pub(crate) fn keep_column_error<R>(preview: Result<Vec<R>, FileSourceError>) -> Result<Vec<R>, FileSourceError> {
     preview.or_else(|error| if matches!(error, FileSourceError::Column { .. }) { Err(error) } else { Ok(Vec::new()) })
 }
 
@@ -148,8 +148,8 @@ impl<T: 'static> Reader for Decoder<T> {
     }
 }
 
-/// A batch ends early after this much input, so that long records do not multiply memory use.
-const MAX_BATCH_BYTES: u64 = 1024 * 1024;
+/// A read ends early after this much input, so that long records do not multiply memory use.
+const MAX_READ_BYTES: u64 = 1024 * 1024;
 
 pub(crate) trait Reader: Send + 'static {
     fn input(&mut self) -> &mut Input;
@@ -160,8 +160,8 @@ pub(crate) trait Reader: Send + 'static {
     }
 }
 
-/// Reads a batch, and returns the position after its last record. Each `step` appends up to the given number of records
-/// and stops directly after the last; it appends none at the end of the file.
+/// Reads records, and returns the position after the last. Each `step` appends up to the given number of records and
+/// stops directly after the last; it appends none at the end of the file.
 pub(crate) fn fill<R: Reader + ?Sized, T>(
     reader: &mut R,
     start: FilePosition,
@@ -175,7 +175,7 @@ pub(crate) fn fill<R: Reader + ?Sized, T>(
     while records.len() < max_records {
         let before = records.len();
         let decoded = reader.input().decoded_bytes.saturating_sub(decoded_before);
-        let has_max_bytes = position.offset.abs_diff(start.offset) + decoded >= MAX_BATCH_BYTES;
+        let has_max_bytes = position.offset.abs_diff(start.offset) + decoded >= MAX_READ_BYTES;
         let has_max_lines = before > 0 && position.lines.abs_diff(start.lines) >= reader.max_lines() as u64;
         if has_max_bytes || has_max_lines {
             break;

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     MAX_BAD_BYTES,
     bytes::{encoding::TextEncoding, input::Input, letter_context::StoredHeader, read_options::ReadOptions},
-    error::{FileSourceError, failed},
+    error::{FileSourceError, Result, failed},
     position::FilePosition,
 };
 
@@ -78,13 +78,12 @@ fn decode<T: Send + 'static>(
     LetterFile { path: origin, encoding, proof }: &LetterFile,
     header: Option<StoredHeader>,
     content: &[u8],
-) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+) -> Result<Vec<FileRecord<T>>> {
     let unwritable = |error| io::Error::other(format!("{error}; set TMPDIR to a writable directory"));
     let mut file = NamedTempFile::new().map_err(unwritable).map_err(failed(&std::env::temp_dir()))?;
-    let path = file.path().to_owned();
     let options = ReadOptions::default();
     let open_origin = || format(Input::open(origin, ReadOptions { encoding: *encoding, ..options })?);
-    let mut empty = Input::open(&path, options)?;
+    let mut empty = Input::open(file.path(), options)?;
     let mut decoder = match &header {
         Some(StoredHeader::Whole(header)) => {
             empty.set_header(header.clone());
@@ -95,49 +94,45 @@ fn decode<T: Send + 'static>(
             _ => open_origin()?,
         },
     };
-    let is_other = matches!(header, Some(StoredHeader::Checksum { .. }))
+    let has_other_header = matches!(header, Some(StoredHeader::Checksum { .. }))
         && decoder.input().facts().header.as_ref().map(|found| found.stored()) != header;
-    if decoder.lacks_header() || is_other {
+    if decoder.lacks_header() || has_other_header {
         let why = "it is missing, or not the one that the record had; restore the file".to_owned();
         return Err(FileSourceError::Header { path: origin.to_owned(), line: 1, why });
     }
     // No proof is needed if the format has no header, or if the letter has stored the header or its checksum.
-    let present = decoder.input().facts().header_checksum().filter(|_| header.is_none());
-    let is_proven = match (present, proof) {
+    let unproven_checksum = decoder.input().facts().header_checksum().filter(|_| header.is_none());
+    let is_proven = match (unproven_checksum, proof) {
         (None, _) => true,
         (Some(checksum), Proof::Sample(sample)) => sample.is_only_header(checksum),
         (Some(_), Proof::Line(line)) => holds_record(open_origin()?, *line, content)?,
     };
     if !is_proven {
         // The content must then start with its own header.
-        file.write_all(&[content, b"\n"].concat()).map_err(failed(&path))?;
-        let with_header = Input::open(&path, options).and_then(&**format);
-        let records = with_header.and_then(|mut decoder| first_records(&mut decoder, FilePosition::default()));
+        file.write_all(&[content, b"\n"].concat()).map_err(failed(file.path()))?;
+        let with_header = Input::open(file.path(), options).and_then(&**format);
+        let records = with_header.and_then(|mut decoder| first_two_records(&mut decoder, FilePosition::default()));
         let error = || FileSourceError::Header { path: origin.clone(), line: 1, why: OTHER_COLUMNS.to_owned() };
         return records.ok().filter(|records| !records.is_empty()).ok_or_else(error);
     }
     // The decoder keeps its header, and expects records after the header's end. Blank lines take its place.
     let blank = vec![b'\n'; decoder.input().position().offset as usize + 1];
-    file.write_all(&[&blank, content, b"\n"].concat()).map_err(failed(&path))?;
+    file.write_all(&[&blank, content, b"\n"].concat()).map_err(failed(file.path()))?;
     let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
     let header = decoder.input().facts().header.clone();
     let json_limit = decoder.input().options.json_limit;
     // JSON that is still broken is an unreadable record, like any other content.
     let passed_line = json_limit.map(|_| start.lines + 1);
-    *decoder.input() = Input::open(&path, ReadOptions { json_limit, passed_line, ..options })?;
+    *decoder.input() = Input::open(file.path(), ReadOptions { json_limit, passed_line, ..options })?;
     if let Some(header) = header {
         decoder.input().set_header(Arc::unwrap_or_clone(header));
     }
     decoder.input().seek(&start)?;
-    first_records(&mut decoder, start)
+    first_two_records(&mut decoder, start)
 }
 
 /// Whether this line has an unreadable record, or the letter's with at most one corrected field.
-fn holds_record<T: Send + 'static>(
-    mut decoder: Decoder<T>,
-    line: u64,
-    content: &[u8],
-) -> Result<bool, FileSourceError> {
+fn holds_record<T: Send + 'static>(mut decoder: Decoder<T>, line: u64, content: &[u8]) -> Result<bool> {
     let delimiter = decoder.input().facts().header.as_ref().map_or(b',', |header| header.delimiter);
     let mut at = decoder.input().position();
     while at.lines < line {
@@ -155,11 +150,8 @@ fn holds_record<T: Send + 'static>(
     Ok(false)
 }
 
-/// Up to two, so that a letter with several records is noticed.
-fn first_records<T: Send + 'static>(
-    decoder: &mut Decoder<T>,
-    start: FilePosition,
-) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+/// A second record shows that a letter has several.
+fn first_two_records<T: Send + 'static>(decoder: &mut Decoder<T>, start: FilePosition) -> Result<Vec<FileRecord<T>>> {
     let (mut records, _) = reread(&mut **decoder, start, 1)?;
     records.extend(reread(&mut **decoder, start, 1)?.0);
     Ok(records)

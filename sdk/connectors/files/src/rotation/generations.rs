@@ -22,6 +22,8 @@ pub(crate) struct Generation {
     pub(crate) kinship: Kinship,
 }
 
+type Filter<'a> = &'a dyn Fn(&Path, Kinship) -> bool;
+
 fn parent(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
@@ -31,48 +33,27 @@ fn file_name(path: &Path) -> &str {
 }
 
 /// The end of a chain of links, even if it is missing, as it is during a rotation. `None` for another file.
-fn target(link: &Path) -> Option<PathBuf> {
+fn link_target(link: &Path) -> Option<PathBuf> {
     let chain = std::iter::successors(Some(link.to_owned()), |link| Some(parent(link).join(fs::read_link(link).ok()?)));
     let target = chain.take(MAX_LINKS).skip(1).last()?;
     Some(parent(&target).canonicalize().ok()?.join(target.file_name()?))
 }
 
-/// The candidates in a log's own directory and [`elsewhere`], oldest first. A file that is being compressed counts
-/// once.
-pub(crate) fn of_log(log: &Path, is_wanted: &dyn Fn(&Path, Kinship) -> bool) -> io::Result<Vec<Generation>> {
-    let mut paths: Vec<_> =
+/// The candidates [`elsewhere`] and beside a log that `is_wanted` accepts, oldest first.
+pub(crate) fn of_log(log: &Path, is_wanted: Filter<'_>) -> io::Result<Vec<Generation>> {
+    let mut candidates: Vec<_> =
         elsewhere(&[log], &|_| true).into_iter().map(|(_, path, kinship)| (path, kinship)).collect();
-    let real = target(log);
-    // If the log is a link, its target's directory is searched too. A stray is a file with an unrelated name.
-    for (home, is_real) in [(log, real.is_none())].into_iter().chain(real.as_deref().map(|real| (real, true))) {
-        // Without the log, a file of any name that has its lines is more likely to be the input under a mistyped path.
-        let has_strays = is_real && home.exists();
-        for entry in fs::read_dir(parent(home))? {
-            let Ok(name) = entry?.file_name().into_string() else { continue };
-            let kin = rotated::kin(&name);
-            let kinship = kin.iter().find(|(log, _)| log == file_name(home)).map(|(_, kinship)| *kinship);
-            let is_stray = || {
-                let path = home.with_file_name(&name);
-                let is_of_other_log = || kin.iter().any(|(log, _)| home.with_file_name(log).exists());
-                has_strays && !name.starts_with('.') && is_wanted(&path, Kinship::Unrelated) && !is_of_other_log()
-            };
-            match kinship {
-                Some(kinship) if home == log => paths.push((home.with_file_name(&name), kinship)),
-                None if name != file_name(home) && is_stray() => {
-                    paths.push((home.with_file_name(&name), Kinship::Unrelated))
-                }
-                _ => {}
-            }
-        }
-    }
+    let target = link_target(log);
+    candidates.extend(beside(log, target.as_deref(), is_wanted)?);
     // A link may point to a file that is named like a generation.
-    let current = real.and_then(|real| fs::metadata(real).ok()).map(|metadata| Stamp::of(&metadata).inode());
+    let current_inode = target.and_then(|path| fs::metadata(path).ok()).map(|metadata| Stamp::of(&metadata).inode());
     let mut found = Vec::new();
-    for (path, kinship) in paths.into_iter().filter(|(path, kinship)| is_wanted(path, *kinship)) {
+    for (path, kinship) in candidates.into_iter().filter(|(path, kinship)| is_wanted(path, *kinship)) {
         let name = file_name(&path);
-        if !rotated::uncompressed(name).is_some_and(|plain| path.with_file_name(plain).exists())
+        let is_being_compressed = rotated::uncompressed(name).is_some_and(|plain| path.with_file_name(plain).exists());
+        if !is_being_compressed
             && let Some(metadata) = fs::metadata(&path).ok().filter(fs::Metadata::is_file)
-            && Some(Stamp::of(&metadata).inode()) != current
+            && Some(Stamp::of(&metadata).inode()) != current_inode
         {
             let age = rotated::age_key(name, metadata.modified()?);
             found.push((age, Generation { path, stamp: Stamp::of(&metadata), kinship }));
@@ -82,12 +63,38 @@ pub(crate) fn of_log(log: &Path, is_wanted: &dyn Fn(&Path, Kinship) -> bool) -> 
     Ok(found.into_iter().map(|(_, generation)| generation).collect())
 }
 
+/// The files with related names in a log's directory, and those with unrelated names in the directory of the real
+/// file, which is `target` if the log is a link. `elsewhere` finds the related names beside a target.
+fn beside(log: &Path, target: Option<&Path>, is_wanted: Filter<'_>) -> io::Result<Vec<(PathBuf, Kinship)>> {
+    let mut found = Vec::new();
+    for file in std::iter::once(log).chain(target) {
+        // Without the log, a file of any name that has its lines is more likely to be the input under a mistyped path.
+        let takes_unrelated = file == target.unwrap_or(log) && file.exists();
+        for entry in fs::read_dir(parent(file))? {
+            let Ok(name) = entry?.file_name().into_string() else { continue };
+            let path = file.with_file_name(&name);
+            let origins = rotated::kin(&name);
+            if let Some((_, kinship)) = origins.iter().find(|(origin, _)| origin == file_name(file)) {
+                if file == log {
+                    found.push((path, *kinship));
+                }
+            } else if takes_unrelated && name != file_name(file) && !name.starts_with('.') {
+                let is_of_other_log = || origins.iter().any(|(origin, _)| file.with_file_name(origin).exists());
+                if is_wanted(&path, Kinship::Unrelated) && !is_of_other_log() {
+                    found.push((path, Kinship::Unrelated));
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
 /// The files with related names beside the targets of links, and in the directories below `*.log` files, each with the
 /// index of its log. Directories that cannot be read are left out.
 pub(crate) fn elsewhere(logs: &[&Path], may_enter: &dyn Fn(&Path) -> bool) -> Vec<(usize, PathBuf, Kinship)> {
     let mut homes = HashMap::<_, HashMap<String, usize>>::new();
     for (index, log) in logs.iter().enumerate() {
-        let real = target(log);
+        let real = link_target(log);
         let path = real.as_deref().unwrap_or(log);
         homes.entry((parent(path).to_owned(), real.is_some())).or_default().insert(file_name(path).to_owned(), index);
     }
@@ -111,7 +118,8 @@ pub(crate) fn elsewhere(logs: &[&Path], may_enter: &dyn Fn(&Path) -> bool) -> Ve
     found
 }
 
-/// A subdirectory may belong to another program, so no name there suffices.
+/// The index of the log that a file is named after. A subdirectory may belong to another program, so a name there is
+/// only `Likely`.
 fn log_of(name: &str, logs: &HashMap<String, usize>, depth: usize) -> Option<(usize, Kinship)> {
     let mut kin = rotated::kin(name);
     if depth > 0 {

@@ -11,7 +11,7 @@ use ratified_runtime::spi::{LineSample, Replacement};
 use super::sampling::{LINE_BYTES, UNREAD_LINES};
 use crate::{
     bytes::{input::Input, read_options::ReadOptions},
-    error::FileSourceError,
+    error::Result,
     position::FilePosition,
 };
 
@@ -34,12 +34,7 @@ struct Place {
 }
 
 /// Searches a file for the sampled lines of the one that was read up to `at`.
-pub(crate) fn compare(
-    path: &Path,
-    options: ReadOptions,
-    sample: &LineSample,
-    at: &FilePosition,
-) -> Result<Comparison, FileSourceError> {
+pub(crate) fn compare(path: &Path, options: ReadOptions, sample: &LineSample, at: &FilePosition) -> Result<Comparison> {
     let last_sampled = if sample.is_unread { UNREAD_LINES } else { at.lines };
     let sampled = sample.lines.iter().filter(|(number, _)| *number <= last_sampled);
     let (mut places, checksums): (Vec<_>, Vec<_>) = sampled.map(|&(old, sum)| (Place { old, new: None }, sum)).unzip();

@@ -43,7 +43,7 @@ use crate::{
     },
     error::FileSourceError,
     records::{
-        decode::{Format, unless_unfit},
+        decode::{Format, keep_column_error},
         letter,
         record::{FileRecord, describe, file_record_methods},
         text_columns::TextColumns,
@@ -447,7 +447,8 @@ impl<T: Send + 'static> SourceRecordHooks for DirectorySource<T> {
     ) -> Result<Vec<FileRecord<T>>, Cause> {
         let files = self.files();
         let position = committed.clone();
-        self.thread.run(move || unless_unfit(files().and_then(|files| files.preview(&position, max_records)))).await
+        let preview = move || files()?.preview(&position, max_records);
+        self.thread.run(move || keep_column_error(preview())).await
     }
 
     async fn read_blocks(

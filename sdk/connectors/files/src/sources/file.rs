@@ -23,7 +23,7 @@ use crate::{
     position::FilePosition,
     records::{
         cursor::Cursor,
-        decode::{Decoder, Demand, Format, first_records, unless_unfit},
+        decode::{Decoder, Demand, Format, first_records, keep_column_error},
         letter,
         record::{FileRecord, describe, file_record_methods},
         text_columns::TextColumns,
@@ -315,7 +315,7 @@ impl<T: Send + 'static> SourceRecordHooks for FileSource<T> {
         let file = self.view();
         let end = *committed;
         let read = move || first_records(file.decoder()?, &end, max_records);
-        FileThread::default().run(move || unless_unfit(read())).await
+        FileThread::default().run(move || keep_column_error(read())).await
     }
 
     async fn read_blocks(

@@ -12,7 +12,7 @@ use ratified_runtime::RecordSize;
 
 use crate::{
     bytes::{binary_format::RowLayout, input::Input, read_options::ReadOptions},
-    error::{FileSourceError, failed},
+    error::{Result, failed},
     records::{
         decode::{Decode, Decoder, Demand, Reader},
         record::FileRecord,
@@ -63,11 +63,7 @@ impl<F: RowFile> Reader for RowDecoder<F> {
 }
 
 impl<F: RowFile> Decode<F::Batch> for RowDecoder<F> {
-    fn decode(
-        &mut self,
-        demand: Demand<'_, F::Batch>,
-        out: &mut Vec<FileRecord<F::Batch>>,
-    ) -> Result<(), FileSourceError> {
+    fn decode(&mut self, demand: Demand<'_, F::Batch>, out: &mut Vec<FileRecord<F::Batch>>) -> Result<()> {
         let unread = self.input.unread_rows();
         let Some(file) = self.file.as_mut().filter(|_| unread > 0) else { return Ok(()) };
         let row = self.input.position().lines;

@@ -13,14 +13,14 @@ use crate::{
 impl Input {
     pub(crate) fn complete_row_file(&self) -> Option<&File> {
         match &self.file {
-            Content::Rows(index) if !index.is_incomplete() => Some(&index.file),
+            Content::Rows(file) if !file.is_incomplete() => Some(&file.file),
             _ => None,
         }
     }
 
     pub(crate) fn check_row_file(&self) -> Result<(), FileSourceError> {
         match &self.file {
-            Content::Rows(index) if !index.is_intact().map_err(failed(self.path()))? => {
+            Content::Rows(file) if !file.is_intact().map_err(failed(self.path()))? => {
                 Err(self.changed(self.position()))
             }
             _ => Ok(()),
@@ -28,13 +28,13 @@ impl Input {
     }
 
     pub(crate) fn unread_rows(&self) -> u64 {
-        let Content::Rows(index) = &self.file else { return 0 };
-        index.rows_before(self.limit.unwrap_or(u64::MAX)).saturating_sub(self.ends.count)
+        let Content::Rows(file) = &self.file else { return 0 };
+        file.rows_before(self.limit.unwrap_or(u64::MAX)).saturating_sub(self.ends.count)
     }
 
     pub(crate) fn take_rows(&mut self, size: RecordSize) -> Result<(), FileSourceError> {
-        let Content::Rows(index) = &self.file else { return Ok(()) };
-        self.take_until(index.offset(self.ends.count + size.rows))?;
+        let Content::Rows(file) = &self.file else { return Ok(()) };
+        self.take_until(file.offset(self.ends.count + size.rows))?;
         self.decoded_bytes += size.bytes as u64;
         Ok(())
     }

@@ -8,16 +8,16 @@ use crate::bytes::{content::Content, json_objects};
 impl Input {
     /// The checksum of the next line that is not empty, or of its start if it is long. `None` if it is incomplete.
     pub(crate) fn first_line(&mut self) -> Option<u32> {
-        if let Content::Rows(index) = &self.file {
-            return index.first_row()?.first().copied();
+        if let Content::Rows(file) = &self.file {
+            return file.first_row()?.first().copied();
         }
         self.first_text().map(crc32fast::hash)
     }
 
     /// What [`first_line`](Self::first_line) would be in an export with fewer columns.
     pub(crate) fn narrower_first_lines(&mut self) -> Vec<u32> {
-        if let Content::Rows(index) = &self.file {
-            return index.first_row().unwrap_or_default();
+        if let Content::Rows(file) = &self.file {
+            return file.first_row().unwrap_or_default();
         }
         let text = self.first_text().unwrap_or_default();
         let end: &[u8] = if text.starts_with(b"{") { b"}" } else { b"" };

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     MAX_BAD_BYTES,
-    error::{FileSourceError, check_not_url, failed},
+    error::{FileSourceError, Result, check_not_url, failed},
     position::FilePosition,
 };
 
@@ -104,20 +104,16 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    pub(crate) fn open(path: &Path, options: ReadOptions) -> Result<Self, FileSourceError> {
+    pub(crate) fn open(path: &Path, options: ReadOptions) -> Result<Self> {
         check_not_url(path)?;
         Self::open_from(path, None, options)
     }
 
-    pub(crate) fn reopen(&self, options: ReadOptions) -> Result<Self, FileSourceError> {
+    pub(crate) fn reopen(&self, options: ReadOptions) -> Result<Self> {
         Self::open_from(self.path(), self.download.clone(), options)
     }
 
-    pub(crate) fn open_from(
-        path: &Path,
-        download: Option<Arc<Scratch>>,
-        options: ReadOptions,
-    ) -> Result<Self, FileSourceError> {
+    pub(crate) fn open_from(path: &Path, download: Option<Arc<Scratch>>, options: ReadOptions) -> Result<Self> {
         let local = download.as_ref().map_or(path, |download| download.path());
         // Opening a pipe without a writer would block.
         if !fs::metadata(local).map_err(failed(path))?.is_file() {
@@ -216,13 +212,13 @@ impl Input {
         self.options.encoding.is_none() && (error.error_len().is_some() || !may_be_cut)
     }
 
-    pub(crate) fn skip_all(&mut self) -> Result<FilePosition, FileSourceError> {
+    pub(crate) fn skip_all(&mut self) -> Result<FilePosition> {
         self.take_until(u64::MAX)?;
         Ok(self.position())
     }
 
     /// Consumes the bytes before an offset, as far as the file has them.
-    fn take_until(&mut self, offset: u64) -> Result<(), FileSourceError> {
+    fn take_until(&mut self, offset: u64) -> Result<()> {
         while self.taken.length < offset && self.peek()?.is_some() {
             self.take((offset - self.taken.length).min(self.ahead().len() as u64) as usize);
         }
@@ -243,14 +239,14 @@ impl Input {
 
     /// Buffers this many bytes if the file has them. A decoded file is not read ahead, because its damage must be
     /// reported only after the records before it.
-    pub(crate) fn prefetch(&mut self, bytes: usize) -> Result<(), FileSourceError> {
+    pub(crate) fn prefetch(&mut self, bytes: usize) -> Result<()> {
         self.start_line()?;
         while matches!(self.file, Content::Plain(_)) && self.ahead().len() < bytes && self.more()? {}
         Ok(())
     }
 
     /// The buffered lines. Empty where a replay must end a record before its line end.
-    pub(crate) fn run(&mut self) -> Result<Run<'_>, FileSourceError> {
+    pub(crate) fn run(&mut self) -> Result<Run<'_>> {
         self.start_line()?;
         let is_regular = self.early_ends.0.last().is_none_or(|end| *end <= self.taken.length);
         Ok(Run { bytes: if is_regular { self.ahead() } else { &[] }, first_line: self.ends.count + 1 })
@@ -296,7 +292,7 @@ impl Input {
         self.ahead().get(..bytes).unwrap_or(self.ahead())
     }
 
-    fn peek(&mut self) -> Result<Option<u8>, FileSourceError> {
+    fn peek(&mut self) -> Result<Option<u8>> {
         if self.ahead().is_empty() {
             self.more()?;
         }
@@ -304,7 +300,7 @@ impl Input {
     }
 
     /// Buffers more bytes; false at the end of the file.
-    pub(crate) fn more(&mut self) -> Result<bool, FileSourceError> {
+    pub(crate) fn more(&mut self) -> Result<bool> {
         while !self.is_at_end {
             self.buffer.drain(..self.start);
             self.start = 0;

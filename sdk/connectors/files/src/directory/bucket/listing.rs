@@ -61,13 +61,13 @@ async fn list(
         if settings.options.binary.is_some() {
             tables.extend(table_of(&object.key).map(str::to_owned));
         }
-        if selection.selects(&plain_name(name), false) {
+        if selection.selects_file(&plain_name(name)) {
             objects.push(Found::of_object(object.key.clone(), &object));
         }
         objects.len() <= MAX_BUCKET_OBJECTS
     };
     for key in bucket.list(folder, &mut visit).await? {
-        if !key.strip_prefix(&prefix).is_some_and(|name| selection.selects(&plain_name(name), false)) {
+        if !key.strip_prefix(&prefix).is_some_and(|name| selection.selects_file(&plain_name(name))) {
             continue;
         }
         // An object that cannot be requested stays listed, so that the reader reports it as a bad file. Its size is 1,

@@ -151,7 +151,7 @@ impl Objects {
     }
 
     /// Frees the temporary files while there is nothing to read.
-    pub(in super::super) fn rest(&self) {
+    pub(in super::super) fn drop_downloads(&self) {
         self.downloads().clear();
     }
 }
