@@ -48,39 +48,25 @@ impl FileWriter {
     ) -> Result<Self> {
         let columns = annotated::columns(&schema, properties.coerce_types())?;
         let options = ArrowWriterOptions::new().with_parquet_schema(columns);
-        let writer = ArrowWriter::try_new_with_options(
-            Vec::new(),
-            schema.clone(),
-            options.clone().with_properties(properties.clone()),
-        )?;
+        let file_options = options.clone().with_properties(properties.clone());
+        let writer = ArrowWriter::try_new_with_options(Vec::new(), schema.clone(), file_options)?;
         if properties.content_defined_chunking().is_some() || properties.max_row_group_bytes().is_some() {
             return Ok(Self::Serial(Box::new(writer)));
         }
         let (file, factory) = writer.into_serialized_writer()?;
-        let max_rows = properties.max_row_group_row_count();
-        let plain = dictionaries.map(|dictionaries| {
-            let properties = properties.clone().into_builder().set_dictionary_enabled(false).build();
-            let unused = ArrowWriter::try_new_with_options(
-                std::io::sink(),
-                schema.clone(),
-                options.with_properties(properties),
-            )?;
-            unused.into_serialized_writer().map(|(_, factory)| (dictionaries, factory))
-        });
-        let plain = plain.transpose()?;
-        let (columns, encoding, rows, bytes) = Default::default();
-        let max_rows = max_rows.unwrap_or(usize::MAX);
-        Ok(Self::Parallel(Box::new(Parallel {
-            file,
-            factory,
-            plain,
-            schema,
-            columns,
-            encoding,
-            rows,
-            bytes,
-            max_rows,
-        })))
+        let mut plain = None;
+        if let Some(dictionaries) = dictionaries {
+            // This writer is only created for its factory.
+            let options =
+                options.with_properties(properties.clone().into_builder().set_dictionary_enabled(false).build());
+            let unused = ArrowWriter::try_new_with_options(std::io::sink(), schema.clone(), options)?;
+            let (_, plain_factory) = unused.into_serialized_writer()?;
+            plain = Some((dictionaries, plain_factory));
+        }
+        let max_rows = properties.max_row_group_row_count().unwrap_or(usize::MAX);
+        let writer =
+            Parallel { file, factory, plain, schema, columns: Vec::new(), encoding: None, rows: 0, bytes: 0, max_rows };
+        Ok(Self::Parallel(Box::new(writer)))
     }
 
     /// Adds a batch, and closes the row group if it then has `group_bytes`. An error may be that of the previous batch.
@@ -124,8 +110,9 @@ impl Parallel {
             let rows = (batch.num_rows() - start).min(self.max_rows - self.rows);
             self.encode(&batch.slice(start, rows))?;
             start += rows;
+            // `bytes` includes the plain size of this batch. Only the encoded size shows whether the group is full.
             if self.bytes >= group_bytes {
-                self.wait()?;
+                self.finish_encoding()?;
             }
             if self.bytes >= group_bytes || self.rows == self.max_rows {
                 self.close_group()?;
@@ -139,7 +126,7 @@ impl Parallel {
         for (field, array) in self.schema.fields().iter().zip(batch.columns()) {
             leaves.extend(compute_leaves(field, array)?);
         }
-        self.wait()?;
+        self.finish_encoding()?;
         if self.rows == 0 {
             self.columns = self.new_columns()?;
         }
@@ -148,7 +135,7 @@ impl Parallel {
         self.bytes += bytes;
         if bytes < MIN_PARALLEL_BYTES {
             self.columns.iter_mut().zip(&leaves).try_for_each(|(column, leaf)| column.write(leaf))?;
-            return self.wait();
+            return self.finish_encoding();
         }
         let mut columns = std::mem::take(&mut self.columns);
         self.encoding = Some(Task::start(move || {
@@ -170,7 +157,8 @@ impl Parallel {
         Ok(pairs.map(|(leaf, (with, without))| if plain.contains(&leaf) { without } else { with }).collect())
     }
 
-    fn wait(&mut self) -> Result<()> {
+    /// Waits for the batch that is being encoded, and updates `bytes` to the encoded size.
+    fn finish_encoding(&mut self) -> Result<()> {
         if let Some(task) = self.encoding.take() {
             self.columns = task.join()?;
         }
@@ -179,7 +167,7 @@ impl Parallel {
     }
 
     fn close_group(&mut self) -> Result<()> {
-        self.wait()?;
+        self.finish_encoding()?;
         if std::mem::take(&mut self.rows) == 0 {
             return Ok(());
         }

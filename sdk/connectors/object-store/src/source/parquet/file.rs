@@ -1,4 +1,4 @@
-//! Decodes one Parquet file. Everything here blocks.
+//! Decodes one Parquet file for the Parquet source, one row group at a time. Everything here blocks.
 
 use std::{fs::File, io, iter::repeat_n, path::Path, sync::Arc};
 
@@ -32,8 +32,7 @@ pub(super) struct ParquetFile {
     types: Types,
     /// With the columns from the path.
     pub(super) schema: SchemaRef,
-    /// The values of those columns.
-    constants: Vec<Option<String>>,
+    path_values: Vec<Option<String>>,
     group: Option<Group>,
 }
 
@@ -58,10 +57,10 @@ impl ParquetFile {
         let types = decode(|| Types::of(&file))?;
         let mut added = partitions::columns(path, given);
         added.retain(|(field, _)| types.returned.fields().find(field.name()).is_none());
-        let (added, constants): (Vec<_>, _) = added.into_iter().unzip();
+        let (added, path_values): (Vec<_>, _) = added.into_iter().unzip();
         let fields = types.returned.fields().iter().cloned().chain(added.into_iter().map(Arc::new));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
-        Ok(Self { file, types, schema, constants, group: None })
+        Ok(Self { file, types, schema, path_values, group: None })
     }
 
     pub(super) fn checked(self, max_page_bytes: u64) -> io::Result<Self> {
@@ -95,11 +94,10 @@ impl ParquetFile {
     }
 
     /// Gives decoded rows the source's types, and the columns from the path.
-    fn complete(&self, batch: &RecordBatch) -> io::Result<RecordBatch> {
+    fn to_source_schema(&self, batch: &RecordBatch) -> io::Result<RecordBatch> {
         let mut columns = Vec::with_capacity(self.schema.fields().len());
-        for ((found, column), field) in
-            batch.schema_ref().fields().iter().zip(batch.columns()).zip(self.schema.fields())
-        {
+        let decoded = batch.schema_ref().fields().iter().zip(batch.columns());
+        for ((found, column), field) in decoded.zip(self.schema.fields()) {
             columns.push(match column.data_type() == field.data_type() {
                 true => column.clone(),
                 false => cast_column(column, found, field.data_type(), field.name()).map_err(io::Error::other)?,
@@ -108,7 +106,7 @@ impl ParquetFile {
         let repeat = |value: &Option<String>| {
             Arc::new(StringArray::from_iter(repeat_n(value.as_deref(), batch.num_rows()))) as ArrayRef
         };
-        columns.extend(self.constants.iter().map(repeat));
+        columns.extend(self.path_values.iter().map(repeat));
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         decode(|| RecordBatch::try_new_with_options(self.schema.clone(), columns, &options))
     }
@@ -126,15 +124,14 @@ impl Group {
     /// Verifies that the pages have as many rows as the footer says.
     fn decode(&mut self) -> io::Result<RecordBatch> {
         let batch = decode(|| self.reader.next().transpose())?;
-        let end = self.next + batch.as_ref().map_or(0, |batch| batch.num_rows() as u64);
-        let has_more = end > self.end || (end == self.end && decode(|| self.reader.next().transpose())?.is_some());
-        batch.filter(|_| end > self.next && !has_more).ok_or_else(|| {
-            damaged(&format!(
-                "the row group that ends at row {} has {} rows than the footer says",
-                self.end,
-                if has_more { "more" } else { "fewer" }
-            ))
-        })
+        let batch_end = self.next + batch.as_ref().map_or(0, |batch| batch.num_rows() as u64);
+        let mismatch = match batch {
+            _ if batch_end > self.end => "more",
+            _ if batch_end == self.end && decode(|| self.reader.next().transpose())?.is_some() => "more",
+            Some(batch) if batch.num_rows() > 0 => return Ok(batch),
+            _ => "fewer",
+        };
+        Err(damaged(&format!("the row group that ends at row {} has {mismatch} rows than the footer says", self.end)))
     }
 }
 
@@ -147,6 +144,7 @@ impl RowFile for ParquetFile {
         let decoded = group.rest.take().map_or_else(|| group.decode(), Ok)?;
         let limit = 2 * batch_bytes(self.types.metadata.file_metadata().schema_descr().num_columns());
         let mut batch = decoded.slice(0, decoded.num_rows().min(max_rows));
+        // Rows differ in size, so a batch may be larger than estimated. The rest is returned by the next reads.
         while batch.num_rows() > 1
             && let bytes = data_bytes(&batch)
             && bytes > limit
@@ -157,7 +155,7 @@ impl RowFile for ParquetFile {
         group.rest = (rows < decoded.num_rows()).then(|| decoded.slice(rows, decoded.num_rows() - rows));
         group.next += rows as u64;
         self.group = Some(group);
-        let batch = self.complete(&batch)?;
+        let batch = self.to_source_schema(&batch)?;
         let size = RecordSize::new(rows as u64, data_bytes(&batch) + ARRAY_OVERHEAD_BYTES * batch.num_columns());
         Ok((batch, size))
     }
