@@ -82,7 +82,7 @@ impl CoordinatorApi {
         }
     }
 
-    /// Describes a POST that concerns no single transaction and is retried until the call deadline.
+    /// Describes a POST that is never batched, and is retried until the call deadline.
     pub(super) fn post_request<'a, T>(
         &self,
         call: &'static str,

@@ -1,9 +1,6 @@
 //! The calls by which an operator changes the coordinator's state, and their dry runs. A matching response shows the
 //! action's effect, or is marked as a dry run.
 
-use std::time::Duration;
-
-use http::Method;
 use ratified_protocol::{
     AcceptRequest, ClientItem, ClientName, ForgetRequest, ParticipantName, ParticipantResponse, ReinstateRequest,
     ResolveRequest, RetireRequest, Txn, TxnId,
@@ -99,22 +96,9 @@ impl CoordinatorApi {
         request: &impl Serialize,
         is_matching: &(dyn Fn(&T) -> bool + Send + Sync),
     ) -> Result<T, ApiError> {
-        let post = Request {
-            call,
-            method: Method::POST,
-            path: format!("{resource_path}/{call}").into(),
-            client: None,
-            query: if mode == Mode::DryRun { vec![("dryRun", "true".to_owned())] } else { Vec::new() },
-            body: Some(encode_body(request)?),
-            wait: Duration::ZERO,
-            retry_limit: self.call_limit(),
-            must_complete: false,
-            requires_store_header: true,
-            batch_operation: None,
-            is_matching_response: is_matching,
-            is_matching_txn: &|_| true,
-        };
-        self.send(post).await
+        let post = self.post_request(call, format!("{resource_path}/{call}"), encode_body(request)?, is_matching);
+        let query = if mode == Mode::DryRun { vec![("dryRun", "true".to_owned())] } else { Vec::new() };
+        self.send(Request { query, ..post }).await
     }
 }
 

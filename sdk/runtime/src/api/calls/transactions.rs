@@ -37,21 +37,17 @@ struct TxnCall<'a> {
 }
 
 impl<'a> TxnCall<'a> {
+    fn new(name: &'static str, method: Method, body: Option<Vec<u8>>, retry_limit: RetryLimit) -> Self {
+        Self { name, method, body, wait: None, retry_limit, is_expected_state: &|_| true, participant: None }
+    }
+
     fn post(
         name: &'static str,
         body: Vec<u8>,
         retry_limit: RetryLimit,
         is_expected_state: &'a (dyn Fn(TxnState) -> bool + Send + Sync),
     ) -> Self {
-        Self {
-            name,
-            method: Method::POST,
-            body: Some(body),
-            wait: None,
-            retry_limit,
-            is_expected_state,
-            participant: None,
-        }
+        Self { is_expected_state, ..Self::new(name, Method::POST, Some(body), retry_limit) }
     }
 
     /// Returns the call as an item of a batch, or `None` if it must be sent alone. A long poll is never batched,
@@ -81,15 +77,7 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn begin(&self, client: &ClientName, id: TxnId, request: &BeginRequest) -> Result<Txn, ApiError> {
-        let call = TxnCall {
-            name: "begin",
-            method: Method::PUT,
-            body: Some(encode_body(request)?),
-            wait: None,
-            retry_limit: self.call_limit(),
-            is_expected_state: &|_| true,
-            participant: None,
-        };
+        let call = TxnCall::new("begin", Method::PUT, Some(encode_body(request)?), self.call_limit());
         self.send_txn_call(client, id, call).await
     }
 
@@ -153,15 +141,7 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn get(&self, client: &ClientName, id: TxnId, wait: Option<Duration>) -> Result<Txn, ApiError> {
-        let call = TxnCall {
-            name: "get",
-            method: Method::GET,
-            body: None,
-            wait,
-            retry_limit: self.call_limit(),
-            is_expected_state: &|_| true,
-            participant: None,
-        };
+        let call = TxnCall { wait, ..TxnCall::new("get", Method::GET, None, self.call_limit()) };
         self.send_txn_call(client, id, call).await
     }
 
@@ -176,15 +156,9 @@ impl CoordinatorApi {
         participant: &ParticipantName,
         epoch: Epoch,
     ) -> Result<Txn, ApiError> {
-        let call = TxnCall {
-            name: "register",
-            method: Method::PUT,
-            body: Some(encode_body(&EpochRequest { epoch: Some(epoch) })?),
-            wait: None,
-            retry_limit: self.call_limit(),
-            is_expected_state: &|_| true,
-            participant: Some(participant),
-        };
+        let body = encode_body(&EpochRequest { epoch: Some(epoch) })?;
+        let call = TxnCall::new("register", Method::PUT, Some(body), self.call_limit());
+        let call = TxnCall { participant: Some(participant), ..call };
         self.send_txn_call(client, id, call).await
     }
 
@@ -241,22 +215,10 @@ impl CoordinatorApi {
                 _ => false,
             })
         };
-        let post = Request {
-            call: "batch",
-            method: Method::POST,
-            path: format!("/v1/clients/{client}/batch").into(),
-            client: Some(client),
-            query: Vec::new(),
-            body: Some(encode_body(request)?),
-            wait: Duration::ZERO,
-            retry_limit: self.call_limit(),
-            must_complete: false,
-            requires_store_header: true,
-            batch_operation: None,
-            is_matching_response: &is_matching,
-            is_matching_txn: &|txn| txn.client_name == *client,
-        };
-        self.send(post).await
+        let is_own_txn = |txn: &Txn| txn.client_name == *client;
+        let path = format!("/v1/clients/{client}/batch");
+        let post = self.post_request("batch", path, encode_body(request)?, &is_matching);
+        self.send(Request { client: Some(client), is_matching_txn: &is_own_txn, ..post }).await
     }
 
     async fn send_txn_call(&self, client: &ClientName, id: TxnId, call: TxnCall<'_>) -> Result<Txn, ApiError> {
