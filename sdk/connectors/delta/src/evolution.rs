@@ -30,7 +30,8 @@ impl StoredLayout {
         if old != new {
             return Err(format!("the partition columns are {new:?} instead of {old:?}"));
         }
-        if self.partition_columns_in_files && !staged.partition_columns_in_files && !new.is_empty() {
+        let lacks_partition_columns = !staged.partition_columns_in_files && !new.is_empty();
+        if self.partition_columns_in_files && lacks_partition_columns {
             return Err("data files must now contain the partition columns".to_owned());
         }
         let is_checked = |sql: &String| staged.constraints.values().any(|checked| checked == sql);
@@ -49,7 +50,7 @@ impl StoredLayout {
         let path = |field: &Value| format!("{prefix}{}", field["name"].as_str().unwrap_or_default());
         let old = items(old.get("fields"));
         let new = items(new.get("fields"));
-        let mut unmatched: HashMap<_, _> = old.iter().map(|old| (staged.physical_name(old), old)).collect();
+        let mut unmatched: HashMap<_, _> = old.iter().map(|field| (staged.physical_name(field), field)).collect();
         for field in new {
             let before = unmatched.remove(self.physical_name(field));
             if field["nullable"] == false && before.is_none_or(|before| before["nullable"] == true) {
@@ -60,8 +61,8 @@ impl StoredLayout {
             }
         }
         // Only column mapping distinguishes a dropped column from a renamed one.
-        let is_dropped = |old: &Value| self.column_mapping && new.iter().all(|new| new["name"] != old["name"]);
-        match old.iter().find(|old| unmatched.contains_key(staged.physical_name(old)) && !is_dropped(old)) {
+        let is_dropped = |gone: &Value| self.column_mapping && new.iter().all(|field| field["name"] != gone["name"]);
+        match old.iter().find(|field| unmatched.contains_key(staged.physical_name(field)) && !is_dropped(field)) {
             Some(field) => Err(format!("column {:?} was removed or replaced", path(field))),
             None => Ok(()),
         }

@@ -12,7 +12,7 @@ use delta_kernel::{Engine, FileMeta, KernelError, KernelResult, Snapshot, Snapsh
 use object_store::{ObjectStoreExt as _, PutMode};
 use ratified_lake::{
     Storage,
-    format::{Table, TableFormat},
+    format::{Attempt, Table, TableFormat},
     store_error,
 };
 use ratified_runtime::{SinkError, author::Place};
@@ -159,17 +159,17 @@ impl TableFormat for DeltaTable {
         let mut latest = self.cache.latest.lock().await;
         let url = kernel.storage.url().clone();
         let previous = latest.as_ref().map(|latest| latest.snapshot.clone());
-        let load = move |engine: &dyn Engine| match previous.and_then(|previous| update(engine, previous)) {
+        let load = move |engine: &dyn Engine| match previous.and_then(|previous| read_newer_files(engine, previous)) {
             Some(updated) => Ok(Loaded::Continued(updated)),
-            None => read(engine, &url).map(Loaded::FromScratch),
+            None => read_whole_log(engine, &url).map(Loaded::FromScratch),
         };
         let loaded = kernel.run("read", load).await?;
-        let new = |snapshot, earlier| Arc::new(DeltaSnapshot::new(kernel, snapshot, earlier));
+        let wrap = |snapshot, earlier| Arc::new(DeltaSnapshot::new(kernel, snapshot, earlier));
         *latest = match loaded {
-            Loaded::FromScratch(snapshot) => snapshot.map(|snapshot| new(snapshot, None)),
+            Loaded::FromScratch(snapshot) => snapshot.map(|snapshot| wrap(snapshot, None)),
             Loaded::Continued(snapshot) => match &*latest {
                 Some(same) if Arc::ptr_eq(&same.snapshot, &snapshot) => Some(same.clone()),
-                earlier => Some(new(snapshot, earlier.as_deref())),
+                earlier => Some(wrap(snapshot, earlier.as_deref())),
             },
         };
         Ok(latest.clone().map(|latest| latest as _))
@@ -186,7 +186,7 @@ impl TableFormat for DeltaTable {
         let storage = &self.kernel()?.storage;
         let name = format!("_ratified/probe-{}", Uuid::new_v4());
         create_file(storage, &name, "1".to_owned()).await?;
-        let is_overwritten = create_file(storage, &name, "2".to_owned()).await?;
+        let is_overwritten = create_file(storage, &name, "2".to_owned()).await? == Attempt::Applied;
         storage.store().delete(&storage.path(&name)).await.map_err(store_error("delete", &name))?;
         if is_overwritten {
             return Err(SinkError::unusable(format!(
@@ -199,25 +199,26 @@ impl TableFormat for DeltaTable {
     }
 }
 
-/// Returns `false` if the file already exists.
-async fn create_file(storage: &Storage, name: &str, content: String) -> Result<bool, SinkError> {
+async fn create_file(storage: &Storage, name: &str, content: String) -> Result<Attempt, SinkError> {
     let path = storage.path(name);
     match storage.store().put_opts(&path, content.into(), PutMode::Create.into()).await {
-        Ok(_) => Ok(true),
-        Err(error @ object_store::Error::AlreadyExists { .. }) if !is_overlap(&error) => Ok(false),
+        Ok(_) => Ok(Attempt::Applied),
+        Err(error @ object_store::Error::AlreadyExists { .. }) if !is_concurrent_request(&error) => {
+            Ok(Attempt::Conflict)
+        }
         Err(error) => Err(store_error("conditionally write", &path)(error)),
     }
 }
 
 /// Whether S3 has only rejected a concurrent request for the same key. The client reports that as an existing file.
-fn is_overlap(error: &object_store::Error) -> bool {
+fn is_concurrent_request(error: &object_store::Error) -> bool {
     let text = error.to_string();
     ["ConditionalRequestConflict", "OperationAborted"].iter().any(|code| text.contains(code))
 }
 
 /// Reads only the log files after `previous`. Returns `None` if the log may no longer continue that state, and after
 /// any error. The caller then reads the whole log, which reports a lasting error.
-fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
+fn read_newer_files(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
     let log = previous.log_segment();
     let version = previous.version();
     let newest = (version, &log.listed.latest_commit_file.as_ref()?.location);
@@ -237,7 +238,7 @@ fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
     if listed.iter().any(is_new) { Snapshot::builder_from(previous).build(engine).ok() } else { Some(previous) }
 }
 
-fn read(engine: &dyn Engine, url: &Url) -> KernelResult<Option<SnapshotRef>> {
+fn read_whole_log(engine: &dyn Engine, url: &Url) -> KernelResult<Option<SnapshotRef>> {
     if let Ok(directory) = url.to_file_path()
         && url.scheme() == "file"
         && !directory.try_exists()?

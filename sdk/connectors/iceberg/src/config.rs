@@ -9,7 +9,7 @@ use ratified_runtime::{SinkError, author::Place};
 use tokio::sync::OnceCell;
 
 use crate::{
-    catalog::{Catalog, Loaded, Snapshots, is_sigv4_property, parse_url},
+    catalog::{Catalog, Credentials, Loaded, Snapshots, is_sigv4_property, parse_url},
     create,
     properties::Properties,
     storage::{self, Access, StorageCache},
@@ -189,10 +189,11 @@ impl IcebergTable {
         self.catalog.get_or_try_init(connect).await
     }
 
-    async fn load_table(&self, may_be_vended: bool) -> Result<Option<Arc<dyn Table>>, SinkError> {
+    async fn load_table(&self, wanted: Credentials) -> Result<Option<Arc<dyn Table>>, SinkError> {
         let catalog = Arc::clone(self.catalog().await?);
-        let wants_vended = may_be_vended && !storage::has_own_key(&self.properties, &self.storage_options);
-        let Some(loaded) = catalog.load(Snapshots::Referenced, wants_vended).await? else { return Ok(None) };
+        let has_own_key = storage::has_own_key(&self.properties, &self.storage_options);
+        let credentials = if has_own_key { Credentials::Own } else { wanted };
+        let Some(loaded) = catalog.load(Snapshots::Referenced, credentials).await? else { return Ok(None) };
         let Loaded { metadata, config, vended, token } = loaded;
         let user = self.properties.clone();
         let explicit = self.storage_options.clone();
@@ -220,11 +221,11 @@ impl TableFormat for IcebergTable {
     }
 
     async fn load(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
-        self.load_table(true).await
+        self.load_table(Credentials::Vended).await
     }
 
     async fn load_with_own_credentials(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
-        self.load_table(false).await
+        self.load_table(Credentials::Own).await
     }
 
     async fn create(&self, schema: &Schema, partition_by: &[String]) -> Result<(), SinkError> {

@@ -4,8 +4,6 @@
 //! objects are in the snapshot of the tag `ratified-state-<group>`, which has no parent and no rows. Each object is the
 //! header `ratified.object`, in base64, of an empty manifest named `ratified-<8 hex digits>-<name>.avro`.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use async_trait::async_trait;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
@@ -98,7 +96,6 @@ impl Pins for LoadedTable {
         }
         let list = snapshot.encode_list(manifests).await.map_err(invalid)?;
         self.write(&snapshot.manifest_list, list.bytes).await?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.commit(&snapshot.tag(&tag(group), list.assigned_rows, now.as_millis().try_into().unwrap_or(0))).await
+        self.commit(&snapshot.tag(&tag(group), list.assigned_rows)).await
     }
 }

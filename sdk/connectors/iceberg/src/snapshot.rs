@@ -3,7 +3,7 @@
 //! The *head* is the table property named by `Append::key`. It holds the id of the client's latest transaction, and so
 //! proves whether an attempt with an unknown outcome was applied.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, time::UNIX_EPOCH};
 
 use bytes::Bytes;
 use iceberg::{
@@ -78,6 +78,10 @@ impl<'a> NewSnapshot<'a> {
         self.parent.map(|parent| parent.snapshot_id)
     }
 
+    pub(crate) fn parent_list(&self) -> Option<&str> {
+        self.parent?.manifest_list.as_deref()
+    }
+
     /// The location of one of the attempt's manifests. Number 0 has the new files.
     pub(crate) fn manifest(&self, number: usize) -> String {
         format!("{}-m{number}.avro", self.manifest_stem)
@@ -105,7 +109,8 @@ impl<'a> NewSnapshot<'a> {
         Ok(EncodedList { bytes: output.to_input_file().read().await?, assigned_rows })
     }
 
-    fn describe(&self, summary: &Properties, assigned_rows: Option<u64>, now_ms: i64) -> Value {
+    fn describe(&self, summary: &Properties, assigned_rows: Option<u64>) -> Value {
+        let now_ms: i64 = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(0);
         let is_v1 = self.version == FormatVersion::V1;
         let mut snapshot = json!({
             "snapshot-id": self.id,
@@ -127,7 +132,7 @@ impl<'a> NewSnapshot<'a> {
 
     /// Moves a tag to this snapshot, which has no rows and is on no branch. Its manifests carry copies of a job's state
     /// (`pins.rs`). The tag keeps snapshot expiry and the removal of orphan files from deleting them.
-    pub(crate) fn tag(&self, name: &str, assigned_rows: Option<u64>, now_ms: i64) -> Commit {
+    pub(crate) fn tag(&self, name: &str, assigned_rows: Option<u64>) -> Commit {
         let earlier = self.table.tagged(name).map(|snapshot| snapshot.snapshot_id);
         Commit {
             requirements: json!([
@@ -135,7 +140,7 @@ impl<'a> NewSnapshot<'a> {
                 {"type": "assert-ref-snapshot-id", "ref": name, "snapshot-id": earlier},
             ]),
             updates: json!([
-                {"action": "add-snapshot", "snapshot": self.describe(&summary(&[], None), assigned_rows, now_ms)},
+                {"action": "add-snapshot", "snapshot": self.describe(&summary(&[], None), assigned_rows)},
                 {
                     "action": "set-snapshot-ref", "ref-name": name, "type": "tag", "snapshot-id": self.id,
                     "max-ref-age-ms": TAG_AGE_MS,
@@ -145,7 +150,7 @@ impl<'a> NewSnapshot<'a> {
     }
 
     /// No requirement can guard a property. The head is safe because it changes only together with the guarded `main`.
-    pub(crate) fn commit(&self, append: &Append, assigned_rows: Option<u64>, now_ms: i64) -> Commit {
+    pub(crate) fn commit(&self, append: &Append, assigned_rows: Option<u64>) -> Commit {
         let mut summary = summary(&append.files, self.parent);
         // `history.rs` searches for these if a catalog has dropped the head.
         summary.extend([(TXN_ID.to_owned(), append.txn_id.to_string()), (HEAD_KEY.to_owned(), append.key.clone())]);
@@ -157,7 +162,7 @@ impl<'a> NewSnapshot<'a> {
         }
         // A job that keeps its state in the table stores its source position in one more property.
         properties.extend(append.record.clone());
-        let snapshot = self.describe(&summary, assigned_rows, now_ms);
+        let snapshot = self.describe(&summary, assigned_rows);
         // `set-snapshot-ref` replaces the whole reference, so it must repeat the branch's retention settings.
         let mut branch = self.table.main_branch().cloned().unwrap_or_default();
         let fixed = [("action", "set-snapshot-ref"), ("ref-name", "main"), ("type", "branch")];

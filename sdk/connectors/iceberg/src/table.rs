@@ -1,9 +1,6 @@
 //! One loaded state of a table, and the I/O of an append to it.
 
-use std::{
-    sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -21,7 +18,7 @@ use uuid::Uuid;
 
 use crate::{
     add_columns,
-    catalog::{Catalog, Snapshots},
+    catalog::{Catalog, Credentials, Snapshots},
     errors::invalid,
     evolution, history,
     layout::{FileLayout, StagedLayout, partition_types},
@@ -65,12 +62,22 @@ impl LoadedTable {
         }
     }
 
+    async fn parent_manifests(&self, snapshot: &NewSnapshot<'_>) -> Result<Vec<ManifestFile>, SinkError> {
+        let Some(location) = snapshot.parent_list() else { return Ok(Vec::new()) };
+        let list = match self.access.cache.own_list(location) {
+            Some(list) => list,
+            None => self.read(location).await?,
+        };
+        snapshot.decode_list(&list).map_err(|error| cannot_extend(snapshot, error))
+    }
+
     /// Replaces small manifests with merged ones, if the table asks for it. One that cannot be read stays as it is.
     async fn merge(
         &self,
         snapshot: &NewSnapshot<'_>,
         mut manifests: Vec<ManifestFile>,
-        (spec_id, types): (i32, &[PrimitiveType]),
+        spec_id: i32,
+        types: &[PrimitiveType],
     ) -> Result<Vec<ManifestFile>, SinkError> {
         let chosen = merge::choose(&manifests, spec_id, snapshot.version, &self.metadata.properties);
         let reads: Vec<_> = chosen.iter().map(|each| self.read(&each.manifest_path)).collect();
@@ -131,7 +138,7 @@ impl Table for LoadedTable {
 
     async fn check_not_appended(&self, key: &str, txn: TxnId) -> Result<(), SinkError> {
         // This state has only the snapshots that a branch or a tag names. The search needs no storage credentials.
-        let loaded = self.catalog.load(Snapshots::All, false).await?;
+        let loaded = self.catalog.load(Snapshots::All, Credentials::Own).await?;
         loaded.map_or(Ok(()), |loaded| history::check_not_appended(&loaded.metadata, key, txn))
     }
 
@@ -179,28 +186,19 @@ impl Table for LoadedTable {
         let (manifest, listed) = manifest::encode(&snapshot, &staged.schema, &spec, &append.files, None)?;
         let types = partition_types(&spec, &staged.schema)?;
         let write_list = async {
-            let parent = snapshot.parent.and_then(|parent| parent.manifest_list.as_deref());
-            let failed =
-                |error| invalid(format!("cannot extend the manifest list {:?}: {error}", parent.unwrap_or_default()));
-            let inherited = match parent {
-                Some(location) => {
-                    let list = match self.access.cache.own_list(location) {
-                        Some(list) => list,
-                        None => self.read(location).await?,
-                    };
-                    snapshot.decode_list(&list).map_err(failed)?
-                }
-                None => Vec::new(),
-            };
-            let mut manifests = self.merge(&snapshot, inherited, (spec.spec_id(), &types)).await?;
+            let inherited = self.parent_manifests(&snapshot).await?;
+            let mut manifests = self.merge(&snapshot, inherited, spec.spec_id(), &types).await?;
             manifests.insert(0, listed);
-            let list = snapshot.encode_list(manifests).await.map_err(failed)?;
+            let list = snapshot.encode_list(manifests).await.map_err(|error| cannot_extend(&snapshot, error))?;
             self.access.cache.keep_list(&snapshot.manifest_list, list.bytes.clone());
             self.write(&snapshot.manifest_list, list.bytes).await.map(|()| list.assigned_rows)
         };
         let location = snapshot.manifest(0);
         let ((), assigned_rows) = tokio::try_join!(self.write(&location, manifest.into()), write_list)?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.commit(&snapshot.commit(append, assigned_rows, now.as_millis().try_into().unwrap_or(0))).await
+        self.commit(&snapshot.commit(append, assigned_rows)).await
     }
+}
+
+fn cannot_extend(snapshot: &NewSnapshot<'_>, error: iceberg::Error) -> SinkError {
+    invalid(format!("cannot extend the manifest list {:?}: {error}", snapshot.parent_list().unwrap_or_default()))
 }

@@ -48,7 +48,7 @@ use crate::{
     format::{Append, Attempt},
     hooks::Step,
     overwritten, pins,
-    staging::{Proof, Staging},
+    staging::{EarlierAttempt, Proof, Staging},
     stored::{ClaimCopies, Content, LakeHandle, Note, Receipt},
     target::{Target, loss},
     view::{Inspected, View},
@@ -116,7 +116,7 @@ impl LakeCommitter {
             return Ok(Round::Proven);
         }
         if let Some(note) = own_note {
-            let attempt = self.append(view, name, txn, &note, true).await?;
+            let attempt = self.append(view, name, txn, &note, EarlierAttempt::Impossible).await?;
             client.appended = (attempt == Attempt::Applied).then_some((txn, note.files.len()));
             return Ok(Round::Attempted(attempt));
         }
@@ -134,22 +134,22 @@ impl LakeCommitter {
             return Ok(Round::Recorded);
         }
         let note = note.ok_or_else(|| lost(&staging.storage.display(&staging.note_path(txn))))?;
-        self.append(view, name, txn, &note, false).await.map(Round::Attempted)
+        self.append(view, name, txn, &note, EarlierAttempt::Possible).await.map(Round::Attempted)
     }
 
-    /// Steps 4 and 5. `is_first` means that the table is known to lack the transaction, so no search is needed.
+    /// Steps 4 and 5.
     async fn append(
         &self,
         view: &View,
         client: &ClientName,
         txn: TxnId,
         note: &Note,
-        is_first: bool,
+        earlier: EarlierAttempt,
     ) -> Result<Attempt, SinkError> {
         let View { table, staging, state } = view;
         table.check(&note.layout)?;
         self.target.prepare().await?;
-        if staging.publish(&**table, txn, &note.files, is_first).await? {
+        if staging.publish(&**table, txn, &note.files, earlier).await? == EarlierAttempt::Possible {
             table.check_not_appended(&staging.key, txn).await?;
         }
 

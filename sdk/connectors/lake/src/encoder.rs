@@ -10,8 +10,8 @@
 //! | 1/2 | Finished row groups of open files | The largest file is closed |
 //!
 //! An open Parquet file costs memory even when it is small, so only one partition per 32 MiB is encoded as its rows
-//! arrive. The other partitions go to an unnamed temporary file, and are encoded one at a time at `pre_commit`. They
-//! are encoded earlier if that file reaches 2 GiB, or its index reaches 1/16 of the memory.
+//! arrive. The other partitions are *spilled* to an unnamed temporary file, and are encoded one at a time at
+//! `pre_commit`, or earlier if that file reaches 2 GiB, or its index reaches 1/16 of the memory.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -67,6 +67,14 @@ pub(crate) struct Encoder {
     pub(crate) closed: Vec<(usize, PutPayload)>,
 }
 
+/// What happens to the open files after a portion of rows is encoded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Then {
+    KeepOpen,
+    /// `unspill` closes those that have spilled rows.
+    Close,
+}
+
 /// The memory of row groups that are in progress (`encoding`), and of finished ones (`encoded`).
 #[derive(Clone, Copy, Default)]
 struct Usage {
@@ -99,13 +107,13 @@ impl Encoder {
         }
     }
 
-    /// Encodes `rows`, one partition after another. `is_last` closes every file that has no spilled rows.
+    /// Encodes `rows`, one partition after another.
     pub(crate) fn encode(
         &mut self,
         rows: &[Rows],
         partitions: &[Arc<Partition>],
         memory_bytes: usize,
-        is_last: bool,
+        then: Then,
     ) -> Result<(), SinkError> {
         let batches: Vec<_> = rows.iter().map(|rows| &rows.batch).collect();
         let mut groups = vec![Vec::new(); partitions.len()];
@@ -120,8 +128,8 @@ impl Encoder {
             if partitions.len() == 1 {
                 batches.iter().try_for_each(|batch| self.write(index, partition, batch, memory_bytes))?;
             }
-            let is_open = is_last || index < memory_bytes.div_ceil(BYTES_PER_OPEN_PARTITION);
-            let is_spilled = !is_open || self.spill.as_ref().is_some_and(|spill| spill.contains(index));
+            let may_open_file = then == Then::Close || index < memory_bytes.div_ceil(BYTES_PER_OPEN_PARTITION);
+            let is_spilled = !may_open_file || self.spill.as_ref().is_some_and(|spill| spill.contains(index));
             for slice in group.chunks(SLICE_ROWS) {
                 let batch = take_rows(&batches, slice)?;
                 match &mut self.spill {
@@ -130,7 +138,7 @@ impl Encoder {
                     empty => empty.insert(Spill::new(batch.schema_ref())?).push(index, &batch)?,
                 }
             }
-            if is_last {
+            if then == Then::Close {
                 self.close(index)?;
             } else if partitions.len() > 1
                 && self.usage.encoding > memory_bytes / 4
@@ -141,7 +149,8 @@ impl Encoder {
                 self.put(index, file);
             }
         }
-        self.is_unspilling = self.spill.as_ref().is_some_and(|spill| is_last || spill.is_full(memory_bytes / 16));
+        self.is_unspilling =
+            self.spill.as_ref().is_some_and(|spill| then == Then::Close || spill.is_full(memory_bytes / 16));
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use object_store::PutPayload;
 use ratified_runtime::{SinkError, TxnContext, author::Version};
 
 use crate::{
-    encoder::Encoder,
+    encoder::{Encoder, Then},
     format::Layout,
     partitions::{Partitions, Rows},
     staging::Staging,
@@ -52,7 +52,7 @@ impl Open {
 
     /// Closes the files so far, and writes later ones in a layout that only has more columns.
     pub(crate) async fn widen(&mut self, layout: Arc<dyn Layout>, memory_bytes: usize) -> Result<(), SinkError> {
-        self.start_encoding(memory_bytes, true).await?;
+        self.start_encoding(memory_bytes, Then::Close).await?;
         let mut encoder = self.idle_encoder(memory_bytes).await?;
         encoder.layout = layout;
         self.encoder = Box::pin(future::ok(encoder));
@@ -72,21 +72,21 @@ impl Open {
         Ok(encoder)
     }
 
-    async fn start_encoding(&mut self, memory_bytes: usize, is_last: bool) -> Result<(), SinkError> {
+    async fn start_encoding(&mut self, memory_bytes: usize, then: Then) -> Result<(), SinkError> {
         let mut encoder = self.idle_encoder(memory_bytes).await?;
         self.upload(mem::take(&mut encoder.closed), None).await?;
         let rows = mem::take(&mut self.pending);
         let partitions = self.partitions.all.clone();
         self.pending_bytes = 0;
         self.encoder =
-            self.worker.run(move || encoder.encode(&rows, &partitions, memory_bytes, is_last).map(|()| encoder));
+            self.worker.run(move || encoder.encode(&rows, &partitions, memory_bytes, then).map(|()| encoder));
         Ok(())
     }
 
     pub(crate) async fn encode_if_due(mut self, memory_bytes: usize) -> Result<Self, SinkError> {
         let wanted = self.partitions.all.len().saturating_mul(PENDING_BYTES_PER_PARTITION);
         if self.pending_bytes > wanted.min(memory_bytes / 8) {
-            self.start_encoding(memory_bytes, false).await?;
+            self.start_encoding(memory_bytes, Then::KeepOpen).await?;
         }
         Ok(self)
     }
@@ -96,7 +96,7 @@ impl Open {
         layout: &dyn Layout,
         memory_bytes: usize,
     ) -> Result<(Content, Option<Note>), SinkError> {
-        self.start_encoding(memory_bytes, true).await?;
+        self.start_encoding(memory_bytes, Then::Close).await?;
         let Encoder { files, closed, .. } = self.idle_encoder(memory_bytes).await?;
         if files.is_empty() {
             return Ok((Content::Empty, None));

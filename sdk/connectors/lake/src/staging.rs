@@ -25,6 +25,13 @@ const CONCURRENT_REQUESTS: usize = 16;
 /// A file that moves between stores passes through memory.
 const CONCURRENT_TRANSFERS: usize = 2;
 
+/// Whether another attempt may have copied a transaction's files to their final names, and then appended them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EarlierAttempt {
+    Impossible,
+    Possible,
+}
+
 pub(crate) enum Proof {
     Receipt(Receipt),
     /// An empty file, by which an operator accepts that the commit is missing.
@@ -118,28 +125,28 @@ impl Staging {
         stream::iter(files).map(Ok).try_for_each_concurrent(CONCURRENT_REQUESTS, write).await
     }
 
-    /// Copies the staged files to their final names. Returns whether an earlier attempt may have done so. `is_first`
-    /// says that this process has just staged them, and that there was no such attempt.
+    /// Copies the staged files to their final names. Returns `Impossible` if no copy can have existed before.
     pub(crate) async fn publish(
         &self,
         table: &dyn Table,
         txn: TxnId,
         files: &[DataFile],
-        is_first: bool,
-    ) -> Result<bool, SinkError> {
+        earlier: EarlierAttempt,
+    ) -> Result<EarlierAttempt, SinkError> {
         let targets = files.iter().map(|file| table.locate(&file.path).map(|(storage, to)| (storage, to, file.bytes)));
         let targets = targets.collect::<Result<Vec<_>, _>>()?;
         let is_within_store = targets.iter().all(|(storage, ..)| storage.is_same_store(&self.storage));
         let copy = |(index, (storage, to, bytes)): (usize, (Storage, Path, u64))| async move {
             let from = self.file_path(txn, index);
-            if is_first && self.storage.copy_in_bucket(&from, &storage, &to).await {
+            if earlier == EarlierAttempt::Impossible && self.storage.copy_in_bucket(&from, &storage, &to).await {
                 return Ok(false);
             }
             self.storage.publish(&from, &storage, &to, bytes).await
         };
         let limit = if is_within_store { CONCURRENT_REQUESTS } else { CONCURRENT_TRANSFERS };
         let copies = stream::iter(targets).enumerate().map(copy).buffer_unordered(limit);
-        copies.try_fold(false, |any, existed| future::ok(any || existed)).await
+        let may_have_existed = copies.try_fold(false, |any, existed| future::ok(any || existed)).await?;
+        Ok(if may_have_existed { EarlierAttempt::Possible } else { EarlierAttempt::Impossible })
     }
 
     /// Returns the note's checksum.

@@ -129,14 +129,18 @@ impl Node {
             Self::And(operands) => junction(operands, false),
             Self::Or(operands) => junction(operands, true),
             Self::IsNull(operand) => Scalar::Boolean(operand.evaluate(columns, row) == Scalar::Null),
-            Self::Not(operand) | Self::Length(operand) | Self::Like(operand, _) => {
-                match (self, operand.evaluate(columns, row)) {
-                    (Self::Not(_), Scalar::Boolean(value)) => Scalar::Boolean(!value),
-                    (Self::Length(_), Scalar::Text(text)) => Scalar::Exact(text.chars().count() as i128, 0),
-                    (Self::Like(_, pattern), Scalar::Text(text)) => Scalar::Boolean(is_like(&text, pattern)),
-                    _ => Scalar::Null,
-                }
-            }
+            Self::Not(operand) => match operand.evaluate(columns, row) {
+                Scalar::Boolean(value) => Scalar::Boolean(!value),
+                _ => Scalar::Null,
+            },
+            Self::Length(operand) => match operand.evaluate(columns, row) {
+                Scalar::Text(text) => Scalar::Exact(text.chars().count() as i128, 0),
+                _ => Scalar::Null,
+            },
+            Self::Like(operand, pattern) => match operand.evaluate(columns, row) {
+                Scalar::Text(text) => Scalar::Boolean(is_like(&text, pattern)),
+                _ => Scalar::Null,
+            },
         }
     }
 }

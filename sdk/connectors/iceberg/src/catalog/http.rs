@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ratified_runtime::{Cause, SinkError, spi::Certainty};
 use reqwest::{
-    Client, Method, RequestBuilder, Url,
+    Client, RequestBuilder, Url,
     header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER},
 };
 use serde::de::DeserializeOwned;
@@ -84,7 +84,7 @@ pub(super) async fn send(
     if let Some(signer) = signer {
         signer.sign(&mut request).await?;
     }
-    let description = describe(request.method(), request.url());
+    let description = format!("the Iceberg catalog request {} {}", request.method(), request.url());
     let failed = |error: reqwest::Error| {
         // reqwest has no accessor for TLS errors.
         let untrusted = format!("{error:?}").contains("InvalidCertificate");
@@ -103,10 +103,6 @@ pub(super) async fn send(
     let body = response.bytes().await.map_err(failed)?;
     let failure = (!is_success).then(|| Failure::new(status, aws_type.as_deref(), &body));
     Ok(Response { status, failure, request: description, certainty, retry_after, body })
-}
-
-fn describe(method: &Method, url: &Url) -> String {
-    format!("the Iceberg catalog request {method} {url}")
 }
 
 impl Response {

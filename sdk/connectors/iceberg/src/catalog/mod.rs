@@ -92,6 +92,14 @@ pub(crate) enum Snapshots {
     All,
 }
 
+/// Where the credentials for a table's storage come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Credentials {
+    Own,
+    /// The catalog is asked to issue, or *vend*, temporary ones.
+    Vended,
+}
+
 impl Catalog {
     pub(crate) async fn connect(url: &str, table: &str, user: &Properties, s3: &Options) -> Result<Self, SinkError> {
         let (namespace, name) = split_name(table)?;
@@ -106,13 +114,15 @@ impl Catalog {
 
         let merged: Properties = [&defaults, user, &overrides].into_iter().flat_map(Clone::clone).collect();
         let base = overrides.get("uri").map_or_else(|| Ok(url.clone()), |uri| redirected(&url, uri))?;
-        if base != url || merged.iter().any(|(key, value)| key.starts_with("header.") && user.get(key) != Some(value)) {
+        let has_new_headers =
+            merged.iter().any(|(key, value)| key.starts_with("header.") && user.get(key) != Some(value));
+        if base != url || has_new_headers {
             client = http::client(&base, &merged)?;
         }
         if merged.get("token") != user.get("token") && !user.contains_key("credential") {
             auth = Auth::new(&base, &merged)?;
         }
-        let has_header = merged
+        let sets_delegation = merged
             .keys()
             .any(|key| key.strip_prefix("header.").is_some_and(|name| name.eq_ignore_ascii_case(DELEGATION)));
         let get = |key: &str| merged.get(key);
@@ -123,7 +133,7 @@ impl Catalog {
         let tables_url = format!("{namespaces_url}/{}/tables", levels.join(separator));
         let table_url = format!("{tables_url}/{}", escape(&name));
         let config = defaults.into_iter().chain(overrides).collect();
-        let vending = Mutex::new(if has_header { Vending::Configured } else { Vending::Untried });
+        let vending = Mutex::new(if sets_delegation { Vending::Configured } else { Vending::Untried });
         let was_found = AtomicBool::new(false);
         Ok(Self {
             client,
@@ -140,13 +150,17 @@ impl Catalog {
         })
     }
 
-    /// `None` if the table does not exist. `wants_vended` also requests temporary credentials for its storage.
-    pub(crate) async fn load(&self, snapshots: Snapshots, wants_vended: bool) -> Result<Option<Loaded>, SinkError> {
+    /// `None` if the table does not exist.
+    pub(crate) async fn load(
+        &self,
+        snapshots: Snapshots,
+        credentials: Credentials,
+    ) -> Result<Option<Loaded>, SinkError> {
         let query = [("snapshots", if matches!(snapshots, Snapshots::All) { "all" } else { "refs" })];
         let plain = || self.client.get(&self.table_url).query(&query).header("cache-control", "no-cache");
-        let delegates = wants_vended && self.vending().is_requested(Instant::now());
-        let response = if delegates {
-            self.send_delegating(plain).await?
+        let requests_vended = credentials == Credentials::Vended && self.vending().is_requested(Instant::now());
+        let response = if requests_vended {
+            self.request_vended(plain).await?
         } else {
             self.send(plain, Certainty::Determinate).await?
         };
@@ -165,7 +179,7 @@ impl Catalog {
     }
 
     /// Sends a load with a request for credentials, and without it if the catalog refuses them.
-    async fn send_delegating(&self, plain: impl Fn() -> RequestBuilder) -> Result<Response, SinkError> {
+    async fn request_vended(&self, plain: impl Fn() -> RequestBuilder) -> Result<Response, SinkError> {
         let first = self.send(|| plain().header(DELEGATION, "vended-credentials"), Certainty::Determinate).await?;
         if first.status == 200 {
             *self.vending() = Vending::Accepted;
@@ -210,7 +224,8 @@ impl Catalog {
             return response.check();
         }
         // A conflict with another request does not show that the table exists.
-        if response.has_failed(Failure::says_temporary) && self.load(Snapshots::Referenced, false).await?.is_none() {
+        let is_temporary = response.has_failed(Failure::says_temporary);
+        if is_temporary && self.load(Snapshots::Referenced, Credentials::Own).await?.is_none() {
             return Err(response.temporary());
         }
         Ok(())

@@ -29,7 +29,7 @@ pub(crate) struct Decoded<'a> {
     pub(super) rows: u64,
     header: BTreeMap<String, String>,
     /// The Avro type of the encoded entries.
-    schema: Value,
+    pub(super) schema: Value,
     entries: Encoder,
     version: FormatVersion,
     next_row_id: Option<i64>,
@@ -67,10 +67,6 @@ impl<'a> Decoded<'a> {
             (Some(added), Some(existing)) if u64::from(added) + u64::from(existing) != decoded.files as u64 => None,
             _ => Some(decoded),
         }
-    }
-
-    pub(super) fn is_like(&self, other: &Self) -> bool {
-        self.schema == other.schema
     }
 
     fn codec(&self) -> Option<Codec> {

@@ -67,7 +67,7 @@ pub(crate) struct Merged {
 pub(crate) fn merge(snapshot: &NewSnapshot<'_>, manifests: Vec<Decoded<'_>>, types: &[PrimitiveType]) -> Vec<Merged> {
     let mut groups: Vec<Vec<Decoded<'_>>> = Vec::new();
     for manifest in manifests {
-        match groups.iter_mut().find(|group| group.first().is_some_and(|first| first.is_like(&manifest))) {
+        match groups.iter_mut().find(|group| group.first().is_some_and(|first| first.schema == manifest.schema)) {
             Some(group) => group.push(manifest),
             None => groups.push(vec![manifest]),
         }
