@@ -1,8 +1,9 @@
-//! Finds the reading of a datum that its Rust type needs.
+//! Reads a datum into a Rust type, and reads it again if the type needs some fields in another form.
 //!
-//! serde *hides* the field types of flattened structs and of tagged or untagged enums. They show only in what the type
-//! accepts, and in the errors that an untagged enum or a flattened `Option` discards. So the datum is read again with
-//! other `Fallbacks`, which pass such a field in another `Form`, such as Debezium's `Json` as text or as a document.
+//! serde *hides* the field types of flattened structs and of tagged or untagged enums. So the first read cannot know
+//! whether such a field wants Debezium's `Json` as text or as a document, or a time as text or as a number. Each later
+//! read tries other `Fallbacks`. The evidence is whether it succeeds, and which errors the type has *discarded*: an
+//! untagged enum discards one for each variant that it skips, and a flattened `Option` when it becomes `None`.
 
 use ratified_runtime::spi::document::WOULD_LOSE_QUOTES;
 use serde::de::DeserializeOwned;
@@ -10,7 +11,7 @@ use serde::de::DeserializeOwned;
 use super::{
     NodeSet, Problem, Schema,
     de::{Reading, read_with},
-    input::{Documents, Fallbacks, Form},
+    input::{Fallbacks, Form, JsonFields},
     limits::is_too_large,
 };
 
@@ -18,6 +19,7 @@ const UNDECIDED: &str = "the variants of an untagged enum have different types f
 /// The form of one field can change the variant, and so the forms that the other fields need.
 const MAX_ROUNDS: usize = 4;
 
+/// Reads the same datum again.
 type Read<'a, T> = &'a dyn Fn(Fallbacks) -> Result<Reading<T>, Problem>;
 
 /// How a source reads Debezium's types.
@@ -51,8 +53,8 @@ pub fn read_datum_with<T: DeserializeOwned>(
     options: ReadOptions,
 ) -> Result<(T, NodeSet), Problem> {
     let reading = match read_with(schema, datum, options, Fallbacks::default()) {
-        // A `doubtful` field is a hidden `Json` field whose value several types accept, possibly with another meaning.
-        Ok(plain) if plain.found.doubtful == 0 && !may_fit_earlier_variant(&plain) => plain,
+        // An `ambiguous` field is a hidden `Json` field whose value several types accept, possibly as different values.
+        Ok(plain) if plain.found.ambiguous == 0 && !may_fit_earlier_variant(&plain) => plain,
         Err(problem) if is_too_large(&problem) => return Err(problem.shortened()),
         plain => {
             search(plain, &|fallbacks| read_with(schema, datum, options, fallbacks)).map_err(Problem::shortened)?
@@ -66,54 +68,56 @@ pub fn read_datum_with<T: DeserializeOwned>(
 
 /// Whether an untagged enum may have skipped a variant, after a type error, only because of the form of a field.
 fn may_fit_earlier_variant<T>(reading: &Reading<T>) -> bool {
-    reading.found.has_other_form && reading.errors.of_types > 0
+    reading.found.has_other_form && reading.errors.wrong_types > 0
 }
 
 #[cold]
 fn search<T>(plain: Result<Reading<T>, Problem>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
-    let none = Fallbacks::default();
-    // The three bits of `choice` select the fallbacks, so `0..8` tries every combination.
-    let retry = |choice: u8| {
-        let texts = if choice & 2 == 0 { 0 } else { Documents::MAX };
-        let fallbacks = Fallbacks { default_symbols: choice & 1 != 0, texts, stored_values: choice & 4 != 0, ..none };
+    // Each bit selects one fallback, so `0..8` tries every combination.
+    let try_fallbacks = |bits: u8| {
+        let [default_symbols, as_text, stored_values] = [1_u8, 2, 4].map(|bit| bits & bit != 0);
+        let texts = if as_text { JsonFields::MAX } else { 0 };
+        let fallbacks = Fallbacks { default_symbols, stored_values, texts, ..Fallbacks::default() };
         Some((fallbacks, read(fallbacks).ok()?))
     };
-    let (base, reading) =
-        plain.map(|reading| (none, reading)).or_else(|problem| (0..8).find_map(retry).ok_or(problem))?;
-    let reading = settle_documents(base, reading, read)?;
+    let (base, reading) = match plain {
+        Ok(reading) => (Fallbacks::default(), reading),
+        Err(problem) => (0..8).find_map(try_fallbacks).ok_or(problem)?,
+    };
+    let reading = choose_forms(base, reading, read)?;
     // An earlier variant may need Kafka Connect's numbers as stored. That reading wins if it discards fewer errors.
     let stored = Fallbacks { stored_values: true, ..base };
     if may_fit_earlier_variant(&reading)
-        && let Ok(other) = read(stored).and_then(|other| settle_documents(stored, other, read))
-        && other.errors.of_types == 0
-        && other.errors.all < reading.errors.all
+        && let Ok(as_stored) = read(stored).and_then(|as_stored| choose_forms(stored, as_stored, read))
+        && as_stored.errors.wrong_types == 0
+        && as_stored.errors.all < reading.errors.all
     {
-        return Ok(other);
+        return Ok(as_stored);
     }
     Ok(reading)
 }
 
-fn each(fields: Documents) -> impl Iterator<Item = Documents> {
-    (0..Documents::BITS).map(|bit| 1 << bit).filter(move |field| fields & field != 0)
+fn each_field(fields: JsonFields) -> impl Iterator<Item = JsonFields> {
+    (0..JsonFields::BITS).map(|bit| 1 << bit).filter(move |field| fields & field != 0)
 }
 
 /// Gives each hidden `Json` field the form that its type needs. `reading` is the result of `base`.
-fn settle_documents<T>(mut base: Fallbacks, mut reading: Reading<T>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
-    let all_texts = base.with(Documents::MAX, Form::Text);
+fn choose_forms<T>(mut base: Fallbacks, mut reading: Reading<T>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
+    let all_texts = base.with(JsonFields::MAX, Form::Text);
     if may_fit_earlier_variant(&reading)
-        && let Ok(other) = read(all_texts)
+        && let Ok(as_texts) = read(all_texts)
     {
-        let strings = each(other.found.doubtful).filter(|field| meets_only_strings(*field, all_texts, read));
-        let promoted = strings.fold(base, |base, field| base.with(field, Form::Text));
-        if let Ok(other) = read(promoted) {
-            base = promoted;
-            reading = other;
+        let strings = each_field(as_texts.found.ambiguous).filter(|field| is_read_as_string(*field, all_texts, read));
+        let strings_as_text = strings.fold(base, |base, field| base.with(field, Form::Text));
+        if let Ok(accepted) = read(strings_as_text) {
+            base = strings_as_text;
+            reading = accepted;
         }
     }
-    let fields = reading.found.doubtful;
+    let fields = reading.found.ambiguous;
     for _ in 0..MAX_ROUNDS {
         let before = base;
-        for field in each(fields) {
+        for field in each_field(fields) {
             let changed = base.with(field, form_of(field, base, &reading, read)?);
             if changed != base {
                 reading = read(changed)?;
@@ -127,28 +131,28 @@ fn settle_documents<T>(mut base: Fallbacks, mut reading: Reading<T>, read: Read<
     Err(Problem::invalid(UNDECIDED))
 }
 
-fn meets_only_strings<T>(field: Documents, base: Fallbacks, read: Read<'_, T>) -> bool {
-    read(base.with(field, Form::Bytes)).is_ok_and(|reading| reading.errors.of_bytes == 0)
+fn is_read_as_string<T>(field: JsonFields, base: Fallbacks, read: Read<'_, T>) -> bool {
+    read(base.with(field, Form::Bytes)).is_ok_and(|reading| reading.errors.rejected_bytes == 0)
 }
 
 /// Chooses the form of one hidden field. A string and a `Value` both accept text, so two test forms distinguish them: a
-/// string rejects `Probe`, which is an option, and a `Value` rejects `Bytes`. `errors` returns `None` if the whole
-/// reading fails, and otherwise counts the errors that the type has discarded.
-fn form_of<T>(field: Documents, base: Fallbacks, current: &Reading<T>, read: Read<'_, T>) -> Result<Form, Problem> {
-    let errors = |form| match base.with(field, form) {
+/// string rejects `Probe`, which is an option, and a `Value` rejects `Bytes`.
+fn form_of<T>(field: JsonFields, base: Fallbacks, current: &Reading<T>, read: Read<'_, T>) -> Result<Form, Problem> {
+    // The discarded errors, or `None` if the whole read fails.
+    let errors_with = |form| match base.with(field, form) {
         fallbacks if fallbacks == base => Some(current.errors),
         fallbacks => read(fallbacks).ok().map(|reading| reading.errors),
     };
-    let Some(wrapped) = errors(Form::Probe) else {
-        return Ok(if errors(Form::Text).is_some() { Form::Text } else { Form::Document });
+    let Some(with_probe) = errors_with(Form::Probe) else {
+        return Ok(if errors_with(Form::Text).is_some() { Form::Text } else { Form::Document });
     };
-    if wrapped.of_options == 0 {
+    if with_probe.rejected_options == 0 {
         return Ok(Form::Wrapped);
     }
     // One variant has another type than `Value`, and a later one has a `Value` or lacks the field.
-    match errors(Form::Bytes) {
-        Some(bytes) if bytes.of_bytes == 0 => Ok(Form::Text),
-        None if wrapped.all == current.errors.all => Ok(Form::Wrapped),
+    match errors_with(Form::Bytes) {
+        Some(with_bytes) if with_bytes.rejected_bytes == 0 => Ok(Form::Text),
+        None if with_probe.all == current.errors.all => Ok(Form::Wrapped),
         _ => Err(Problem::invalid(UNDECIDED)),
     }
 }

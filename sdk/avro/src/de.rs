@@ -1,4 +1,7 @@
 //! Deserializes a datum with its writer's schema, which may be resolved against a reader's.
+//!
+//! `attempts` calls `read_with`, and explains *hidden* types. `Datum` is the serde deserializer of one value. It
+//! converts the value by its schema node and by the `Hint`, which says which `deserialize_*` method the type called.
 
 use std::any::type_name;
 
@@ -14,7 +17,7 @@ use serde::de::{
 use super::{
     MAX_DEPTH, NodeSet, Problem, RAW_VALUE, ReadOptions, Schema, decimal,
     errors::{self, Errors},
-    input::{Documents, Fallbacks, Form, Found, Input},
+    input::{Fallbacks, Form, Found, Input, JsonFields},
     limits::{ENTRY_BYTES, MAP_BYTES, VALUE_BYTES},
     logical::Logical,
     scalars::{
@@ -38,7 +41,7 @@ pub(super) fn read_with<T: DeserializeOwned>(
 ) -> Result<Reading<T>, Problem> {
     let mut input = Input::new(datum, options, fallbacks);
     let node = schema.node(schema.root)?;
-    let (value, errors) = errors::counting(|| T::deserialize(Datum::new(&mut input, schema, node, 0)));
+    let (value, errors) = errors::counting(|| T::deserialize(Datum { input: &mut input, schema, node, depth: 0 }));
     let value = value?;
     let visited = input.visited | bit(schema.root).unwrap_or(0);
     match input.rest.len() {
@@ -54,19 +57,14 @@ struct Datum<'a, 'de> {
     depth: u32,
 }
 
-impl<'a, 'de> Datum<'a, 'de> {
-    #[inline]
-    fn new(input: &'a mut Input<'de>, schema: &'de Schema, node: &'de Node, depth: u32) -> Self {
-        Self { input, schema, node, depth }
-    }
-
+impl<'de> Datum<'_, 'de> {
     #[inline]
     fn child(&mut self, index: usize) -> Result<Datum<'_, 'de>, Problem> {
         if self.depth >= MAX_DEPTH {
             return Err(Problem::invalid(format_args!("the value is nested over {MAX_DEPTH} levels deep")));
         }
         self.input.visited |= bit(index).unwrap_or(0);
-        Ok(Datum::new(self.input, self.schema, self.schema.node(index)?, self.depth + 1))
+        Ok(Datum { input: self.input, schema: self.schema, node: self.schema.node(index)?, depth: self.depth + 1 })
     }
 
     /// Whether a type that takes any value gets it as the writer stored it.
@@ -75,9 +73,9 @@ impl<'a, 'de> Datum<'a, 'de> {
         self.input.options.values_as_written && matches!(hint, Hint::Any | Hint::Sequence)
     }
 
-    /// Whether a number of Kafka Connect is passed as it is stored.
+    /// Whether a time or decimal of Kafka Connect is passed as it is stored. Notes a hidden type for `attempts`.
     #[inline]
-    fn is_stored<V>(&mut self, hint: Hint) -> bool {
+    fn wants_stored_number<V>(&mut self, hint: Hint) -> bool {
         if self.is_as_written(hint) && !is_decimal::<V>() {
             return true;
         }
@@ -89,7 +87,7 @@ impl<'a, 'de> Datum<'a, 'de> {
     #[inline]
     fn visit<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         match (self.node, hint) {
-            (Node::Union(branches), _) => self.branch(branches, |branch| branch.visit(hint, visitor)),
+            (Node::Union(branches), _) => self.read_union(branches, |branch| branch.visit(hint, visitor)),
             (Node::Unfit(why), _) => Err(Problem::Mismatch(why.clone())),
             (Node::Null, Hint::Option) => visitor.visit_none(),
             (_, Hint::Option) => visitor.visit_some(self),
@@ -103,9 +101,8 @@ impl<'a, 'de> Datum<'a, 'de> {
             },
             (Node::Integer(integer), _) => {
                 let value = if integer.is_long { self.input.long()? } else { self.input.int()? };
-                if (integer.is_connect && self.is_stored::<V>(hint))
-                    || (integer.is_promoted && self.is_as_written(hint))
-                {
+                let skips_formatting = integer.is_connect && self.wants_stored_number::<V>(hint);
+                if skips_formatting || (integer.is_promoted && self.is_as_written(hint)) {
                     return visitor.visit_i64(in_unit(value, integer)?);
                 }
                 visit_integer(value, integer, hint, visitor)
@@ -113,7 +110,7 @@ impl<'a, 'de> Datum<'a, 'de> {
             (Node::Float, _) => visit_float(f32::from_le_bytes(self.input.fixed()?), hint, visitor),
             (Node::Double, _) => visit_double(f64::from_le_bytes(self.input.fixed()?), hint, visitor),
             (Node::String(_), Hint::Ignored) => self.input.bytes(None).and_then(|_| visitor.visit_unit()),
-            (Node::String(Text::Json), _) if !self.is_as_written(hint) => self.document(hint, visitor),
+            (Node::String(Text::Json), _) if !self.is_as_written(hint) => self.visit_document(hint, visitor),
             (Node::String(_), Hint::Sequence) | (Node::String(Text::Bytes), _) => {
                 visit_bytes(self.input.bytes(None)?, Logical::None, hint, visitor)
             }
@@ -128,13 +125,13 @@ impl<'a, 'de> Datum<'a, 'de> {
             (Node::Array(item), _) => {
                 let mut items = Items { datum: self, item: *item, left: Some(0) };
                 let value = visitor.visit_seq(&mut items)?;
-                if items.has_next()? { Err(Problem::invalid("an array has too many items")) } else { Ok(value) }
+                if items.advance()? { Err(Problem::invalid("an array has too many items")) } else { Ok(value) }
             }
             (Node::Map(item), _) => visitor.visit_map(Items { datum: self, item: *item, left: Some(0) }),
             (Node::Record(_, fields), Hint::Struct(wanted)) => {
                 visitor.visit_map(Fields { datum: self, fields, wanted: Wanted::Named(wanted), keeps_keys: false })
             }
-            (Node::Record(name, _), _) if name.is_decimal && !self.is_stored::<V>(hint) => {
+            (Node::Record(name, _), _) if name.is_decimal && !self.wants_stored_number::<V>(hint) => {
                 let scale = self.input.int()?;
                 let text = decimal::format(self.input.bytes(None)?, scale);
                 self.input.budget.spend(text.as_ref().map_or(0, String::len))?;
@@ -144,13 +141,13 @@ impl<'a, 'de> Datum<'a, 'de> {
                 let keeps_keys = !matches!(hint, Hint::Ignored);
                 self.input.budget.spend(if keeps_keys { MAP_BYTES } else { 0 })?;
                 let wanted =
-                    if self.is_as_written(hint) { Wanted::AsWritten } else { Wanted::Unknown(type_name::<V>()) };
+                    if self.is_as_written(hint) { Wanted::AsWritten } else { Wanted::Unlisted(type_name::<V>()) };
                 visitor.visit_map(Fields { datum: self, fields, wanted, keeps_keys })
             }
         }
     }
 
-    fn document<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
+    fn visit_document<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         let text = self.input.text()?;
         let json = match text {
             PLACEHOLDER => QUOTED_PLACEHOLDER,
@@ -170,16 +167,18 @@ impl<'a, 'de> Datum<'a, 'de> {
     }
 
     /// The form in which this `Json` field goes to a type that serde buffers. Several types accept a string, a `null`
-    /// or a changed form, so such a field is noted as doubtful, and `attempts.rs` then tests which form it needs.
+    /// or a changed form, so such a field is noted as ambiguous, and `attempts.rs` then tests which form it needs.
     fn hidden_form(&mut self, text: &str) -> Form {
-        let all = self.schema.nodes.iter().filter(|node| matches!(node, Node::String(Text::Json)));
-        let field: Documents = 1 << all.take_while(|node| !std::ptr::eq(*node, self.node)).take(127).count();
+        let json_nodes = self.schema.nodes.iter().filter(|node| matches!(node, Node::String(Text::Json)));
+        let position = json_nodes.take_while(|node| !std::ptr::eq(*node, self.node)).take(127).count();
+        let field: JsonFields = 1 << position;
         // A default is read with the reader's schema, which has no `reader`. Reversed bits keep its fields distinct.
         let field = if self.schema.reader.is_some() { field } else { field.reverse_bits() };
         let form = self.input.fallbacks.form(field);
         self.input.found.has_other_form = true;
-        if form != Form::Document || text.trim_ascii_start().starts_with(['"', 'n']) {
-            self.input.found.doubtful |= field;
+        let is_string_or_null = text.trim_ascii_start().starts_with(['"', 'n']);
+        if form != Form::Document || is_string_or_null {
+            self.input.found.ambiguous |= field;
         }
         form
     }
@@ -195,7 +194,7 @@ impl<'a, 'de> Datum<'a, 'de> {
 
     /// Reads the value of a union. If one of several types does not fit, other records may have another.
     #[inline]
-    fn branch<T>(
+    fn read_union<T>(
         &mut self,
         branches: &[usize],
         read: impl FnOnce(Datum<'_, 'de>) -> Result<T, Problem>,
@@ -210,15 +209,21 @@ impl<'a, 'de> Datum<'a, 'de> {
     }
 
     /// An Avro enum gives a unit variant. Any other value gives the variant that is named like its type.
-    fn variant<V: Visitor<'de>>(mut self, variants: &'static [&'static str], visitor: V) -> Result<V::Value, Problem> {
+    fn visit_variant<V: Visitor<'de>>(
+        mut self,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Problem> {
         let name = match self.node {
-            Node::Union(branches) => return self.branch(branches, |branch| branch.variant(variants, visitor)),
+            Node::Union(branches) => {
+                return self.read_union(branches, |branch| branch.visit_variant(variants, visitor));
+            }
             node => node.names().find_map(|name| variants.iter().find(|variant| variant.eq_ignore_ascii_case(name))),
         };
+        // A variant that is named like an Avro enum wraps it, unless the enum has a symbol of that name too.
+        let is_symbol = |symbols: &Symbols, name: &str| symbols.all.iter().any(|own| own.eq_ignore_ascii_case(name));
         match (self.node, name) {
-            (Node::Enum(_, symbols), _)
-                if name.is_none_or(|name| symbols.all.iter().any(|symbol| symbol.eq_ignore_ascii_case(name))) =>
-            {
+            (Node::Enum(_, symbols), _) if name.is_none_or(|name| is_symbol(symbols, name)) => {
                 let symbol = self.symbol(symbols)?;
                 let is_replaced = self.input.fallbacks.default_symbols && !variants.contains(&symbol);
                 let symbol = symbols.default.as_deref().filter(|_| is_replaced).unwrap_or(symbol);
@@ -280,7 +285,7 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Problem> {
-        self.variant(variants, visitor)
+        self.visit_variant(variants, visitor)
     }
 }
 
@@ -288,8 +293,8 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
 #[derive(Clone, Copy)]
 enum Wanted {
     Named(&'static [&'static str]),
-    /// With the name of the visitor.
-    Unknown(&'static str),
+    /// The type lists none, as a map or a flattened struct. Holds the type name of its visitor.
+    Unlisted(&'static str),
     /// Those of the writer's schema.
     AsWritten,
 }
@@ -306,14 +311,13 @@ impl Wanted {
                 let mut names = [&field.name].into_iter().chain(&field.aliases).map(String::as_str);
                 names.find(|name| wanted.contains(name)).or((*source == Source::Datum).then_some(&field.name))
             }
+            (Self::Unlisted(_), Source::Datum) => Some(&field.name),
+            (Self::Unlisted(_), Source::Default(_)) if !field.is_transient => Some(&field.name),
             // A map or a `Value` gets neither a removed field nor a transient column's default. A struct with flattened
             // fields may want them. `__Visitor` is the name of a derived visitor.
-            (Self::Unknown(visitor), source)
-                if *source == Source::Removed || (field.is_transient && *source != Source::Datum) =>
-            {
+            (Self::Unlisted(visitor), Source::Removed | Source::Default(_)) => {
                 (visitor.contains("__Visitor") || is_buffering(visitor)).then_some(&field.name)
             }
-            (Self::Unknown(_), _) => Some(&field.name),
         }
     }
 }
@@ -357,7 +361,7 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
                 input.found = outer.found;
                 input.budget = outer.budget;
                 let node = schema.node(field.node)?;
-                let value = seed.deserialize(Datum::new(&mut input, schema, node, self.datum.depth));
+                let value = seed.deserialize(Datum { input: &mut input, schema, node, depth: self.datum.depth });
                 outer.found = input.found;
                 outer.budget = input.budget;
                 value
@@ -371,12 +375,13 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
 struct Items<'a, 'de> {
     datum: Datum<'a, 'de>,
     item: usize,
-    /// In the current block; `None` after the last.
+    /// The items left in the current block. At 0, the next block's count follows. `None` after the last block.
     left: Option<u64>,
 }
 
 impl Items<'_, '_> {
-    fn has_next(&mut self) -> Result<bool, Problem> {
+    /// Moves to the next item, and returns whether there is one.
+    fn advance(&mut self) -> Result<bool, Problem> {
         self.left = match self.left {
             Some(0) => self.datum.input.block()?.checked_sub(1),
             left => left.map(|left| left - 1),
@@ -390,7 +395,7 @@ impl<'de> SeqAccess<'de> for Items<'_, 'de> {
     type Error = Problem;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Problem> {
-        if self.has_next()? { seed.deserialize(self.datum.child(self.item)?).map(Some) } else { Ok(None) }
+        if self.advance()? { seed.deserialize(self.datum.child(self.item)?).map(Some) } else { Ok(None) }
     }
 }
 
@@ -398,11 +403,10 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
     type Error = Problem;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Problem> {
-        if self.has_next()? {
-            seed.deserialize(self.datum.input.text()?.into_deserializer()).map(Some)
-        } else {
-            Ok(None)
+        if !self.advance()? {
+            return Ok(None);
         }
+        seed.deserialize(self.datum.input.text()?.into_deserializer()).map(Some)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Problem> {

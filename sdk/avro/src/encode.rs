@@ -83,12 +83,8 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    fn long(&mut self, value: i64) {
-        write_long(value, self.out);
-    }
-
     fn count(&mut self, count: usize) {
-        self.long(count as i64);
+        write_long(count as i64, self.out);
     }
 
     fn bytes(&mut self, bytes: &[u8], size: Option<usize>) -> Option<()> {
@@ -141,10 +137,10 @@ impl Encoder<'_> {
             (_, Tree::Null | Tree::Unit) => None,
             (Node::Boolean, Tree::Boolean(value)) => self.bytes(&[(*value).into()], Some(1)),
             (Node::Integer(_), Tree::Integer(value)) => {
-                i64::try_from(*value).ok().and_then(narrow).map(|value| self.long(value))
+                i64::try_from(*value).ok().and_then(narrow).map(|value| write_long(value, self.out))
             }
             (Node::Integer(Integer { logical, .. }), Tree::Text(text)) if *logical != Logical::None => {
-                logical.parse_number(text).and_then(narrow).map(|value| self.long(value))
+                logical.parse_number(text).and_then(narrow).map(|value| write_long(value, self.out))
             }
             (Node::Float | Node::Double, Tree::Integer(value)) => {
                 let float = if matches!(node, Node::Float) { (*value as f32).into() } else { *value as f64 };

@@ -8,9 +8,9 @@ use serde::de::Unexpected;
 pub(super) struct Errors {
     pub(super) all: u32,
     /// Those for a value of the wrong type. They include the next two.
-    pub(super) of_types: u32,
-    pub(super) of_options: u32,
-    pub(super) of_bytes: u32,
+    pub(super) wrong_types: u32,
+    pub(super) rejected_options: u32,
+    pub(super) rejected_bytes: u32,
 }
 
 thread_local! {
@@ -20,13 +20,12 @@ thread_local! {
 
 /// `found` is the value, if its type was wrong.
 pub(super) fn count(found: Option<Unexpected<'_>>) {
-    let Errors { all, of_types, of_options, of_bytes } = COUNTED.get();
-    COUNTED.set(Errors {
-        all: all.saturating_add(1),
-        of_types: of_types.saturating_add(found.is_some().into()),
-        of_options: of_options.saturating_add((found == Some(Unexpected::Option)).into()),
-        of_bytes: of_bytes.saturating_add(matches!(found, Some(Unexpected::Bytes(_))).into()),
-    });
+    let mut errors = COUNTED.get();
+    errors.all = errors.all.saturating_add(1);
+    errors.wrong_types = errors.wrong_types.saturating_add(found.is_some().into());
+    errors.rejected_options = errors.rejected_options.saturating_add((found == Some(Unexpected::Option)).into());
+    errors.rejected_bytes = errors.rejected_bytes.saturating_add(matches!(found, Some(Unexpected::Bytes(_))).into());
+    COUNTED.set(errors);
 }
 
 #[inline]

@@ -30,11 +30,11 @@ pub(super) struct Found {
     pub(super) has_quoted_json: bool,
     /// The fields with a hidden Rust type that got a string, null or another form than their document. Those may fit
     /// several types.
-    pub(super) doubtful: Documents,
+    pub(super) ambiguous: JsonFields,
 }
 
 /// One bit for each `Json` field of the schema. All after the 127th share the last.
-pub(super) type Documents = u128;
+pub(super) type JsonFields = u128;
 
 /// Readings that are tried only if the Rust type rejects the plain one.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -45,10 +45,10 @@ pub(super) struct Fallbacks {
     /// stored.
     pub(super) stored_values: bool,
     /// The hidden fields of each [`Form`] other than `Document`.
-    pub(super) texts: Documents,
-    pub(super) bytes: Documents,
-    pub(super) wrapped: Documents,
-    pub(super) probes: Documents,
+    pub(super) texts: JsonFields,
+    pub(super) bytes: JsonFields,
+    pub(super) wrapped: JsonFields,
+    pub(super) probes: JsonFields,
 }
 
 /// How a `Json` field is passed to a hidden Rust type.
@@ -66,14 +66,14 @@ pub(super) enum Form {
 }
 
 impl Fallbacks {
-    pub(super) fn with(self, fields: Documents, form: Form) -> Self {
-        let set = |all: Documents, own| if form == own { all | fields } else { all & !fields };
+    pub(super) fn with(self, fields: JsonFields, form: Form) -> Self {
+        let set = |all: JsonFields, own| if form == own { all | fields } else { all & !fields };
         let texts = set(self.texts, Form::Text);
         let bytes = set(self.bytes, Form::Bytes);
         Self { texts, bytes, wrapped: set(self.wrapped, Form::Wrapped), probes: set(self.probes, Form::Probe), ..self }
     }
 
-    pub(super) fn form(&self, field: Documents) -> Form {
+    pub(super) fn form(&self, field: JsonFields) -> Form {
         let forms = [
             (self.texts, Form::Text),
             (self.bytes, Form::Bytes),

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat, Timelike as _, Utc};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::decimal;
@@ -56,7 +56,7 @@ impl fmt::Display for Logical {
 
 impl Logical {
     /// The specification says to ignore an unknown or invalid annotation.
-    pub(super) fn of(kind: &str, attributes: &Map<String, Value>) -> Self {
+    pub(super) fn of(kind: &str, attributes: &Value) -> Self {
         let number = |key: &str| attributes.get(key).and_then(Value::as_u64);
         let name = attributes.get("logicalType").and_then(Value::as_str).unwrap_or_default();
         let (base, unit) = name.rsplit_once('-').unwrap_or((name, ""));
@@ -111,10 +111,8 @@ impl Logical {
     /// `None` if the number is out of range.
     pub(super) fn format_number(self, value: i64) -> Option<String> {
         let instant = |count: i64| {
-            DateTime::from_timestamp(
-                value.div_euclid(count),
-                (value.rem_euclid(count) * (NANOS / count)).try_into().ok()?,
-            )
+            let nanos = value.rem_euclid(count) * (NANOS / count);
+            DateTime::from_timestamp(value.div_euclid(count), nanos.try_into().ok()?)
         };
         let mut infinities = INFINITIES.into_iter().chain(MICRO_INFINITIES);
         if let Some((_, text)) = infinities.find(|(number, _)| *number == value && self.is_local()) {

@@ -58,7 +58,7 @@ fn is_promotion(writer: &Node, reader: &Node) -> bool {
 }
 
 /// For each field of `writer`, the index of its counterpart in `reader`. A name takes precedence over an alias.
-pub(super) fn pair(writer: &[Field], reader: &[Field]) -> Vec<Option<usize>> {
+pub(super) fn match_fields(writer: &[Field], reader: &[Field]) -> Vec<Option<usize>> {
     let mut pairs: Vec<_> = writer.iter().map(|own| reader.iter().position(|field| field.name == own.name)).collect();
     for (at, own) in writer.iter().enumerate() {
         let is_renamed = |(index, field): (usize, &Field)| {
@@ -66,7 +66,9 @@ pub(super) fn pair(writer: &[Field], reader: &[Field]) -> Vec<Option<usize>> {
             own.aliases.iter().chain([&own.name]).any(is_known) && !pairs.contains(&Some(index))
         };
         let renamed = reader.iter().enumerate().position(is_renamed);
-        pairs.get_mut(at).into_iter().for_each(|pair| *pair = pair.or(renamed));
+        if let Some(unpaired @ None) = pairs.get_mut(at) {
+            *unpaired = renamed;
+        }
     }
     pairs
 }
@@ -138,7 +140,7 @@ impl Resolver<'_> {
     }
 
     fn fields(&mut self, writer: &[Field], reader: &[Field]) -> Vec<Field> {
-        let pairs = pair(writer, reader);
+        let pairs = match_fields(writer, reader);
         let mut fields = Vec::new();
         for (own, wanted) in writer.iter().zip(&pairs) {
             let wanted = wanted.and_then(|index| reader.get(index));

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, fmt, sync::Arc};
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::{
     Problem,
@@ -187,7 +187,7 @@ impl Schema {
 
     pub(super) fn of(nodes: Vec<Node>, root: usize) -> Self {
         let schema = Self { nodes, root, ..Self::default() };
-        Self { deciding: schema.with_deciding(0, root), ..schema }
+        Self { deciding: schema.add_deciding_nodes(0, root), ..schema }
     }
 
     /// Whether the whole schema is `bytes`.
@@ -197,19 +197,19 @@ impl Schema {
 
     /// Computes `deciding`. It fails for a node that is used twice, which may meet two Rust types. It also fails for an
     /// enum, since the Rust type may lack any one symbol.
-    fn with_deciding(&self, set: NodeSet, index: usize) -> Option<NodeSet> {
+    fn add_deciding_nodes(&self, set: NodeSet, index: usize) -> Option<NodeSet> {
         let set = bit(index).filter(|bit| set & bit == 0)? | set;
         match self.nodes.get(index)? {
             Node::Enum(..) | Node::Unfit(_) => None,
-            Node::Array(item) | Node::Map(item) => self.with_deciding(set, *item),
+            Node::Array(item) | Node::Map(item) => self.add_deciding_nodes(set, *item),
             Node::Record(name, _) if name.is_decimal => Some(set),
             Node::Record(_, fields) => {
                 let mut stored = fields.iter().filter(|field| !matches!(field.source, Source::Default(_)));
-                stored.try_fold(set, |set, field| self.with_deciding(set, field.node))
+                stored.try_fold(set, |set, field| self.add_deciding_nodes(set, field.node))
             }
             Node::Union(branches) => {
                 let mut values = branches.iter().filter(|branch| !matches!(self.nodes.get(**branch), Some(Node::Null)));
-                values.try_fold(set, |set, branch| self.with_deciding(set, *branch))
+                values.try_fold(set, |set, branch| self.add_deciding_nodes(set, *branch))
             }
             _ => Some(set),
         }
@@ -231,11 +231,11 @@ struct Parser {
     names: HashMap<String, usize>,
 }
 
-fn member<'a>(object: &'a Map<String, Value>, key: &str) -> Result<&'a Value, String> {
+pub(super) fn member<'a>(object: &'a Value, key: &str) -> Result<&'a Value, String> {
     object.get(key).ok_or_else(|| format!("{key:?} is missing"))
 }
 
-fn text<'a>(object: &'a Map<String, Value>, key: &str) -> Result<&'a str, String> {
+pub(super) fn text<'a>(object: &'a Value, key: &str) -> Result<&'a str, String> {
     member(object, key)?.as_str().ok_or_else(|| format!("{key:?} is not a string"))
 }
 
@@ -255,12 +255,12 @@ impl Parser {
 
     fn node(&mut self, json: &Value, namespace: &str) -> Result<usize, String> {
         let object = match json {
-            Value::String(name) => return self.by_name(name, &Map::new(), namespace),
+            Value::String(name) => return self.by_name(name, &Value::Null, namespace),
             Value::Array(branches) => {
                 let branches = branches.iter().map(|branch| self.node(branch, namespace)).collect::<Result<_, _>>()?;
                 return Ok(self.add(Node::Union(branches)));
             }
-            Value::Object(object) => object,
+            Value::Object(_) => json,
             other => return Err(format!("{other} is not a type")),
         };
         let node = match member(object, "type")? {
@@ -275,7 +275,7 @@ impl Parser {
         Ok(self.add(node))
     }
 
-    fn by_name(&mut self, name: &str, attributes: &Map<String, Value>, namespace: &str) -> Result<usize, String> {
+    fn by_name(&mut self, name: &str, attributes: &Value, namespace: &str) -> Result<usize, String> {
         let node = match name {
             "null" => Node::Null,
             "boolean" => Node::Boolean,
@@ -300,7 +300,7 @@ impl Parser {
         Ok(self.add(node))
     }
 
-    fn define(&mut self, kind: &str, object: &Map<String, Value>, enclosing: &str) -> Result<usize, String> {
+    fn define(&mut self, kind: &str, object: &Value, enclosing: &str) -> Result<usize, String> {
         let full = full_name(text(object, "name")?, text(object, "namespace").unwrap_or(enclosing));
         if full.len() > MAX_NAME_BYTES {
             return Err(format!("the name {full:?} has {} bytes; the limit is {MAX_NAME_BYTES}", full.len()));
@@ -309,7 +309,7 @@ impl Parser {
         let unqualified = |alias: String| alias.rsplit('.').next().unwrap_or_default().to_owned();
         let aliases = texts(object.get("aliases")).into_iter().map(unqualified).collect();
         let is_decimal = full == DEBEZIUM_DECIMAL;
-        let is_connect = object.contains_key("connect.name");
+        let is_connect = object.get("connect.name").is_some();
         let name = Name { full: full.clone(), short: short.to_owned(), aliases, is_decimal, is_connect };
         // A record may refer to itself.
         let index = self.add(Node::Null);
@@ -333,7 +333,7 @@ impl Parser {
     }
 
     fn field(&mut self, json: &Value, namespace: &str) -> Result<Field, String> {
-        let object = json.as_object().ok_or("a field is not an object")?;
+        let object = json.is_object().then_some(json).ok_or("a field is not an object")?;
         let name = text(object, "name")?;
         Ok(Field {
             name: name.to_owned(),

@@ -239,7 +239,8 @@ struct Parts {
 }
 
 fn named(name: Option<&'static str>, tree: Tree) -> Result<Tree, Problem> {
-    Ok(name.into_iter().fold(tree, |tree, name| Tree::Named(name, tree.into())))
+    let Some(name) = name else { return Ok(tree) };
+    Ok(Tree::Named(name, tree.into()))
 }
 
 macro_rules! sequences {

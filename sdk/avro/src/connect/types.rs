@@ -2,6 +2,8 @@
 
 use serde_json::{Value, json};
 
+use crate::schema::{DEBEZIUM_DECIMAL, member, text};
+
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
 /// Connect does not always state a precision, and reading needs none.
 pub(super) const MAX_DIGITS: u32 = 1000;
@@ -37,14 +39,6 @@ pub(super) enum Kind {
 /// Whether Avro's `decimal` can have this scale. Any other is stored with each value.
 pub(super) fn is_avro_scale(scale: i64) -> bool {
     (0..=MAX_DIGITS.into()).contains(&scale)
-}
-
-fn member<'a>(schema: &'a Value, key: &str) -> Result<&'a Value, String> {
-    schema.get(key).ok_or_else(|| format!("{key:?} is missing"))
-}
-
-fn text<'a>(schema: &'a Value, key: &str) -> Result<&'a str, String> {
-    member(schema, key)?.as_str().ok_or_else(|| format!("{key:?} is not a string"))
 }
 
 impl Type {
@@ -101,7 +95,7 @@ impl Type {
             }
             Kind::Decimal(_) => json!({
                 "type": "record",
-                "name": crate::schema::DEBEZIUM_DECIMAL,
+                "name": DEBEZIUM_DECIMAL,
                 "fields": [{"name": "scale", "type": "int"}, {"name": "value", "type": "bytes"}],
             }),
             Kind::Array(items) => json!({"type": "array", "items": items.to_avro()}),
