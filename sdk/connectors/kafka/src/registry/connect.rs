@@ -6,7 +6,7 @@ use ratified_avro::{ConnectJson, ConnectProblem, Problem};
 use serde::de::DeserializeOwned;
 
 use super::Schemas;
-use crate::{KafkaEvent, KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped, source::typed::Undecoded};
+use crate::{KafkaEvent, KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped, source::Undecoded};
 
 /// `part` is `key` or `value`.
 fn decode<T: DeserializeOwned>(

@@ -15,14 +15,14 @@ use super::{
 use crate::{
     KafkaEvent, KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped,
     failure::shown,
-    source::{readers::Part, typed::Undecoded},
+    source::{Needed, Undecoded, readers::Part},
 };
 
 impl Schemas {
     fn reading(mut self, registry: &SchemaRegistry, part: Part, language: &str) -> Self {
         self.registry = Some(registry.clone());
         if language == AVRO {
-            self.parts.push(part);
+            self.avro_parts.push(part);
         }
         self
     }
@@ -33,7 +33,7 @@ impl Schemas {
         language: &str,
         message: &KafkaMessage,
         part: Part,
-        may_defer: bool,
+        needed: Needed,
     ) -> Result<T, Undecoded> {
         let (id, payload) = match if part == Part::Key { message.key.as_deref() } else { message.value.as_deref() } {
             Some([0, a, b, c, d, payload @ ..]) => (u32::from_be_bytes([*a, *b, *c, *d]), payload),
@@ -43,18 +43,19 @@ impl Schemas {
                 return T::deserialize(UnitDeserializer::new()).map_err(absent);
             }
         };
+        let may_defer = needed == Needed::Later;
         let decoded = match self.plan(id, &message.topic, part).map(|plan| (plan, &plan.schema)) {
             None if self.registry.as_ref().is_some_and(|registry| registry.dead_letter_ids.contains(&id)) => {
                 Err(Problem::Invalid("it is listed in dead_letter_schema".to_owned()))
             }
             None => return Err(Undecoded::NeedsSchema(part, id)),
-            Some((plan, _)) if may_defer && plan.is_proven() => return Err(Undecoded::Deferred),
+            Some((plan, _)) if may_defer && plan.fits_rust_type() => return Err(Undecoded::Deferred),
             Some((plan, Registered::Avro(schema))) if language == AVRO => {
                 // Confluent's serializers write no length for this schema.
                 let datum = schema.is_bytes().then(|| with_length(payload));
                 read_datum_with(schema, datum.as_deref().unwrap_or(payload), self.options).map(|(value, visited)| {
                     if may_defer {
-                        plan.prove(visited);
+                        plan.mark_read(visited);
                     }
                     value
                 })
@@ -82,7 +83,7 @@ impl Schemas {
     }
 }
 
-fn of_part(part: &str, problem: Undecoded) -> Undecoded {
+fn in_part(part: &str, problem: Undecoded) -> Undecoded {
     match problem {
         Undecoded::Invalid(why) => Undecoded::Invalid(format!("the {part} is invalid: {why}")),
         Undecoded::Mismatch(why) => Undecoded::Mismatch(format!("the {part}'s {why}")),
@@ -95,8 +96,8 @@ fn typed<T: DeserializeOwned + 'static, S>(
     registry: &SchemaRegistry,
     language: &'static str,
 ) -> KafkaTyped<T, S> {
-    let decode = move |message: &KafkaMessage, schemas: &Schemas, may_defer: bool| {
-        schemas.decode(language, message, Part::Value, may_defer).map_err(|problem| of_part("value", problem))
+    let decode = move |message: &KafkaMessage, schemas: &Schemas, needed: Needed| {
+        schemas.decode(language, message, Part::Value, needed).map_err(|problem| in_part("value", problem))
     };
     KafkaTyped::new(source, Schemas::default().reading(registry, Part::Value, language), Arc::new(decode))
 }
@@ -161,8 +162,8 @@ impl<T: 'static, S> KafkaTyped<T, S> {
     #[must_use]
     pub fn values_as_written(self, as_written: bool) -> Self {
         let mut schemas = self.decoder.schemas.clone();
-        schemas.as_written = Some(as_written);
-        Self::new(self.source, schemas.continuing(None), self.decoder.decode.clone())
+        schemas.chosen_as_written = Some(as_written);
+        Self::new(self.source, schemas.with_values_mode(None), self.decoder.decode.clone())
     }
 }
 
@@ -187,7 +188,7 @@ impl<T: 'static, S> KafkaTyped<KafkaEvent<T>, S> {
     ) -> KafkaTyped<KafkaEvent<T, K>, S> {
         let schemas = self.decoder.schemas.clone().reading(registry, Part::Key, language);
         self.with_key(schemas, move |message, schemas| {
-            schemas.decode(language, message, Part::Key, false).map_err(|problem| of_part("key", problem))
+            schemas.decode(language, message, Part::Key, Needed::Now).map_err(|problem| in_part("key", problem))
         })
     }
 
@@ -200,7 +201,7 @@ impl<T: 'static, S> KafkaTyped<KafkaEvent<T>, S> {
         let decode = move |message: &KafkaMessage, schemas: &Schemas, _| {
             let key = key(message, schemas)?;
             let KafkaEvent { value, topic, partition, offset, timestamp_ms, headers, .. } =
-                event(message, schemas, false)?;
+                event(message, schemas, Needed::Now)?;
             Ok(KafkaEvent { value, key, topic, partition, offset, timestamp_ms, headers })
         };
         KafkaTyped::new(self.source, schemas, Arc::new(decode))

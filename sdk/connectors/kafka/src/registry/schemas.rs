@@ -1,4 +1,8 @@
 //! The writer schemas that a source has fetched from the registry, each resolved against its topic's reader schema.
+//!
+//! A reader schema starts as one version of the topic's subject, and *adopts* the fields that later versions add. The
+//! job stores the ids of those versions in its position, so that a restart builds the same reader schema.
+//! `KafkaTyped` decodes with a `Schemas` snapshot, without a lock, and replaces it when it lacks an id or is outdated.
 
 use std::{
     collections::BTreeMap,
@@ -44,22 +48,22 @@ pub(super) struct Plan {
     topic: Arc<str>,
     part: Part,
     pub(super) schema: Registered,
-    /// The nodes that the Rust type has not read yet.
-    unproven: Mutex<Option<NodeSet>>,
-    is_proven: AtomicBool,
+    /// The schema's nodes that the Rust type has not read yet. `None` if no reads can show that the type always fits.
+    unread_nodes: Mutex<Option<NodeSet>>,
+    fits_rust_type: AtomicBool,
 }
 
 impl Plan {
     /// Whether the Rust type fits every message of this schema.
     #[inline]
-    pub(super) fn is_proven(&self) -> bool {
-        self.is_proven.load(Relaxed)
+    pub(super) fn fits_rust_type(&self) -> bool {
+        self.fits_rust_type.load(Relaxed)
     }
 
-    pub(super) fn prove(&self, visited: NodeSet) {
-        if let Some(unproven) = &mut *self.unproven.lock() {
-            *unproven &= !visited;
-            self.is_proven.store(*unproven == 0, Relaxed);
+    pub(super) fn mark_read(&self, visited: NodeSet) {
+        if let Some(unread_nodes) = &mut *self.unread_nodes.lock() {
+            *unread_nodes &= !visited;
+            self.fits_rust_type.store(*unread_nodes == 0, Relaxed);
         }
     }
 }
@@ -67,10 +71,10 @@ impl Plan {
 /// The reader schema of a topic's keys or values.
 #[derive(Default)]
 struct Subject {
-    /// Its versions, as they are stored.
+    /// The adopted versions, in order. `restore` can add some that `readers` lacks until the next `load`.
     ids: Vec<u64>,
     readers: Readers,
-    has_latest: bool,
+    has_checked_latest: bool,
 }
 
 impl Subject {
@@ -84,8 +88,8 @@ impl Subject {
         self.ids.append(&mut ids);
     }
 
-    fn adopt(&mut self, name: &str, id: u32, schema: &Schema, is_latest: bool) {
-        match self.readers.adopt(id.into(), schema, is_latest || self.readers.is_after_first(id.into())) {
+    fn adopt(&mut self, name: &str, id: u32, schema: &Schema, is_newer: bool) {
+        match self.readers.adopt(id.into(), schema, is_newer) {
             Adoption::Unchanged => return,
             Adoption::First => tracing::info!(subject = name, id, "chose the reader schema"),
             Adoption::Extended(first) => tracing::warn!(
@@ -109,7 +113,7 @@ impl Subject {
             self.ids = readers.ids().to_vec();
             self.readers = readers;
         }
-        if self.has_latest {
+        if self.has_checked_latest {
             return Ok(());
         }
         let latest = async {
@@ -121,18 +125,15 @@ impl Subject {
                 if let Registered::Avro(schema) = &*schema {
                     self.adopt(name, id, schema, true);
                 }
-                self.has_latest = true;
             }
-            Ok(None) => {}
+            Ok(None) => return Ok(()),
             Err(error) if error.is_temporary() && self.ids.is_empty() => return Err(error),
-            Err(error) => {
-                tracing::warn!(
-                    subject = name, %error,
-                    "cannot read the newest schema, so only those of messages are used"
-                );
-                self.has_latest = true;
-            }
+            Err(error) => tracing::warn!(
+                subject = name, %error,
+                "cannot read the newest schema, so only those of messages are used"
+            ),
         }
+        self.has_checked_latest = true;
         Ok(())
     }
 }
@@ -151,15 +152,15 @@ type Subjects = BTreeMap<(Arc<str>, Part), Subject>;
 #[derive(Clone, Default)]
 pub(crate) struct Schemas {
     pub(super) registry: Option<SchemaRegistry>,
-    /// The parts that are Avro.
-    pub(super) parts: Vec<Part>,
+    pub(super) avro_parts: Vec<Part>,
     has_connect_json: bool,
     /// The program's own reader schema for values.
     pub(super) reader: Option<Arc<Schema>>,
     /// The program's own choice for [`ReadOptions::values_as_written`].
-    pub(super) as_written: Option<bool>,
+    pub(super) chosen_as_written: Option<bool>,
     pub(super) options: ReadOptions,
     shared: Arc<Shared>,
+    /// `Shared::changes` when this snapshot was taken.
     changes: u64,
     next_lookup: Option<Instant>,
     plans: BTreeMap<u32, Vec<Arc<Plan>>>,
@@ -189,7 +190,7 @@ impl Schemas {
     }
 
     /// Reads values as the job has so far, unless the program has chosen.
-    pub(crate) fn continuing(&self, recorded: Option<Values>) -> Self {
+    pub(crate) fn with_values_mode(&self, recorded: Option<Values>) -> Self {
         let as_before = match recorded {
             Some(Values::AsWritten) => true,
             // 0.3.0 had no `reader_schema`.
@@ -197,9 +198,9 @@ impl Schemas {
             Some(Values::Converted) | None => false,
         };
         let mut schemas = self.clone();
-        schemas.options.values_as_written = match self.parts.is_empty() {
-            true => self.has_connect_json && self.as_written == Some(true),
-            false => self.as_written.unwrap_or(as_before),
+        schemas.options.values_as_written = match self.avro_parts.is_empty() {
+            true => self.has_connect_json && self.chosen_as_written == Some(true),
+            false => self.chosen_as_written.unwrap_or(as_before),
         };
         schemas
     }
@@ -213,13 +214,13 @@ impl Schemas {
                  converted"
             }
         };
-        (!self.parts.is_empty()).then(|| text.to_owned())
+        (!self.avro_parts.is_empty()).then(|| text.to_owned())
     }
 
     /// Rejects the documents that the job's sink would change.
     pub(crate) async fn for_sink(&self, job: &JobInfo) -> Result<Self, Cause> {
         let mut schemas = self.clone();
-        let has_documents = !self.parts.is_empty() || self.has_connect_json;
+        let has_documents = !self.avro_parts.is_empty() || self.has_connect_json;
         schemas.options.rejects_quoted_json = has_documents && job.sink_takes_json_text().await?;
         Ok(schemas)
     }
@@ -232,31 +233,30 @@ impl Schemas {
     /// registry is unavailable, a message that needs it reports that.
     pub(crate) async fn refreshed(&self, topics: &[Arc<str>], stored: impl Fn(&str) -> Option<Arc<ReaderIds>>) -> Self {
         let mut subjects = self.shared.subjects.lock().await;
-        let mut is_available = true;
-        let mut is_complete = true;
+        let mut is_registry_up = true;
+        let mut has_all_readers = true;
         for topic in topics {
             let stored = stored(topic).unwrap_or_default();
-            for part in self.parts.iter().copied().filter(|part| *part == Part::Key || self.reader.is_none()) {
+            for part in self.avro_parts.iter().copied().filter(|part| *part == Part::Key || self.reader.is_none()) {
                 let subject = subjects.entry((topic.clone(), part)).or_default();
                 let before = subject.ids.clone();
                 subject.restore(stored.of(part));
-                if is_available
-                    && subject.ids.is_empty()
-                    && let Some(registry) = &self.registry
-                {
-                    is_available = subject.load(registry, &part.subject(topic)).await.is_ok();
+                let should_load = is_registry_up && subject.ids.is_empty();
+                if should_load && let Some(registry) = &self.registry {
+                    is_registry_up = subject.load(registry, &part.subject(topic)).await.is_ok();
                 }
-                is_complete &= subject.has_latest || !subject.ids.is_empty();
+                has_all_readers &= subject.has_checked_latest || !subject.ids.is_empty();
                 if subject.ids != before {
                     self.shared.changes.fetch_add(1, Relaxed);
                 }
             }
         }
-        Self { next_lookup: (!is_complete).then(|| Instant::now() + LOOKUP_INTERVAL), ..self.snapshot(&subjects) }
+        let next_lookup = (!has_all_readers).then(|| Instant::now() + LOOKUP_INTERVAL);
+        Self { next_lookup, ..self.snapshot(&subjects) }
     }
 
     /// These schemas and the one that `message` needs.
-    pub(crate) async fn with(&self, part: Part, id: u32, message: &KafkaMessage) -> Result<Self, Cause> {
+    pub(crate) async fn with_writer_schema(&self, part: Part, id: u32, message: &KafkaMessage) -> Result<Self, Cause> {
         let registry = self.registry.as_ref().ok_or_else(|| Cause::new("the source has no registry"))?;
         let written = registry.await_id(id).await?.ok_or_else(|| {
             Cause::new(format!(
@@ -274,9 +274,11 @@ impl Schemas {
                 let subject = subjects.entry((message.topic.clone(), part)).or_default();
                 let before = subject.ids.clone();
                 // Only the subject's versions show whether a smaller id is a newer version.
-                subject.has_latest &= subject.ids.contains(&id.into()) || subject.readers.is_after_first(id.into());
+                let is_age_known = subject.ids.contains(&id.into()) || subject.readers.is_after_first(id.into());
+                subject.has_checked_latest &= is_age_known;
                 subject.load(registry, &name).await?;
-                subject.adopt(&name, id, writer, false);
+                let is_newer = subject.readers.is_after_first(id.into());
+                subject.adopt(&name, id, writer, is_newer);
                 if subject.ids != before {
                     self.shared.changes.fetch_add(1, Relaxed);
                 }
@@ -288,9 +290,9 @@ impl Schemas {
                 Registered::Avro(resolved)
             }
         };
-        let unproven = if let Registered::Avro(schema) = &schema { schema.deciding } else { None };
+        let unread_nodes = if let Registered::Avro(schema) = &schema { schema.deciding } else { None };
         let topic = message.topic.clone();
-        let plan = Plan { topic, part, schema, unproven: Mutex::new(unproven), is_proven: false.into() };
+        let plan = Plan { topic, part, schema, unread_nodes: Mutex::new(unread_nodes), fits_rust_type: false.into() };
         let mut schemas = self.snapshot(&subjects);
         schemas.plans.entry(id).or_default().push(Arc::new(plan));
         Ok(schemas)
@@ -298,6 +300,7 @@ impl Schemas {
 
     fn snapshot(&self, subjects: &Subjects) -> Self {
         let mut schemas = Self { changes: self.shared.changes.load(Relaxed), ..self.clone() };
+        // A plan is resolved against a reader schema, so a change of one invalidates the plans.
         if schemas.changes != self.changes {
             schemas.plans.clear();
             for ((topic, part), subject) in subjects.iter().filter(|(_, subject)| !subject.ids.is_empty()) {

@@ -30,9 +30,8 @@ impl Anchor {
 
     pub(super) fn is_same_record(self, other: Self) -> bool {
         let lacks_epoch = self.leader_epoch == NO_EPOCH || other.leader_epoch == NO_EPOCH;
-        self.offset == other.offset
-            && self.checksum == other.checksum
-            && (lacks_epoch || self.leader_epoch == other.leader_epoch)
+        let epochs_agree = lacks_epoch || self.leader_epoch == other.leader_epoch;
+        self.offset == other.offset && self.checksum == other.checksum && epochs_agree
     }
 }
 

@@ -13,7 +13,7 @@ use ratified_runtime::{
 };
 use serde::de::DeserializeOwned;
 
-use super::{KafkaEvent, KafkaMessage, KafkaPosition, KafkaSource, KafkaTyped, letters, typed::Undecoded};
+use super::{KafkaEvent, KafkaMessage, KafkaPosition, KafkaSource, KafkaTyped, Needed, Undecoded, letters};
 use crate::failure::shown;
 
 /// A [`KafkaSource`] or [`KafkaGroup`](crate::KafkaGroup) whose values are deserialized from JSON. An invalid value is
@@ -33,8 +33,9 @@ impl<T, S> KafkaJson<T, S> {
 impl<T: DeserializeOwned + 'static, S> KafkaJson<T, S> {
     /// Passes each value on with its key, headers, timestamp and offset.
     pub fn with_metadata(self) -> KafkaTyped<KafkaEvent<T>, S> {
-        let decode = |message: &KafkaMessage, _: &_, may_defer| {
-            if may_defer { Err(Undecoded::Deferred) } else { decode::<T>(message).map_err(Undecoded::Invalid) }
+        let decode = |message: &KafkaMessage, _: &_, needed: Needed| match needed {
+            Needed::Now => decode::<T>(message).map_err(Undecoded::Invalid),
+            Needed::Later => Err(Undecoded::Deferred),
         };
         KafkaTyped::new(self.source, Default::default(), Arc::new(decode)).with_metadata()
     }

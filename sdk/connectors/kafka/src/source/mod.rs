@@ -62,6 +62,7 @@ pub(crate) use self::{
     relocate::COMMITTED,
     settings::Settings,
     start::Start,
+    typed::{Needed, Undecoded},
 };
 pub use self::{
     event::KafkaEvent,

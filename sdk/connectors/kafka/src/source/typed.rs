@@ -49,7 +49,7 @@ impl Schemas {
         None
     }
 
-    fn continuing(&self, _: Option<crate::source::readers::Values>) -> Self {
+    fn with_values_mode(&self, _: Option<crate::source::readers::Values>) -> Self {
         Self
     }
 
@@ -70,8 +70,15 @@ impl Schemas {
     }
 }
 
-/// The last argument allows [`Undecoded::Deferred`].
-pub(crate) type Decode<T> = Arc<dyn Fn(&KafkaMessage, &Schemas, bool) -> Result<T, Undecoded> + Send + Sync>;
+/// When a caller needs a record's value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Needed {
+    Now,
+    /// The source only checks that the record cannot stop the job, so it accepts `Undecoded::Deferred`.
+    Later,
+}
+
+pub(crate) type Decode<T> = Arc<dyn Fn(&KafkaMessage, &Schemas, Needed) -> Result<T, Undecoded> + Send + Sync>;
 
 /// Decodes with the schemas that were known when it was created.
 pub(crate) struct Decoder<T> {
@@ -87,7 +94,7 @@ pub struct KafkaTyped<T, S = KafkaSource> {
     /// The position before a record that cannot be decoded for now, and the error of the next read.
     blocked: Option<(KafkaPosition, Cause)>,
     /// The record, such as `orders-3@120`, that `skip` has named. It becomes a dead letter instead of stopping the job.
-    passed: Option<String>,
+    skipped: Option<String>,
     /// Tells the source whether the job's sink takes JSON text.
     job: JobInfo,
 }
@@ -127,7 +134,7 @@ impl<T> TypedMessage<T> {
     }
 
     fn decode(&self) -> Result<T, Undecoded> {
-        (self.decoder.decode)(&self.message, &self.decoder.schemas, false)
+        (self.decoder.decode)(&self.message, &self.decoder.schemas, Needed::Now)
     }
 }
 
@@ -146,17 +153,17 @@ impl<T: 'static, S> KafkaTyped<T, S> {
     }
 
     pub(crate) fn with_decoder(source: S, decoder: Arc<Decoder<T>>) -> Self {
-        Self { source, decoder, blocked: None, passed: None, job: JobInfo::default() }
+        Self { source, decoder, blocked: None, skipped: None, job: JobInfo::default() }
     }
 
     /// Passes each value on with its key, headers, timestamp and offset.
     pub fn with_metadata(self) -> KafkaTyped<KafkaEvent<T>, S> {
         let decode = self.decoder.decode.clone();
-        let event = move |message: &KafkaMessage, schemas: &Schemas, may_defer| {
+        let event = move |message: &KafkaMessage, schemas: &Schemas, needed| {
             if message.lacks_headers {
-                return Err(Undecoded::Invalid(crate::source::message::LACKS_HEADERS.to_owned()));
+                return Err(Undecoded::Invalid(super::LACKS_HEADERS.to_owned()));
             }
-            Ok(KafkaEvent::new(decode(message, schemas, may_defer)?, message.key.clone(), message))
+            Ok(KafkaEvent::new(decode(message, schemas, needed)?, message.key.clone(), message))
         };
         KafkaTyped::new(self.source, self.decoder.schemas.clone(), Arc::new(event))
     }
@@ -165,12 +172,12 @@ impl<T: 'static, S> KafkaTyped<T, S> {
 impl<T> KafkaTyped<T> {
     /// Decodes a record, after fetching the schemas that it needs. An error stops the job, whereas a record that is
     /// only [`Undecoded`] becomes a dead letter.
-    async fn decode(&mut self, message: &KafkaMessage) -> Result<Result<T, Undecoded>, Cause> {
+    async fn fetch_and_decode(&mut self, message: &KafkaMessage) -> Result<Result<T, Undecoded>, Cause> {
         loop {
-            match (self.decoder.decode)(message, &self.decoder.schemas, false) {
+            match (self.decoder.decode)(message, &self.decoder.schemas, Needed::Now) {
                 #[cfg(feature = "avro")]
                 Err(Undecoded::NeedsSchema(part, id)) => {
-                    let schemas = self.decoder.schemas.with(part, id, message).await?;
+                    let schemas = self.decoder.schemas.with_writer_schema(part, id, message).await?;
                     self.replace_schemas(schemas);
                 }
                 Err(Undecoded::Mismatch(why)) => {
@@ -206,7 +213,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         self.source.seek(position).await?;
         let first = self.source.first_schemas.clone();
         let recorded = position.map_or_else(|| first.as_ref().map(|first| first.values), KafkaPosition::values);
-        let schemas = self.decoder.schemas.continuing(recorded);
+        let schemas = self.decoder.schemas.with_values_mode(recorded);
         self.replace_schemas(schemas.for_sink(&self.job).await?);
         self.refresh_schemas(|topic| position.map_or_else(|| first.clone(), |position| position.schemas_of(topic)))
             .await;
@@ -233,13 +240,13 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         };
         let mut records: Vec<TypedMessage<T>> = Vec::with_capacity(messages.len());
         for message in messages {
-            let value = match (self.decoder.decode)(&message, &self.decoder.schemas, true) {
-                Err(Undecoded::NeedsSchema(..) | Undecoded::Mismatch(_)) => self.decode(&message).await,
+            let value = match (self.decoder.decode)(&message, &self.decoder.schemas, Needed::Later) {
+                Err(Undecoded::NeedsSchema(..) | Undecoded::Mismatch(_)) => self.fetch_and_decode(&message).await,
                 value => Ok(value),
             };
             match value {
                 Ok(value) => records.push(self.record(message, value)),
-                Err(error) if !error.is_temporary() && self.passed == Some(message.place()) => {
+                Err(error) if !error.is_temporary() && self.skipped == Some(message.place()) => {
                     records.push(self.record(message, Err(Undecoded::Invalid(error.to_string()))));
                 }
                 Err(error) => {
@@ -304,7 +311,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         let stored = letters::schemas(letter);
         let schemas = self.decoder.schemas.refreshed(std::slice::from_ref(&message.topic), |_| stored.clone()).await;
         self.replace_schemas(schemas.for_sink(&self.job).await?);
-        match self.decode(&message).await {
+        match self.fetch_and_decode(&message).await {
             Ok(value) => Ok(self.record(message, value)),
             Err(error) if error.is_temporary() => Err(error),
             Err(error) => Err(Cause::invalid_record(error)),
@@ -343,12 +350,12 @@ impl<T: Send + 'static> SourceHooks<KafkaPosition> for KafkaTyped<T> {
     }
 
     fn restore_choices(&mut self, committed: Option<&KafkaPosition>) -> Vec<String> {
-        self.replace_schemas(self.decoder.schemas.continuing(committed.and_then(KafkaPosition::values)));
+        self.replace_schemas(self.decoder.schemas.with_values_mode(committed.and_then(KafkaPosition::values)));
         self.decoder.schemas.describe_values().into_iter().collect()
     }
 
     fn pass_unreadable(&mut self, letter: &DeadLetter) {
-        self.passed = Some(letter.position.clone());
+        self.skipped = Some(letter.position.clone());
     }
 }
 
@@ -357,7 +364,7 @@ impl<T: Send + 'static> SourceRecordHooks for KafkaTyped<T> {
     async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<TypedMessage<T>>, Cause> {
         let mut records = Vec::new();
         for message in self.source.preview(committed, max_records).await? {
-            let Ok(value) = self.decode(&message).await else { break };
+            let Ok(value) = self.fetch_and_decode(&message).await else { break };
             records.push(self.record(message, value));
         }
         Ok(records)
