@@ -239,9 +239,8 @@ impl Brokers {
         let needs_token = is("sasl.mechanism", "OAUTHBEARER") || is("sasl.mechanisms", "OAUTHBEARER");
         let is_built_in = is("sasl.oauthbearer.method", "oidc") || is("enable.sasl.oauthbearer.unsecure.jwt", "true");
         if needs_token && !is_built_in && self.tokens.is_none() {
-            return Err(DriverError::ClientCreation(
-                "OAUTHBEARER needs a token callback from Brokers::oauth".to_owned(),
-            ));
+            let why = "OAUTHBEARER needs a token callback from Brokers::oauth";
+            return Err(DriverError::ClientCreation(why.to_owned()));
         }
         // For platforms on which it has not run at load time.
         crate::ffi::skip_openssl_cleanup();

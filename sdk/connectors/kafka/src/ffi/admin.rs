@@ -221,13 +221,8 @@ pub(crate) fn delete_offsets<C: ClientContext>(
     unsafe {
         let response = request(client, None, timeout, |options, queue| {
             let mut deletion = rd::rd_kafka_DeleteConsumerGroupOffsets_new(group.as_ptr(), partitions.ptr());
-            rd::rd_kafka_DeleteConsumerGroupOffsets(
-                client.native_ptr(),
-                ptr::from_mut(&mut deletion),
-                1,
-                options,
-                queue,
-            );
+            let deletions = ptr::from_mut(&mut deletion);
+            rd::rd_kafka_DeleteConsumerGroupOffsets(client.native_ptr(), deletions, 1, options, queue);
             rd::rd_kafka_DeleteConsumerGroupOffsets_destroy(deletion);
         })?;
         let result = rd::rd_kafka_event_DeleteConsumerGroupOffsets_result(response.0);

@@ -10,7 +10,7 @@ use super::{
 };
 
 /// The part of a session that outlives its writer. A search for dead letters uses many writers.
-pub(super) struct Chain {
+pub(super) struct ProducerState {
     pub(crate) producer: Transactional,
     pub(crate) marker: Marker,
     pub(crate) markers_id: String,
@@ -22,7 +22,7 @@ pub(super) struct Chain {
     pub(crate) partitions: BTreeMap<String, i32>,
 }
 
-impl Chain {
+impl ProducerState {
     /// Takes the producer and the marker of a link that has fenced. Lost output is an error only with `needs_outputs`,
     /// which is set if the runtime expects an earlier commit.
     pub(crate) fn take_from(

@@ -32,7 +32,7 @@ use super::{
     claims::MarkerClaims,
     cluster::{self, InternalTopics},
     config::{KafkaStep, Settings},
-    handle::{KafkaHandle, Staged},
+    handle::{DirectMarker, KafkaHandle, Staged},
     limits::ProducerLimits,
     link::{Link, LockedLink},
     marker_log::{Reached, Until},
@@ -72,7 +72,7 @@ pub struct KafkaCommitter {
     pub(super) owners: Arc<Owners>,
     /// Whether markers record the end offsets of the output topics. Set only for a runtime that keeps claims, because
     /// only that verifies each commit and has commands that resolve a loss.
-    guards_outputs: Arc<AtomicBool>,
+    records_outputs: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for KafkaCommitter {
@@ -95,63 +95,10 @@ impl SinkCommitter for KafkaCommitter {
         // A direct commit has already published its rows. `txn.record` is set if this process has just committed it,
         // and the rest of that record remains to be stored. Otherwise the marker must prove the commit.
         match (&handle.direct, &txn.record) {
-            (Some(marker), Some(record)) => return self.complete(txn, marker, record).await,
-            (Some(marker), None) => return self.confirm(txn, marker).await,
-            (None, _) => {}
+            (Some(marker), Some(record)) => self.complete(txn, marker, record).await,
+            (Some(marker), None) => self.confirm(txn, marker).await,
+            (None, _) => self.commit_staged(txn, handle).await,
         }
-        let settings = &self.settings;
-        let limits =
-            ProducerLimits::of(handle, &settings.throughput, settings.transaction_timeout, self.layout.max_timeout);
-        let began = Instant::now();
-        let mut link = self.link(&txn.client).await;
-        let mut why = String::new();
-        let mut were_rows_missing = false;
-        let mut timestamps = Timestamps::Original;
-        for attempt in 0..ATTEMPTS {
-            // The committer that has fenced this one needs about as long as this one has taken so far.
-            if attempt > 1 {
-                tokio::time::sleep(backoff(began.elapsed().max(MIN_BACKOFF), attempt)).await;
-            }
-            if !link.is_ready(&limits) || self.state_of(&link, txn, handle) == StagedState::Unread {
-                link = self.renew(link, limits).await?;
-            }
-            let state = self.state_of(&link, txn, handle);
-            if state != StagedState::Open {
-                // `Unread` here means that the marker topic ends before the begin note: it was recreated or truncated.
-                if state != StagedState::Committed {
-                    self.require_old_marker(link, txn).await?;
-                }
-                self.remove_staged_rows(handle).await?;
-                return Ok(Committed::Already);
-            }
-            let published;
-            (link, published) = self.publish(link, txn, handle, timestamps).await?;
-            why = match published {
-                Ok(()) => {
-                    drop(link);
-                    self.remove_staged_rows(handle).await?;
-                    return Ok(Committed::Now);
-                }
-                Err(Stop::Uncertain(reason)) => reason,
-                // Another committer may have published and then removed the rows. They are lost only if the markers,
-                // read again, still show an open transaction.
-                Err(Stop::Gone(reason)) if !were_rows_missing => {
-                    were_rows_missing = true;
-                    reason
-                }
-                Err(Stop::Gone(reason)) => return Err(SinkError::lost(format!("staged rows are lost: {reason}"))),
-                Err(Stop::Expired(error)) => {
-                    warn_expired(txn, &error);
-                    timestamps = Timestamps::ReplaceExpired;
-                    error.to_string()
-                }
-                Err(stop) => return Err(stop.into_error()),
-            };
-        }
-        let client = &txn.client;
-        Err(SinkError::indeterminate(format!(
-            "another process is committing for {client}, or the Kafka brokers are not responding: {why}"
-        )))
     }
 
     /// # Errors
@@ -159,21 +106,9 @@ impl SinkCommitter for KafkaCommitter {
     async fn abort(&self, txn: &TxnContext, handle: Option<&KafkaHandle>) -> Result<(), SinkError> {
         self.settings.step(KafkaStep::Abort);
         let direct = handle.and_then(|handle| handle.direct.as_ref());
-        let mut link = self.link(&txn.client).await;
-        if link.is_lent() {
-            // A direct writer has fenced all others, and rolls its own transactions back.
-            drop(link);
-            link = self.catch_up(&txn.client).await?;
-        } else if !direct.is_some_and(|marker| link.has_passed(marker))
-            && !link.is_ready(&ProducerLimits::minimal(self.settings.transaction_timeout))
-        {
-            // Reading has not passed a direct marker of this transaction, and the link has no producer that has fenced.
-            // The Kafka transaction may therefore still be open. Fencing ends it.
-            let limits = self.idle_limits(&link.owner);
-            link = self.renew(link, limits).await?;
-        }
-        // This decides only whether a sweep of the staging topic is scheduled.
-        let may_have_rows = link.log.state.open_ids().contains(&txn.txn_id)
+        let mut link = self.end_open_txn(&txn.client, direct).await?;
+        // The transaction may have rows in the staging topic.
+        let needs_sweep = link.log.state.open_ids().contains(&txn.txn_id)
             || self.settings.begun_here.contains(&link.owner, txn.txn_id)
             || (direct.is_none() && self.settings.has_staging_topic.load(Ordering::Relaxed));
         if link.log.state.is_committed(txn.txn_id) {
@@ -198,7 +133,7 @@ impl SinkCommitter for KafkaCommitter {
                 let path = spool::path(root, &link.owner, txn.txn_id);
                 blocking(move || SpoolFile::remove(&path)).await?;
             }
-            _ if may_have_rows => self.sweeper.rows_are_done(link.owner.partition()).await,
+            _ if needs_sweep => self.sweeper.rows_are_done(link.owner.partition()).await,
             _ => {}
         }
         self.settings.step(KafkaStep::Aborted);
@@ -267,7 +202,7 @@ impl SinkCommitter for KafkaCommitter {
             return Ok(());
         }
         let link = self.link(client).await;
-        let limits = self.idle_limits(&link.owner);
+        let limits = self.fencing_limits(&link.owner);
         let mut link = self.renew(link, limits).await?;
         if self.settings.is_dead_letters {
             // Most jobs have no dead letters, and a producer costs four threads.
@@ -277,7 +212,7 @@ impl SinkCommitter for KafkaCommitter {
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        self.guards_outputs.store(!self.settings.is_dead_letters, Ordering::Relaxed);
+        self.records_outputs.store(!self.settings.is_dead_letters, Ordering::Relaxed);
         vec![Claims::new(self.settings.place(), MarkerClaims::new(self.clone(), client))]
     }
 }
@@ -290,7 +225,80 @@ impl KafkaCommitter {
         sweeper: Arc<Sweeper>,
         owners: Arc<Owners>,
     ) -> Self {
-        Self { settings, layout, plain, links: Arc::default(), sweeper, owners, guards_outputs: Arc::default() }
+        Self { settings, layout, plain, links: Arc::default(), sweeper, owners, records_outputs: Arc::default() }
+    }
+
+    async fn commit_staged(&self, txn: &TxnContext, handle: &KafkaHandle) -> Result<Committed, SinkError> {
+        let settings = &self.settings;
+        let limits =
+            ProducerLimits::of(handle, &settings.throughput, settings.transaction_timeout, self.layout.max_timeout);
+        let began = Instant::now();
+        let mut link = self.link(&txn.client).await;
+        let mut last_failure = String::new();
+        let mut were_rows_missing = false;
+        let mut timestamps = Timestamps::Original;
+        for attempt in 0..ATTEMPTS {
+            // The committer that has fenced this one needs about as long as this one has taken so far.
+            if attempt > 1 {
+                tokio::time::sleep(backoff(began.elapsed().max(MIN_BACKOFF), attempt)).await;
+            }
+            if !link.is_ready(&limits) || self.state_of(&link, txn, handle) == StagedState::Unread {
+                link = self.renew(link, limits).await?;
+            }
+            let state = self.state_of(&link, txn, handle);
+            if state != StagedState::Open {
+                // `Unread` here means that the marker topic ends before the begin note: it was recreated or truncated.
+                if state != StagedState::Committed {
+                    self.require_old_marker(link, txn).await?;
+                }
+                self.remove_staged_rows(handle).await?;
+                return Ok(Committed::Already);
+            }
+            let published;
+            (link, published) = self.publish(link, txn, handle, timestamps).await?;
+            last_failure = match published {
+                Ok(()) => {
+                    drop(link);
+                    self.remove_staged_rows(handle).await?;
+                    return Ok(Committed::Now);
+                }
+                Err(Stop::Uncertain(reason)) => reason,
+                // Another committer may have published and then removed the rows. They are lost only if the markers,
+                // read again, still show an open transaction.
+                Err(Stop::Gone(reason)) if !were_rows_missing => {
+                    were_rows_missing = true;
+                    reason
+                }
+                Err(Stop::Gone(reason)) => return Err(SinkError::lost(format!("staged rows are lost: {reason}"))),
+                Err(Stop::Expired(error)) => {
+                    warn_expired(txn, &error);
+                    timestamps = Timestamps::ReplaceExpired;
+                    error.to_string()
+                }
+                Err(stop) => return Err(stop.into_error()),
+            };
+        }
+        let client = &txn.client;
+        Err(SinkError::indeterminate(format!(
+            "another process is committing for {client}, or the Kafka brokers are not responding: {last_failure}"
+        )))
+    }
+
+    /// Returns the client's link, after a fence if nothing else would end the aborted Kafka transaction.
+    async fn end_open_txn(&self, client: &ClientName, direct: Option<&DirectMarker>) -> Result<LockedLink, SinkError> {
+        let link = self.link(client).await;
+        if link.is_lent() {
+            // A direct writer has fenced all others, and rolls its own transactions back.
+            drop(link);
+            return self.catch_up(client).await;
+        }
+        let has_ended = direct.is_some_and(|marker| link.has_passed(marker));
+        let has_fenced = link.is_ready(&ProducerLimits::minimal(self.settings.transaction_timeout));
+        if has_ended || has_fenced {
+            return Ok(link);
+        }
+        let limits = self.fencing_limits(&link.owner);
+        self.renew(link, limits).await
     }
 
     fn check_name(&self, txn: &TxnContext, handle: &KafkaHandle) -> Result<(), SinkError> {
@@ -321,8 +329,8 @@ impl KafkaCommitter {
 
     /// Returns the limits of a producer that only fences. In a job that commits directly, they are those of the direct
     /// writer, which then takes the producer and need not fence again.
-    pub(super) fn idle_limits(&self, owner: &Owner) -> ProducerLimits {
-        if self.settings.staging.is_none() && self.guards_outputs.load(Ordering::Relaxed) {
+    pub(super) fn fencing_limits(&self, owner: &Owner) -> ProducerLimits {
+        if self.settings.staging.is_none() && self.records_outputs.load(Ordering::Relaxed) {
             return self.direct_limits(owner);
         }
         ProducerLimits::minimal(self.settings.transaction_timeout)
@@ -378,7 +386,7 @@ impl KafkaCommitter {
         let settings = self.settings.clone();
         let context = txn.clone();
         let handle = handle.clone();
-        let records_outputs = self.guards_outputs.load(Ordering::Relaxed);
+        let records_outputs = self.records_outputs.load(Ordering::Relaxed);
         let (published, mut link) =
             blocking(move || Ok((link.publish(&settings, &context, &handle, timestamps, records_outputs), link)))
                 .await?;

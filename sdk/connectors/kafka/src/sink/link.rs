@@ -9,7 +9,7 @@ use ratified_runtime::{SinkError, TxnContext};
 use tokio::sync::OwnedMutexGuard;
 
 use super::{
-    chain::Chain,
+    chain::ProducerState,
     config::{KafkaStep, Settings},
     handle::{DirectMarker, KafkaHandle},
     limits::ProducerLimits,
@@ -35,7 +35,7 @@ pub(super) struct Link {
     /// Alive while a direct writer has the producer.
     pub(super) lease: Weak<()>,
     /// The producer of a dropped direct writer. It has no open transaction.
-    pub(super) spare: Option<Chain>,
+    pub(super) spare: Option<ProducerState>,
     /// Only an owner that publishes staged rows has a consumer of its own.
     reader: Option<Reader>,
     producer: Option<Transactional>,

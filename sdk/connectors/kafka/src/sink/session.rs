@@ -1,7 +1,8 @@
-//! A direct writer's Kafka transactions.
+//! Runs a direct writer's Kafka transactions, one after another: `send` for each batch, `add_marker`, then `commit`.
 //!
 //! A session takes the producer that has fenced the owner's other producers, and the commit marker that was read
 //! afterwards. Any other commit must fence the session first, so the session need not read that marker again.
+//! The producer is on loan from the committer's `Link` for that owner. A dropped session returns it as the *spare*.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,7 @@ use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{
-    chain::{Chain, closed, markers_lost},
+    chain::{ProducerState, closed, markers_lost},
     claims::{self, MarkerClaims},
     committer::KafkaCommitter,
     config::{KafkaStep, Settings},
@@ -49,7 +50,7 @@ pub(super) struct Route {
 }
 
 /// A Kafka transaction. The brokers learn of it, and start its timeout, with its first record.
-struct Open {
+struct KafkaTxn {
     began: Instant,
     marker: Option<Marker>,
     /// All its rows, while a partition may need a repair (see `repair`), which aborts them and writes them again.
@@ -65,39 +66,38 @@ pub(super) struct Session {
     /// `Link::lease` refers to this until the link fences again. Only until then may `drop` give the producer back.
     lease: Arc<()>,
     /// The producer and the last commit's marker. `None` only during `drop`.
-    chain: Option<Chain>,
+    state: Option<ProducerState>,
     reader: Arc<Reader>,
     /// The abort records that the next commit makes obsolete.
-    pruned: Vec<TxnId>,
+    obsolete_aborts: Vec<TxnId>,
     layout: Arc<Layout>,
-    is_spread: bool,
-    open: Option<Open>,
+    has_many_partitions: bool,
+    open_txn: Option<KafkaTxn>,
     /// The producer must not be used again, so the next transaction opens a new session, which fences.
-    has_failed: bool,
+    is_unusable: bool,
 }
 
 impl Session {
     /// With a commit record, it fails unless the client's claims and its last commit are as the record expects.
     pub(super) async fn open(committer: &KafkaCommitter, txn: &TxnContext) -> Result<Self, SinkError> {
-        let Some(record) = &txn.record else { return Self::fence(committer, txn).await };
+        let Some(record) = &txn.record else { return Self::with_producer(committer, txn).await };
         let claims = MarkerClaims::new(committer.clone(), &txn.client);
         // A fence is unconditional, and would cost the rightful owner a checkpoint.
         record.check(&claims.list().await?)?;
-        let mut session = Self::fence(committer, txn).await?;
+        let mut session = Self::with_producer(committer, txn).await?;
         // Only claims read after the fence count. An abort may have renewed a spare producer, which is a fence too.
         let mut checked = claims.list().await.and_then(|keys| record.check(&keys));
-        let is_last =
-            |txn_id| session.chain.as_ref().is_some_and(|chain| chain.marker.committed.back() == Some(&txn_id));
-        if checked.is_ok() && !record.predecessor().is_none_or(is_last) {
+        let last_commit = session.state.as_ref().and_then(|state| state.marker.committed.back().copied());
+        if checked.is_ok() && record.predecessor().is_some_and(|expected| last_commit != Some(expected)) {
             checked = Err(CommitRecord::conflict("the commit marker does not end with the previous commit"));
         }
-        session.has_failed = checked.is_err();
+        session.is_unusable = checked.is_err();
         checked.map(|()| session)
     }
 
-    /// Takes the producer of the link that has fenced last: the *spare* that a dropped session has left there, or else
-    /// its own. Only if neither has the right limits does this open a new one, which fences.
-    async fn fence(committer: &KafkaCommitter, txn: &TxnContext) -> Result<Self, SinkError> {
+    /// Takes the spare of the link that has fenced last, or else its own producer. Only if neither has the right limits
+    /// does this open a new one, which fences.
+    async fn with_producer(committer: &KafkaCommitter, txn: &TxnContext) -> Result<Self, SinkError> {
         let client = &txn.client;
         let needs_outputs = txn.record.as_ref().is_some_and(|record| record.predecessor().is_some());
         let settings = committer.settings.clone();
@@ -114,17 +114,18 @@ impl Session {
         }
         blocking(move || {
             let reader = settings.readers.uncommitted.for_queries()?;
-            let chain = spare.map_or_else(|| Chain::take_from(&mut link, &settings, &reader, needs_outputs), Ok)?;
+            let take_from_link = || ProducerState::take_from(&mut link, &settings, &reader, needs_outputs);
+            let state = spare.map_or_else(take_from_link, Ok)?;
             let lease = Arc::new(());
             link.lease = Arc::downgrade(&lease);
             Ok(Self {
                 owner: link.owner.clone(),
-                pruned: link.log.state.surplus_aborts(),
+                obsolete_aborts: link.log.state.surplus_aborts(),
                 link: OwnedMutexGuard::mutex(&link).clone(),
-                is_spread: !matches!(&layout.targets[..], [only] if only.known().partitions == 1),
-                chain: Some(chain),
-                open: None,
-                has_failed: false,
+                has_many_partitions: !matches!(&layout.targets[..], [only] if only.known().partitions == 1),
+                state: Some(state),
+                open_txn: None,
+                is_unusable: false,
                 settings,
                 owners,
                 layout,
@@ -137,47 +138,47 @@ impl Session {
 
     /// Whether it can run the owner's next transaction. Does not block.
     pub(super) fn is_ready(&self, owner: &Owner, limits: ProducerLimits) -> bool {
-        let has_limits = self.chain.as_ref().is_some_and(|chain| chain.producer.limits == limits);
-        self.owner == *owner && has_limits && self.open.is_none() && !self.has_failed
+        let has_limits = self.state.as_ref().is_some_and(|state| state.producer.limits == limits);
+        self.owner == *owner && has_limits && self.open_txn.is_none() && !self.is_unusable
     }
 
     pub(super) fn markers_id(&self) -> String {
-        self.chain.as_ref().map(|chain| chain.markers_id.clone()).unwrap_or_default()
+        self.state.as_ref().map(|state| state.markers_id.clone()).unwrap_or_default()
     }
 
     /// For how long the brokers have had the transaction. Does not block.
     pub(super) fn age(&self) -> Duration {
-        self.open.as_ref().map_or(Duration::ZERO, |open| open.began.elapsed())
+        self.open_txn.as_ref().map_or(Duration::ZERO, |open| open.began.elapsed())
     }
 
     /// Queues the records. The order within each partition is kept.
     pub(super) fn send(&mut self, records: &[KafkaRecord], routes: &[Route]) -> Result<(), SinkError> {
         self.settings.step(KafkaStep::Stage);
-        self.try_send(records, routes).map_err(|error| self.failure(error))?;
-        let Some(copy) = self.open.as_mut().and_then(|open| open.copy.as_mut()) else { return Ok(()) };
+        self.try_send(records, routes).map_err(|error| self.fail(error))?;
+        let Some(copy) = self.open_txn.as_mut().and_then(|open| open.copy.as_mut()) else { return Ok(()) };
         let copied = records.iter().zip(routes).try_for_each(|(record, route)| {
             route.partitions.clone().try_for_each(|partition| copy.push(record, route.target, partition))
         });
         let is_full = copy.bytes() >= repair::MAX_COPY_BYTES;
-        copied.map_err(|error| self.failure(error))?;
+        copied.map_err(|error| self.fail(error))?;
         // A full copy is checked and dropped early, unless an earlier repair has failed for lack of a copy.
         if is_full && !self.owners.needs_whole_copy(&self.owner) {
-            self.flush_and_repair().inspect_err(|_| self.has_failed = true)?;
+            self.flush_and_repair().inspect_err(|_| self.is_unusable = true)?;
         }
         Ok(())
     }
 
     /// Waits for the rows, until none of their partitions can have open rows of an aborted transaction. Drops the copy.
     fn flush_and_repair(&mut self) -> Result<(), SinkError> {
-        let copy = self.open.as_mut().and_then(|open| open.copy.take());
+        let copy = self.open_txn.as_mut().and_then(|open| open.copy.take());
         // Without a copy, a repair fails the transaction, so another producer gets as much time as possible.
         let grace = if copy.is_some() { repair::GRACE } else { Duration::MAX };
         for _ in 0..repair::MAX_CHECKS {
-            let flushed = self.begin().and_then(|chain| chain.producer.flush());
-            flushed.map_err(|error| self.failure(error))?;
-            let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
-            let outputs = &chain.marker.outputs;
-            if !repair::abort_if_needed(&mut chain.producer, &self.settings, outputs, outputs, grace)? {
+            let flushed = self.ensure_begun().and_then(|state| state.producer.flush());
+            flushed.map_err(|error| self.fail(error))?;
+            let (state, open) = self.state.as_mut().zip(self.open_txn.as_mut()).ok_or_else(closed)?;
+            let outputs = &state.marker.outputs;
+            if !repair::abort_if_needed(&mut state.producer, &self.settings, outputs, outputs, grace)? {
                 return Ok(());
             }
             let Some(copy) = &copy else {
@@ -185,16 +186,16 @@ impl Session {
                 break;
             };
             open.began = Instant::now();
-            let begun = chain.producer.begin(self.is_spread);
-            let sent = begun.and_then(|()| copy.send(&mut chain.producer, &self.settings.topics));
-            sent.map_err(|error| self.failure(error))?;
+            let begun = state.producer.begin(self.has_many_partitions);
+            let sent = begun.and_then(|()| copy.send(&mut state.producer, &self.settings.topics));
+            sent.map_err(|error| self.fail(error))?;
         }
         Err(repair::unrepaired())
     }
 
     fn try_send(&mut self, records: &[KafkaRecord], routes: &[Route]) -> Result<(), DriverError> {
         let settings = self.settings.clone();
-        let chain = self.begin()?;
+        let state = self.ensure_begun()?;
         let mut partitions = BTreeMap::<_, Vec<_>>::new();
         for (record, route) in records.iter().zip(routes) {
             for partition in route.partitions.clone() {
@@ -203,48 +204,48 @@ impl Session {
         }
         for ((target, partition), records) in partitions {
             let topic = settings.topics.get(target).ok_or(DriverError::MessageProduction(Code::UnknownTopic))?;
-            if chain.partitions.get(topic).is_none_or(|count| partition >= *count) {
-                chain.partitions.insert(topic.clone(), chain.producer.partitions(topic)?);
+            if state.partitions.get(topic).is_none_or(|count| partition >= *count) {
+                state.partitions.insert(topic.clone(), state.producer.partitions(topic)?);
             }
-            chain.producer.send_records((topic, partition), &records)?;
+            state.producer.send_records((topic, partition), &records)?;
         }
         Ok(())
     }
 
     /// Waits for the rows, adds the marker, and returns the marker's offset.
     pub(super) fn add_marker(&mut self, txn: &TxnContext) -> Result<i64, SinkError> {
-        self.try_add_marker(txn).inspect_err(|_| self.has_failed = true)
+        self.try_add_marker(txn).inspect_err(|_| self.is_unusable = true)
     }
 
     fn try_add_marker(&mut self, txn: &TxnContext) -> Result<i64, SinkError> {
         self.flush_and_repair()?;
-        let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
+        let (state, open) = self.state.as_mut().zip(self.open_txn.as_mut()).ok_or_else(closed)?;
         // A commit record makes the writer responsible for noticing lost output. Without one, the runtime checks for
         // that through `verify_committed`, so the losses found below are no errors here.
-        let is_checking = txn.record.is_some();
-        let rows = chain.producer.take_row_offsets();
-        if is_checking && (chain.checked_at.elapsed() >= CHECK_EVERY || !chain.marker.outputs.is_continued_by(&rows)) {
-            chain.check(&self.settings, &self.reader)?;
+        let reports_loss = txn.record.is_some();
+        let rows = state.producer.take_row_offsets();
+        let is_check_due = state.checked_at.elapsed() >= CHECK_EVERY;
+        if reports_loss && (is_check_due || !state.marker.outputs.is_continued_by(&rows)) {
+            state.check(&self.settings, &self.reader)?;
         }
-        let mut marker = chain.marker.with(txn.txn_id).pruning(&self.pruned).direct();
+        let mut marker = state.marker.with(txn.txn_id).pruning(&self.obsolete_aborts).direct();
         if txn.record.is_some() {
             marker = marker.beside_slots();
         }
-        if let Some(loss) = marker.outputs.record(&self.reader, rows)?
-            && is_checking
-        {
+        let loss = marker.outputs.record(&self.reader, rows)?;
+        if reports_loss && let Some(loss) = loss {
             return Err(loss);
         }
         let value = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         open.marker = Some(marker);
-        let sent = chain.producer.send_marker(self.owner.partition(), self.owner.as_str(), Some(&value));
-        let sent = sent.and_then(|()| chain.producer.flush()).map(|()| chain.producer.take_marker_offset());
-        let offset = sent.map_err(|error| self.failure(error))?;
+        let sent = state.producer.send_marker(self.owner.partition(), self.owner.as_str(), Some(&value));
+        let sent = sent.and_then(|()| state.producer.flush()).map(|()| state.producer.take_marker_offset());
+        let offset = sent.map_err(|error| self.fail(error))?;
         let offset = offset.ok_or_else(|| SinkError::indeterminate("Kafka did not report the offset of a marker"))?;
-        let chain = self.chain.as_mut().ok_or_else(closed)?;
-        chain.producer.check_coordinator()?;
-        let earlier_end = mem::replace(&mut chain.markers_end, offset);
-        if is_checking && offset < earlier_end {
+        let state = self.state.as_mut().ok_or_else(closed)?;
+        state.producer.check_coordinator()?;
+        let earlier_end = mem::replace(&mut state.markers_end, offset);
+        if reports_loss && offset < earlier_end {
             return Err(markers_lost(&self.settings));
         }
         // The marker is no claim. This only moves the claim log past it, which saves a fetch.
@@ -259,47 +260,46 @@ impl Session {
         if let Some(record) = &txn.record
             && let Some((key, Some(value))) = record.changes().first()
         {
-            let producer = &mut self.chain.as_mut().ok_or_else(closed)?.producer;
+            let producer = &mut self.state.as_mut().ok_or_else(closed)?.producer;
             self.settings.slots.with(&self.owner, |slots| slots.use_for(record.claim()));
             let (key, value) = claims::in_slot(&self.settings, &self.owner, key, value);
             let sent = producer.send_marker(self.owner.partition(), &key, value.as_deref());
-            sent.and_then(|()| producer.flush()).map_err(|error| self.failure(error))?;
+            sent.and_then(|()| producer.flush()).map_err(|error| self.fail(error))?;
         }
-        let marker = self.open.as_mut().and_then(|open| open.marker.take());
-        let (chain, marker) = self.chain.as_mut().zip(marker).ok_or_else(closed)?;
+        let marker = self.open_txn.as_mut().and_then(|open| open.marker.take());
+        let (state, marker) = self.state.as_mut().zip(marker).ok_or_else(closed)?;
         self.settings.step(KafkaStep::End);
-        if let Err(error) = chain.producer.end(&self.owner) {
-            self.has_failed = true;
-            return Err(self.unless_expired(indeterminate_error("commit the Kafka transaction", &error)));
+        if let Err(error) = state.producer.end(&self.owner) {
+            self.is_unusable = true;
+            return Err(self.explain_expiry(indeterminate_error("commit the Kafka transaction", &error)));
         }
-        chain.marker = marker;
-        chain.markers_end += 1;
-        // The next transaction then opens a new session.
-        self.has_failed = chain.producer.needs_new_epoch();
+        state.marker = marker;
+        state.markers_end += 1;
+        self.is_unusable = state.producer.needs_new_epoch();
         let age = self.age();
         let configured = self.settings.transaction_timeout;
-        self.open = None;
+        self.open_txn = None;
         self.owners.expiries(&self.owner, |expiries| expiries.committed(age, configured));
-        Ok(mem::take(&mut self.pruned))
+        Ok(mem::take(&mut self.obsolete_aborts))
     }
 
-    fn begin(&mut self) -> Result<&mut Chain, DriverError> {
-        let chain = self.chain.as_mut().ok_or(DriverError::Canceled)?;
-        if self.open.is_none() {
+    fn ensure_begun(&mut self) -> Result<&mut ProducerState, DriverError> {
+        let state = self.state.as_mut().ok_or(DriverError::Canceled)?;
+        if self.open_txn.is_none() {
             self.settings.step(KafkaStep::Show);
-            chain.producer.begin(self.is_spread)?;
+            state.producer.begin(self.has_many_partitions)?;
             let partitions: usize = self.layout.targets.iter().map(|target| target.known().partitions as usize).sum();
-            let copy = (chain.producer.leftovers.clear_partitions() < partitions).then(RowCopy::default);
-            self.open = Some(Open { began: Instant::now(), marker: None, copy });
+            let copy = (state.producer.leftovers.clear_partitions() < partitions).then(RowCopy::default);
+            self.open_txn = Some(KafkaTxn { began: Instant::now(), marker: None, copy });
         }
-        Ok(chain)
+        Ok(state)
     }
 
     /// Ends the session, and converts the error of its producer.
-    fn failure(&mut self, error: DriverError) -> SinkError {
-        self.has_failed = true;
-        let Some(chain) = &self.chain else { return closed() };
-        let (error, topic) = chain.producer.explain(error);
+    fn fail(&mut self, error: DriverError) -> SinkError {
+        self.is_unusable = true;
+        let Some(state) = &self.state else { return closed() };
+        let (error, topic) = state.producer.explain(error);
         let is_output = topic.as_ref().is_none_or(|topic| self.settings.topics.contains(topic));
         let doing = format!("write to Kafka topic {}", topic.unwrap_or_else(|| self.settings.topics.join(" or ")));
         match code_of(&error) {
@@ -307,13 +307,13 @@ impl Session {
             Some(Code::InvalidRecord | Code::InvalidTimestamp | Code::MessageSizeTooLarge) if is_output => {
                 SinkError::rejected(describe(&doing, &error))
             }
-            _ => self.unless_expired(indeterminate_error(&doing, &error)),
+            _ => self.explain_expiry(indeterminate_error(&doing, &error)),
         }
     }
 
     /// Explains a temporary error of a transaction that has outlived its timeout, and gives up if that keeps happening.
-    fn unless_expired(&self, error: SinkError) -> SinkError {
-        let timeout = self.chain.as_ref().map_or(Duration::MAX, |chain| chain.producer.limits.transaction_timeout);
+    fn explain_expiry(&self, error: SinkError) -> SinkError {
+        let timeout = self.state.as_ref().map_or(Duration::MAX, |state| state.producer.limits.transaction_timeout);
         let age = self.age();
         if age < timeout || !matches!(error, SinkError::Retry { .. }) {
             return error;
@@ -331,23 +331,21 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        let Some(mut chain) = self.chain.take() else { return };
-        let is_open = self.open.is_some();
+        let Some(mut state) = self.state.take() else { return };
+        let is_open = self.open_txn.is_some();
         // `abort` waits for this lock. If it cannot be taken, `abort` ends the transaction by fencing.
         let link = self.link.clone().try_lock_owned().ok();
         // The producer is handed on as the spare only if it has not failed, and its link has not fenced it since.
         let is_reusable =
-            !self.has_failed && link.as_ref().is_some_and(|link| link.lease.ptr_eq(&Arc::downgrade(&self.lease)));
+            !self.is_unusable && link.as_ref().is_some_and(|link| link.lease.ptr_eq(&Arc::downgrade(&self.lease)));
         let roll_back = move || {
             if is_open && is_reusable {
-                chain.producer.drain();
+                state.producer.drain();
             }
-            let has_ended = !is_open || chain.producer.roll_back();
-            if has_ended
-                && is_reusable
-                && let Some(mut link) = link
-            {
-                link.spare = Some(chain);
+            let has_ended = !is_open || state.producer.roll_back();
+            let becomes_spare = has_ended && is_reusable;
+            if becomes_spare && let Some(mut link) = link {
+                link.spare = Some(state);
             }
         };
         if is_open {

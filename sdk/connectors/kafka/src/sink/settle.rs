@@ -23,7 +23,7 @@ impl KafkaCommitter {
         let mut link = self.catch_up(&txn.client).await?;
         // Fence only if the marker's transaction may be open. A needless fence costs the running job a checkpoint.
         if !link.has_passed(marker) {
-            let limits = self.idle_limits(&link.owner);
+            let limits = self.fencing_limits(&link.owner);
             link = self.renew(link, limits).await?;
         }
         let link = self.read_rest(link).await?;

@@ -87,14 +87,8 @@ impl Transactional {
         if producer.context().uses_counters {
             poll_in_background(&producer).map_err(|error| failed(DriverError::ClientCreation(error.to_string())))?;
         }
-        let opened = Self {
-            producer: AutoClose::new(producer),
-            limits,
-            timeout,
-            sent: 0,
-            is_spread: false,
-            leftovers: Leftovers::default(),
-        };
+        let producer = AutoClose::new(producer);
+        let opened = Self { producer, limits, timeout, sent: 0, is_spread: false, leftovers: Leftovers::default() };
         connect_early(opened.producer.client(), &markers);
         opened.producer.init_transactions(timeout).map_err(failed)?;
         opened.update_incidents()?;
