@@ -12,7 +12,7 @@ use super::{
     publication::Control,
     settings::Settings,
     slot::{self, Slot},
-    stream::Stream,
+    stream::{IfSlotBusy, Stream},
     tokens::{self, Unaccepted},
 };
 
@@ -63,7 +63,7 @@ async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Ca
         return stop.map_or(Ok(()), |stop| Err(Cause::new(stop)));
     }
     let mut memory = Memory::default();
-    let opened = Box::pin(Stream::open(&settings, committed.clone(), Default::default(), &memory, false));
+    let opened = Box::pin(Stream::open(&settings, committed.clone(), Default::default(), &memory, IfSlotBusy::Wait));
     let mut stream = Box::new(opened.await?);
     while Box::pin(stream.read(REHEARSAL_BATCH, &mut memory)).await? != Read::End {}
     Ok(())

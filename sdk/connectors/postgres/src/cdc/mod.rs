@@ -78,7 +78,8 @@ const MAX_READ_BYTES: usize = 2 * 1024 * 1024;
 
 impl From<Failure> for Cause {
     fn from(failure: Failure) -> Self {
-        failure.into_cause()
+        let text = failure.to_string();
+        if failure.certainty().is_some() { Self::temporary(text) } else { Self::new(text) }
     }
 }
 

@@ -4,10 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use ratified_runtime::Cause;
 use serde::de::DeserializeOwned;
-use tokio_postgres::{
-    Statement,
-    types::{ToSql, Type},
-};
+use tokio_postgres::{Statement, types::Type};
 
 use super::{
     APPLICATION_NAME, Column, TableSchema,
@@ -21,7 +18,7 @@ use super::{
 };
 use crate::{
     Database,
-    database::{Session, identifier, literal},
+    database::{Session, TypedValues, identifier, literal},
 };
 
 const DOING: &str = "read the source's catalog";
@@ -76,7 +73,7 @@ impl Publication {
 pub(super) async fn query_json<T: DeserializeOwned>(
     session: &Session,
     sql: &str,
-    values: &[(&(dyn ToSql + Sync), Type)],
+    values: TypedValues<'_>,
 ) -> Result<Option<T>, Cause> {
     session.query_typed(DOING, sql, values).await?.first().map(from_json).transpose()
 }
@@ -156,9 +153,8 @@ impl Control {
     pub(super) async fn catalog(&self) -> Result<Catalog, Cause> {
         let flushed = self.flushed().await?;
         let sql = format!("{}{}", self.members, include_str!("catalog.sql"));
-        let values: [(&(dyn ToSql + Sync), Type); 2] =
-            [(&self.publication.name, Type::NAME), (&self.is_for_mirror, Type::BOOL)];
-        let Some(mut catalog) = query_json::<Catalog>(&self.session, &sql, &values).await? else {
+        let values: TypedValues<'_> = &[(&self.publication.name, Type::NAME), (&self.is_for_mirror, Type::BOOL)];
+        let Some(mut catalog) = query_json::<Catalog>(&self.session, &sql, values).await? else {
             let name = identifier(&self.publication.name);
             return Err(Cause::new(format!(
                 "publication {name} does not exist in the source database; correct the name, or run CREATE PUBLICATION \

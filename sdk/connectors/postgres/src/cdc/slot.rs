@@ -14,7 +14,7 @@ use super::{
     settings::Settings,
     wire::{Connection, has_state},
 };
-use crate::database::{Failure, Session, identifier};
+use crate::database::{Session, identifier};
 
 const POLL: Duration = Duration::from_millis(10);
 const MAX_POLL: Duration = Duration::from_millis(500);
@@ -250,5 +250,5 @@ pub(super) async fn retire(settings: &Settings) -> Result<bool, Cause> {
 
 pub(super) async fn remove(session: &Session, name: &str) -> Result<(), Cause> {
     let sql = "SELECT FROM pg_drop_replication_slot($1)";
-    session.query_typed("drop the slot", sql, &[(&name, Type::NAME)]).await.map(drop).map_err(Failure::into_cause)
+    session.query_typed("drop the slot", sql, &[(&name, Type::NAME)]).await.map(drop).map_err(Cause::from)
 }

@@ -29,7 +29,7 @@ use super::{
     slot,
     snapshot::{Initial, Snapshot},
     span::Reread,
-    stream::Stream,
+    stream::{IfSlotBusy, Stream},
     takeover::{self, JobKey},
     task::Task,
     wire::has_state,
@@ -269,9 +269,9 @@ impl CdcSource {
         (self.settings.slot.clone(), self.settings.mirror.clone())
     }
 
-    async fn open_stream(&mut self, takes_over: bool) -> Result<Box<Stream>, Cause> {
+    async fn open_stream(&mut self, if_busy: IfSlotBusy) -> Result<Box<Stream>, Cause> {
         let signals = self.monitor.as_ref().map(|monitor| monitor.signals.clone()).unwrap_or_default();
-        let opened = Box::pin(Stream::open(&self.settings, self.position.clone(), signals, &self.memory, takes_over));
+        let opened = Box::pin(Stream::open(&self.settings, self.position.clone(), signals, &self.memory, if_busy));
         let mut stream = Box::new(opened.await.map_err(|error| gap::explain(error, &self.settings))?);
         stream.acknowledge(self.acknowledged).await;
         Ok(stream)
@@ -312,7 +312,7 @@ impl CdcSource {
             }
         };
         self.is_in_span = stream.has_read_span;
-        if !stream.is_inside {
+        if !stream.is_past_boundary {
             self.position = stream.position.clone();
         }
         if self.position.lsn >= stream.tracker.horizon() {
@@ -320,7 +320,8 @@ impl CdcSource {
         }
         // After a copy, the gauge stays at zero.
         self.snapshot_rows.send_modify(|rows| *rows = stream.rows_to_copy().or(rows.and(Some(0))));
-        self.phase = if stream.is_spent && !stream.is_inside { Phase::Disconnected } else { Phase::Stream(stream) };
+        let reconnects = stream.must_reconnect && !stream.is_past_boundary;
+        self.phase = if reconnects { Phase::Disconnected } else { Phase::Stream(stream) };
         Ok(read)
     }
 
@@ -330,7 +331,7 @@ impl CdcSource {
         if let Some(Reread(forced_copies)) = redo {
             self.memory.forced_copies.extend(forced_copies.clone());
             // The job has to discard what it has read, and may not be the kind that restarts by itself.
-            if let Some(notes) = self.settings.mirror.get().filter(|_| stream.is_inside) {
+            if let Some(notes) = self.settings.mirror.get().filter(|_| stream.is_past_boundary) {
                 notes.request_copies(forced_copies).await?;
             }
         }
@@ -340,7 +341,7 @@ impl CdcSource {
         }
         let can_retry = redo.is_some() || (error.is_temporary() && stream.can_reconnect(self.position.lsn));
         // A new stream starts at the last boundary, and would repeat the records that the job has received since.
-        if stream.is_inside || !can_retry {
+        if stream.is_past_boundary || !can_retry {
             return Err(error);
         }
         tracing::warn!(error = %escaped(&error), "reconnecting to the source");
@@ -399,7 +400,7 @@ impl Source for CdcSource {
         } else if needs_snapshot {
             Phase::Snapshot(Box::pin(Snapshot::initial(self.settings.clone())).await?)
         } else {
-            let stream = self.open_stream(true).await?;
+            let stream = self.open_stream(IfSlotBusy::TakeOver).await?;
             checks::warn(&stream.tracker.control.server, stream.tracker.catalog());
             Phase::Stream(stream)
         };
@@ -432,7 +433,7 @@ impl Source for CdcSource {
             Phase::Snapshot(snapshot) => self.read_snapshot(snapshot, max_records).await?,
             Phase::Stream(stream) => self.read_stream(stream, max_records).await?,
             Phase::Disconnected => {
-                let stream = self.open_stream(false).await?;
+                let stream = self.open_stream(IfSlotBusy::Wait).await?;
                 self.read_stream(stream, max_records).await?
             }
         };
@@ -462,7 +463,7 @@ impl Source for CdcSource {
         match &self.phase {
             Phase::Closed | Phase::Snapshot(_) => false,
             Phase::Claiming | Phase::Starting(_) | Phase::Disconnected | Phase::Ended(_) => true,
-            Phase::Stream(stream) => !stream.is_inside,
+            Phase::Stream(stream) => !stream.is_past_boundary,
         }
     }
 

@@ -1,7 +1,8 @@
 //! Reads transactions from the slot, and batches them so that a job can checkpoint between them.
 //!
-//! The stream decodes messages until it has a [`Need`], meets that need, and decodes the same message again. The
-//! [`Tracker`] moves the horizon. DDL that concerns a mirror or needs a copy of a table starts a [`Span`].
+//! `CdcSource` has one `Stream` for each replication connection. It decodes messages until it has a [`Need`], meets
+//! that need, and decodes the same message again. A *boundary* is a place between records where the job may commit.
+//! The [`Tracker`] moves the horizon. DDL that concerns a mirror or needs a copy of a table starts a [`Span`].
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -55,9 +56,17 @@ enum Need {
     Reading {
         is_at_horizon: bool,
     },
+    /// The decoder needs the columns of this relation.
     Definition(Relation),
-    Span,
+    SpanStart,
     SpanEnd,
+}
+
+/// What to do if the job's earlier connection still uses the slot.
+#[derive(PartialEq)]
+pub(super) enum IfSlotBusy {
+    TakeOver,
+    Wait,
 }
 
 enum Stage {
@@ -77,10 +86,10 @@ pub(super) struct Stream {
     pub(super) tracker: Tracker,
     /// The position at the last boundary in the batch.
     pub(super) position: CdcPosition,
-    /// Records after the last boundary were delivered.
-    pub(super) is_inside: bool,
+    /// Records after the last boundary were delivered, so the job cannot commit before the next one.
+    pub(super) is_past_boundary: bool,
     /// The position is ahead of the connection, which must be replaced.
-    pub(super) is_spent: bool,
+    pub(super) must_reconnect: bool,
     /// The last read was part of a span. Its records may still be in the batch after its end.
     pub(super) has_read_span: bool,
     /// The job's position when this connection was opened.
@@ -93,7 +102,7 @@ pub(super) struct Stream {
     /// The last transaction that was decoded. `position` gets it at the next boundary.
     last_commit: (Lsn, Option<i64>),
     acknowledged: Lsn,
-    draining_since: Option<Instant>,
+    awaits_commit_since: Option<Instant>,
     stage: Stage,
     span: Option<Span>,
     copy_after_span: Option<Box<Snapshot>>,
@@ -124,13 +133,12 @@ impl Stream {
         Ok(())
     }
 
-    /// With `takes_over`, it ends the job's earlier connection to the slot.
     pub(super) async fn open(
         settings: &Settings,
         mut position: CdcPosition,
         signals: Arc<ServerSignals>,
         memory: &Memory,
-        takes_over: bool,
+        if_busy: IfSlotBusy,
     ) -> Result<Self, Cause> {
         let name = &settings.slot;
         let mut settings = settings.clone();
@@ -142,7 +150,7 @@ impl Stream {
         if !settings.is_rehearsal {
             takeover::label(&settings, &control, &mut connection).await?;
         }
-        if takes_over {
+        if if_busy == IfSlotBusy::TakeOver {
             takeover::evict(&settings, &control, Some(position.lsn)).await?;
         }
         let found = Slot::usable(Slot::await_released(&control.session, &settings).await?, name)?;
@@ -183,14 +191,14 @@ impl Stream {
             overlap: Overlap::new(&position, confirmed),
             last_commit: position.last_commit,
             position,
-            is_inside: false,
-            is_spent: false,
+            is_past_boundary: false,
+            must_reconnect: false,
             has_read_span: false,
             batch: Batch::default(),
             message_to_repeat: None,
             is_in_transaction: false,
             acknowledged: Lsn::default(),
-            draining_since: None,
+            awaits_commit_since: None,
             stage: Stage::Streaming,
             span: None,
             copy_after_span: None,
@@ -212,11 +220,10 @@ impl Stream {
 
     /// Whether to close the stream, so that SQL can advance the slot. A job that `abstains` confirms no flushed LSN.
     pub(super) fn is_due_to_close(&self) -> bool {
-        let is_between = !self.is_inside && self.span.is_none() && matches!(self.stage, Stage::Streaming);
-        self.signals.abstains.load(Ordering::Relaxed)
-            && is_between
-            && self.overlap.is_none()
-            && (self.has_ended() || (self.acknowledged > self.start && self.opened_at.elapsed() >= ADVANCE_INTERVAL))
+        let is_outside_span = self.span.is_none() && matches!(self.stage, Stage::Streaming);
+        let can_close = is_outside_span && !self.is_past_boundary && self.overlap.is_none();
+        let is_slot_behind = self.acknowledged > self.start && self.opened_at.elapsed() >= ADVANCE_INTERVAL;
+        self.signals.abstains.load(Ordering::Relaxed) && can_close && (self.has_ended() || is_slot_behind)
     }
 
     /// Closes the replication connection, which releases the slot. Returns the connection that can advance it.
@@ -227,7 +234,7 @@ impl Stream {
     /// Whether a failed stream can be replaced at once. One that made no progress may fail the same way again, and is
     /// left to the job's backoff.
     pub(super) fn can_reconnect(&self, delivered: Lsn) -> bool {
-        !self.is_inside && (self.tracker.has_caught_up || delivered > self.start)
+        !self.is_past_boundary && (self.tracker.has_caught_up || delivered > self.start)
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -239,12 +246,12 @@ impl Stream {
     }
 
     pub(super) async fn read(&mut self, max_records: usize, memory: &mut Memory) -> Result<Read<Change>, Cause> {
-        self.has_read_span = self.span.is_some() || (self.has_read_span && self.is_inside);
+        self.has_read_span = self.span.is_some() || (self.has_read_span && self.is_past_boundary);
         let changes = match &mut self.stage {
-            Stage::Streaming => return self.stream(max_records, memory).await,
+            Stage::Streaming => return self.read_changes(max_records, memory).await,
             Stage::Preparing(task) => {
                 match task.result().await {
-                    Ok(Some((span, snapshot))) => self.enter(span, snapshot),
+                    Ok(Some((span, snapshot))) => self.enter_span(span, snapshot),
                     Ok(None) => {}
                     Err(error) => {
                         let Some(&Postponed(xid)) = error.as_error().downcast_ref() else { return Err(error) };
@@ -266,49 +273,65 @@ impl Stream {
                 changes
             }
         };
-        self.is_inside |= !changes.is_empty();
+        self.is_past_boundary |= !changes.is_empty();
         Ok(if changes.is_empty() { Read::Idle } else { Read::Records(changes) })
     }
 
-    async fn stream(&mut self, max_records: usize, memory: &mut Memory) -> Result<Read<Change>, Cause> {
+    async fn read_changes(&mut self, max_records: usize, memory: &mut Memory) -> Result<Read<Change>, Cause> {
         if self.gap.is_none()
-            && let Err(error) = self.fill(max_records, memory).await
+            && let Err(error) = self.fill_batch(max_records, memory).await
         {
             self.gap = Some(self.as_gap(error)?);
         }
         if self.gap.is_none() || self.batch.complete.is_some() {
             return Ok(self.deliver(max_records));
         }
-        let is_drained = self.is_drained(false);
-        self.gap.take_if(|_| is_drained).map_or(Ok(Read::Idle), Err)
+        if !self.may_stop() {
+            return Ok(Read::Idle);
+        }
+        self.gap.take().map_or(Ok(Read::Idle), Err)
     }
 
-    async fn fill(&mut self, max_records: usize, memory: &mut Memory) -> Result<(), Cause> {
+    async fn fill_batch(&mut self, max_records: usize, memory: &mut Memory) -> Result<(), Cause> {
         let deadline = Instant::now() + MAX_READ_TIME;
         let had_overlap = self.overlap.is_some();
         let is_postponed = memory.awaited_xid.is_some_and(|xid| !self.tracker.has_passed(xid));
         let is_due = |request: &Request| !(is_postponed && request.is_verification);
-        let is_requested = !memory.forced_copies.is_empty() || memory.requests().iter().any(is_due);
-        // The end of a span is delivered before anything else can fail.
-        while !self.has_ended() && !self.is_spent {
-            let continues = match self.decode_buffered(max_records, is_requested, memory.awaits_migration())? {
-                Need::Delivery => false,
-                Need::Data => Instant::now() < deadline && self.reader.fill(self.settings.timeout()).await? > 0,
-                // The other steps can stop the job, so complete transactions are delivered first.
-                _ if self.batch.complete.is_some() => false,
-                Need::Reading { is_at_horizon } => self.try_advance(is_at_horizon).await?,
-                Need::Definition(relation) => self.try_define(&relation).await?,
-                Need::Span => {
-                    self.prepare(memory);
-                    false
+        let is_span_requested = !memory.forced_copies.is_empty() || memory.requests().iter().any(is_due);
+        while !self.has_ended() && !self.must_reconnect {
+            match self.decode_buffered(max_records, memory, is_span_requested)? {
+                Need::Delivery => break,
+                Need::Data => {
+                    if Instant::now() >= deadline || self.reader.fill(self.settings.timeout()).await? == 0 {
+                        break;
+                    }
                 }
+                // The other steps can stop the job, so complete transactions are delivered first.
+                _ if self.batch.complete.is_some() => break,
+                Need::Reading { .. } if !self.tracker.is_reading_due() => break,
+                Need::Reading { .. } if self.span.is_some() => self.tracker.refresh_in_span().await?,
+                Need::Reading { is_at_horizon } => {
+                    if is_at_horizon && self.tracker.expects_stop() && !self.may_check_schema() {
+                        break;
+                    }
+                    self.tracker.advance(is_at_horizon).await?;
+                    self.tracker.store_in(&mut self.position)?;
+                    self.note_progress().await?;
+                }
+                Need::Definition(relation) if self.tracker.is_changed(&relation) && !self.may_check_schema() => break,
+                Need::Definition(relation) => {
+                    let definition = self.tracker.resolve(&relation, self.span.as_ref()).await?;
+                    self.decoder.define(relation.oid, definition);
+                }
+                Need::SpanStart => {
+                    self.prepare_span(memory);
+                    break;
+                }
+                // The end of a span is delivered before anything else can fail.
                 Need::SpanEnd => {
                     self.end_span(memory).await?;
-                    false
+                    break;
                 }
-            };
-            if !continues {
-                break;
             }
         }
         // `acknowledge` confirms nothing during the overlap, which may have ended in this call.
@@ -321,11 +344,11 @@ impl Stream {
     fn deliver(&mut self, max_records: usize) -> Read<Change> {
         let count = match self.batch.complete {
             Some(complete) => {
-                self.is_inside = complete > max_records;
+                self.is_past_boundary = complete > max_records;
                 complete
             }
             None if self.batch.is_full(max_records) => {
-                self.is_inside = true;
+                self.is_past_boundary = true;
                 max_records
             }
             None if self.has_ended() => return Read::End,
@@ -347,14 +370,17 @@ impl Stream {
         Ok(gap(format!("{fact}, and the slot cannot pass that: {error}. Check that this is the job's publication")))
     }
 
-    /// `is_requested`: a copy or a verification is due. `is_paused`: a transaction could overtake a migration.
-    fn decode_buffered(&mut self, max_records: usize, is_requested: bool, is_paused: bool) -> Result<Need, Cause> {
+    /// Decodes the messages that have arrived. `is_span_requested`: a copy or a verification is due.
+    fn decode_buffered(&mut self, max_records: usize, memory: &Memory, is_span_requested: bool) -> Result<Need, Cause> {
+        // No transaction or span may overtake a migration that the sink has yet to adopt.
+        let awaits_migration = memory.awaits_migration();
         if self.span.as_ref().is_some_and(Span::skips_stream) {
             return Ok(Need::SpanEnd);
         }
         while !self.batch.is_full(max_records) {
-            if (self.tracker.needs_span || is_requested) && self.span.is_none() && !self.is_in_transaction {
-                return Ok(if is_paused { Need::Delivery } else { Need::Span });
+            let can_start_span = self.span.is_none() && !self.is_in_transaction;
+            if can_start_span && (self.tracker.needs_span || is_span_requested) {
+                return Ok(if awaits_migration { Need::Delivery } else { Need::SpanStart });
             }
             let data = match self.message_to_repeat.take() {
                 Some(data) => data,
@@ -367,7 +393,7 @@ impl Stream {
             let event = self.decoder.decode(data.clone())?;
             if self.is_overlap(&event)? {
                 continue;
-            } else if is_paused && matches!(event, Event::Begin(_)) {
+            } else if awaits_migration && matches!(event, Event::Begin(_)) {
                 self.message_to_repeat = Some(data);
                 return Ok(Need::Delivery);
             } else if let Event::Partition { root, partition } = event {
@@ -407,7 +433,8 @@ impl Stream {
             Event::Keepalive(lsn) => {
                 self.position.lsn = self.position.lsn.max(lsn.min(horizon));
                 // A quiet server repeats its position. That checks the catalog, but must not hold up later messages.
-                let is_check_due = (self.tracker.is_due() && !self.tracker.is_settled) || self.settings.until_caught_up;
+                let is_recheck_due = self.tracker.is_reading_due() && !self.tracker.is_settled;
+                let is_check_due = is_recheck_due || self.settings.until_caught_up;
                 let needs_reading = lsn > horizon || (lsn == horizon && is_check_due);
                 return Ok(needs_reading.then_some(Need::Reading { is_at_horizon: true }));
             }
@@ -457,37 +484,28 @@ impl Stream {
 
     fn mark_boundary(&mut self, lsn: Lsn) -> Result<(), Cause> {
         self.mark_transaction(lsn);
-        self.tracker.store(&mut self.position)
+        self.tracker.store_in(&mut self.position)
     }
 
     /// Whether the wait for the job to commit all earlier transactions is over. A job that stops at a schema change
     /// then leaves its target exactly where the same ALTER TABLE applies. The wait is bounded, because checkpoints may
-    /// be far apart. There is none if the change `is_allowed`, or inside a transaction, where the job cannot commit.
-    fn is_drained(&mut self, is_allowed: bool) -> bool {
-        let since = *self.draining_since.get_or_insert_with(Instant::now);
+    /// be far apart. There is none in a rehearsal of `accept`, or past a boundary, where the job cannot commit.
+    fn may_stop(&mut self) -> bool {
+        let since = *self.awaits_commit_since.get_or_insert_with(Instant::now);
         let (lsn, time) = self.position.last_commit;
         // A transaction's LSN is before the position that follows it. A snapshot, which has no time, ends at its LSN.
         let is_committed = self.acknowledged > lsn || (self.acknowledged == lsn && time.is_none());
-        let is_needless = self.settings.is_rehearsal || is_allowed;
-        let is_over = is_committed || is_needless || self.is_inside || since.elapsed() >= self.settings.timeout();
+        let cannot_commit = self.settings.is_rehearsal || self.is_past_boundary;
+        let is_over = is_committed || cannot_commit || since.elapsed() >= self.settings.timeout();
         if is_over {
-            self.draining_since = None;
+            self.awaits_commit_since = None;
         }
         is_over
     }
 
-    /// Moves the horizon. Returns `false` if that has to wait.
-    async fn try_advance(&mut self, is_at_horizon: bool) -> Result<bool, Cause> {
-        if !self.tracker.is_due() {
-            return Ok(false);
-        } else if self.span.is_some() {
-            return self.tracker.extend().await.map(|()| true);
-        } else if is_at_horizon && self.tracker.expects_stop() && !self.is_drained(self.settings.allow_schema_changes) {
-            return Ok(false);
-        }
-        self.tracker.advance(is_at_horizon).await?;
-        self.tracker.store(&mut self.position)?;
-        self.note_progress().await.map(|()| true)
+    /// Checking a changed table stops the job, unless schema changes are allowed.
+    fn may_check_schema(&mut self) -> bool {
+        self.settings.allow_schema_changes || self.may_stop()
     }
 
     async fn note_progress(&mut self) -> Result<(), Cause> {
@@ -500,19 +518,9 @@ impl Stream {
         Ok(())
     }
 
-    /// Tells the decoder the columns of a relation. Returns `false` if the job must commit first.
-    async fn try_define(&mut self, relation: &Relation) -> Result<bool, Cause> {
-        if self.tracker.is_changed(relation) && !self.is_drained(self.settings.allow_schema_changes) {
-            return Ok(false);
-        }
-        let definition = self.tracker.resolve(relation, self.span.as_ref()).await?;
-        self.decoder.define(relation.oid, definition);
-        Ok(true)
-    }
-
     /// Prepares a span in the background. A snapshot waits for the job's transaction if they share a cluster, so the
     /// job must be able to commit meanwhile.
-    fn prepare(&mut self, memory: &Memory) {
+    fn prepare_span(&mut self, memory: &Memory) {
         let requests = memory.requests();
         let only_verifies = memory.forced_copies.is_empty() && requests.iter().all(|request| request.is_verification);
         let can_wait = only_verifies && !self.tracker.needs_span;
@@ -528,40 +536,43 @@ impl Stream {
         self.stage = Stage::Preparing(Task::spawn(builder.build()));
     }
 
-    fn enter(&mut self, span: Span, snapshot: Option<Box<Snapshot>>) {
+    fn enter_span(&mut self, span: Span, snapshot: Option<Box<Snapshot>>) {
         self.stage = Stage::Streaming;
         match snapshot {
             // A mirror gets the copy before the span's transactions, and any other job after them.
             Some(snapshot) if span.is_for_mirror() => self.stage = Stage::Copying(snapshot),
             snapshot => self.copy_after_span = snapshot,
         }
-        self.tracker.enter(&span);
+        self.tracker.enter_span(&span);
         self.decoder.forget_definitions();
-        if let Some(migration) = span.migration.as_ref().filter(|_| span.is_announced) {
-            let is_altered = |table: &&Table| {
-                migration.replaced.contains_key(&table.oid) || migration.previous.table(table.oid) != Some(table)
-            };
-            let mut altered: Vec<_> = span.catalog.published().filter(is_altered).collect();
-            // At least one record must carry the migration.
-            let unnamed = Table::default();
-            if altered.is_empty() {
-                altered.push(span.catalog.published().next().unwrap_or(&unnamed));
-            }
-            let commit = Commit { lsn: self.position.lsn, xid: None, ..self.decoder.commit };
-            for (table, index) in altered.into_iter().zip(0..) {
-                let schema =
-                    TableSchema { migration: Some(migration.clone()), ..TableSchema::of(table, &span.catalog) };
-                self.batch.push(Change::new(Arc::new(schema), Operation::Alter, commit, index));
-            }
-        }
+        self.announce_migration(&span);
         self.span = Some(span);
     }
 
-    fn start_last_copy(&mut self) -> Result<(), Cause> {
+    /// Adds an `Alter` record for each table that the span's migration changes, which carries it to the mirror's sink.
+    fn announce_migration(&mut self, span: &Span) {
+        let Some(migration) = span.migration.as_ref().filter(|_| span.is_announced) else { return };
+        let is_altered = |table: &&Table| {
+            migration.replaced.contains_key(&table.oid) || migration.previous.table(table.oid) != Some(table)
+        };
+        let mut altered: Vec<_> = span.catalog.published().filter(is_altered).collect();
+        // At least one record must carry the migration.
+        let unnamed = Table::default();
+        if altered.is_empty() {
+            altered.push(span.catalog.published().next().unwrap_or(&unnamed));
+        }
+        let commit = Commit { lsn: self.position.lsn, xid: None, ..self.decoder.commit };
+        for (table, index) in altered.into_iter().zip(0..) {
+            let schema = TableSchema { migration: Some(migration.clone()), ..TableSchema::of(table, &span.catalog) };
+            self.batch.push(Change::new(Arc::new(schema), Operation::Alter, commit, index));
+        }
+    }
+
+    fn start_copy_after_span(&mut self) -> Result<(), Cause> {
         let Some(span) = &self.span else { return Ok(()) };
         let has_changed = |table: &Table| span.is_copied(table.oid) && self.tracker.is_changed(&table.relation());
         let is_changed = span.catalog.published().any(has_changed);
-        if (!is_changed || self.is_drained(self.settings.allow_schema_changes))
+        if (!is_changed || self.may_check_schema())
             && let Some(span) = &self.span
         {
             self.tracker.begin_copy(span)?;
@@ -572,9 +583,9 @@ impl Stream {
 
     async fn end_span(&mut self, memory: &mut Memory) -> Result<(), Cause> {
         if self.copy_after_span.is_some() {
-            return self.start_last_copy();
+            return self.start_copy_after_span();
         }
-        self.tracker.leave()?;
+        self.tracker.leave_span()?;
         self.note_progress().await?;
         let Some(span) = self.span.take() else { return Ok(()) };
         if span.ends_at_snapshot {
@@ -583,8 +594,8 @@ impl Stream {
         self.mark_boundary(span.end().max(self.position.lsn))?;
         self.decoder.forget_definitions();
         // The next connection confirms the position, also if the input ends there.
-        self.is_spent = span.skips_stream();
-        self.tracker.has_caught_up &= !self.is_spent;
+        self.must_reconnect = span.skips_stream();
+        self.tracker.has_caught_up &= !self.must_reconnect;
         memory.finish(&span, self.exported.take());
         Ok(())
     }

@@ -62,7 +62,7 @@ pub(super) async fn evict(settings: &Settings, control: &Control, committed: Opt
                 tracing::warn!(%error, slot, "cannot end the job's earlier connection; use one role for all copies");
                 break;
             }
-            Err(error) => return Err(error.into_cause()),
+            Err(error) => return Err(error.into()),
         };
         let Some(row) = rows.first() else { break };
         let process: i32 = row.try_get(0).map_err(Cause::new)?;

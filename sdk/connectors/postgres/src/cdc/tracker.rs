@@ -1,8 +1,8 @@
-//! Watches for DDL, which the stream does not carry.
+//! Watches for DDL, which the stream does not carry. `Stream` calls this before it passes the horizon.
 //!
 //! The catalog shows the present, while the stream may lag. The stream passes a transaction only after a reading of the
 //! catalog that sees it. A job other than a mirror gets each row with the columns of its time, so it compares columns
-//! only once the stream has reached the moment of the reading.
+//! with the *baseline*, the publication as of its position, only once the stream has reached the moment of the reading.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,12 +47,14 @@ pub(super) struct Tracker {
     pub(super) control: Control,
     settings: Settings,
     pub(super) baseline: Baseline,
+    /// `baseline.known` has changed since it was last copied to the position.
     is_position_outdated: bool,
+    /// The reading that sets the horizon.
     latest: ReviewedReading,
     /// The reading whose columns are compared with the baseline, once the stream has reached it.
     pending: ReviewedReading,
     /// The fingerprint of the catalog whose definitions were compared in full.
-    compared: String,
+    compared_fingerprint: String,
     next_read: Instant,
     /// For each new partition that the stream has yet to explain, the transaction that wrote its first row.
     first_writers: BTreeMap<u32, u32>,
@@ -88,7 +90,7 @@ impl Tracker {
             baseline: Baseline { known, mark: position.mark.clone(), history: restored },
             is_position_outdated: false,
             pending: latest.clone(),
-            compared: String::new(),
+            compared_fingerprint: String::new(),
             next_read: latest.at,
             first_writers: BTreeMap::new(),
             latest: latest.clone(),
@@ -97,7 +99,7 @@ impl Tracker {
             is_settled: false,
         };
         checks::check_tables(&latest.catalog, settings).map_err(Cause::new)?;
-        tracker.review(latest).await?;
+        tracker.move_horizon(latest).await?;
         Ok(tracker)
     }
 
@@ -119,7 +121,7 @@ impl Tracker {
     }
 
     /// Updates a position's copy of the state.
-    pub(super) fn store(&mut self, position: &mut CdcPosition) -> Result<(), Cause> {
+    pub(super) fn store_in(&mut self, position: &mut CdcPosition) -> Result<(), Cause> {
         if std::mem::take(&mut self.is_position_outdated) {
             position.tables = self.baseline.known.encode()?;
         }
@@ -128,12 +130,12 @@ impl Tracker {
     }
 
     /// Whether the horizon includes all commits that the pending reading saw, also asynchronous ones.
-    fn is_pending_reached(&self) -> bool {
+    fn horizon_includes_pending(&self) -> bool {
         self.horizon() >= self.pending.reading.inserted
             || self.latest.at >= self.pending.at + self.control.server.async_commit_delay()
     }
 
-    pub(super) fn is_due(&self) -> bool {
+    pub(super) fn is_reading_due(&self) -> bool {
         Instant::now() >= self.next_read
     }
 
@@ -143,14 +145,14 @@ impl Tracker {
             let old = self.baseline.known.tables.get(&table.oid);
             old.is_some_and(|old| old.file == UNEXPLAINED || old.shape != KnownTable::of(table).shape)
         };
-        self.needs_comparison() && self.is_pending_reached() && self.pending.catalog.tables.iter().any(differs)
+        self.needs_comparison() && self.horizon_includes_pending() && self.pending.catalog.tables.iter().any(differs)
     }
 
     fn needs_comparison(&self) -> bool {
-        !self.is_mirror() && self.compared != self.pending.reading.fingerprint
+        !self.is_mirror() && self.compared_fingerprint != self.pending.reading.fingerprint
     }
 
-    async fn read(&mut self) -> Result<ReviewedReading, Cause> {
+    async fn take_reading(&mut self) -> Result<ReviewedReading, Cause> {
         let at = Instant::now();
         let mut read = ReviewedReading { reading: self.control.reading().await?, at, ..self.latest.clone() };
         // A span reads the catalog itself.
@@ -165,11 +167,11 @@ impl Tracker {
 
     /// Takes a new reading. `is_at_horizon` tells whether the stream has passed everything before the last one.
     pub(super) async fn advance(&mut self, is_at_horizon: bool) -> Result<(), Cause> {
-        let is_reached = is_at_horizon && self.is_pending_reached();
-        let read = self.read().await?;
-        self.review(read).await?;
-        self.is_settled = is_reached && self.pending.reading.flushed == self.horizon();
-        if is_reached && !self.needs_span {
+        let has_reached_pending = is_at_horizon && self.horizon_includes_pending();
+        let read = self.take_reading().await?;
+        self.move_horizon(read).await?;
+        self.is_settled = has_reached_pending && self.pending.reading.flushed == self.horizon();
+        if has_reached_pending && !self.needs_span {
             // A first row may be newer than that reading, and so still ahead in the stream.
             if self.needs_comparison() && self.first_writers.values().all(|xid| self.pending.reading.sees(*xid)) {
                 self.compare_definitions(&self.pending.catalog.clone())?;
@@ -182,7 +184,7 @@ impl Tracker {
 
     /// Moves the horizon to a reading. If that needs a span, it sets `needs_span` and leaves the horizon where it is.
     /// If it needs an operator, it fails.
-    async fn review(&mut self, read: ReviewedReading) -> Result<(), Cause> {
+    async fn move_horizon(&mut self, read: ReviewedReading) -> Result<(), Cause> {
         if self.baseline.mark.as_ref().is_none_or(|mark| mark.fingerprint != read.reading.fingerprint) {
             if self.is_mirror() {
                 self.needs_span = true;
@@ -193,8 +195,7 @@ impl Tracker {
             let findings = review.findings(&self.control, &self.settings).await?;
             let (unexplained, mut stops): (Vec<_>, Vec<_>) =
                 findings.into_iter().partition(|finding| finding.kind == Kind::NewFile);
-            // A rehearsal only looks for the change that `accept` must pass, and a copy needs no `accept`.
-            stops.retain(|finding| finding.kind == Kind::Removed || !(self.settings.is_rehearsal && self.can_copy()));
+            stops.retain(|finding| finding.kind == Kind::Removed || !self.skips_copies());
             if self.settings.copies_tables && stops.iter().any(|finding| finding.kind == Kind::Incomplete) {
                 self.needs_span = true;
                 return Ok(());
@@ -217,7 +218,7 @@ impl Tracker {
             for rows in catalog.containers(table) {
                 match query_json(&self.control.session, &first_writer(table.oid, &rows), &[]).await {
                     Ok(Some(xid)) => drop(self.first_writers.insert(table.oid, xid)),
-                    Ok(None) => self.explain(table.oid),
+                    Ok(None) => self.explain_first_file(table.oid),
                     Err(error) if error.is_temporary() => return Err(error),
                     // The role may lack SELECT here. If no query works, the file stays unexplained.
                     Err(_) => continue,
@@ -229,7 +230,7 @@ impl Tracker {
     }
 
     /// Accepts a partition's first file, whose number is the partition's OID.
-    fn explain(&mut self, oid: u32) {
+    fn explain_first_file(&mut self, oid: u32) {
         self.first_writers.remove(&oid);
         self.baseline.known.tables.entry(oid).and_modify(|known| known.file = oid);
         self.is_position_outdated = true;
@@ -241,12 +242,12 @@ impl Tracker {
             change.commit.xid == Some(**xid)
                 && self.latest.catalog.table(**oid).is_some_and(|table| table.published_as == change.table.oid)
         }) {
-            self.explain(oid);
+            self.explain_first_file(oid);
         }
     }
 
     /// Adopts the state at the end of a span, before any of its records is delivered.
-    pub(super) fn enter(&mut self, span: &Span) {
+    pub(super) fn enter_span(&mut self, span: &Span) {
         let catalog = &span.catalog;
         self.baseline.known.follow(catalog, &span.unexplained);
         if self.is_mirror() {
@@ -285,8 +286,8 @@ impl Tracker {
     }
 
     /// Takes a new reading within a span, for a transaction that was not visible yet. The span keeps its end.
-    pub(super) async fn extend(&mut self) -> Result<(), Cause> {
-        let reading = self.read().await?.reading;
+    pub(super) async fn refresh_in_span(&mut self) -> Result<(), Cause> {
+        let reading = self.take_reading().await?.reading;
         if reading.fingerprint != self.latest.reading.fingerprint {
             return Err(Reread::of([NO_TABLE], "the source was altered again"));
         }
@@ -295,7 +296,7 @@ impl Tracker {
     }
 
     /// Ends a span. A mirror must not commit a table whose new file is still unexplained.
-    pub(super) fn leave(&mut self) -> Result<(), Cause> {
+    pub(super) fn leave_span(&mut self) -> Result<(), Cause> {
         if self.is_mirror() {
             self.require_explained(&self.catalog().tables.iter().collect::<Vec<_>>())?;
             self.has_caught_up = true;
@@ -315,14 +316,14 @@ impl Tracker {
         }
         self.require_explained(&tables)?;
         self.baseline.known.tables.extend(tables.iter().map(|table| (table.oid, KnownTable::of(table))));
-        self.compared.clone_from(&reached.reading.fingerprint);
+        self.compared_fingerprint.clone_from(&reached.reading.fingerprint);
         self.is_position_outdated = true;
         Ok(())
     }
 
     /// Fails for an unexplained file: with a `Reread` if the job can copy the table, or else until it is accepted.
     fn require_explained(&self, tables: &[&Table]) -> Result<(), Cause> {
-        if self.settings.is_rehearsal && self.can_copy() {
+        if self.skips_copies() {
             return Ok(());
         }
         let unexplained = tables.iter().filter(|table| self.baseline.known.has_unexplained_file(table.oid));
@@ -334,8 +335,13 @@ impl Tracker {
         tokens::require_accepted(&self.settings, findings.iter())
     }
 
-    pub(super) fn can_copy(&self) -> bool {
+    fn can_copy(&self) -> bool {
         self.settings.copies_tables || self.is_mirror()
+    }
+
+    /// A rehearsal only looks for the change that `accept` must pass, and a copy needs no `accept`.
+    fn skips_copies(&self) -> bool {
+        self.settings.is_rehearsal && self.can_copy()
     }
 
     /// Whether a relation's columns or name are subject to the policy for schema changes.
@@ -391,15 +397,16 @@ impl Tracker {
 
     /// Checks that a partition whose rows arrive under `root` is accounted for. One may have come and gone unseen.
     pub(super) fn check_partition(&self, root: u32, partition: u32, span: Option<&Span>) -> Result<(), Cause> {
-        let previous = span.and_then(|span| span.baseline.history.as_deref());
-        let mut tables =
-            [Some(self.catalog()), previous].into_iter().flatten().filter_map(|catalog| catalog.table(partition));
-        let is_copied = |oid| span.is_some_and(|span| span.is_copied(oid)) || self.catalog().table(oid).is_none();
-        let is_kept = self.settings.allow_removed_tables && self.catalog().table(partition).is_none();
-        if !self.is_mirror() || is_kept || tables.any(|table| table.published_as == root) {
+        let is_removed = |oid| self.catalog().table(oid).is_none();
+        let is_in_root = |catalog: &Catalog| catalog.table(partition).is_some_and(|table| table.published_as == root);
+        let before_span = span.and_then(|span| span.baseline.history.as_deref());
+        let is_known = is_in_root(self.catalog()) || before_span.is_some_and(is_in_root);
+        let is_removal_allowed = self.settings.allow_removed_tables && is_removed(partition);
+        if !self.is_mirror() || is_known || is_removal_allowed {
             return Ok(());
         }
-        let copies: BTreeSet<_> = [root, partition].into_iter().filter(|oid| !is_copied(*oid)).collect();
+        let needs_copy = |oid: &u32| !is_removed(*oid) && !span.is_some_and(|span| span.is_copied(*oid));
+        let copies: BTreeSet<_> = [root, partition].into_iter().filter(needs_copy).collect();
         if copies.is_empty() { Ok(()) } else { Err(Reread::of(copies, "a partition was attached and removed again")) }
     }
 

@@ -3,8 +3,6 @@
 use std::{io, time::Duration};
 
 use ratified_postgres_connect::{SetupError, describe, is_gateway_error};
-#[cfg(feature = "cdc")]
-use ratified_runtime::Cause;
 use ratified_runtime::{SinkError, spi::Certainty};
 use tokio_postgres::{
     Error, Row,
@@ -64,11 +62,8 @@ impl Failure {
     /// A failed call on an open connection. The driver reports a keepalive timeout only as a closed connection.
     pub(super) fn of_call(doing: &str, server: &str, error: Error) -> Self {
         if error.is_closed() {
-            return Self::other(
-                doing,
-                format!("connection closed (database {server})"),
-                Some(Certainty::Indeterminate),
-            );
+            let text = format!("connection closed (database {server})");
+            return Self::other(doing, text, Some(Certainty::Indeterminate));
         }
         Self::new(doing, error)
     }
@@ -111,12 +106,6 @@ impl Failure {
                 None => of_driver(error),
             },
         }
-    }
-
-    /// The failure as an error of a source, marked as temporary if a retry may succeed.
-    #[cfg(feature = "cdc")]
-    pub(crate) fn into_cause(self) -> Cause {
-        if self.certainty().is_some() { Cause::temporary(self.to_string()) } else { Cause::new(self.to_string()) }
     }
 
     /// Converts the failure of an atomic step. A temporary failure of such a step is known to have changed nothing.

@@ -99,7 +99,8 @@ pub struct Database {
     tls: Option<Arc<rustls::ClientConfig>>,
     tls_files: TlsFiles,
     password: Option<RotatingPassword>,
-    query_settings: Vec<(&'static str, String)>,
+    /// Settings that psql takes from the environment.
+    pub(crate) query_settings: Vec<(&'static str, String)>,
     pub(crate) timeout: Duration,
     /// Set once connections are known to keep their server session.
     is_dedicated: Arc<AtomicBool>,
@@ -152,11 +153,6 @@ impl Database {
         let mut database = self.clone();
         database.config.target_session_attrs(tokio_postgres::config::TargetSessionAttrs::ReadWrite);
         Some(database)
-    }
-
-    /// Settings that psql takes from the environment.
-    pub(crate) fn query_settings(&self) -> &[(&'static str, String)] {
-        &self.query_settings
     }
 
     /// Uses the driver's configuration as it is, without environment variables.

@@ -81,14 +81,9 @@ impl Session {
         })
     }
 
-    /// The driver's client, for calls inside of [`within`](Self::within).
-    pub(crate) fn client(&self) -> &Client {
+    /// The driver's client, for calls inside of [`within`](Self::within). A call that outlives its caller clones it.
+    pub(crate) fn client(&self) -> &Arc<Client> {
         &self.client
-    }
-
-    /// The same, for a call that outlives its caller.
-    pub(crate) fn shared_client(&self) -> Arc<Client> {
-        self.client.clone()
     }
 
     /// Closes the connection from another task.

@@ -151,7 +151,7 @@ impl Connection {
     pub(super) async fn start_statement(&mut self, sql: &str, arrays: Vec<Array>) -> Result<InFlight, Failure> {
         self.run_queued().await?;
         let statement = prepare(&self.connected.session, &mut self.statements, sql).await?;
-        let client = self.session().shared_client();
+        let client = self.session().client().clone();
         let mut call =
             maybe_done(Box::pin(async move { client.execute_raw(&statement, arrays).await }) as BoxFuture<'_, _>);
         // The first poll sends the request.

@@ -1,5 +1,6 @@
-//! Checks that resuming after a position skips no row: the query, its tables and the session's settings must still be
-//! those of the position, and no row may have appeared before it.
+//! Checks, for each poll, that resuming after a position skips no row: the query, its tables and the session's settings
+//! must still be those of the position, and no row may have appeared before it. A table gets new *files* from TRUNCATE,
+//! but also from a harmless VACUUM FULL.
 
 use tokio_postgres::types::Type;
 
@@ -20,12 +21,12 @@ fn lost(fact: String, repair: &str) -> ReadError {
 
 impl Scope<'_> {
     /// Whether the position has a query and tables to compare. Early releases stored no `origin`.
-    pub(super) fn must_check(&self, position: &PostgresPosition) -> bool {
+    pub(super) fn has_origin(&self, position: &PostgresPosition) -> bool {
         position.after.is_some() && position.origin != Origin::default()
     }
 
     pub(super) fn check_query(&self, position: &PostgresPosition) -> Result<(), ReadError> {
-        if self.must_check(position) && !self.query.is_query_of(position) {
+        if self.has_origin(position) && !self.query.is_query_of(position) {
             let stored = shown(&position.values());
             let fact = format!("the stored position {stored} belongs to another query or position column");
             return Err(lost(fact, "restore the query"));
@@ -33,22 +34,25 @@ impl Scope<'_> {
         Ok(())
     }
 
-    /// Rejects replaced tables. Returns `true` if the position's row is unchanged, or if the same tables have kept
-    /// their older rows. Returns `false` while that is undecidable, because they have no row up to the position.
-    pub(super) async fn check_tables(&self, position: &PostgresPosition, key: &Key) -> Result<bool, ReadError> {
+    /// Checks tables that have new files. Binds the position to them if its row is unchanged, or if the same tables
+    /// have kept their older rows. Fails if they were replaced.
+    pub(super) async fn check_new_files(&self, position: &mut PostgresPosition, key: &Key) -> Result<(), ReadError> {
         let hashed = position.evidence.as_ref().map_or(self.width, |evidence| evidence.columns.min(self.width));
-        let has_row = self.query.has_row(key, hashed, position.row);
-        for row in key::under(self.session, &settings_when_read(position), DOING, &has_row).await? {
+        let has_same_row = self.query.has_row(key, hashed, position.row);
+        for row in key::under(self.session, &settings_when_read(position), DOING, &has_same_row).await? {
             if row.try_get(0)? {
-                return Ok(true);
+                self.bind(position);
+                return Ok(());
             }
         }
         if let Some(evidence) = position.evidence.as_ref().filter(|evidence| evidence.tables == self.tables.roots) {
             if !self.row(DOING, &self.query.has_rows_until(key)).await?.try_get::<_, bool>(0)? {
-                return Ok(false);
+                // Undecidable without older rows. The position keeps its old files, so the next read checks again.
+                return Ok(());
             }
             if self.tables.kept_rows_since(self.session, evidence.horizon).await? {
-                return Ok(true);
+                self.bind(position);
+                return Ok(());
             }
         }
         let fact = format!(
@@ -63,12 +67,12 @@ impl Scope<'_> {
     pub(super) async fn check_settings(&self, position: &PostgresPosition) -> Result<(), ReadError> {
         let stored = position.evidence.as_ref();
         let (zone, style) = stored.map_or(("UTC", "ISO, MDY"), |stored| (&stored.time_zone, &stored.date_style));
-        let is_stable = self.columns.iter().all(|column| {
+        let ignores_settings = self.columns.iter().all(|column| {
             column.table.is_some_and(|table| self.tables.oids.contains(&table))
                 || [Type::INT2, Type::INT4, Type::INT8, Type::UUID].contains(&column.kind)
         });
-        let is_same = zone == self.tables.time_zone && style == self.tables.date_style;
-        if is_stable || is_same || position.after.is_none() {
+        let has_same_settings = zone == self.tables.time_zone && style == self.tables.date_style;
+        if ignores_settings || has_same_settings || position.after.is_none() {
             return Ok(());
         }
         let start = Key::new();
@@ -84,7 +88,7 @@ impl Scope<'_> {
         Err(lost(fact, &format!("run the job with PGTZ={zone:?} and PGDATESTYLE={style:?}")))
     }
 
-    /// Finds rows that `position > $1` never returns.
+    /// Finds rows that `position > $1` never returns. Late ones are counted from `start`, where the window begins.
     pub(super) async fn audit(&self, position: &PostgresPosition, start: &Key, key: &Key) -> Result<(), ReadError> {
         let row = self.row(DOING, &self.query.audit(start, key)).await?;
         let has_null: bool = row.try_get(0)?;
@@ -126,28 +130,25 @@ impl Scope<'_> {
         ))
     }
 
-    /// Ties the position to the current query and tables. With `has_new_row`, its row was hashed in this transaction.
-    pub(super) fn adopt(&self, position: &mut PostgresPosition, has_new_row: bool) {
-        let tables = &self.tables;
+    /// Ties the position to the current query and tables. It keeps the settings under which its row was hashed.
+    pub(super) fn bind(&self, position: &mut PostgresPosition) {
         let (exact, query) = self.query.digests(position);
-        position.origin = Origin { query: exact, files: tables.files };
+        position.origin = Origin { query: exact, files: self.tables.files };
         let rows = self.query.rows_digest(position);
-        if has_new_row {
-            position.evidence = Some(Evidence {
-                query,
-                rows,
-                tables: tables.roots,
-                horizon: tables.horizon,
-                columns: self.width,
-                time_zone: tables.time_zone.clone(),
-                date_style: tables.date_style.clone(),
-            });
-        } else if let Some(evidence) = &mut position.evidence {
+        if let Some(evidence) = &mut position.evidence {
             evidence.query = query;
-            evidence.tables = tables.roots;
-            evidence.horizon = tables.horizon;
+            evidence.tables = self.tables.roots;
+            evidence.horizon = self.tables.horizon;
             evidence.rows = rows;
         }
+    }
+
+    /// Like `bind`, for a position whose row was hashed in this transaction.
+    pub(super) fn bind_with_new_row(&self, position: &mut PostgresPosition) {
+        let time_zone = self.tables.time_zone.clone();
+        let date_style = self.tables.date_style.clone();
+        position.evidence = Some(Evidence { columns: self.width, time_zone, date_style, ..Evidence::default() });
+        self.bind(position);
     }
 }
 

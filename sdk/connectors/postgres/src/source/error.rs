@@ -18,10 +18,9 @@ pub(super) enum ReadError {
 
 impl ReadError {
     pub(super) fn into_cause(self) -> Cause {
-        let is_temporary = matches!(&self, Self::Database(failure) if failure.certainty().is_some());
-        match self {
+        match &self {
             Self::Lost { .. } => Cause::lost(self),
-            _ if is_temporary => Cause::temporary(self),
+            Self::Database(failure) if failure.certainty().is_some() => Cause::temporary(self),
             _ => Cause::new(self),
         }
     }

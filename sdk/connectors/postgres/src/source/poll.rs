@@ -1,4 +1,4 @@
-//! One read: a transaction that validates the position and fetches the rows after it.
+//! One read of a `PostgresSource`: a transaction that validates the position and fetches the rows after it.
 //!
 //! Behind a pooler each transaction may run in another server session, so settings are local and statements unnamed.
 
@@ -37,6 +37,7 @@ struct State {
     /// The keys of recent positions, by their text.
     keys: BTreeMap<Vec<String>, Key>,
     watermark: Watermark,
+    /// The digest of the tables' files at the last read.
     files: u64,
     /// The last read left rows unread. The search for late rows, `audit`, pauses until the source has caught up.
     has_backlog: bool,
@@ -68,7 +69,7 @@ impl Connection {
             session.timeout_ms(),
             detect_dead_client("SET LOCAL")
         );
-        for (name, value) in database.query_settings() {
+        for (name, value) in &database.query_settings {
             begin += &format!("; SET LOCAL {name} = {}", literal(value));
         }
         Ok(Self { session, begin, types: Vec::new(), state: State::default() })
@@ -86,20 +87,23 @@ impl Connection {
         let tables = Tables::of(&self.session, query).await?;
         let scope = Scope { session: &self.session, query, options, tables, columns, width: self.types.len() };
         let state = &mut self.state;
-        if limit == 0 {
+        let is_seek = limit == 0;
+        if is_seek {
             // A seek may move back, to rows below the watermark that must be read again.
             state.watermark.is_drained = false;
         }
         let after = state.validate(&scope, &mut position).await?;
-        let bound = if limit == 0 { ReadLimit::NoRows } else { state.watermark.bound(&scope, &after).await? };
+        let bound = if is_seek { ReadLimit::NoRows } else { state.watermark.bound(&scope, &after).await? };
         let mut rows = match &bound {
             ReadLimit::Unlimited => scope.batch(&after, &Key::new(), limit).await?,
             ReadLimit::Until(until) => scope.batch(&after, until, limit).await?,
             ReadLimit::Waiting | ReadLimit::NoRows => Vec::new(),
         };
-        let has_backlog = rows.len() > limit || (limit == 0 && state.has_backlog);
-        if !(state.has_backlog && has_backlog) {
-            scope.audit(&position, &state.key(&scope, &position.window.start.values).await?, &after).await?;
+        let has_backlog = rows.len() > limit || (is_seek && state.has_backlog);
+        let is_catching_up = state.has_backlog && has_backlog;
+        if !is_catching_up {
+            let window_start = state.key(&scope, &position.window.start.values).await?;
+            scope.audit(&position, &window_start, &after).await?;
         }
         state.has_backlog = has_backlog;
         if matches!(bound, ReadLimit::Until(_)) {
@@ -111,7 +115,7 @@ impl Connection {
             let values = key::format(scope.session, query, &key).await?;
             state.keys.insert(values.clone(), key);
             position.advance(values, last.try_get(scope.width + 1)?, rows.len());
-            scope.adopt(&mut position, true);
+            scope.bind_with_new_row(&mut position);
         }
         scope.end().await?;
         Ok(Polled { rows, position, may_have_more_rows: matches!(bound, ReadLimit::Waiting | ReadLimit::Until(_)) })
@@ -168,10 +172,10 @@ impl State {
             self.watermark = Watermark::default();
             self.has_backlog = false;
         }
-        let has_new_files = position.origin.files != files;
-        // If `check_tables` cannot decide yet, the position keeps its old files, and the next read checks again.
-        if !scope.must_check(position) || (has_new_files && scope.check_tables(position, &key).await?) {
-            scope.adopt(position, false);
+        if !scope.has_origin(position) {
+            scope.bind(position);
+        } else if position.origin.files != files {
+            scope.check_new_files(position, &key).await?;
         }
         if !position.has_window() {
             position.restart_window();

@@ -46,7 +46,7 @@ pub(super) struct Origin {
 }
 
 /// Distinguishes a harmless change of the [`Origin`] from a replacement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Evidence {
     /// A digest of the query without comments and layout.
     pub(super) query: u64,

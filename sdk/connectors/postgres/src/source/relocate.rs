@@ -67,7 +67,7 @@ impl Scope<'_> {
         let hash = self.rows(DOING, &self.query.hash_at(key)).await?.first().map(|row| row.try_get(0)).transpose()?;
         position.advance(key::format(self.session, self.query, key).await?, hash.unwrap_or_default(), 0);
         position.restart_window();
-        self.adopt(&mut position, true);
+        self.bind_with_new_row(&mut position);
         Ok(position)
     }
 

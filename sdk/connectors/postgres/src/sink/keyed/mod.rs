@@ -1,4 +1,5 @@
 //! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one array per column.
+//! `Targets` plans a `Keyed` once for each target: the SQL that writes its rows, and the SQL that runs around that.
 
 mod audit;
 mod checks;
@@ -58,6 +59,20 @@ enum Batching {
     },
 }
 
+impl Batching {
+    /// Gives up the batching whose result the table's constraints, triggers or collations could change.
+    fn restrict(&mut self, key: &[&Column], indexes: &[Index], behaviour: &Behaviour) {
+        let observes_each_row = indexes.len() > 1 || behaviour.has_triggers || behaviour.has_foreign_keys;
+        if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
+            *self = Self::OneRow;
+        } else if let Self::DistinctKeys { last_wins, .. } = self
+            && (observes_each_row || key.iter().any(|column| column.has_loose_collation))
+        {
+            *last_wins = None;
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Keyed {
     statement: String,
@@ -76,6 +91,7 @@ pub(super) struct Keyed {
 }
 
 impl Keyed {
+    /// Checks the table's columns and key index, and builds its statements. `name` is the table's qualified name.
     pub(super) async fn plan(
         session: &Session,
         settings: &Settings,
@@ -83,10 +99,10 @@ impl Keyed {
         name: &str,
         behaviour: &Behaviour,
     ) -> Result<Self, SinkError> {
-        let all = Column::read_all(session, table).await?;
+        let columns = Column::read_all(session, table).await?;
         let indexes = Index::read_all(session, table).await?;
         let find = |name: &String| {
-            let column = all.iter().find(|column| column.name == *name);
+            let column = columns.iter().find(|column| column.name == *name);
             column.ok_or_else(|| unsafe_table(table, &format!("it has no column {name:?}; correct the key")))
         };
         let key = table.key.iter().map(find).collect::<Result<Vec<_>, _>>()?;
@@ -117,14 +133,15 @@ impl Keyed {
             let statement =
                 format!("DELETE FROM {name} t USING {rows} WHERE {same_key}{}", parts.and_stored_version("<="));
             Self { statement, ..Self::default() }
-        } else {
-            let observes_each_row = indexes.len() > 1 || behaviour.has_triggers || behaviour.has_foreign_keys;
-            let can_merge = !observes_each_row && !key.iter().any(|column| column.has_loose_collation);
+        } else if deleted.is_some() {
             let key_first = key_first(table);
             let undeleted =
                 format!("(SELECT * FROM {rows} WHERE (SELECT NOT {is_deleted} FROM (SELECT {key_first}) u)) u");
-            Self::insert(&parts, if deleted.is_some() { &undeleted } else { &rows }, can_merge)
+            Self::insert(&parts, &undeleted)
+        } else {
+            Self::insert(&parts, &rows)
         };
+        keyed.batching.restrict(&key, &indexes, behaviour);
         keyed.awaited = awaited;
         if let Some(wires) = filled.iter().map(|column| Wire::of_name(&column.base_type)).collect::<Option<Vec<_>>>() {
             keyed.typed = Some((keyed.statement.replacen(&rows, &typed_batch(types(), &wires), 1), wires));
@@ -139,14 +156,11 @@ impl Keyed {
         if !table.kept.is_empty() {
             keyed.unmatched = Some(format!("{} AND NOT {is_deleted}", parts.select("NOT EXISTS", "")));
         }
-        if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
-            keyed.batching = Batching::OneRow;
-        }
         Ok(keyed)
     }
 
-    /// Plans an upsert, or an insert that ignores existing keys. If `can_merge`, only each key's last row is written.
-    fn insert(parts: &SharedSql<'_>, rows: &str, can_merge: bool) -> Self {
+    /// Plans an upsert, or an insert that ignores existing keys.
+    fn insert(parts: &SharedSql<'_>, rows: &str) -> Self {
         let SharedSql { table, name, filled, .. } = parts;
         let (key, mut updated): (Vec<&Column>, Vec<_>) =
             filled.iter().partition(|column| table.key.contains(&column.name));
@@ -172,10 +186,9 @@ impl Keyed {
         // DO NOTHING still checks types, NOT NULL and CHECK, so an invalid row is rejected whatever follows it.
         let validate_others = insert(&format!("{ranked} WHERE n <> last"), "NOTHING");
         let write_last = insert(&format!("{ranked} WHERE n = last"), &update);
-        let last_wins = can_merge.then_some([validate_others, write_last]);
         let mut compared = table.key_indexes();
         compared.retain(|at| filled.get(*at).is_some_and(|column| column.has_plain_spelling));
-        let batching = Batching::DistinctKeys { compared, last_wins };
+        let batching = Batching::DistinctKeys { compared, last_wins: Some([validate_others, write_last]) };
         Self { statement: insert(rows, &update), batching, ..Self::default() }
     }
 

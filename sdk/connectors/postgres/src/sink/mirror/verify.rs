@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::{MirrorSink, Notes, Request, settings::target_error};
 use crate::{
     cdc::{Inspection, SourceTables, catalog::Table},
-    database::{Failure, Session, identifier},
+    database::{Failure, Session, identifier, value_at},
     sink::columns::list,
 };
 
@@ -172,7 +172,7 @@ async fn begin_with_job(notes: &Notes, source: &Inspection, target: &Session) ->
         begun.map(Some).map_err(|error| Cause::temporary(format!("the job has moved on; verify again: {error}")))
     };
     let begun = begun.await;
-    notes.remove(&requests, request.id).await.map_err(Failure::into_cause).and(begun)
+    notes.remove(&requests, request.id).await.map_err(Cause::from).and(begun)
 }
 
 async fn await_snapshot(
@@ -200,7 +200,7 @@ async fn await_snapshot(
 }
 
 async fn begin_target_snapshot(target: &Session) -> Result<(), Cause> {
-    target.begin_repeatable_read("SET LOCAL idle_in_transaction_session_timeout = 0").await.map_err(Failure::into_cause)
+    target.begin_repeatable_read("SET LOCAL idle_in_transaction_session_timeout = 0").await.map_err(Cause::from)
 }
 
 async fn compare(source: &Session, target: &Session, table: &Table, filter: &str) -> Result<Comparison, Cause> {
@@ -215,7 +215,7 @@ async fn compare(source: &Session, target: &Session, table: &Table, filter: &str
     let is_gone = |failure: &Failure| failure.is(&SqlState::UNDEFINED_TABLE) || failure.is(&SqlState::UNDEFINED_COLUMN);
     let (rows, sum) = match expected {
         Ok(Some(expected)) => expected,
-        Err(failure) if !is_gone(&failure) => return Err(failure.into_cause()),
+        Err(failure) if !is_gone(&failure) => return Err(failure.into()),
         _ => return Ok(skipped),
     };
     let difference = match found {
@@ -225,7 +225,7 @@ async fn compare(source: &Session, target: &Session, table: &Table, filter: &str
             Some(format!("both have {rows} rows, but some values are not the same"))
         }
         Ok(Some(_)) => None,
-        Err(failure) if failure.certainty().is_some() => return Err(failure.into_cause()),
+        Err(failure) if failure.certainty().is_some() => return Err(failure.into()),
         Err(failure) => Some(failure.to_string()),
     };
     Ok(Comparison { rows, is_compared: true, difference, ..skipped })
@@ -244,8 +244,7 @@ async fn checksum(session: &Session, table: &Table, filter: &str) -> Result<Opti
     // Rolling back releases the table's lock.
     session.run(&doing, "SAVEPOINT compared").await?;
     let read = async {
-        let invalid = |error| Failure::new(&doing, error);
-        let only: String = session.query_one(&doing, only, &[&table.quoted()]).await?.try_get(0).map_err(invalid)?;
+        let only: String = session.query_value(&doing, only, &[&table.quoted()]).await?;
         let sql = format!(
             "SELECT count(*), coalesce(sum(('x' || left(md5(convert_to(ROW({columns})::text, 'UTF8')), \
              16))::bit(64)::int8), 0)::text FROM {only} {} WHERE {filter}",
@@ -253,8 +252,8 @@ async fn checksum(session: &Session, table: &Table, filter: &str) -> Result<Opti
         );
         let row = session.query_one(&doing, &sql, &[]).await?;
         let is_altered = session.query_opt(&doing, find_altered, &[&table.quoted(), &table.name]).await?.is_some();
-        let count: i64 = row.try_get(0).map_err(invalid)?;
-        let sum = row.try_get(1).map_err(invalid)?;
+        let count: i64 = value_at(&row, 0, &doing)?;
+        let sum: String = value_at(&row, 1, &doing)?;
         Ok(if is_altered { None } else { Some((count.unsigned_abs(), sum)) })
     };
     let read = read.await;

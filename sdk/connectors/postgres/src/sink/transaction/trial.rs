@@ -1,10 +1,11 @@
-//! Batches under savepoints, so that a bad row does not end the transaction. Used only after a rejection, because many
-//! subtransactions slow down other sessions.
+//! A *trial* writes each batch under a savepoint, so that a bad row does not end the transaction. The writer starts one
+//! only after a rejection, because many subtransactions slow down other sessions.
 //!
-//! Rows go to their targets in both stagings. A ledger rolls all of them back at the end, and stages the accepted ones.
+//! Only the target can validate a row, so rows go there even under `Staging::Ledger`. That *ledger* staging rolls all
+//! of them back at the end, and copies the accepted ones to its staging tables.
 //!
 //! Short COPY statements cost the server about twice as much per row as a long one. So if no row can depend on another,
-//! batches are only screened: a WHERE clause drops the valid rows, and they are sent in one COPY at the end.
+//! batches are only *screened*: a WHERE clause drops the valid rows, and they are sent in one COPY at the end.
 
 use std::{
     collections::BTreeMap,
@@ -58,13 +59,13 @@ struct Run {
 #[derive(Default)]
 pub(super) struct Trial {
     accepted: Vec<Run>,
-    /// The last batch, unless it is to be rolled back. That waits for the next statement, to save a round trip.
-    last: Option<Vec<Run>>,
+    /// `None` if the last batch is to be rolled back. The rollback waits for the next statement, to save a round trip.
+    last_batch: Option<Vec<Run>>,
     /// By target, an error that counts as the record's only if that target accepts another row.
     ambiguous: BTreeMap<usize, SinkError>,
     suspects: Suspects,
     /// The target, text and error of the last invalid row. A job then tries that row alone, which needs no request.
-    invalid: Option<(usize, Vec<u8>, SinkError)>,
+    last_invalid: Option<(usize, Vec<u8>, SinkError)>,
     /// Whether batches are only screened. The first rows decide, because their target may not be known before.
     is_screening: Option<bool>,
     /// The target and text of the rows that passed the screen before the last invalid one. A job tries them next.
@@ -74,14 +75,16 @@ pub(super) struct Trial {
 impl Trial {
     /// Ends the last batch, and returns the statements that start another.
     fn next_batch(&mut self) -> Option<&'static str> {
-        let Some(runs) = self.last.take() else { return Some("ROLLBACK TO batch") };
+        let Some(runs) = self.last_batch.take() else { return Some("ROLLBACK TO batch") };
         self.accepted.extend(runs);
         // A screen stores nothing that a later rollback must keep.
         (self.is_screening != Some(true)).then_some("RELEASE batch; SAVEPOINT batch")
     }
 
+    /// Fails if a target with an ambiguous error has accepted no row, because the table is then the likely cause.
     fn check_ambiguous(&self) -> Result<(), SinkError> {
-        match self.ambiguous.iter().find(|(table, _)| self.accepted.iter().all(|run| run.table != **table)) {
+        let has_accepted = |table: usize| self.accepted.iter().any(|run| run.table == table);
+        match self.ambiguous.iter().find(|(table, _)| !has_accepted(**table)) {
             Some((_, SinkError::Rejected(cause))) => Err(SinkError::unusable(format!(
                 "{cause}; the table accepted no row of this checkpoint, so the records are not treated as invalid. Fix \
                  the table or the job. A trigger that validates rows should RAISE with ERRCODE 'check_violation'"
@@ -98,10 +101,11 @@ impl Transaction {
         encoder: &mut Encoder<R>,
         records: &mut [R],
     ) -> Result<Tried, Fault> {
-        if let ([record], Some(Trial { invalid: Some((table, row, error)), .. })) = (&*records, &self.trial)
+        if let [record] = &*records
+            && let Some(Trial { last_invalid: Some((invalid_table, invalid_row, error)), .. }) = &self.trial
             && encoder.rows(record) == 1
-            && encoder.encode(record, 0).is_ok_and(|target| target == *table)
-            && encoder.row() == row
+            && encoder.encode(record, 0).is_ok_and(|table| table == *invalid_table)
+            && encoder.row() == invalid_row
         {
             return Ok(Tried::Rejected(error.clone().at_record(0)));
         }
@@ -115,7 +119,7 @@ impl Transaction {
         let trial = self.trial.get_or_insert_default();
         match tried {
             Ok(runs) => {
-                trial.last = Some(runs);
+                trial.last_batch = Some(runs);
                 Ok(Tried::Accepted { bytes })
             }
             Err(fault) if fault.error.scope() != ErrorScope::Sink => {
@@ -144,7 +148,7 @@ impl Transaction {
     pub(super) fn accept_batch(&mut self, table: usize, count: usize) {
         let trial = self.trial.get_or_insert_default();
         trial.is_screening = Some(false);
-        trial.last = Some(if count > 0 { vec![Run { table, count, bytes: Bytes::new() }] } else { Vec::new() });
+        trial.last_batch = Some(if count > 0 { vec![Run { table, count, bytes: Bytes::new() }] } else { Vec::new() });
     }
 
     pub(super) fn note_accepted(&mut self, target: &Target, rows: &[u8]) {
@@ -158,7 +162,7 @@ impl Transaction {
 
     pub(in crate::sink) fn undo_write(&mut self) {
         if let Some(trial) = &mut self.trial {
-            trial.last = None;
+            trial.last_batch = None;
         }
     }
 
@@ -172,7 +176,7 @@ impl Transaction {
             for row in 0..encoder.rows(record) {
                 let table = encoder.encode(record, row);
                 let table =
-                    table.map_err(|fault| self.suspect(encoder.table(), encoder.row(), fault).at_record(index))?;
+                    table.map_err(|fault| self.note_suspect(encoder.table(), encoder.row(), fault).at_record(index))?;
                 if table >= self.targets.tables.len() {
                     self.add_targets(&encoder.tables).await?;
                 }
@@ -183,25 +187,26 @@ impl Transaction {
         Ok(placed)
     }
 
-    /// Notes the column that the fault names, if any.
-    fn suspect(&mut self, table: usize, row: &[u8], fault: Fault) -> Fault {
+    /// Notes the column that the fault names, if any. Its type may be wrong, rather than the record.
+    fn note_suspect(&mut self, table: usize, row: &[u8], fault: Fault) -> Fault {
         if let Some((target, column)) = self.targets.tables.get(table).zip(fault.column.as_ref()) {
             self.trial.get_or_insert_default().suspects.rejected(&self.settings, target, column, row, &fault.error);
         }
         fault
     }
 
+    /// Sends the records' rows, one run at a time. A fault names the record of the rejected row, if that is known.
     async fn insert_batch<R: 'static>(
         &mut self,
         encoder: &mut Encoder<R>,
         records: &mut [R],
     ) -> Result<Vec<Run>, Fault> {
-        let is_first = self.trial.is_none();
+        let is_first_batch = self.trial.is_none();
         let placed = self.buffer_batch(encoder, records).await?;
         let targets = self.targets.clone();
         let mut runs = Vec::<Run>::new();
         // Types cannot be looked up under a savepoint, but that of the first batch is still queued.
-        if is_first
+        if is_first_batch
             && self.stage_id.is_none()
             && let Some(Placed { table, .. }) = placed.get(MIN_BINARY_ROWS)
             && let target @ Target { keyed: None, .. } = targets.get(*table)?
@@ -242,11 +247,9 @@ impl Transaction {
             *last = Some((target.table.clone(), index.clone()));
         }
         let row = fault.row.and_then(|row| text::lines(rows).nth(row));
-        self.trial.get_or_insert_default().invalid = match row {
-            Some(row) if fault.is_repeatable => Some((target.index, row.to_vec(), fault.error.clone())),
-            _ => None,
-        };
-        self.suspect(target.index, row.unwrap_or_default(), fault)
+        let invalid = row.filter(|_| fault.is_repeatable).map(|row| (target.index, row.to_vec(), fault.error.clone()));
+        self.trial.get_or_insert_default().last_invalid = invalid;
+        self.note_suspect(target.index, row.unwrap_or_default(), fault)
     }
 
     async fn screen_run(&mut self, target: &Target, bytes: Bytes, filter: &str) -> Result<(), Fault> {
@@ -262,8 +265,8 @@ impl Transaction {
             // The filter may be the cause, and a supervised job would then retry forever.
             self.settings.has_screen_failed.store(true, Relaxed);
         }
-        let valid: usize = text::lines(&bytes).take(fault.row.unwrap_or(0)).map(|line| line.len() + 1).sum();
-        *screened = Some((target.index, bytes.slice(..valid)));
+        let valid_bytes: usize = text::lines(&bytes).take(fault.row.unwrap_or(0)).map(|line| line.len() + 1).sum();
+        *screened = Some((target.index, bytes.slice(..valid_bytes)));
         Err(fault)
     }
 
@@ -362,16 +365,16 @@ impl Transaction {
                 self.rows += trial.accepted.iter().map(|run| run.count as u64).sum::<u64>();
                 return Ok(());
             }
-            let staged = async {
+            let resending = async {
                 for run in trial.accepted {
                     self.send(run.table, run.bytes, run.count).await?;
                 }
                 self.finish_copy().await
             };
             // If a staging table rejects a row that its target has accepted, for example after a trigger completed it,
-            // no record is to blame. A screen can miss a new constraint, so that error keeps its scope, and the job
+            // no record is at fault. A screen can miss a new constraint, so that error keeps its scope, and the job
             // tries again with a new writer.
-            staged
+            resending
                 .await
                 .map_err(|fault| if is_ledger { fault.error.with_scope(ErrorScope::Sink).into() } else { fault })
         })
