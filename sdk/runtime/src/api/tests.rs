@@ -327,6 +327,12 @@ async fn rolled_back_store_fails_all_later_calls() {
 }
 
 #[tokio::test]
+async fn a_rejected_credential_does_not_show_a_replaced_store() {
+    let server = ScriptedServer::start(vec![coordinator_response(403, 7, &problem(Code::Forbidden))]).await;
+    assert!(!commit(&server.api()).await.unwrap_err().is_store_replaced());
+}
+
+#[tokio::test]
 async fn store_other_than_the_expected_one_fails_the_call() {
     let server = ScriptedServer::start(vec![coordinator_response(200, 7, &txn("COMMITTED"))]).await;
     let api = server.api();

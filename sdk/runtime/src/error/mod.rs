@@ -85,4 +85,9 @@ impl ApiError {
             _ => None,
         }
     }
+
+    /// Whether the coordinator's store was replaced, rolled back or restored from a backup.
+    pub(crate) fn is_store_replaced(&self) -> bool {
+        matches!(self, Self::StoreChanged { .. }) || self.code() == Some(Code::StoreRestored)
+    }
 }

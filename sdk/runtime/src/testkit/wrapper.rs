@@ -82,7 +82,7 @@ async fn examine<R: Send + 'static, W: TwoPhaseSink>(
 }
 
 /// The calls that open a client, and those of the repair commands.
-async fn of_recovery<R>(
+async fn examine_recovery<R>(
     probe: &Probe<R>,
     committer: &impl SinkCommitter,
     txn: &TxnContext,
@@ -103,7 +103,7 @@ async fn of_recovery<R>(
 }
 
 /// Uses the `staging` writer if there is no direct one, so that a missing `decide` is reported too.
-async fn of_direct_commit<R, W: TwoPhaseSink>(
+async fn examine_direct_commit<R, W: TwoPhaseSink>(
     probe: &Probe<R>,
     sink: &W,
     staging: W::Writer,
@@ -124,7 +124,7 @@ async fn of_direct_commit<R, W: TwoPhaseSink>(
     ])
 }
 
-async fn of_writer<R, W: SinkWriter>(
+async fn examine_writer<R, W: SinkWriter>(
     probe: &Probe<R>,
     writer: &mut W,
     txn: &TxnContext,

@@ -91,6 +91,7 @@ use crate::{
 /// * A `String` field that gets a number stops the job. List its column in [`text_columns`](Self::text_columns).
 /// * A column needs its field's exact name, unless [`require_columns`](Self::require_columns) lists the field.
 /// * A value that no field reads stops the job, unless its column is listed there or [ignored](Self::ignore_column).
+///   So does one in a flattened `Option`, which serde silently makes `None` at a bad cell.
 ///
 /// # Unusual files
 ///

@@ -15,7 +15,7 @@
 //! A command on another host cannot tell whether the job still runs, and asks for `--force`. Exactly once does not
 //! depend on this, since a command fences like any other owner.
 
-use ratified_protocol::{ClientName, Code};
+use ratified_protocol::ClientName;
 
 use crate::{
     boxed::boxed,
@@ -26,7 +26,6 @@ use crate::{
         sinks::DynJobSink,
         takeover::{DynSinkBuilder, Repair},
     },
-    error::ApiError,
 };
 
 /// Opens a client. If its coordinator and its destination disagree, it continues after the destination's last commit.
@@ -93,11 +92,10 @@ async fn adopt_last_commit(
 
 fn is_disagreement(error: &RuntimeError) -> bool {
     match error {
-        RuntimeError::SinkAhead { .. }
-        | RuntimeError::ClientUnknown { .. }
-        | RuntimeError::NotRegistered { .. }
-        | RuntimeError::Coordinator(ApiError::StoreChanged { .. }) => true,
-        RuntimeError::Coordinator(cause) => cause.code() == Some(Code::StoreRestored),
+        RuntimeError::SinkAhead { .. } | RuntimeError::ClientUnknown { .. } | RuntimeError::NotRegistered { .. } => {
+            true
+        }
+        RuntimeError::Coordinator(cause) => cause.is_store_replaced(),
         other => other.is_loss(),
     }
 }

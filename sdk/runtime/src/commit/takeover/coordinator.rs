@@ -22,7 +22,6 @@ use crate::{
         rules::{ClientToOpen, interpret_client_response, newest_known_id},
         settle::{Coordinator, Owner, client_item, complete_unfinished, find_owner},
     },
-    error::ApiError,
     pending::PendingContents,
 };
 
@@ -113,9 +112,8 @@ impl Authority for Coordinator {
         let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
         let api = self.api.with_own_store_tracker();
         api.expect_store(&store)?;
-        // The request only makes the coordinator check the store. Every rejection counts as a replacement, although
-        // one for a bad credential proves none. Other errors, such as a timeout, show nothing about the store.
-        Ok(matches!(client_item(&api, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Rejected(_))))
+        // The request only makes the coordinator check the store. Any other error shows nothing about it.
+        Ok(client_item(&api, client).await.is_err_and(|error| error.is_store_replaced()))
     }
 }
 

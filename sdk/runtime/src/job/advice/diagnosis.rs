@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_protocol::{ClientName, Code, TxnId, beginning, describe_position};
+use ratified_protocol::{ClientName, TxnId, beginning, describe_position};
 use tokio::time::timeout;
 
 use super::remedy::{Facts, LastCommit, Stop};
@@ -14,7 +14,6 @@ use crate::{
         erased::{DynSink as _, DynSource, Position},
         position::Checkpoint,
     },
-    error::ApiError,
     job::{
         JobError,
         definition::{Definition, clients::redrive_client},
@@ -40,11 +39,7 @@ pub(in crate::job) fn stop_of(error: &JobError) -> Option<Stop> {
         JobError::Runtime(RuntimeError::SinkAhead { .. } | RuntimeError::NotRegistered { .. }) => {
             Some(Stop::UnknownOutput)
         }
-        JobError::Runtime(RuntimeError::Coordinator(cause)) => {
-            let is_restored =
-                matches!(cause, ApiError::StoreChanged { .. }) || cause.code() == Some(Code::StoreRestored);
-            is_restored.then_some(Stop::UnknownOutput)
-        }
+        JobError::Runtime(RuntimeError::Coordinator(cause)) => cause.is_store_replaced().then_some(Stop::UnknownOutput),
         JobError::Runtime(error) if Conflict::of(error) == Some(Conflict::Renamed) => Some(Stop::Renamed),
         JobError::Runtime(error) => error.is_loss().then_some(Stop::LostOutput),
         _ => None,
