@@ -21,8 +21,8 @@ const MALFORMED: u8 = 0xff;
 /// The character encoding of a file. Parse it from a [WHATWG label](https://encoding.spec.whatwg.org/#names-and-labels)
 /// such as `latin1`, `shift_jis` or `utf-16le`.
 ///
-/// A byte order mark decides the encoding. Otherwise the declared one applies, or else UTF-8. A UTF-8 file stops the job
-/// if a legacy encoding is declared. One legacy encoding is not told from another.
+/// A byte order mark decides the encoding. Otherwise the declared one applies, or else UTF-8. A UTF-8 file stops the
+/// job if a legacy encoding is declared. One legacy encoding is not told from another.
 ///
 /// Without a declared encoding, a malformed line [stops the job](crate::FileSourceError::Encoding). With one, it is a
 /// dead letter. A `CsvSource` or `LineSource` that is read outside a job, or through `CustomSource`, always returns it

@@ -83,8 +83,11 @@ impl<T> Barriers<T> {
     ///
     /// A late or repeated notification returns nothing. The next notification makes up for a lost one.
     pub fn take_covered(&mut self, checkpoint: CheckpointId) -> Vec<T> {
-        let covered = self.prepared.extract_if(.., |_, (prepared_for, _)| *prepared_for <= checkpoint);
-        covered.map(|(_, (_, commit))| commit).collect()
+        let (covered, later): (BTreeMap<_, _>, _) = std::mem::take(&mut self.prepared)
+            .into_iter()
+            .partition(|(_, (prepared_for, _))| *prepared_for <= checkpoint);
+        self.prepared = later;
+        covered.into_values().map(|(_, commit)| commit).collect()
     }
 }
 
