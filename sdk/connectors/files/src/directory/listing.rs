@@ -77,7 +77,7 @@ impl Selection {
     }
 
     /// Visits the selected files, in no particular order. Also visits the other files that `is_wanted` accepts, both in
-    /// the same directories and in those that logs are rotated to. Leaves out the files of the job itself, `own`.
+    /// the same directories and in those that logs are rotated to.
     pub(super) fn list(
         &self,
         own: &JobInfo,
@@ -106,7 +106,7 @@ impl Selection {
     }
 
     /// Visits the files in the directories that the pattern reaches. Returns the selected links and `*.log` files,
-    /// whose older generations may be in other directories.
+    /// whose older generations may be in other directories. Leaves out the files of the job itself, `own`.
     fn walk(
         &self,
         real_root: &Path,

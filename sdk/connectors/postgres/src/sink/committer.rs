@@ -127,7 +127,7 @@ impl SinkCommitter for PostgresCommitter {
             Method::Staged(Staging::Ledger) => ledger::commit(lease.session(), settings, txn).await?,
         };
         // A direct commit is new, although `confirm` returns `Already`. Any other `Already` is a replay. That may be
-        // old, so it must not count as the client's latest commit, which is what `published` adds to `found`.
+        // old, so it must not count as the client's latest commit, which is what `note_new_commit` adds to `found`.
         if committed == Committed::Now || handle.is_direct() {
             lease.seen().note_new_commit(&txn.client, txn.txn_id);
             lease.state.pruner.after_commit(&lease.connected.session, settings, txn).await;

@@ -2,7 +2,7 @@
 //!
 //! `open` fills the ledger, each commit updates it, and `chain.rs` and `rivals.rs` compare it with the destination. A
 //! commit is *decided* once its outcome is durable, and *published* once its output is visible. It is *direct* if the
-//! sink's own transaction decides it. Such a commit has a record in the destination before it is decided.
+//! sink's own transaction decides it. Such a commit may have a record in the destination before it is decided.
 
 use std::collections::{BTreeMap, BTreeSet};
 

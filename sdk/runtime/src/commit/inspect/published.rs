@@ -132,7 +132,7 @@ impl Inspector {
             None if has_output => return Ok(Unknown(format!("its last commit {txn} has no record with a position"))),
             None => return Ok(NoCommit),
         };
-        // The record of a direct commit precedes its decision, so that commit counts only with output.
+        // The record of a direct commit may precede its decision, so that commit counts only with output.
         let is_staged = staged.contains(&txn) && !self.unpublishable.contains(&txn);
         let is_commit = has_output || (is_staged && !is_direct(&published.payload));
         if !is_commit {
