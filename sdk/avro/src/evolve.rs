@@ -37,6 +37,7 @@ impl Schema {
                     let nodes = |(field, pair): (&Field, Option<usize>)| Some((field.node, known.get(pair?)?.node));
                     pending.extend(fields.iter().zip(match_fields(fields, known)).filter_map(nodes));
                 }
+                // `units_beside` is `Some` if both are times that count from the same origin.
                 Some((Node::Integer(own), Node::Integer(model))) if own.logical.units_beside(model.unit).is_some() => {
                     own.unit = model.unit;
                 }
@@ -92,7 +93,7 @@ impl Schema {
 
 /// Appends the fields that a record lacks, and new names as aliases. Returns the node pairs of the common fields.
 fn merge_fields(record: &Name, fields: &mut Vec<Field>, newer: Vec<Field>) -> Vec<(usize, usize)> {
-    // A Connect column that only one version has is transient: a `Value` gets no default for it.
+    // In a Kafka Connect struct, a column that only one version has is transient: a `Value` gets no default for it.
     let counterparts = match_fields(&newer, fields);
     for (index, field) in fields.iter_mut().enumerate() {
         field.is_transient |= record.is_connect && !counterparts.contains(&Some(index));

@@ -42,8 +42,7 @@ impl Connected {
 
 /// Connects to the first host that responds.
 ///
-/// The driver's `connect_timeout` covers only the TCP handshake. Here it also covers the login, except on the last
-/// host.
+/// The driver's `connect_timeout` covers only the TCP handshake. Here it covers the login too, except on the last host.
 ///
 /// # Errors
 /// The driver's error for the last host. See [`SetupError`](crate::SetupError).
@@ -80,7 +79,7 @@ async fn try_host(candidate: &Candidate, tls: Option<&rustls::ClientConfig>, lim
     }
     if started.elapsed() >= limit {
         tracing::warn!(server, "a database host did not respond within {limit:?}; trying the other hosts");
-        candidate.demote();
+        candidate.demote(); // For a while, the other hosts are tried first.
     }
     None
 }

@@ -57,7 +57,6 @@ fn parse_name(text: &str) -> Result<Arc<str>, IdError> {
     }
 }
 
-/// Defines a validated name that is cheap to clone.
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*

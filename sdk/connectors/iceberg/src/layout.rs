@@ -69,7 +69,7 @@ pub(crate) struct FileLayout {
     arrow: SchemaRef,
     data_directory: String,
     properties: Properties,
-    modes: Modes,
+    modes: Modes, // Which metrics a manifest has for each column, by `write.metadata.metrics.*`.
 }
 
 impl FileLayout {

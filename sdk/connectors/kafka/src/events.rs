@@ -51,7 +51,6 @@ const CLOSE_STEPS: usize = 200;
 /// The number of clients whose threads have not ended yet.
 static CLOSING: AtomicUsize = AtomicUsize::new(0);
 
-/// Counts as one in [`CLOSING`] until it is dropped.
 struct Closing;
 
 impl Drop for Closing {

@@ -42,6 +42,7 @@ impl<R: Serialize> Converter<R> {
             to_batches: |schema, settings, records| {
                 let policy = settings.unknown_fields;
                 let convert = |schema: &SchemaRef| to_table_batch(schema, records, policy).map_err(SinkError::Rejected);
+                // A type that the program has declared gives a value its meaning, such as the unit of an integer time.
                 let declared = settings.declared().apply(schema.fields())?;
                 if declared == *schema.fields() {
                     return Ok(vec![convert(schema)?]);

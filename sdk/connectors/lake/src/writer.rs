@@ -53,9 +53,9 @@ pub struct LakeWriter<R> {
     loaded_at: Instant,
     layout: Arc<dyn Layout>,
     convert: Converter<R>,
-    writers: Arc<()>,
+    writers: Arc<()>, // Its reference count is the number of the sink's writers, plus one.
     worker: Worker,
-    current: Current<Open, Content>,
+    current: Current<Open, Content>, // The transaction. After `put` stores an error, later calls return it.
     staged_bytes: u64,
     is_full: bool,
 }
@@ -148,6 +148,7 @@ impl<R> LakeWriter<R> {
         }
     }
 
+    /// Rejects a record that would add too many columns, or one with too long a name.
     fn check_size(&self, records: &[R]) -> Result<(), SinkError> {
         let settings = &self.target.settings;
         let schema = self.layout.schema();

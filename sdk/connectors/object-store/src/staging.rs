@@ -1,4 +1,5 @@
-//! The files of an open transaction.
+//! The files of an open transaction. Each is a multipart upload, created at its first part. One file is open for each
+//! `Folder`: a named *target* of the sink, or one Hive partition of it.
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
@@ -31,8 +32,7 @@ pub(super) struct Staging<R> {
     uploads: JoinSet<Result<(), SinkError>>,
     /// The number of files so far, open or closed. It is also the number of the next one.
     begun: u32,
-    /// The sum over all open files.
-    unsent: usize,
+    unsent: usize, // The sum over all open files.
 }
 
 struct OpenFile<R> {
@@ -132,7 +132,7 @@ impl<R: 'static> Staging<R> {
             return Ok(handle);
         }
         let manifest = Manifest::write(&*self.backend, &self.settings.layout, &self.txn, &handle.files).await?;
-        Ok(handle.referring_to(manifest))
+        Ok(handle.referring_to(manifest)) // A list that is too long for the handle is stored as an object.
     }
 
     /// Waits until no upload is in flight, whatever its result. A part that arrived after an abort would stay staged.

@@ -1,5 +1,7 @@
 //! Implements `DirectSink`, which the runtime calls: runs the handler in one database transaction (`transaction`), and
-//! commits that with the marker. A transaction *decides* a checkpoint if its commit is the checkpoint's commit.
+//! commits that with the marker. A transaction *decides* a checkpoint if its commit is the checkpoint's commit. Its
+//! *attachments* are the dead letters and snapshots that it writes too. `home` finds the *control tables*, which have
+//! the markers, and the `spelling` under which they know the job's table.
 
 use async_trait::async_trait;
 use ratified_runtime::{
@@ -63,6 +65,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self.has_stale_reads.get() == Some(&true) && matches!(self.handler.function, Function::Each(_))
     }
 
+    /// Fails if the handler was seen to write through the pool. Such writes commit at once, so a retry repeats them.
     fn check_pool_use(&self) -> Result<(), SinkError> {
         if self.handler.pool_use().writes_through_pool { Err(SinkError::unusable(WRITES_THROUGH_POOL)) } else { Ok(()) }
     }
@@ -115,6 +118,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         Ok(Scope {
             schema: tables.schema.clone(),
             markers: tables.markers.clone(),
+            // A marker row of this name shows that a handler has committed without its position.
             escaped: text::<D::Dialect>(&format!("escaped/{name}/{table}")),
             lock: lock_id(name, table),
             guards_session: tables.guards_session,
@@ -246,6 +250,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
             self.control.table_token().await?;
         }
         if is_main_client && transaction.open.is_none() {
+            // If other control tables may have an earlier position of the job, this marks that as possibly outdated.
             self.control.note_move(&transaction.name).await?;
         }
         let objects = transaction.attachments.take().map(|attachments| attachments.take()).unwrap_or_default();

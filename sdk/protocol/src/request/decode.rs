@@ -90,7 +90,6 @@ pub(crate) fn decode_value<T: RequestBody>(value: Value) -> Result<T, Problem> {
     Ok(request)
 }
 
-/// Converts a deserialization error to a problem that names the field.
 fn malformed(error: &serde_path_to_error::Error<serde_json::Error>) -> Problem {
     let path = error.path().to_string();
     // The path is `.` for the top level, and `?` for an unknown location.

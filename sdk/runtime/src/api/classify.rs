@@ -46,8 +46,7 @@ impl<T> AttemptOutcome<T> {
     }
 }
 
-/// Classifies a response by its status and body. For a `Final` outcome, the caller must still check the
-/// `Ratified-Store` header.
+/// For a `Final` outcome, the caller must still check the `Ratified-Store` header.
 pub(super) fn classify_response(
     request: &Request<'_, AnyResponse>,
     decode: DecodeResponse,
@@ -92,7 +91,6 @@ pub(super) fn classify_response(
     }
 }
 
-/// Returns whether `body` is the start of a JSON object that ends too early.
 fn is_truncated(body: &[u8]) -> bool {
     body.starts_with(b"{") && serde_json::from_slice::<serde::de::IgnoredAny>(body).is_err_and(|error| error.is_eof())
 }

@@ -13,7 +13,6 @@ use crate::{
     error::{ApiError, Cause},
 };
 
-/// The URL path of a request.
 pub(super) enum RequestPath<'a> {
     Ready(String),
     /// Formatted only if the call is sent alone. Most calls of a busy process are batched, and need no path.
@@ -94,7 +93,6 @@ impl CoordinatorApi {
     }
 }
 
-/// Returns the query that makes a request a long poll. It is empty without `wait`.
 pub(super) fn wait_query(wait: Option<Duration>) -> Vec<(&'static str, String)> {
     match wait {
         Some(wait) => vec![("waitMs", wait.as_millis().to_string())],

@@ -19,8 +19,8 @@ pub(super) struct Standby {
     timing: Timing,
     /// Shared by all turns, so that only the first one can create the client.
     ownership: Arc<Ownership>,
-    replicas: Replicas,
-    heartbeat: Option<Heartbeat>,
+    replicas: Replicas, // Watches the other copies' heartbeats. The sink `is_free` if none is active.
+    heartbeat: Option<Heartbeat>, // Set while this copy has the turn.
 }
 
 pub(super) const fn is_taken(error: &RuntimeError) -> bool {
@@ -95,7 +95,7 @@ impl Standby {
         if self.heartbeat.is_none() {
             return Ok(None);
         }
-        self.ownership.release();
+        self.ownership.release(); // The next `open` need not hold the epoch of this copy's earlier turn.
         boxed(open_first(self.builder.clone(), self.client.clone(), self.start)).await.map(Some)
     }
 

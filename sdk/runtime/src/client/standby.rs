@@ -87,7 +87,6 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Logs the takeover, unless this copy never had to wait.
     pub(super) fn log_takeover(&mut self) {
         if self.last_logged.is_some() {
             self.log("this copy takes the client over".to_owned());
@@ -104,9 +103,8 @@ impl<'a> Candidate<'a> {
 
 /// Reads the client's record and its signs of life. Returns `None` if the client is unknown or forgotten.
 ///
-/// A `Reading` is a set of keys. `Signs` counts a new key as a sign of life, but not a key that disappears. The epoch
-/// and the last commit form one key. Each open transaction gets its own, so that its timeout is not mistaken for
-/// activity.
+/// A `Reading` is a set of keys. `Signs` counts a new key as a sign of life, but not a key that disappears. Each open
+/// transaction gets its own key, so that its timeout is not mistaken for activity.
 async fn poll_client(api: &CoordinatorApi, name: &ClientName) -> Result<Option<(ClientItem, Reading)>, ApiError> {
     let Some(item) = client_item(api, name).await?.filter(|item| !item.forgotten) else { return Ok(None) };
     let mut keys = vec![format!("{} {:?}", item.epoch, item.last_committed.as_ref().map(|last| last.txn_id))];

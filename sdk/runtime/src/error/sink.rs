@@ -51,10 +51,8 @@ pub enum ErrorScope {
 /// The error of a sink call.
 ///
 /// `?` converts an [`std::io::Error`] by its kind. A wrong permission, path or argument is [`SinkError::unusable`], and
-/// any other kind is an indeterminate [`SinkError::Retry`].
-///
-/// The permanent kinds are permission denied, a read-only file system, invalid input, not a directory and similar. Each
-/// constructor accepts any error or string.
+/// any other kind is an indeterminate [`SinkError::Retry`]. The permanent kinds are permission denied, a read-only file
+/// system, invalid input, not a directory and similar. Each constructor accepts any error or string.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum SinkError {

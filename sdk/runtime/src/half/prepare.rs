@@ -36,8 +36,7 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
         let instance = &self.instance;
         instance.ensure_running()?;
         let id = HalfId::new(instance.client.clone(), instance.next_txn_id()?);
-        // If a step below fails or the future is dropped, this guard aborts the transaction. Its `Half` is used only
-        // for that abort, which needs no payload.
+        // The guard's `Half` is used only for the abort, which needs no payload.
         let abort_on_drop =
             AbortOnDrop(Some(Half { instance: instance.clone(), id: id.clone(), payload: Payload::default() }));
         reported(instance.begin(&id, labels)).await?;
@@ -100,7 +99,6 @@ impl<S: TwoPhaseSink> Instance<S> {
         Ok(())
     }
 
-    /// Converts the error of a request, and stops the instance if a newer process with its name has fenced it.
     fn handle_request_error(&self, id: &HalfId, error: ApiError) -> HalfError {
         let error = to_half_error(id, error);
         if matches!(error, HalfError::Fenced { .. }) {

@@ -122,14 +122,12 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     }
 
     async fn open_participant(self) -> Result<Participant<S>, ParticipantError> {
-        // A pending store keeps one log per client name. A participant is not a client, but its name has the same
-        // syntax, so it names the participant's log.
+        // A pending store names its logs by client. A participant's name has the same syntax, so it serves as one.
         let undecodable = |error: ratified_protocol::IdError| ParticipantError::Undecodable { why: error.to_string() };
         let log_name = self.name.as_str().parse().map_err(undecodable)?;
         let pending_log = self.pending.open(&log_name).await?;
         let coordinator = self.coordinator.with_own_store_tracker();
-        // `store` identifies the coordinator's database as the previous process last saw it. `expect_store` makes
-        // requests fail if that database was replaced or rolled back since.
+        // Requests fail if the coordinator's database was replaced or rolled back since the previous process saw it.
         if let Some(store) = pending_log.contents().store {
             coordinator.expect_store(&store)?;
         }

@@ -1,7 +1,5 @@
 //! A client's local record of its unfinished transaction ids. After a crash, it shows which outcomes to look up.
-//!
-//! The *pending store* holds one log for each client. It is distinct from the *coordinator's store*, which is the
-//! coordinator's database.
+//! The *pending store* holds one log for each client. It is not the *coordinator's store*, which is a database.
 //!
 //! The pending store is a hint. The coordinator lists every transaction that its sink has not acknowledged, so losing
 //! the pending store loses only the ids that never reached the coordinator.
@@ -10,15 +8,6 @@
 //! returns the unacknowledged transactions and the sink's `list_staged` finds the rest. A [`FileStore`] also remembers
 //! the identity of the coordinator's store, and locks out a second process. A job with a `state_dir` uses one in the
 //! subdirectory `pending`.
-
-// The life of one pending id:
-//
-// 1. `PendingLog::begin` appends the id to the client's file and syncs it (`synced_file.rs`). Only then may the caller
-//    send the id to the coordinator or to a sink.
-// 2. `attach` adds the sink's handle, the bytes with which the sink finds its staged data. This is not synced.
-// 3. `remove` drops the id once the transaction is finished. This is not synced either, so a crash may undo it.
-// 4. After a restart, `open` locks the file (`file_store.rs`) and replays its records (`file_format.rs`). The caller
-//    looks up the outcome of each id that is left.
 
 mod file_format;
 mod file_store;
@@ -62,7 +51,7 @@ pub trait PendingLog: Send + Sync + 'static {
     /// Returns the log's current contents.
     fn contents(&self) -> PendingContents;
 
-    /// Records an id durably.
+    /// Records an id durably. Only then may the caller send the id to the coordinator or to a sink.
     ///
     /// # Errors
     /// See [`PendingError`]. Do not use the id after an error.
@@ -77,8 +66,7 @@ pub trait PendingLog: Send + Sync + 'static {
         self.begin(id).await
     }
 
-    /// Adds the sink's handle, the bytes with which it finds its staged data, to a recorded id. The next `begin` makes
-    /// this durable.
+    /// Adds the sink's handle, which locates its staged data, to a recorded id. The next `begin` makes this durable.
     ///
     /// # Errors
     /// See [`PendingError`].

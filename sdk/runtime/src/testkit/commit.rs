@@ -11,7 +11,6 @@ use crate::{
 
 const RACES: u64 = 16;
 const MAX_RACE_ATTEMPTS: usize = 1000;
-/// The largest encoded handle that a transaction's payload can hold.
 const MAX_HANDLE_BYTES: usize = ratified_protocol::MAX_PAYLOAD_BYTES;
 
 /// A commit makes the records of its transaction visible, each once, and no others.

@@ -196,9 +196,7 @@ impl<T> CsvSource<T> {
     }
 
     /// Adds each folder of a file's path that is named like `day=2026-03-01` as a last column, unless the file has that
-    /// column.
-    ///
-    /// The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is an empty cell.
+    /// column. The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is an empty cell.
     #[must_use]
     pub fn partition_columns(mut self, adds: bool) -> Self {
         self.settings.path_columns.has_partitions = adds;

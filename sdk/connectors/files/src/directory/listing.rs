@@ -34,7 +34,7 @@ pub(crate) struct Selection {
     /// Every name that starts with `_` is ignored, as in the tools that write Parquet files.
     hides_underscores: bool,
     filter: Option<Filter>,
-    only: Option<Arc<BTreeSet<String>>>,
+    only: Option<Arc<BTreeSet<String>>>, // The exact names to read. If set, no directory is listed.
 }
 
 pub(super) struct ListedFile {
@@ -42,7 +42,7 @@ pub(super) struct ListedFile {
     pub(super) name: String,
     pub(super) metadata: Metadata,
     pub(super) is_selected: bool,
-    pub(super) relative: Relative,
+    pub(super) relative: Relative, // For a file in an unlisted directory: the log that it may be a generation of.
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl Selection {
         is_wanted: impl Fn(&str) -> bool,
         mut visit: impl FnMut(ListedFile),
     ) -> Result<Vec<String>> {
-        let own = own.around(real_root);
+        let own = own.around(real_root); // Resolves the job's paths, and drops those that contain the root.
         // Each directory still to list, as a prefix of names and as a path without links.
         let mut dirs = vec![(String::new(), real_root.to_owned())];
         let mut logs = Vec::new();

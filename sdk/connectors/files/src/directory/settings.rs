@@ -1,4 +1,5 @@
-//! The options of a directory source, without its record type.
+//! The options of a directory source, without its record type. The *index* lists the finished files that do not fit in
+//! the position. Its immutable *pages* are in `index_dir`, or in the job's state store (`pages`).
 
 use std::{
     collections::BTreeSet,
@@ -31,7 +32,7 @@ pub(crate) struct Settings {
     /// Set if the path is the URL of a bucket.
     pub(crate) bucket: Option<Arc<Client>>,
     pub(crate) filter: Option<Filter>,
-    pub(crate) only: Option<Arc<BTreeSet<String>>>,
+    pub(crate) only: Option<Arc<BTreeSet<String>>>, // The exact names to read, in place of a listing.
     pub(crate) index_dir: Option<PathBuf>,
     pub(crate) pages: Option<Arc<StoredPages>>,
     /// The pages of runs that kept their state in the destination, if this one does not.
@@ -59,7 +60,7 @@ impl Settings {
         }
     }
 
-    /// Whether a file that has this stamp now needs no visit.
+    /// Whether a file that has this stamp now needs no visit. `stamp_after` explains the two altered stamps.
     pub(crate) fn is_unchanged(&self, known: &position::Entry, stamp: u64) -> bool {
         known.stamp == stamp
             || self.options.json_limit.is_some_and(|limit| known.stamp == over_limit(stamp, limit))

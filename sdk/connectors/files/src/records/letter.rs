@@ -121,7 +121,7 @@ fn decode<T: Send + 'static>(
     let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
     let header = decoder.input().facts().header.clone();
     let json_limit = decoder.input().options.json_limit;
-    // JSON that is still broken is an unreadable record, like any other content.
+    // `passed_line` makes JSON that is still broken an unreadable record, like any other content.
     let passed_line = json_limit.map(|_| start.lines + 1);
     *decoder.input() = Input::open(file.path(), ReadOptions { json_limit, passed_line, ..options })?;
     if let Some(header) = header {

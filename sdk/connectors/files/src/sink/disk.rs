@@ -63,7 +63,6 @@ pub(super) type StepHook = Arc<dyn Fn(&FileStep<'_>) -> io::Result<()> + Send + 
 pub(super) struct Disk {
     pub(super) root: PathBuf,
     step_hook: Option<StepHook>,
-    /// Set once a directory sync of a commit or abort has failed.
     failed_sync: FailedSync,
     pub(super) synced_files: SyncedFiles,
 }
@@ -221,8 +220,7 @@ fn for_each_name(dir: &Path, mut visit: impl FnMut(&str)) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the directories that must be synced for `files`, whose paths are relative to `top`: all their ancestors up
-/// to and including `top`. Each directory comes before its parent.
+/// The directories to sync for `files`, which are relative to `top`: all up to and including `top`, children first.
 pub(super) fn dirs_up_to(top: &Path, files: impl Iterator<Item = String>) -> Vec<PathBuf> {
     let mut dirs = BTreeSet::new();
     for file in files {

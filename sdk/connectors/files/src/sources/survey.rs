@@ -53,7 +53,6 @@ pub trait Survey: Send + Sync + 'static {
     }
 }
 
-/// Where the unread input starts.
 pub(crate) enum Start {
     File(std::path::PathBuf, ReadOptions, FilePosition),
     Directory(Box<Settings>, DirectoryPosition),

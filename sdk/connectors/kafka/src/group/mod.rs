@@ -247,7 +247,7 @@ impl KafkaGroup {
                 Ok(()) => return Ok(()),
                 // A new process that conflicts with the working ones exits, so that its deploy fails.
                 Err(error) if is_first && is_bad_deploy => return Err(error),
-                Err(error) => job.park(error).await?,
+                Err(error) => job.park(error).await?, // Waits for a reason to retry, or returns the error.
             }
             is_first = false;
         }
@@ -266,6 +266,7 @@ impl KafkaGroup {
         let (mut settings, predecessors) = self.configure(&job)?;
         let stop = job.stop_handle();
         let starting = async {
+            // Rejects the group of another job. Sets `is_bad_deploy` if a check fails while other copies work.
             let admitted = admit(&job, &settings, is_bad_deploy).await?;
             let positions = &job.positions(owner.clone());
             let migrate_from = &predecessors;
@@ -279,7 +280,7 @@ impl KafkaGroup {
         };
         settings.group_offsets = Some(offsets);
         let copy = Instance { job, settings, plans, wrap, owner, slots };
-        // Any client may have committed output of the partitions that this copy gets.
+        // Any client may have committed output of this copy's partitions, so all are compared with the destination.
         let verify = async || copy.clients().verify(partitions.clone()).await;
         if !copy.job.is_stateful() && copy.retrying(&stop, verify).await?.is_none() {
             return Ok(());

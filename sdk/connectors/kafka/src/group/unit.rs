@@ -42,9 +42,9 @@ pub(super) struct Instance<S: Source> {
     pub(super) job: Runner<S>,
     pub(super) settings: Settings,
     pub(super) plans: Plans,
-    pub(super) wrap: Wrap<S>,
+    pub(super) wrap: Wrap<S>, // Gives a partition's source the job's record type.
     pub(super) owner: ShortText,
-    pub(super) slots: Slots,
+    pub(super) slots: Slots, // Limits how many partitions run as separate jobs at once.
 }
 
 impl<S: Source> Instance<S> {
@@ -136,6 +136,7 @@ impl<S: Source> Instance<S> {
             () = stop.stopped() => return Ok(()),
             slot = self.slots.acquire() => slot,
         };
+        // `free` ends any turn that the partition is still part of, and returns its own position.
         let free = async || self.clients().free(partition.clone(), self.clients().read(partition.clone()).await?).await;
         let Some(stored) = self.retrying(stop, free).await? else { return Ok(()) };
         source.first_schemas = start.and_then(|start| start.schemas);
@@ -178,6 +179,7 @@ impl<S: Source> Instance<S> {
         let Some(begun) = &stored.position else { return Ok(()) };
         let source = (self.wrap)(KafkaSource::with_settings(settings));
         let is_temporary = |error: &JobError| is_fenced(error) || self.job.retry_delay(error, 0).is_some();
+        // Until the lead has output too, this keeps checking that the destination has the output of `writers`.
         let watch = turns::watch(|| self.clients(), lead, &stored, writers, is_temporary);
         tokio::select! {
             result = self.job.run_split(source, self.split(&stored, stop.clone())) => result?,
@@ -193,7 +195,7 @@ impl<S: Source> Instance<S> {
     /// Returns the lead's position, and the followers whose clients have output of their own.
     async fn begin_turn(&self, settings: &Settings) -> Result<(Stored, Vec<Partition>), JobError> {
         let clients = self.clients();
-        let all = clients.take_over(&settings.assigned).await?;
+        let all = clients.take_over(&settings.assigned).await?; // Also ends their earlier turns and transactions.
         let mut starts = BTreeMap::new();
         for (partition, stored) in &all {
             starts.insert(partition.clone(), stored.position.clone().or(self.start_of(partition)?));

@@ -189,7 +189,7 @@ impl Schemas {
         ids
     }
 
-    /// Reads values as the job has so far, unless the program has chosen.
+    /// Reads values as the job has so far, unless the program has chosen. `describe_values` explains both modes.
     pub(crate) fn with_values_mode(&self, recorded: Option<Values>) -> Self {
         let as_before = match recorded {
             Some(Values::AsWritten) => true,
@@ -273,7 +273,7 @@ impl Schemas {
                 let name = part.subject(&message.topic);
                 let subject = subjects.entry((message.topic.clone(), part)).or_default();
                 let before = subject.ids.clone();
-                // Only the subject's versions show whether a smaller id is a newer version.
+                // `is_after_first` compares ids. Only the subject's versions show whether a smaller id is newer.
                 let is_age_known = subject.ids.contains(&id.into()) || subject.readers.is_after_first(id.into());
                 subject.has_checked_latest &= is_age_known;
                 subject.load(registry, &name).await?;
@@ -290,6 +290,7 @@ impl Schemas {
                 Registered::Avro(resolved)
             }
         };
+        // A Rust type that has read each `deciding` node once fits the whole schema.
         let unread_nodes = if let Registered::Avro(schema) = &schema { schema.deciding } else { None };
         let topic = message.topic.clone();
         let plan = Plan { topic, part, schema, unread_nodes: Mutex::new(unread_nodes), fits_rust_type: false.into() };

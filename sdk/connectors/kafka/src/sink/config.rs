@@ -84,7 +84,6 @@ pub(super) struct Settings {
     pub(super) begun_here: BegunHere,
     /// The commits whose rows this process has read back from the output topics.
     pub(super) read_back: ReadBack,
-    /// The known end offsets of the staging topic.
     pub(super) ends: Ends,
     /// The shortest interval between two deletions of finished rows from one staging partition.
     pub(super) sweep_every: Duration,
@@ -127,8 +126,7 @@ impl Settings {
         format!("{}.markers", self.prefix)
     }
 
-    /// Returns how long a read of the markers waits for an open Kafka transaction. The brokers abort it within this
-    /// time.
+    /// How long a read of the markers waits for an open Kafka transaction. The brokers abort it within this time.
     pub(super) fn marker_timeout(&self) -> Duration {
         self.transaction_timeout.saturating_add(self.brokers.call_timeout())
     }

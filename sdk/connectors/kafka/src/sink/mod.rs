@@ -181,9 +181,9 @@ const PRODUCER_THREADS: usize = 5;
 #[derive(Clone)]
 pub struct KafkaSink {
     settings: Arc<Settings>,
-    plain: Arc<SharedPlain>,
-    sweeper: Arc<Sweeper>,
-    owners: Arc<Owners>,
+    plain: Arc<SharedPlain>, // The non-transactional producer, which all sinks on a cluster share.
+    sweeper: Arc<Sweeper>,   // Deletes finished transactions' rows from the staging topic.
+    owners: Arc<Owners>,     // Each owner's state that outlives a writer or a restart of the job.
 }
 
 impl fmt::Debug for KafkaSink {

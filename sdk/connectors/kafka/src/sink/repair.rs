@@ -38,7 +38,8 @@ pub(super) fn abort_if_needed(
     guarded: &Outputs,
     grace: Duration,
 ) -> Result<bool, SinkError> {
-    // The brokers have taken this transaction's rows, so any abort before it has reached these partitions.
+    // The brokers have taken this transaction's rows, so any abort before it has reached these partitions. `read_back`
+    // fails if such an abort has discarded committed rows there.
     let unchecked = producer.leftovers.unchecked(producer.written());
     read_back::check(settings, guarded, |partition| unchecked.contains_key(partition))?;
     let deadline = Instant::now() + grace.min(producer.limits.transaction_timeout / 4);

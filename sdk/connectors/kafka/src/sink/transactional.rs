@@ -1,4 +1,6 @@
 //! The producer that writes rows and their commit marker in one Kafka transaction, staged or direct. All calls block.
+//! *Incidents* are failures that librdkafka hides by retrying: a move of the transaction coordinator, or a repeated
+//! `EndTxn`. `Reports` reads them from the debug log, or estimates them from statistics if it `uses_counters`.
 
 use std::{
     mem,
@@ -52,7 +54,7 @@ pub(super) struct Transactional {
     sent: u32,
     /// Whether rows go to several partitions, so that the queue can fill before any batch does.
     is_spread: bool,
-    pub(super) leftovers: Leftovers,
+    pub(super) leftovers: Leftovers, // Tracks which partitions may still have open rows of an aborted transaction.
 }
 
 impl Transactional {
@@ -171,7 +173,6 @@ impl Transactional {
         self.reports().delivered.lock().marker_offset.take().filter(|offset| *offset >= 0)
     }
 
-    /// The offsets of the transaction's rows. They are complete after a flush.
     pub(super) fn take_row_offsets(&self) -> Offsets {
         mem::take(&mut self.reports().delivered.lock().rows)
     }
@@ -315,7 +316,7 @@ impl Transactional {
         }
     }
 
-    /// A coordinator that has moved can miss the marker's partition. Another commit there ends the marker too.
+    /// A moved coordinator can miss the marker's partition. A *barrier*, another commit there, ends the marker too.
     fn commit_barrier(&mut self, owner: &Owner) -> Result<(), DriverError> {
         self.begin(false)?;
         self.send_marker(owner.partition(), &owner.barrier(), None)?;

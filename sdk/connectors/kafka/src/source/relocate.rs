@@ -1,4 +1,5 @@
-//! Computes the positions for the commands `seek` and `accept`.
+//! Computes the positions for the commands `seek` and `accept`. The *handover* carries a position between a
+//! `KafkaSource` and a `KafkaGroup` of one name. A reader's `pinned` position is its start if none is stored.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -55,7 +56,7 @@ impl KafkaSource {
         if let Some(stored) = committed
             && matches!(target, Target::Offsets(_) | Target::Committed)
         {
-            self.handover.check_return(stored)?;
+            self.handover.check_return(stored)?; // Fails if the position has moved to another group.
         }
         let mut moves = Vec::new();
         for reader in &self.readers {
@@ -100,10 +101,10 @@ impl KafkaSource {
         }
         let (cluster, mut info) = Cluster::open(&self.settings, topic).await?;
         let own = committed.and_then(|stored| stored.topic(topic)).or(reader.pinned.as_ref());
-        let from = self.handover.inherit(own, &info);
+        let from = self.handover.inherit(own, &info); // Offsets that were handed over replace those of `own`.
         if let Target::All(start) = target {
             info.first = start.offsets(&cluster, &info).await?;
-            info.pin_all();
+            info.pin_all(); // The remaining partitions start at their oldest offset.
             offsets = info.first.clone();
         } else if !is_named {
             let effect = format!("keeps the committed offsets of {topic}");
@@ -138,6 +139,7 @@ impl KafkaSource {
 
     async fn pass_loss_in(&self, topic: &Arc<str>, from: Option<&KafkaPosition>) -> Result<Option<Moved>, Cause> {
         let (cluster, info, Resolved { mut position, mut losses }) = resolve(&self.settings, topic, from).await?;
+        // In a compacted topic, unread offsets whose tombstones may have expired count as a loss too.
         let old_offsets = OldOffsets::find(&self.settings, &cluster, &info, &position).await;
         if !old_offsets.is_empty() {
             losses.push(old_offsets.describe(topic));

@@ -42,7 +42,9 @@ impl Layout {
         Self { cells: (0..width).map(Cell::Sent).collect(), width, ambiguous: Vec::new() }
     }
 
-    /// Returns the layout and the converted relation, or `None` if the columns cannot be identified.
+    /// Returns the layout and the converted relation, or `None` if the columns cannot be identified. `mark` tells which
+    /// catalog rows and enum labels are newer than the job's position. A column's `version` is the transaction that
+    /// last altered it.
     pub(super) fn of(
         relation: &Relation,
         old: &Table,

@@ -1,4 +1,5 @@
-//! Creates, inspects, advances and drops the job's replication slot.
+//! Creates, inspects, advances and drops the job's replication slot. A *gap* is a loss of changes that the source can
+//! no longer send. `follows_gap` is set once an operator has accepted that loss.
 
 use std::{pin::pin, time::Duration};
 

@@ -107,7 +107,7 @@ pub(super) struct Settings {
     pub(super) job: Option<ClientName>,
     /// The writer only checks the tables, before the job takes over.
     pub(super) is_check: bool,
-    pub(super) dropped: Arc<Dropped>,
+    pub(super) dropped: Arc<Dropped>, // Counts the upserts that a remembered delete has superseded.
     pub(super) allows_skipped_rows: bool,
     pub(super) trusts_column_types: bool,
     pub(super) coerces_values: bool,
@@ -120,7 +120,7 @@ pub(super) struct Settings {
     pub(super) has_screen_failed: Arc<AtomicBool>,
     /// The table and the unique index of the last duplicate key.
     pub(super) violated_key: Arc<Mutex<Option<(String, String)>>>,
-    pub(super) contention: Arc<Contention>,
+    pub(super) contention: Arc<Contention>, // The time of the last deadlock. For a while, writers then take turns.
     pub(super) watch: Option<Watch>,
 }
 

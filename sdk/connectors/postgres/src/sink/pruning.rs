@@ -1,4 +1,4 @@
-//! Removes old markers, after a commit.
+//! Removes old markers and table records, at the first commit and then at intervals.
 //!
 //! A missing marker would otherwise prove an abort, so a note records the newest id that was removed.
 
@@ -27,7 +27,6 @@ pub(super) async fn may_be_pruned(session: &Session, settings: &Settings, txn: &
     Ok(session.query_opt("find the pruned markers", &query, &[&note, &txn.txn_id.as_uuid()]).await?.is_some())
 }
 
-/// Removes old markers and table records, at the first commit and then at intervals.
 #[derive(Debug, Default)]
 pub(super) struct Pruner {
     commits: u32,

@@ -1,6 +1,8 @@
 //! Checks, for each poll, that resuming after a position skips no row: the query, its tables and the session's settings
 //! must still be those of the position, and no row may have appeared before it. A table gets new *files* from TRUNCATE,
-//! but also from a harmless VACUUM FULL.
+//! but also from a harmless VACUUM FULL. A position's `origin` has digests of the query and the files. Its `evidence`
+//! tells a harmless change from a replacement: it has a digest of the table OIDs (`roots`), and the `horizon`, a
+//! transaction id before which all transactions had ended.
 
 use tokio_postgres::types::Type;
 

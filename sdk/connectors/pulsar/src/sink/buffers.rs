@@ -110,10 +110,11 @@ impl Buffers {
                 }
                 Response::Missing if self.load(partition).await? => Err(loading(partition)),
                 Response::Missing if self.has_had_access() => {
+                    // A proxy without a route returns 404 too, so the binary protocol must confirm the deletion.
                     stored::check_deleted(&self.client, partition).await.map(|()| None)
                 }
                 Response::Forbidden if self.has_had_access() => {
-                    admin.probe().await;
+                    admin.probe().await; // An API that has never responded is tried again.
                     Err(denied(partition))
                 }
                 Response::Missing | Response::Forbidden => Ok(None),
@@ -163,7 +164,7 @@ impl Buffers {
 
     /// The status of each span of a manifest. `known` is the coordinator's decision, if that is known.
     pub(super) async fn statuses(&self, attempt: &Attempt, known: Option<Outcome>) -> Result<Vec<Status>> {
-        self.has_had_access.fetch_or(attempt.manifest.confirms, Relaxed);
+        self.has_had_access.fetch_or(attempt.manifest.confirms, Relaxed); // Its writer could use the admin API.
         let txn = attempt.txn;
         let status = |span: Span| retrying(self.client.pulsar.timeout, move || self.status(txn, span, known));
         let statuses = stream::iter(attempt.manifest.rows.clone()).map(status).buffered(CONCURRENT_REQUESTS);

@@ -345,6 +345,7 @@ impl<T> PulsarSource<T> {
     }
 
     fn is_discovery_due(&self) -> bool {
+        // If messages expire, idle cursors must regularly record that nothing is unread. `check_idle` does that.
         let interval = self.lifetime_seconds.map_or(Duration::MAX, Reading::note_interval).min(self.discovery_interval);
         !self.reading.has_pending() && self.reading.listed_at.elapsed() >= interval
     }
@@ -359,7 +360,8 @@ impl<T> PulsarSource<T> {
         self.reading.check_idle(self.lifetime_seconds).await
     }
 
-    /// Adds records until there are enough. Stops early at a message that stops the job, and returns its error.
+    /// Adds records until there are enough. Stops early at a message that stops the job, and returns its error. A
+    /// `Mismatch` between the schema and `T` does that, whereas an `Invalid` value becomes a dead letter.
     async fn fill(&mut self, records: &mut Vec<PulsarRecord<T>>, max_records: usize) -> Result<Option<Cause>> {
         let limit = self.bytes_read + MAX_READ_BYTES;
         while records.len() < max_records && self.bytes_read < limit {

@@ -2,13 +2,11 @@
 //!
 //! 1. Positions ascend. Each frame points to its lane's previous frame and to its lane's newest snapshot.
 //! 2. A snapshot is the first item of its frame, and equals the state that results from the lane's earlier frames.
-//!
-//! A transaction is *ongoing* from its first chunk until its marker.
-//!
 //! 3. A transaction's chunks are numbered consecutively, and precede its prepare record and its marker.
 //! 4. A transaction has at most one prepare record, which lists exactly the frames with its chunks.
 //! 5. A commit marker ends an ongoing transaction, and points to its prepare record.
 //!
+//! A transaction is *ongoing* from its first chunk until its marker.
 //! The error messages call a snapshot a checkpoint, a chunk a part, a prepare record a list, and a marker an outcome.
 
 use std::collections::BTreeMap;

@@ -121,7 +121,6 @@ impl Batch {
         clients
     }
 
-    /// Returns the only call, or the unchanged batch as the error if it has several.
     pub(super) fn into_single_call(mut self) -> Result<QueuedCall, Self> {
         if self.calls.len() > 1 {
             return Err(self);

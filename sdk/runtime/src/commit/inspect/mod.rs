@@ -1,5 +1,7 @@
 //! Reads a client's state from the coordinator and the destination, without fencing or writing. An operator's command
 //! uses this for its preview, and a starting copy for its checks. `claims/mod.rs` describes the records that it reads.
+//! The *ledger* has the client's own commits: the last published one, and the decided and undecided ones. A *foreign*
+//! transaction is another writer's. `Evidence::Started` means that a commit may be published in part.
 
 mod first_start;
 mod preflight;
@@ -79,6 +81,7 @@ impl Inspector {
         Ok((found, unfinished))
     }
 
+    /// Without a coordinator, the epoch and the last commit are in the destination's *head* records.
     async fn read_heads(&self, client: &ClientName) -> Result<(Inspection, Vec<Txn>)> {
         let recorded = HeadLog { claim: &self.claim_at(client, None) }.read(Outcomes::Observe).await?;
         let item = heads_in(&recorded.lists).epoch().map(|epoch| {

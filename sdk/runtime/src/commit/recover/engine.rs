@@ -1,5 +1,6 @@
 //! The part of recovery for an engine's worker: it publishes the commits of earlier owners, and checks which commit the
-//! destination must have. `claims/engine.rs` has the rules.
+//! destination must have. `claims/engine.rs` has the rules. The ledger's `awaited` is that commit, and `inherited` is
+//! the newest transaction that any worker may publish. A *finisher* is a claim that is never written.
 
 use ratified_protocol::{MaybeKnown, Payload, TxnId, TxnState};
 

@@ -92,7 +92,6 @@ pub fn interpret_keep_alive<T>(
 }
 
 impl RuntimeError {
-    /// Converts the coordinator's rejection of a request about a transaction into the job's error.
     pub(crate) fn about_txn(client: &ClientName, txn_id: TxnId, error: ApiError) -> Self {
         let ApiError::Rejected(problem) = &error else { return Self::Coordinator(error) };
         let client = client.clone();
@@ -107,7 +106,6 @@ impl RuntimeError {
         }
     }
 
-    /// Converts the coordinator's rejection of a request about a client into the job's error.
     pub(crate) fn about_client(client: &ClientName, error: ApiError) -> Self {
         let ApiError::Rejected(problem) = &error else { return Self::Coordinator(error) };
         let client = client.clone();

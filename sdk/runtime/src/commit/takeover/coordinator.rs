@@ -128,7 +128,7 @@ async fn prove_first_start(context: &OpenContext, client: &ClientName, pending: 
     let mut staged = destination.list_staged(*limit, client).await?;
     let listed = destination.list_visible(*limit, client).await?;
     let mut published = listed.ok_or_else(|| unproven("the sink cannot list its commits"))?;
-    settings.drop_accepted([&mut published, &mut staged]);
+    settings.drop_accepted([&mut published, &mut staged]); // Omits those that an operator has accepted.
     let foreign = Foreign { published, staged };
     if foreign.is_empty() {
         return Ok(());

@@ -125,6 +125,7 @@ async fn run(queue: Arc<Queue>, session: Arc<Session>, pending: Arc<dyn PendingL
     loop {
         let oldest = queue.lock().first().cloned();
         let Some(commit) = oldest else {
+            // An idle job still checks that it is not fenced, and that the destination has its last commit.
             let is_idle = tokio::time::timeout(WATCH_PERIOD, queue.wake.notified()).await.is_err();
             if is_idle
                 && let Some(claim) = session.claim()

@@ -1,4 +1,6 @@
-//! The committer, which settles direct transactions and applies spooled ones.
+//! The committer, which settles direct transactions and applies spooled ones. `State` is the content of a client's
+//! marker. Its `id` identifies the destination, and its `revision` is random at each write. It lists recent commits,
+//! each with a `tag` that separates two sinks on one marker. A `Proof` is `Expired` if the commit may have been pruned.
 
 use std::sync::Arc;
 

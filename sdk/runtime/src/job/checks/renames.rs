@@ -143,6 +143,7 @@ async fn is_same_load(job: &Definition, other: &Inspection, source: &mut dyn Dyn
     source.restore_sample(other.lineage.notes.sample.as_ref());
     let checked = source.check_position(Some(&position)).await;
     source.restore_sample(None);
+    // The input is the same if the position is valid in it, or if a replaced file has some of the earlier records.
     checked.err().is_none_or(|error| error.replacement() == Some(Replacement::Overlapping))
 }
 

@@ -41,9 +41,9 @@ pub(in crate::job) struct Operator {
     advisor: Arc<Advisor>,
     pub(super) request: Arc<Request>,
     pub(super) report: CommandReport,
-    pub(super) shared: Option<Arc<dyn SharedPositions<Position>>>,
-    pub(super) copies: Option<Copies>,
-    pub(super) consent: Consent,
+    pub(super) shared: Option<Arc<dyn SharedPositions<Position>>>, // Set if a split can commit others' positions.
+    pub(super) copies: Option<Copies>, // `None` unless the job keeps records about its copies.
+    pub(super) consent: Consent,       // Whether the command only plans, or may also apply its plan.
     /// The kinds of the changes in the report.
     pub(super) effects: Vec<Effect>,
     /// The command has paused the job for its own duration.
@@ -161,7 +161,7 @@ impl Operator {
 
     pub(super) fn reject_if_running(&self, client: &ClientName, found: &Inspection) -> Result<(), JobError> {
         match &found.holder {
-            _ if self.overrides_claim(client) => Ok(()),
+            _ if self.overrides_claim(client) => Ok(()), // The job's copies yield to commands.
             Some((Liveness::Running, owner)) => {
                 Err(JobError::Command(format!("{client} is running as {}; stop it first", Escaped(owner))))
             }

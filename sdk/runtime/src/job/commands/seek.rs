@@ -1,4 +1,6 @@
-//! Plans the moves of `seek`, except for the return to the destination.
+//! Plans the moves of `seek`, except for the return to the destination. A part `lacks_state` if the destination should
+//! hold its state, but has only output. `History` says whether the transform's state and unpublished commits stay.
+//! `resolving` adds the repair of the part's problem, and `resolve_in_place` plans that repair alone.
 
 use super::{
     SeekTarget,
@@ -80,7 +82,8 @@ impl Operator {
     /// Whether the job has been running since the operator chose a position.
     fn may_have_moved(&self) -> bool {
         match self.consent {
-            Consent::Preview => true,
+            Consent::Preview => true, // The owner is still working.
+            // The plan is not confirmed yet.
             Consent::Inline | Consent::Pending => self.copies.as_ref().is_some_and(|copies| copies.had_owner),
             // The confirmed effect has the position.
             Consent::Given(_) => false,

@@ -38,7 +38,7 @@ pub(super) struct Checkpointer<'d> {
     pub(super) state: CommittedState,
     /// `None` for a transform without state, which may be busy with a later batch.
     stateful: Option<Shared<Transformation>>,
-    history: Shared<History>,
+    history: Shared<History>, // Detects a transform with hidden state when inputs are read again.
     reporter: &'d mut Reporter,
     /// The counts since the last commit.
     pub(super) open: Totals,
@@ -68,7 +68,7 @@ impl Checkpoints for Checkpointer<'_> {
         let encoded = position.encode()?;
         let (_, number) = self.runtime.next_sequence();
         if let Some(clock) = &mut self.state.clock {
-            clock.has_ended &= totals.records_in == 0;
+            clock.has_ended &= totals.records_in == 0; // After new input, the timers need another final call.
         }
         let mut saved = if saved.is_some() { saved } else { self.save_state().await? };
         if let Some(saved) = &mut saved {
@@ -109,7 +109,8 @@ impl Checkpoints for Checkpointer<'_> {
             self.reporter.end_outage();
         }
         if let Some(saved) = saved {
-            // If the sink stores the position itself, even a commit without records reaches the destination.
+            // `track` keeps the snapshot until a later commit reaches the destination. If the sink stores the position
+            // itself, even a commit without records does.
             if is_decided {
                 self.state.track(&saved, totals.commits > 0 || self.runtime.tracks_position, self.runtime.unfinished());
             }

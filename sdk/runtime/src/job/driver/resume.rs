@@ -56,11 +56,11 @@ impl Start {
         }
         let is_first_load = !runtime.has_written();
         if driver.is_whole_job && resumed_from.is_none() && is_first_load {
-            runtime.note_other_rows().await;
+            runtime.note_other_rows().await; // Notes rows from before the job, which no reload restores.
         }
 
         let mut source = driver.source.lock().await;
-        source.split_records(config.allowance.is_some());
+        source.split_records(config.allowance.is_some()); // `skip` needs one row per record.
         resume_source(&mut **source, runtime, resumed_from.as_ref()).await.map_err(JobError::Source)?;
         let mut capabilities = source.capabilities();
         if config.ignores_boundaries() {
@@ -68,6 +68,7 @@ impl Start {
             // The job itself cannot divert the record that this rehearsal looks for, so the search must stop at it.
             traits.has_letter_sink = false;
         }
+        // `by_rewind` means that the source can reliably return to the last commit.
         let can_repeat = Repeatability::of(capabilities);
         let mut history = driver.history.lock().await;
         if (resumed_from.is_none() || capabilities.commits_start) && !can_repeat.by_rewind() {
@@ -118,6 +119,7 @@ impl<'d> Attempt<'d> {
         if driver.starts_slowly || rejects.status().skips_without_replay {
             policy.start_slowly();
         }
+        // A job without a disk also notes its commits beside its input, to notice a restored destination.
         if let Some(witness) = &driver.witness {
             witness.identify(runtime.notes());
         }
@@ -125,6 +127,7 @@ impl<'d> Attempt<'d> {
         let sink_work = driver.reporter.sink_work.clone();
         let mut checkpoints =
             Checkpointer::new(runtime, state, stateful, driver.history.clone(), &mut driver.reporter, config);
+        // A new attempt could not read the input again, so this one reopens the sink itself.
         if let Some(retry) = driver.retry
             && !can_repeat.after_restart()
         {

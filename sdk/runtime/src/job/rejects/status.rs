@@ -21,7 +21,7 @@ pub(in crate::job) struct RejectsStatus {
     pub(in crate::job) recent: RecentRejections,
     /// The checkpoints since the sink last rejected one.
     pub(in crate::job) clean_checkpoints: u32,
-    pub(in crate::job) retention: Retention,
+    pub(in crate::job) retention: Retention, // Whether outputs are kept in memory, or read again after a rewind.
     /// The estimated memory of the outputs, whether or not they are kept.
     pub(in crate::job) output_bytes: u64,
     /// The estimated memory that a search needs.
@@ -33,7 +33,7 @@ pub(in crate::job) struct RejectsStatus {
     pub(in crate::job) skips_without_replay: bool,
     /// A search can commit the first inputs without running the transform again.
     pub(in crate::job) is_stateless: bool,
-    pub(in crate::job) splitting: Splitting,
+    pub(in crate::job) splitting: Splitting, // Whether the source returns batches or single rows, if it can split.
     /// A record with many rows is rejected, so the checkpoint must be read again in smaller parts.
     pub(in crate::job) has_rejected_batch: bool,
     /// The outputs of a rejected checkpoint were not kept, or records must change their size.
@@ -84,6 +84,7 @@ impl Rejects {
         }
         match error.staging_scope() {
             None | Some(ErrorScope::Capacity) => false,
+            // In a first load, the job has never accepted an input.
             Some(ErrorScope::Record) => self.first_load.is_some(),
             _ => true,
         }

@@ -107,6 +107,7 @@ impl Splits {
     }
 
     pub(super) async fn save_stop(&self) {
+        // This resolves the stop if the copy has made progress since, and returns whether a change is unsaved.
         if self.control.resolve_stop() {
             let _ = timeout(SAVE_TIMEOUT, boxed(self.control.sync())).await;
         }
@@ -135,7 +136,7 @@ impl Splits {
         let is_outage = error.is_temporary();
         let earlier_stops = self.note_parking(&StopCause::of(&self.explain(error).await)).await;
         let delay = if is_outage { FIRST_RETRY } else { Retry::delay(earlier_stops) };
-        let retry = Retry::new(Instant::now() + delay, command);
+        let retry = Retry::new(Instant::now() + delay, command); // Due after the delay, or after a command.
         let poll = self.job.settings.standby_timing.command_poll();
         while timeout(poll, self.stop.stopped()).await.is_err() {
             if boxed(self.may_retry(&retry)).await.unwrap_or(false) {
@@ -154,7 +155,7 @@ impl Splits {
     }
 
     async fn may_retry(&self, retry: &Retry) -> Result<bool, RuntimeError> {
-        let flags = self.control.sync().await?;
+        let flags = self.control.sync().await?; // Stores this copy's stop, and reads all flags.
         if flags.paused().is_some() || !retry.is_due(&flags, Instant::now()) {
             return Ok(false);
         }

@@ -30,7 +30,6 @@ pub(super) use self::{
 
 const DEFAULT_MAX_BYTES: usize = 64 << 20;
 const LARGEST_MAX_BYTES: usize = 1 << 30;
-/// A job warns when its state first reaches each of these percentages of the limit.
 const WARNED_PERCENTS: [u64; 3] = [50, 75, 90];
 /// Freeing a state that was this large takes long enough to delay the end of a job.
 const SLOW_DROP_BYTES: usize = 4 << 20;
@@ -43,8 +42,7 @@ type Migration<St> = Arc<dyn Fn(&[u8]) -> Result<St, String> + Send + Sync>;
 /// changed. Unless the program sets an interval, the job then waits up to 1.5 s between commits. Above 768 KiB, it
 /// waits a second for each 512 KiB, up to 10 s.
 ///
-/// The job holds one encoded copy in memory until it is stored. `ratified_sdk_state_bytes` reports that size. The job
-/// warns when it reaches 50%, 75% and 90% of the limit.
+/// The job holds one encoded copy in memory until it is stored. `ratified_sdk_state_bytes` reports that size.
 ///
 /// A job does not start if its type would drop or change stored data, as after a rename or a change from `f64` to
 /// `f32`.
@@ -80,8 +78,8 @@ impl<St> State<St> {
         Self { version, max_bytes: DEFAULT_MAX_BYTES, may_be_missing: false, migrations: BTreeMap::new() }
     }
 
-    /// Limits the encoded size. A larger state stops the job before the checkpoint commits, and the job warns from half
-    /// of it on. Default: 64 MiB; maximum: 1 GiB.
+    /// Limits the encoded size. A larger state stops the job before the checkpoint commits. The job warns at 50%, 75%
+    /// and 90% of the limit. Default: 64 MiB; maximum: 1 GiB.
     #[must_use]
     pub fn max_bytes(mut self, bytes: usize) -> Self {
         self.max_bytes = bytes.min(LARGEST_MAX_BYTES);

@@ -65,7 +65,7 @@ impl Input {
     /// Ends a record at the end of the file.
     pub(crate) fn take_rest(&mut self) {
         self.take(self.ahead().len());
-        self.early_ends.insert(self.taken.length);
+        self.early_ends.insert(self.taken.length); // A replay must end the record here too.
     }
 
     pub(crate) fn take_last_object(&mut self) {
@@ -90,7 +90,7 @@ impl Input {
                 *self = self.reopen(self.options)?;
                 return self.peek();
             }
-            signatures::check(self.path(), self.ahead())?;
+            signatures::check(self.path(), self.ahead())?; // Rejects a known format that is not text.
             if self.ahead().starts_with(BYTE_ORDER_MARK) {
                 self.take(BYTE_ORDER_MARK.len());
                 self.text_start = self.taken.length;

@@ -208,6 +208,7 @@ impl<R: 'static> Encoder<R> {
         if is_delete && text::cells(self.row()).any(|cell| cell == text::NULL) {
             return Err(self.fault(target, Problem::Invalid("the key or version of a delete is NULL".to_owned())));
         }
+        // An upsert with Debezium's placeholder for an unchanged value gets a target that keeps that column.
         Ok(placeholder::keep_unchanged(&mut self.current.fields.row, target, &mut self.tables))
     }
 
@@ -250,6 +251,7 @@ impl<R: 'static> Encoder<R> {
         fill(&mut row).map_err(|cause| SinkError::invalid_record(format!("a row for {table}: {cause}")))?;
         row.end(table.columns.len()).map_err(|why| {
             let error = SinkError::invalid_record(format!("a row for {table}: {why}"));
+            // A wrong width counts as the record's fault only if the table accepts another row.
             if matches!(why, RowError::Width { .. }) { Fault::ambiguous(error, index) } else { error.into() }
         })
     }
@@ -269,6 +271,7 @@ impl<R: 'static> Encoder<R> {
         let message = format!("a row for {table}: {problem}");
         match problem {
             Problem::Invalid(_) => SinkError::invalid_record(message).into(),
+            // This is the record's fault if the column accepts other records, and otherwise a mismatch.
             Problem::Doubtful { column, .. } => {
                 Fault { column: Some(column), ..SinkError::invalid_record(message).into() }
             }

@@ -132,7 +132,7 @@ impl Transaction {
         if self.trial.is_none() && !self.wires.contains_key(&table) {
             self.find_wires(self.targets.clone().get(table)?).await?;
         }
-        // Types cannot be looked up under a savepoint.
+        // `wires` are the columns' binary formats. They cannot be looked up under a savepoint.
         self.wires.entry(table).or_default();
         self.begin_batch().await?;
         self.trial.get_or_insert_default();
@@ -160,6 +160,8 @@ impl Transaction {
     }
 
     /// The records' target and its unique index that was violated last. `None` if the order of rows has other effects.
+    /// Also `None` if rows do not reach the table at once: ledger staging (`stage_id`) and a screening trial send them
+    /// later.
     fn violated_key<R: 'static>(&self, encoder: &mut Encoder<R>, records: &mut [R]) -> Option<(usize, String)> {
         if records.len() < MIN_BINARY_ROWS || self.stage_id.is_some() || matches!(self.key_search, KeySearch::Off) {
             return None;

@@ -117,8 +117,7 @@ impl Validator<'_> {
         }
     }
 
-    /// Validates a begin. It appends nothing: the buffer only records in memory that the transaction is *open*, which
-    /// means that this buffer accepts its messages.
+    /// A begin appends nothing. It makes the transaction *open* in memory, so that this buffer accepts its messages.
     fn begin(&self, txn_id: &TxnId, epoch: Epoch) -> Action {
         if let Err(rejection) = self.check_fence(epoch) {
             return reject(rejection);
@@ -165,8 +164,7 @@ impl Validator<'_> {
         Action::Append(chunk.encoded.clone(), StateChange::Data(*txn_id, chunk.epoch))
     }
 
-    /// Validates a prepare. All `chunks` and `messages` that the writer submitted must be in the log or in the next
-    /// frame, so that an incomplete transaction is never prepared.
+    /// An incomplete transaction is never prepared: all `chunks` and `messages` must be in the log or the next frame.
     fn prepare(&self, txn_id: TxnId, epoch: Epoch, chunks: u32, messages: u64) -> Action {
         if self.next_frame.is_closed_for(&txn_id) {
             return Action::WaitForNextFrame;
@@ -187,8 +185,7 @@ impl Validator<'_> {
         append(&Item::Prepared(Prepared { txn_id, chunks, messages, frames: open_txn.frame_distances.clone() }))
     }
 
-    /// Validates a commit. `staged` is the location of the prepare record, as the prepare returned it. Appends the
-    /// marker if the transaction is ongoing and its prepare record is there.
+    /// `staged` is the location of the prepare record, as the prepare returned it.
     fn commit(&self, queued: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
         if self.next_frame.is_closed_for(txn_id) {
             return Action::WaitForNextFrame;
@@ -202,8 +199,7 @@ impl Validator<'_> {
                     first: Some(txn.first),
                 }));
             }
-            // The view has no prepare record at `staged`. That is an error only if the view extends to that position.
-            // Otherwise the view may just be stale.
+            // The view has no prepare record at `staged`. Unless it extends to that position, it may just be stale.
             if self.lane.head_position().unwrap_or_default() >= staged.prepared.at {
                 return reject(Rejection::StagedElsewhere);
             }
@@ -211,10 +207,8 @@ impl Validator<'_> {
         self.resolve_commit(queued, txn_id, staged)
     }
 
-    /// Handles a commit of a transaction that the view does not show as prepared. Either the transaction has already
-    /// ended, or the view is stale, or the transaction is lost.
+    /// The view does not show the transaction as prepared. It has already ended, or is lost, or the view is stale.
     fn resolve_commit(&self, queued: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
-        // A repeated commit is usually resolved by the outcomes in memory.
         match self.lane.recent_outcome(txn_id) {
             Some(Outcome::Committed) => return Action::Respond(LaneResponse::CommittedBefore),
             Some(Outcome::Aborted) => return reject(Rejection::Aborted),
@@ -300,7 +294,6 @@ impl Validator<'_> {
             return reject(Rejection::NeededFrom(needed));
         }
         if self.lane.state.trimmed_below() >= below {
-            // An earlier snapshot already covers this trim.
             return Action::Respond(LaneResponse::Trimmable(self.lane.last_snapshot.unwrap_or_default()));
         }
         Action::AppendSnapshot(Box::new(self.lane.state.with_trimmed_below(below)))

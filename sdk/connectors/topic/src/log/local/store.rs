@@ -88,7 +88,6 @@ pub(super) fn open_or_create(path: &Path) -> Result<File, FileError> {
     OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map_err(at("open", path))
 }
 
-/// Returns whether the directory has entries that a new topic's directory may not have.
 fn has_foreign_entries(dir: &Path) -> Result<bool, FileError> {
     // A job that was running when the directory was deleted may have recreated `.claims`, its ownership records.
     let is_allowed = |entry: fs::DirEntry| ["lost+found", ".claims"].iter().any(|name| entry.file_name() == *name);
@@ -234,9 +233,8 @@ impl Store {
 
     /// Appends a frame if the lane's last frame is at `after`, or if the lane is empty and `after` is `None`.
     ///
-    /// A temporary failure may mean a full disk. A trim could free space, but it must first append the consumers'
-    /// progress and the lanes' snapshots. For those frames only, this shrinks a filler file (`reserve.rs`) and retries
-    /// once.
+    /// A temporary failure may mean a full disk. A trim could free space, but must first append the consumers' progress
+    /// and the lanes' snapshots. For those frames only, this shrinks a filler file (`reserve.rs`) and retries once.
     pub(super) fn append(
         &self,
         lane: &LaneName,
@@ -376,8 +374,7 @@ impl Store {
     /// Reads consecutive frames of all lanes, from one segment.
     pub(super) fn read(&self, from: Position, max_bytes: usize) -> Result<Vec<ReadFrame>, SinkError> {
         let offsets = self.read_offsets()?;
-        // Find the first record whose position is at least `from`. A position is the offset of a record's end, so the
-        // byte before it belongs to that record.
+        // A position is the offset of a record's end, so the byte before it belongs to that record.
         let mut offset = from.as_u64().saturating_sub(1).max(offsets.first_base);
         if offset >= offsets.synced_end {
             return Ok(Vec::new());

@@ -199,7 +199,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     pub(super) async fn run(mut self, load: Load) -> Result<Searched, JobError> {
         // No record may be blamed for a commit that is not visible yet.
         self.flush_commits().await?;
-        self.name_input_without_retry().await?;
+        self.name_input_without_retry().await?; // A fatal error, or the only input of `skip`, needs no bisection.
         loop {
             match self.stage_and_commit(load).await {
                 Ok(Searched::Committed) => {}
@@ -239,7 +239,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
             // This returns the error, unless the command `skip` may skip the input that causes it.
             self.name_failing_input(error).await?;
         }
-        // The rules of a first load apply only to a piece that is the whole checkpoint.
+        // In a job's first load, committing only dead letters could keep a corrected input from being loaded. The rules
+        // against that apply only to a piece that is the whole checkpoint.
         let load = if self.piece.inputs.len() == self.groups.len() { load } else { Load::Established };
         let Some(recent) = self.check_budget(self.piece.inputs.end, load)? else {
             self.checkpoints.sink().discard().await?;

@@ -108,12 +108,12 @@ const SEEK_TO_CURSOR: &str = "To continue from another cursor, use `seek --to cu
 /// outage, and is 0 if the feed itself is slow or silent. `status` shows no lag.
 pub struct StreamSource<R, C = String> {
     connection: Connection<R, C>,
-    assembler: Assembler<R, C>,
+    assembler: Assembler<R, C>, // Joins pages into batches. Its `order` is set by `increasing`.
     start: Option<C>,
     cache: PageCache<R, StreamPosition<C>>,
     /// After the last page that the job has begun to read.
     position: StreamPosition<C>,
-    splitter: PageSplitter<R, StreamPosition<C>>,
+    splitter: PageSplitter<R, StreamPosition<C>>, // Returns single records, for a transaction per input.
     /// After the last page that the stream has sent. It is ahead of `position` while a restarted job reads kept pages.
     received: StreamPosition<C>,
     /// Returned once the job has read the kept pages.
@@ -399,7 +399,7 @@ where
         if let Some(record) = self.splitter.next(&to_value) {
             return Ok(Read::Records(vec![record]));
         }
-        // Reading on would skip a page at or before this cursor. Only `accept` and `seek` clear the flag.
+        // Unread records have this cursor or an earlier one, and would be skipped. `accept` and `seek` clear the flag.
         if self.position.is_shared {
             return Err(self.error.take().unwrap_or_else(|| self.assembler.shared_cursor(&self.position)));
         }
