@@ -1,7 +1,11 @@
 //! Deserializes a datum with its writer's schema, which may be resolved against a reader's.
 //!
-//! `attempts` calls `read_with`, and explains *hidden* types. `Datum` is the serde deserializer of one value. It
-//! converts the value by its schema node and by the `Hint`, which says which `deserialize_*` method the type called.
+//! `Datum` is the serde deserializer of one value. It converts the value by its schema node and by the `Hint`, which
+//! says which `deserialize_*` method the type called. `input.budget` limits the memory of the decoded value.
+//!
+//! A field's Rust type is *hidden* if serde buffers the value first, as for a flattened struct or a tagged enum. The
+//! `Form` that it needs is then unknown. `input.found` notes such fields, and `attempts.rs` calls `read_with` again
+//! with other `fallbacks`. A `Problem::Mismatch` concerns all records of the schema, and `Invalid` only this one.
 
 use std::any::type_name;
 
@@ -28,9 +32,9 @@ use super::{
 
 pub(super) struct Reading<T> {
     pub(super) value: T,
-    pub(super) visited: NodeSet,
+    pub(super) visited: NodeSet, // The schema nodes that were read, for comparison with `Schema::deciding`.
     pub(super) found: Found,
-    pub(super) errors: Errors,
+    pub(super) errors: Errors, // Errors that the type has discarded, as an untagged enum does for each skipped variant.
 }
 
 pub(super) fn read_with<T: DeserializeOwned>(
@@ -150,12 +154,14 @@ impl<'de> Datum<'_, 'de> {
     fn visit_document<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         let text = self.input.text()?;
         let json = match text {
-            PLACEHOLDER => QUOTED_PLACEHOLDER,
+            PLACEHOLDER => QUOTED_PLACEHOLDER, // Debezium's text for an unchanged large value becomes a JSON string.
             // Debezium sends this for a NOT NULL column that the old row of a change lacks.
             "" => "null",
             text => text,
         };
         let form = if is_buffering(type_name::<V>()) { self.hidden_form(json) } else { Form::Document };
+        // `Wrapped` is `Some(Some(document))`, which only a `serde_json::Value` or an `Option` of one accepts. `Probe`
+        // is `null` in that form, which tests the type even if the document is invalid.
         match (form, hint) {
             (Form::Text, _) | (_, Hint::Text | Hint::Bytes) => return visit_text(visitor, text),
             (Form::Bytes, _) => return visitor.visit_bytes(text.as_bytes()),
@@ -171,7 +177,7 @@ impl<'de> Datum<'_, 'de> {
     fn hidden_form(&mut self, text: &str) -> Form {
         let json_nodes = self.schema.nodes.iter().filter(|node| matches!(node, Node::String(Text::Json)));
         let position = json_nodes.take_while(|node| !std::ptr::eq(*node, self.node)).take(127).count();
-        let field: JsonFields = 1 << position;
+        let field: JsonFields = 1 << position; // The `Json` nodes after the first 127 share the last bit.
         // A default is read with the reader's schema, which has no `reader`. Reversed bits keep its fields distinct.
         let field = if self.schema.reader.is_some() { field } else { field.reverse_bits() };
         let form = self.input.fallbacks.form(field);

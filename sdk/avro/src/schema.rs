@@ -1,4 +1,5 @@
-//! Parses a schema into a table of nodes that refer to each other by index.
+//! Parses a schema into a table of nodes that refer to each other by index. A *resolved* schema is a writer's that has
+//! been matched to a reader's (`resolve.rs`). Only such a schema has the parts below that mention the reader.
 
 use std::{collections::HashMap, fmt, sync::Arc};
 

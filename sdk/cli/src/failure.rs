@@ -31,7 +31,6 @@ pub(crate) enum Exit {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
-    /// Empty if there is nothing to print.
     pub(crate) message: String,
 }
 
@@ -64,7 +63,6 @@ impl From<ApiError> for Failure {
                 Some(Exit::Forbidden) => Exit::Forbidden,
                 _ => Exit::NoResponse,
             },
-            // No response arrived before the deadline.
             ApiError::Unavailable { .. } => Exit::NoResponse,
             // The URL or the TLS settings are invalid.
             ApiError::Setup(_) => Exit::Usage,
@@ -89,7 +87,6 @@ impl From<BackupError> for Failure {
     }
 }
 
-/// Returns `None` for a status that has no exit code of its own.
 const fn exit_for_http_status(status: u16) -> Option<Exit> {
     match status {
         401 | 403 => Some(Exit::Forbidden),

@@ -73,9 +73,7 @@ pub struct BackupProblem {
 pub struct BackupWriter {
     /// Encoded output that the caller has not taken yet.
     ready: Vec<u8>,
-    /// The content of the block that is being filled.
     block: Vec<u8>,
-    /// The hash of all output so far.
     hash: Sha256,
     records: u64,
 }
@@ -122,7 +120,6 @@ impl BackupWriter {
         self.ready
     }
 
-    /// Appends content to the current block, and emits each block that becomes full.
     fn push_content(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let free_bytes = MAX_BLOCK_BYTES - self.block.len();
@@ -135,7 +132,6 @@ impl BackupWriter {
         }
     }
 
-    /// Emits the current block with its length and checksum.
     fn end_block(&mut self) {
         // A length of 0 would be read as the start of the trailer.
         if self.block.is_empty() {
@@ -148,7 +144,6 @@ impl BackupWriter {
         self.emit(&block_checksum(prefix, &block).to_le_bytes());
     }
 
-    /// Appends bytes to the output and to its hash.
     fn emit(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
         self.ready.extend_from_slice(bytes);
@@ -180,21 +175,15 @@ pub struct BackupReader {
     hash: Sha256,
     header: Option<BackupHeader>,
     records: u64,
-    /// The total size of the frames that have been read and verified.
     verified_bytes: u64,
     /// Whether the trailer has been read and verified.
     has_ended: bool,
 }
 
-/// A top-level element of the stream.
 enum Frame<'a> {
     Magic,
-    /// A block's content, without its length and checksum.
     Block(&'a [u8]),
-    Trailer {
-        record_count: u64,
-        digest: &'a [u8; DIGEST_BYTES],
-    },
+    Trailer { record_count: u64, digest: &'a [u8; DIGEST_BYTES] },
 }
 
 impl BackupReader {
@@ -286,7 +275,6 @@ impl BackupReader {
         Ok(Some((Frame::Block(block), 4 + block_length + 4)))
     }
 
-    /// Compares the trailer's digest and record count with the data that was read.
     fn verify_trailer(
         &mut self,
         trailer: &[u8],
@@ -318,7 +306,6 @@ impl BackupReader {
             self.header = Some(header);
             rest = after_header;
         }
-        // `rest` advances only past complete records.
         while let Some((key_length, unread)) = rest.split_first_chunk::<4>() {
             let Some((value_length, unread)) = unread.split_first_chunk::<4>() else { break };
             let key_length = u32::from_le_bytes(*key_length) as usize;
@@ -337,7 +324,6 @@ impl BackupReader {
     }
 }
 
-/// Returns the header and the content that follows it, or `None` if the header is truncated or malformed.
 fn read_header(content: &[u8]) -> Option<(BackupHeader, &[u8])> {
     let (length, rest) = content.split_first_chunk::<4>()?;
     let (store, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;

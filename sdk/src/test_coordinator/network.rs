@@ -69,7 +69,6 @@ impl Network {
         }
     }
 
-    /// Delivers a request and discards its response.
     async fn deliver(&self, request: Message) {
         self.coordinator.forward(request).await.expect("the test coordinator has failed");
     }

@@ -77,6 +77,7 @@ impl Declared<'_> {
             (T::Timestamp(_, zone), Some(T::Timestamp(unit, _))) => T::Timestamp(*unit, zone.clone()),
             (T::Binary | T::LargeBinary, Some(declared @ T::FixedSizeBinary(_))) => declared.clone(),
             (stored, Some(declared)) if stored.is_temporal() && declared.is_temporal() => declared.clone(),
+            // Without a declared unit, the encoder rejects an integer that would be a time near 1970.
             (T::Timestamp(..), _) => {
                 let mut metadata = field.metadata().clone();
                 metadata.insert(UNDECLARED_UNIT.to_owned(), UNIT_REMEDY.to_owned());

@@ -23,7 +23,7 @@ type Derive = fn(&[(&str, DataType)]) -> Result<SchemaRef, Cause>;
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) name: String,
-    pub(crate) create: Option<Result<SchemaRef, SinkError>>,
+    pub(crate) create: Option<Result<SchemaRef, SinkError>>, // The schema with which a missing table is created.
     /// Set if `create` comes from the record type.
     pub(crate) derive: Option<Derive>,
     pub(crate) column_types: Vec<(String, DataType)>,
@@ -40,7 +40,7 @@ pub(crate) struct Settings {
     pub(crate) commit_interval: Duration,
     pub(crate) keep_receipts: usize,
     pub(crate) keep_receipts_for: Duration,
-    pub(crate) hooks: Hooks,
+    pub(crate) hooks: Hooks, // These let a test observe steps and change requests.
 }
 
 impl Default for Settings {

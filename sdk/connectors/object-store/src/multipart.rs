@@ -49,7 +49,7 @@ const MAX_MARKER_BYTES: u64 = 16 * 1024;
 pub(super) struct Multipart<S> {
     store: Arc<S>,
     layout: Layout,
-    steps: Steps,
+    steps: Steps, // `pass` calls a test's hook, which can fail or crash a step.
     max_parallel_parts: usize,
 }
 
@@ -70,7 +70,7 @@ impl<S: ObjectStore + MultipartStore> Multipart<S> {
         let mut paths = BTreeSet::new();
         let mut visit = |key: &str, _| {
             paths.extend(Path::parse(key));
-            None
+            None // An id here would let the listing skip older keys.
         };
         visit_folder(&*self.store, folder, &mut visit).await.map_err(failed("list", folder))?;
         Ok(paths)
@@ -232,7 +232,7 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
         self.steps.pass(&ObjectStep::Settle { txn_id: txn.txn_id })?;
         self.remove(handle.files.iter().map(|file| file.key.staged(&txn.client)).collect()).await?;
         if handle.manifest.is_some() {
-            self.remove(vec![self.layout.manifest(txn)]).await?;
+            self.remove(vec![self.layout.manifest(txn)]).await?; // It lists the files if they exceed the handle.
         }
         Ok(())
     }

@@ -109,6 +109,7 @@ impl<D: Driver> Control<D> {
                     let spelling = spelling.unwrap_or_else(|| self.table.clone());
                     return Ok(Home { spelling, elsewhere: Some(schema), doubtful: None, ..home });
                 }
+                // The marker's table no longer exists under its name, so it may have become this one.
                 Relation::Gone if in_default.is_none() && home.doubtful.is_none() => home.doubtful = Some(schema),
                 _ => {}
             }
@@ -215,6 +216,7 @@ impl<D: Driver> Control<D> {
         Ok(Some(Recorded { tokens: self.token_rows(&control.schema).await?, control, marker }))
     }
 
+    /// In PostgreSQL, a *token row* has the id of a marker's table, which survives a move to another schema.
     pub(crate) async fn token_rows(&self, schema: &str) -> Result<Vec<(String, String)>, SinkError> {
         let markers = qualified::<D::Dialect>(schema, MARKERS);
         let query = format!("SELECT name, {} FROM {markers} WHERE name LIKE 'table%/%'", D::Dialect::TEXT_VALUE);

@@ -1,4 +1,4 @@
-//! What differs between the databases.
+//! What differs between the databases. Most items are SQL, and "returns" then describes the result of that SQL.
 //!
 //! The sink sends its own statements as plain text. Several then share a round trip, and a pooler needs no support for
 //! prepared statements.

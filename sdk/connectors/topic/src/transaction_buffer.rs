@@ -92,7 +92,6 @@ impl BufferHandle {
         PendingResponse { receiver, last_error: self.last_error.clone() }
     }
 
-    /// Submits a request and waits for its response. A rejection is returned as an error.
     pub(super) async fn request(&self, request: LaneRequest) -> Result<LaneResponse, SinkError> {
         let submitted = timeout(REQUEST_TIMEOUT, self.submit(request)).await;
         match submitted {
@@ -103,7 +102,6 @@ impl BufferHandle {
 }
 
 impl PendingResponse {
-    /// Waits for the response. A rejection is returned as an error.
     pub(super) async fn wait(self) -> Result<LaneResponse, SinkError> {
         match self.wait_allowing_rejection().await? {
             LaneResponse::Rejected(rejection) => Err(rejection_error(rejection)),
@@ -111,7 +109,6 @@ impl PendingResponse {
         }
     }
 
-    /// Waits for the response. A rejection is returned as `Ok(LaneResponse::Rejected(_))`.
     pub(super) async fn wait_allowing_rejection(self) -> Result<LaneResponse, SinkError> {
         match timeout(REQUEST_TIMEOUT, self.receiver).await {
             Ok(Ok(result)) => result,
@@ -152,7 +149,6 @@ struct BufferTask {
     log: Arc<dyn Log>,
     lane: LaneName,
     buffer: Buffer,
-    /// One for each request that the buffer has not completed yet.
     responders: BTreeMap<RequestId, Responder>,
     last_request_id: RequestId,
     last_error: LastError,
@@ -203,7 +199,6 @@ impl BufferTask {
         }
     }
 
-    /// Passes the log's response to the buffer. Fails if the buffer's reads have stalled for [`MAX_STALL`].
     fn handle_log_response(&mut self, response: LogResponse, stall: &mut Option<Stall>) -> Result<Resume, SinkError> {
         let first_frame = match &response {
             LogResponse::Read(frames) => frames.first().map(|(at, _)| *at),
@@ -234,7 +229,6 @@ impl BufferTask {
         self.buffer.submit(self.last_request_id, submission.request);
     }
 
-    /// Responds to the completed requests. Those whose frame the log has rejected get `append_error`.
     fn send_responses(&mut self, append_error: Option<&SinkError>) {
         for (request_id, response) in self.buffer.take_responses() {
             let Some(responder) = self.responders.remove(&request_id) else { continue };

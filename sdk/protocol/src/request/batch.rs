@@ -152,7 +152,6 @@ impl BatchItem {
         Self::from_fields(into_object(value)?)
     }
 
-    /// Removes the fields that identify the operation, and parses the rest as the body of the single request.
     fn from_fields(mut fields: Map<String, Value>) -> Result<Self, Problem> {
         let op: String = take_required(&mut fields, "op")?;
         let txn_id: TxnId = take_required(&mut fields, "txnId")?;
@@ -213,14 +212,12 @@ fn into_object(operation: Value) -> Result<Map<String, Value>, Problem> {
     }
 }
 
-/// Removes and parses a required field. `null` counts as missing.
 fn take_required<T: DeserializeOwned>(fields: &mut Map<String, Value>, name: &'static str) -> Result<T, Problem> {
     let value = fields.remove(name).filter(|v| !v.is_null());
     let value = value.ok_or_else(|| Problem::new(Code::InvalidArgument, format!("{name}: missing")))?;
     serde_json::from_value(value).map_err(|e| Problem::new(Code::InvalidArgument, format!("{name}: {e}")))
 }
 
-/// Parses the remaining fields of an operation as a request body.
 fn parse_body<T: RequestBody>(fields: Map<String, Value>) -> Result<T, Problem> {
     decode_value(Value::Object(fields))
 }

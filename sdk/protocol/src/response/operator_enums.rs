@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{json::impl_wire_enum, txn_state::TxnState};
 
-/// Defines enums whose variants each have a name on the wire.
 macro_rules! wire_enums {
     ($($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $wire_name:literal,)* })*) => {$(
         $(#[$doc])*

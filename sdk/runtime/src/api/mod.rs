@@ -245,7 +245,6 @@ impl CoordinatorApi {
         self.with_retry_limit(RetryLimit::Until(deadline))
     }
 
-    /// Returns a clone whose calls end at `limit`, or at the current limit if that is earlier.
     pub(crate) fn with_retry_limit(&self, limit: RetryLimit) -> Self {
         Self { retry_limit: self.retry_limit.earliest(limit), ..self.clone() }
     }
@@ -254,7 +253,6 @@ impl CoordinatorApi {
         self.options.delays
     }
 
-    /// Returns the retry limit of an ordinary call that starts now: `call_deadline`, capped by `retry_limit`.
     pub(crate) fn call_limit(&self) -> RetryLimit {
         let deadline = Instant::now().checked_add(self.options.call_deadline);
         // A deadline too distant to represent is no limit.

@@ -48,7 +48,7 @@ async fn resolve_all(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> {
                 );
                 // The error has dropped the lease, so it must be taken again.
                 if let Ok(lease) = client.lease_dropped(id) {
-                    finish(lease, None).await?;
+                    finish(lease, None).await?; // This removes the pending id, and acknowledges nothing.
                 }
             }
             Ok(Some(txn)) => recovered.push(txn),
@@ -96,7 +96,6 @@ pub(super) async fn discardable(client: &Client, staged: Vec<TxnId>) -> Result<V
     Ok(aborted)
 }
 
-/// Returns the transaction's state, or an error if only a newer SDK knows that state.
 pub(super) fn known_state(txn: &Txn) -> Result<TxnState, TxnError> {
     let unknown = || format!("transaction {} has the unknown state {}; upgrade the SDK", txn.txn_id, txn.state);
     txn.state.known().ok_or_else(|| TxnError::setup(unknown()))

@@ -25,7 +25,6 @@ impl SinkName {
         format!("{}.", self.0)
     }
 
-    /// The slot in a client's name; `None` for a client of another sink.
     pub(crate) fn slot_of(&self, client: &ClientName) -> Option<Slot> {
         let digits = client.as_str().strip_prefix(self.0.as_str())?.strip_prefix('.')?;
         let slot = digits.parse::<u32>().ok()?;

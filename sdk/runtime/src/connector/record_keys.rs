@@ -63,7 +63,6 @@ impl fmt::Display for Key {
 }
 
 impl Key {
-    /// What precedes the id in the keys of a transaction.
     pub(crate) const PREFIXES: [&str; 2] = ["commit_", "done_"];
 
     pub(crate) fn parse(text: &str) -> Option<Self> {

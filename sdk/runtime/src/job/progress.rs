@@ -184,8 +184,8 @@ pub(super) struct Reporter {
     pub(super) found_nothing: Arc<Notify>,
     /// Begins with the first call that has failed since the job last made progress.
     outage: Option<Outage>,
-    pub(super) sink_work: Arc<SinkWork>,
-    pub(super) activity: Arc<Activity>,
+    pub(super) sink_work: Arc<SinkWork>, // When the present work in the sink began, which dates an outage.
+    pub(super) activity: Arc<Activity>,  // The last progress. It ends a parking, and its absence starts a handover.
     /// Stopped if the attempt ends although the run continues, as for a pause.
     pub(super) interruption: StopHandle,
     /// The time for which the source may be left alone while it is idle.
@@ -258,7 +258,7 @@ impl Reporter {
         if let JobError::Transform(cause) = error
             && let Some(FailedAfter(inputs)) = cause.attached()
         {
-            self.recovered_at = self.attempt_start + inputs + 1;
+            self.recovered_at = self.attempt_start + inputs + 1; // `inputs` counts those before the failing one.
         }
     }
 
@@ -313,7 +313,7 @@ impl Reporter {
         }
         self.reported_at = Some(Instant::now());
         if is_final {
-            self.gauges.probed(None, None, None);
+            self.gauges.probed(None, None, None); // The lag probe's last reading would override the final values.
         }
         self.gauges.set(source.lag_records, source.lag_bytes, source.lag_time, state_bytes);
         let Some(hook) = &mut self.hook else { return };

@@ -30,7 +30,6 @@ use crate::store_identity::StoreIdentity;
 const MAGIC: &[u8; 8] = b"RATIFPND";
 const VERSION: u8 = 2;
 const OLDEST_VERSION: u8 = 1;
-/// The size of a record's length, inverted length and checksum.
 const RECORD_HEAD_BYTES: usize = 12;
 /// The maximum size of a record's body: a handle of 64 KiB and the other fields.
 const MAX_BODY_BYTES: usize = 64 * 1024 + 64;
@@ -46,7 +45,6 @@ const KIND_BEGIN_AT_LEAST_ONCE: u8 = 6;
 pub(super) enum DecodeError {
     /// The file is corrupt: the byte offset, and a description.
     Damaged(usize, &'static str),
-    /// The header has this unknown version.
     Version(u8),
     /// The header is valid, but belongs to this other client.
     OtherClient(ClientName),
@@ -94,7 +92,6 @@ fn encode_header(version: u8, client: &ClientName, synced_length: u64) -> Vec<u8
     bytes
 }
 
-/// Encodes one record for a file whose first `synced_length` bytes are on disk.
 pub(super) fn encode_record(synced_length: u64, change: &Change) -> Vec<u8> {
     let mut body = synced_length.to_le_bytes().to_vec();
     match change {
@@ -130,7 +127,6 @@ fn checksum(length: u32, body: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Decodes the file of `client`, up to its end or a torn tail.
 pub(super) fn decode_file(bytes: &[u8], client: &ClientName) -> Result<DecodedFile, DecodeError> {
     let header = decode_header(bytes, client)?;
     let is_old_version = header.version < VERSION;
@@ -168,7 +164,6 @@ fn decode_header(bytes: &[u8], client: &ClientName) -> Result<Header, DecodeErro
     if bytes.starts_with(&expected) {
         return Ok(Header { version, synced_length, length: expected.len() });
     }
-    // The header is either corrupt, or valid for the client whose name it contains.
     match client_name_at(bytes, synced_length_offset + 8) {
         Some(owner) if bytes.starts_with(&encode_header(version, &owner, synced_length)) => {
             Err(DecodeError::OtherClient(owner))
@@ -203,7 +198,6 @@ fn record_at(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
     (u32_at(bytes, offset + 8)? == checksum(length, body)).then_some((body, end))
 }
 
-/// Returns `None` if the kind is unknown, or the content does not fit the kind.
 fn decode_body(body: &[u8]) -> Option<Change> {
     let kind = *body.get(8)?;
     let content = body.get(9..)?;

@@ -21,7 +21,6 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Names the interruption that led to the failure.
     pub(super) fn after(self, event: &str) -> Self {
         Self { seen: format!("{event}; {}", self.seen), ..self }
     }

@@ -59,7 +59,6 @@ fn two_digits(tens: u8, ones: u8) -> Option<i32> {
     (tens.is_ascii_digit() && ones.is_ascii_digit()).then(|| i32::from(tens - b'0') * 10 + i32::from(ones - b'0'))
 }
 
-/// The number with these two digits, if it is below `limit`.
 #[inline]
 fn below(limit: i32, tens: u8, ones: u8) -> Option<i32> {
     two_digits(tens, ones).filter(|number| *number < limit)

@@ -1,4 +1,4 @@
-//! Reads the constants in CHECK constraints and column defaults.
+//! Reads the constants in CHECK constraints and column defaults. `Scalar::Exact(150, 2)` is the decimal 1.50.
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
 use sqlparser::ast::{

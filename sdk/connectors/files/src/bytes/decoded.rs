@@ -67,7 +67,7 @@ impl Codec {
 pub(crate) struct DecodedFile {
     path: PathBuf,
     pub(crate) codec: Option<Codec>,
-    declared: Option<TextEncoding>,
+    declared: Option<TextEncoding>, // The encoding that the program has set.
     /// The encoding that is converted.
     encoding: Option<&'static Encoding>,
     /// The text has one line for each element of a JSON array.
@@ -78,9 +78,9 @@ pub(crate) struct DecodedFile {
     follow: bool,
     pub(crate) is_truncated: bool,
     stamp: Stamp,
-    /// The text that has been decoded to its end without an error. `read` returns nothing beyond it.
+    /// The length and checksum of the text that was decoded to its end without an error. `read` goes no further.
     verified: Prefix,
-    next_check: Instant,
+    next_check: Instant, // Until then, a followed file that has only grown is not verified again.
     /// The mutex is never locked. It keeps the sources `Sync` and unwind safe.
     decoder: Mutex<Decoder>,
     /// The offset in the text that `decoder` has reached.
@@ -114,7 +114,7 @@ impl DecodedFile {
             decoded: 0,
             spool: None,
         };
-        // `verify` reports damage.
+        // `splits` tells whether the text is a JSON array whose elements are the records. `verify` reports any error.
         file.is_array = arrays.splits(|| file.new_decoder()).unwrap_or(false);
         file.verify()?;
         Ok(file)

@@ -38,7 +38,7 @@ impl RowType {
         columns: &[Column],
         cells: &[Cow<'_, str>],
     ) -> Result<T, RowError> {
-        let has_untyped = Cell::new(false);
+        let has_untyped = Cell::new(false); // Set if the type has requested a cell without stating its type.
         let read = |untyped: Untyped<'_>| {
             let mut row = Cells::new(columns, cells, self.decimal_comma, untyped);
             row.is_at_row = !self.is_one_cell;
@@ -49,11 +49,14 @@ impl RowType {
         let explained = |error| self.explain(error, columns, cells);
         if let Some(checked) = &self.checked {
             let value = read(Untyped::Buffered).map_err(explained)?;
+            // serde drops a column that no field reads. This fails if such a cell has a value.
             unread::check(checked, &value, columns, cells, self.decimal_comma)?;
             return Ok(value);
         }
+        // A number that an `f64` would change is passed as text first, and as a number if the type rejects that.
         match with_long_numbers(|numbers| read(Untyped::Inferred(numbers))) {
-            // Reading every cell as text would hide this error.
+            // A column is undecided if the sink stores text there, but a transform may expect a number. Reading every
+            // cell as text would hide this error.
             Err(error @ RowError::Header(Mismatch::Ambiguous(_))) if columns.iter().any(Column::is_undecided) => {
                 Err(error)
             }

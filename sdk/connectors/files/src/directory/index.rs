@@ -1,4 +1,4 @@
-//! Keeps the finished files that do not fit in a position.
+//! Keeps the finished files that do not fit in a position, as a chain of *pages*. The position holds the newest page.
 //!
 //! Pages are immutable and named by their hash. Only those that a committed position leads to count, so neither an
 //! aborted checkpoint nor a fenced instance can affect them.
@@ -58,7 +58,8 @@ impl Index {
         selection.root.join(".ratified")
     }
 
-    /// Fails if a job without a state directory would lose the index with its host.
+    /// Fails if a job without a state directory would lose the index with its host. `index_storage` is set if the job
+    /// keeps its state in the destination, or if it reads a bucket and has no `index_dir` (`lacks_index_dir`).
     pub(super) fn check_durable(&self, settings: &Settings) -> Result<()> {
         let Some(storage) = settings.index_storage().filter(|_| self.stored.is_none()) else { return Ok(()) };
         if settings.lacks_index_dir() {

@@ -1,6 +1,7 @@
 //! Moves a directory's position for an operator, as the commands `seek` and `skip` do. Blocks.
 //!
-//! To *pass* a file is to take it as read without returning its records.
+//! To *pass* a file is to take it as read without returning its records. `position.visits` counts the finished steps,
+//! so it changes when a file ends. An entry's `traits` tell its file from the next one under that name.
 
 use std::time::SystemTime;
 
@@ -32,7 +33,7 @@ pub(crate) fn relocate<T: Send + 'static>(
     request: &Relocate,
     committed: Option<DirectoryPosition>,
 ) -> Result<Option<Relocation<DirectoryPosition>>> {
-    let settings = Settings { sets_aside: false, ..settings.clone() };
+    let settings = Settings { sets_aside: false, ..settings.clone() }; // A bad file must surface as an error here.
     let open = |position| DirectoryReader::open(settings.clone(), format.clone(), position);
     let from = committed.clone().unwrap_or_default();
     match request {
@@ -120,7 +121,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         Ok(())
     }
 
-    /// Lists until no file moves meanwhile.
+    /// Lists until no file moves meanwhile. `list` returns whether there is work: a file to read, a listing to repeat,
+    /// or entries that need no visit. `apply_entries` adds those to the position.
     fn list_settled(&mut self) -> Result<()> {
         while self.list()? && self.plan.queue.is_empty() {
             self.apply_entries()?;

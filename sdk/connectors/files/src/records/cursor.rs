@@ -116,7 +116,7 @@ impl<R: Reader> Cursor<R> {
         self.read_with(move |reader, start| fill(reader, start, max_records, step)).await
     }
 
-    /// Like `read`, with a function that calls [`fill`] itself.
+    /// Like `read`, with a function that calls [`fill`] itself. That returns one batch and the position after it.
     pub(crate) async fn read_with<T: Send + 'static>(
         &mut self,
         read: impl FnOnce(&mut R, FilePosition) -> Result<(Vec<T>, FilePosition), FileSourceError> + Send + 'static,
@@ -152,7 +152,6 @@ fn allow_skip(error: Cause) -> Cause {
     at_input(error, letter)
 }
 
-/// The `Source` methods that a `cursor` field provides.
 macro_rules! cursor_methods {
     () => {
         fn position(&self) -> FilePosition {

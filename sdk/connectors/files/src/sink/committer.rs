@@ -165,7 +165,6 @@ impl Commit {
         if self.exists_intact(&published, part)? { Ok(true) } else { Err(lost(&part.file)) }
     }
 
-    /// Returns whether `path` exists. Fails if it does not have the part's length and checksum.
     fn exists_intact(&self, path: &Path, part: &Part) -> Result<bool, SinkError> {
         match compare_file(path, part.bytes, part.crc32)? {
             Found::Missing => Ok(false),
@@ -212,7 +211,6 @@ impl Commit {
         sync_if_exists(&self.disk, &self.disk.staging_dir(&self.txn.client))
     }
 
-    /// Returns the published path and the staged path of a file, in that order.
     fn paths(&self, part: &PartName) -> (PathBuf, PathBuf) {
         let staged = self.disk.staging_dir(&self.txn.client).join(self.handle.staged_name(part));
         (self.disk.root.join(part.to_string()), staged)

@@ -82,12 +82,12 @@ pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(1);
 pub struct FileSource<T> {
     pub(crate) cursor: Cursor<Decoder<T>>,
     pub(crate) format: Format<T>,
-    pub(crate) batching: Batching<T>,
-    pub(crate) survey: PendingSurvey,
+    pub(crate) batching: Batching<T>, // Set for records of many rows, which the job can split to find a rejected one.
+    pub(crate) survey: PendingSurvey, // An optional first pass over the unread input, for example to infer a schema.
     /// The format's own rule, for a `DirectorySource`. `cursor` has a stricter one if more lines may follow an array.
     pub(crate) arrays: Arrays,
-    pub(crate) text_columns: TextColumns,
-    first_file: FirstFile,
+    pub(crate) text_columns: TextColumns, // The CSV columns that keep a number's spelling, such as `1.10`.
+    first_file: FirstFile,                // How far the first file was read, once it has been rotated.
     /// Some of the lines that were read. If the file is replaced, they show whether the new one repeats them.
     sample: LineSample,
 }
@@ -158,7 +158,7 @@ impl<T: Send + 'static> FileSource<T> {
         let Cursor { ref path, options, position, .. } = self.cursor;
         self.survey.run(|| Start::File(path.clone(), options, position)).await?;
         let read = self.cursor.read_with(fill).await;
-        self.survey.check()?;
+        self.survey.check()?; // The survey may reject input that has arrived after its pass.
         let read = match read {
             Err(error) => return Err(self.examine(error, self.cursor.position).await),
             Ok(read) => read,
@@ -166,7 +166,7 @@ impl<T: Send + 'static> FileSource<T> {
         if let Read::Records(records) = &read {
             // `is_unread` marks the sample that an operator's move took of a new file. The records read replace it.
             if self.sample.is_unread {
-                self.sample.leave();
+                self.sample.leave(); // This forgets the sampled lines, and clears `is_unread`.
             }
             self.sample.has_earlier_files |= self.first_file.lock().is_ok_and(|first| first.is_some());
             sample_records(&mut self.sample, records);
@@ -341,6 +341,7 @@ impl<T: Send + 'static> JobSource for FileSource<T> {
 #[async_trait]
 impl<T: Send + 'static> JobHooks for FileSource<T> {
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        // A job with its state in the destination notes its commits there, so that it notices a restored destination.
         job.note_commits_in([self.path().with_file_name(".ratified")]);
         job.run(self).await
     }

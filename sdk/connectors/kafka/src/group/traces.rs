@@ -119,7 +119,7 @@ impl GroupOutput {
         for topic in &settings.topics {
             let (cluster, mut info) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
             info.first = settings.start.offsets(&cluster, &info).await.map_err(JobError::Source)?;
-            info.pin_all();
+            info.pin_all(); // A partition without a start offset gets its oldest one.
             // A partition of another split may have led those of this one.
             partitions.extend((0..info.count.unwrap_or(0)).map(|number| (number, topic)));
             output.topics.insert(topic.clone(), info);
@@ -212,7 +212,7 @@ pub(super) async fn reject_source(positions: &SplitPositions, settings: &Setting
         return Ok(());
     };
     let mut offsets = Vec::new();
-    let mut is_continued = settings.start == Start::GroupOffsets;
+    let mut is_continued = settings.start == Start::GroupOffsets; // Whether the group starts after the output.
     for topic in &settings.topics {
         let Some(end) = end.topic(topic) else { continue };
         let (cluster, info) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
@@ -255,7 +255,8 @@ pub(super) async fn read_client(
     }
 }
 
-/// Stops a `KafkaSource` whose position is older than that of a group with its name.
+/// Stops a `KafkaSource` whose position is older than that of a group with its name. The roster lists the group's
+/// clients at the coordinator, and `group_partitions` returns those that have committed since the source last did.
 pub(super) async fn check_source(api: &CoordinatorApi, name: &ClientName, settings: &Settings) -> Result<(), Cause> {
     let roster = match Roster::load(api, group_of(name)).await {
         Ok(roster) => roster,

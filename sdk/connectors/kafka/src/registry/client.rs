@@ -211,7 +211,6 @@ impl SchemaRegistry {
         }
     }
 
-    /// `None` if the registry does not know the id.
     pub(super) async fn by_id(&self, id: u32) -> Result<Option<Arc<Registered>>, Cause> {
         if let Some(known) = self.cache.lock().get(&id) {
             return Ok(Some(known.clone()));

@@ -15,7 +15,6 @@ use super::{
     topics::{self, Plan, Target},
 };
 
-/// Which missing internal topics [`open`] creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum InternalTopics {
     CheckOnly,

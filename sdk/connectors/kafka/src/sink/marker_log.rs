@@ -51,12 +51,11 @@ pub(super) enum Reached {
 #[derive(Clone)]
 pub(super) struct MarkerLog {
     owner: Owner,
-    pub(super) state: OwnerState,
+    pub(super) state: OwnerState, // Built from the records before `read_to()`, an offset that `passed` advances.
     /// The first offset that consumers could not see, as of the last read to the end.
     pub(super) first_open: i64,
-    /// Whether the last read to the end was [`Reached::Undecided`].
     pub(super) is_undecided: bool,
-    clock: ScanClock,
+    clock: ScanClock, // Tells whether compaction can have removed a tombstone before this reader reached it.
     /// Whether an open Kafka transaction has blocked the last scan. The next one then does not wait for it again.
     was_blocked: bool,
 }

@@ -1,7 +1,7 @@
 //! Deletes the rows of finished transactions from the staging topic, long before retention would.
 //!
 //! A *sweep* of a partition reads the begin notes in the marker partition of the same number. It then deletes all rows
-//! before the oldest unfinished transaction.
+//! before the oldest unfinished transaction. Each such transaction has a note with the lowest offset of its rows.
 
 use std::{
     collections::BTreeMap,

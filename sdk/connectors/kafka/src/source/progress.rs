@@ -74,6 +74,7 @@ impl Progress {
         true
     }
 
+    /// Identifies the last record read, because a partition that lost its tail reuses offsets for other records.
     pub(super) fn anchor(&mut self, partition: i32, anchor: Anchor) {
         self.position.anchors.insert(partition, anchor);
     }
@@ -138,14 +139,15 @@ impl Progress {
         has_grown
     }
 
-    /// Forgets the order of the records before this position, because the job never seeks back to them.
+    /// Forgets the order of the records before this position, because the job never seeks back to them. It also drops
+    /// the `overridden` offsets that it has reached. Those are other consumers', which an operator has passed over.
     pub(super) fn forget(&mut self, position: &KafkaPosition) {
         self.trail.forget(position);
         self.position.overridden.retain(|partition, next| position.is_before(*partition, *next));
     }
 
     pub(super) fn note_caught_up(&mut self) {
-        self.position.caught_up = CaughtUp::now();
+        self.position.caught_up = CaughtUp::now(); // `tombstones.rs` finds missed deletes by this time.
     }
 
     pub(super) fn is_over(&self) -> bool {

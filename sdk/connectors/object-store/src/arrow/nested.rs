@@ -1,4 +1,5 @@
-//! Matches the children of a struct, list or map to their columns.
+//! Matches the children of a struct, list or map to their columns. `inner` is the serializer that builds the arrays.
+//! `column.check(value)` wraps a value so that it is validated against its column when it is serialized.
 
 use arrow_schema::{DataType, FieldRef};
 use ratified_runtime::{author::UnknownFields, spi::Shape};
@@ -47,7 +48,7 @@ impl<'a, C> Nested<'a, C> {
         self.children.iter().position(|field| field.name() == name).map(|index| self.next = index).is_some()
     }
 
-    /// Succeeds if the field is to be skipped.
+    /// Succeeds if the field is to be skipped. Only a table has a policy. For a file, the field is always an error.
     #[cold]
     fn unknown<T: Serialize + ?Sized, E: Error>(&self, name: &str, value: &T) -> Result<(), E> {
         let fact = || {

@@ -174,7 +174,7 @@ pub struct Change {
     pub(super) has_unchanged: bool,
     /// The old row has only its key, because its partition lacks the full replica identity of its table.
     pub(super) has_key_only: bool,
-    pub(super) rejects_quoted_json: bool,
+    pub(super) rejects_quoted_json: bool, // The sink would store the JSON document `"123"` without its quotes.
     pub(super) commit: Commit,
     pub(super) index: u64,
 }

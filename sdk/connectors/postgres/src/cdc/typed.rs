@@ -28,6 +28,7 @@ pub(super) fn from_columns<'a, T: DeserializeOwned>(
 ) -> Result<T, Error> {
     let data: Vec<_> = columns.map(|(column, value)| (column, column.encoding.interpret(value))).collect();
     let has_wrapped_null = Cell::new(false);
+    // `with_long_numbers` passes a JSON number that an `f64` would change as text, or else retries it as a number.
     let read = |wraps_null| {
         with_long_numbers(|numbers| {
             let attempt = Attempt { numbers, rejects_quoted_json, wraps_null, has_wrapped_null: &has_wrapped_null };
@@ -135,7 +136,7 @@ impl<'de> Deserializer<'de> for Field<'de> {
             }
             Datum::Scalar(Kind::Json, text) if self.attempt.wraps_null && text.trim_ascii() == "null" => {
                 self.attempt.has_wrapped_null.set(true);
-                Wrapped(self.document(text)?, 1).deserialize_any(visitor)
+                Wrapped(self.document(text)?, 1).deserialize_any(visitor) // The document is inside one `Some`.
             }
             Datum::Scalar(Kind::Json, text) => self.document(text)?.deserialize_any(visitor),
             Datum::Scalar(Kind::Timestamp | Kind::Text, text) => visit_text(visitor, text),

@@ -1,4 +1,5 @@
-//! Prepares, commits, aborts and lists PostgreSQL prepared transactions, for `Staging::Prepared`.
+//! Prepares, commits, aborts and lists PostgreSQL prepared transactions, for `Staging::Prepared`. `session.end` runs
+//! statements after which no transaction is open. `settings.step` calls a test's hook.
 
 use futures_util::future::join;
 use ratified_runtime::{ClientName, Committed, SinkError, TxnContext, TxnId};
@@ -28,7 +29,7 @@ pub(super) async fn prepare<E: From<Failure>>(
     let session = &connected.session;
     let (marked, recorded) =
         join(markers::write(session, settings, txn), filled.record(connected, settings, txn)).await;
-    marked.and(recorded)?;
+    marked.and(recorded)?; // The record has the OIDs of the filled tables, by which a replaced one is noticed.
     let gid = Gid::new(&settings.sink, connected.database, &txn.client, txn.txn_id);
     settings.step(PostgresStep::Prepare);
     session.end("prepare", &format!("PREPARE TRANSACTION {}", literal(gid.as_str()))).await.map_err(classify)?;
@@ -48,7 +49,7 @@ pub(super) async fn commit(
 ) -> Result<Committed, SinkError> {
     let session = &connected.session;
     let gid = Gid::new(&settings.sink, connected.database, &txn.client, txn.txn_id);
-    connected.dedicate(settings).await?;
+    connected.dedicate(settings).await?; // This rejects a shared session, and sets the timeout and durability.
     settings.step(PostgresStep::Commit);
     let doing = "commit the prepared transaction";
     let statement = format!("COMMIT PREPARED {}", literal(gid.as_str()));

@@ -48,7 +48,7 @@ impl FilledTables {
         self.0.iter().all(|name| targets.iter().any(|target| target.table == *name))
     }
 
-    /// Records the tables' OIDs as part of the open transaction.
+    /// Records the tables' OIDs as part of the open transaction. `NOT_STAGED` has the `id` and time of every note.
     pub(super) async fn record(
         &self,
         connected: &Connected,
@@ -56,7 +56,7 @@ impl FilledTables {
         txn: &TxnContext,
     ) -> Result<(), Failure> {
         if !settings.guards_tables {
-            return Ok(());
+            return Ok(()); // Users may replace a table of dead letters.
         }
         let sql = format!(
             "INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) SELECT $1, '', $2, present, {NOT_STAGED} \
@@ -186,7 +186,8 @@ pub(super) async fn replaced_since(
     or_empty(rows)?.iter().map(|row| ReplacedTable::of(row).map_err(|error| Failure::new(doing, error))).collect()
 }
 
-/// Fails if the program still writes to the name of a replaced table, whose successor lacks the earlier rows.
+/// Fails if the program still writes to the name of a replaced table, whose successor lacks the earlier rows. A mirror
+/// has lost nothing if it will copy the table again, or if its source has made the same change.
 pub(super) async fn check(
     mut replaced: Vec<ReplacedTable>,
     settings: &Settings,

@@ -83,12 +83,10 @@ impl Table {
         Self { version: Some(column.into()), ..self }
     }
 
-    /// The columns that a delete needs: the key, and then any version.
     pub(super) fn delete_columns(&self) -> Vec<String> {
         self.key.iter().chain(&self.version).cloned().collect()
     }
 
-    /// The index in a row of each of the [`delete_columns`](Self::delete_columns).
     pub(super) fn delete_indexes(&self) -> Vec<usize> {
         self.key_indexes().into_iter().chain(self.version_index()).collect()
     }

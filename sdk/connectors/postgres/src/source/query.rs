@@ -21,7 +21,6 @@ pub(super) const MAX_COUNTED: u64 = 1_000_000;
 pub(super) struct Query {
     given: String,
     normalized: String,
-    /// The query as an item of FROM.
     from: String,
     /// The position columns, unquoted.
     pub(super) columns: Vec<String>,
@@ -50,7 +49,6 @@ impl Query {
         Self { normalized: text::normalized(&given), given, from, columns: Vec::new() }
     }
 
-    /// The position columns, quoted.
     pub(super) fn names(&self) -> String {
         self.leading_names(usize::MAX)
     }
@@ -78,6 +76,7 @@ impl Query {
         Some(self.digest(&text::row_selection(&self.given, columns)?, position))
     }
 
+    /// Whether this query wrote the position. Its `evidence` also accepts a change of layout or of the other columns.
     pub(super) fn is_query_of(&self, position: &PostgresPosition) -> bool {
         let (exact, normalized) = self.digests(position);
         [exact, self.digest(text::trimmed(&self.given), position)].contains(&position.origin.query)
@@ -95,7 +94,6 @@ impl Query {
         format!("({}) {operator} ({})", self.leading_names(key.len()), values.join(", "))
     }
 
-    /// The condition for the positions in `(after, until]`.
     fn range<'a>(&self, sql: &mut Sql<'a>, after: &'a Key, until: &'a Key) -> String {
         format!("{} AND {}", self.compare(sql, ">", after), self.compare(sql, "<=", until))
     }

@@ -1,4 +1,4 @@
-//! The source as a job runs it.
+//! The source as a job runs it. Each partition has one subscription, and one *cursor* in the position.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         // This closes the consumers, which would keep the subscription busy.
         self.reading = Reading::new(position.map(|position| position.partitions.clone()).unwrap_or_default());
         self.deferred_error = None;
-        let subscriptions = self.subscriptions_for(position).await?;
+        let subscriptions = self.subscriptions_for(position).await?; // This rejects another topic or job.
         self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
         if position.is_none() {
             self.reading.cursors = self.start.cursors(&subscriptions).await?;
@@ -61,7 +61,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
             return Ok(Read::End);
         }
         if self.is_discovery_due() {
-            self.discover().await?;
+            self.discover().await?; // This opens added partitions, and reads the topic's expiry settings again.
         }
         let mut records = Vec::new();
         match self.fill(&mut records, max_records).await {
@@ -120,6 +120,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         let own = committed.filter(|position| self.is_in_topic(position) && *request != Relocate::Start);
         let schemas = own.map(|position| position.schemas.clone()).unwrap_or_default();
         let empty = PulsarPosition { schemas, ..self.position_of(Vec::new()) };
+        // This job has no position in the topic, but another job's position relies on the subscription.
         if self.is_of_other_job(&subscriptions, committed).await? {
             if *request != Relocate::PastLoss {
                 return Err(Cause::new(format!("{}; take it over with `accept` first", self.foreign_subscription())));

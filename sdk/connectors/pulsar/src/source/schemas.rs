@@ -35,7 +35,7 @@ pub(super) struct Schemas {
     pub(super) reader: Option<Arc<Schema>>,
     /// Tells whether the job's sink would change a document.
     pub(super) job: JobInfo,
-    readers: Readers,
+    readers: Readers, // Without `reader`: the topic's newest version at the first start, extended by later ones.
     latest: Option<u64>,
     pub(super) is_open: bool,
     /// `None` for a version that the broker has deleted.
@@ -54,6 +54,7 @@ impl Schemas {
         if self.is_raw {
             return Ok(());
         }
+        // The `true` marks each version as newer than the reader schema, so that it may add to it.
         for version in stored.iter().filter(|_| self.reader.is_none()).copied().collect::<Vec<_>>() {
             match self.fetch(client, topic, version).await?.and_then(|schema| schema.parsed().ok()) {
                 Some(schema) => drop(self.readers.adopt(version, &schema, true)),
@@ -106,7 +107,7 @@ impl Schemas {
 
     fn resolve(&mut self, topic: &Topic, version: u64, writer: &Schema) -> Schema {
         if let Some(reader) = &self.reader {
-            return writer.resolved(reader, true);
+            return writer.resolved(reader, true); // It is strict: a part that cannot be resolved is an error.
         }
         if let Adoption::Extended(first) = self.readers.adopt(version, writer, self.readers.is_after_first(version)) {
             tracing::warn!(%topic,

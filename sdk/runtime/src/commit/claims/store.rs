@@ -1,4 +1,4 @@
-//! Reads and writes a client's records in the claim stores of its sinks.
+//! Reads and writes a client's records in the claim stores of its sinks. `connector/record_keys.rs` lists their keys.
 
 use ratified_protocol::{ClientName, Payload, TxnId};
 use serde::de::DeserializeOwned;
@@ -23,7 +23,6 @@ pub(crate) struct RecordStore {
     pub(crate) client: ClientName,
     /// One per sink that has a store. Those of dead-letter sinks, which are not `is_guarded`, are left out.
     pub(crate) stores: Vec<Claims>,
-    /// The checksums of the stores' places.
     pub(crate) places: Vec<u32>,
 }
 
@@ -35,7 +34,6 @@ impl RecordStore {
         Self { client: client.clone(), stores, places }
     }
 
-    /// Whether no sink has a store.
     pub(crate) fn is_empty(&self) -> bool {
         self.stores.is_empty()
     }

@@ -68,8 +68,8 @@ pub(crate) struct DynEngineSink {
     mode: Mode,
     /// The record of earlier transactions that the next one will carry.
     lineage: Lineage,
-    barriers: Barriers<QueuedCommit>,
-    unnamed: Option<Unnamed>,
+    barriers: Barriers<QueuedCommit>, // Holds each prepared transaction until a completed checkpoint covers it.
+    unnamed: Option<Unnamed>,         // A task that settles prepared transactions which no worker's snapshot names.
     report: OpenReport,
 }
 
@@ -88,7 +88,7 @@ impl DynEngineSink {
                 return Err(RuntimeError::SnapshotNotRestored { snapshot: element.checkpoint, restored });
             }
             if builder.sink.capabilities().is_ordered {
-                return Err(RuntimeError::OrderedSink);
+                return Err(RuntimeError::OrderedSink); // An engine cannot publish each commit before the next begins.
             }
             // The coordinator does not know the output of at-least-once mode.
             builder.settings.accept_unknown_data |= driver.mode == Mode::AtLeastOnce;
@@ -102,7 +102,8 @@ impl DynEngineSink {
             }
             let restore = Restore { driver, name, checkpoint: restored, named };
             let error = match boxed(restore.clone().open(builder.clone())).await {
-                // With empty snapshots, the sink may start over in a new destination (`inspect/first_start.rs`).
+                // With empty snapshots, the sink may start over in a new destination, if an earlier run has left only
+                // *traces*: dead letters and markers. The second `open` accepts those (`inspect/first_start.rs`).
                 Err(error) if restore.named.is_empty() => error,
                 opened => return opened,
             };
@@ -126,7 +127,7 @@ impl DynEngineSink {
 
     pub(crate) fn pre_commit(&mut self, barrier: Barrier) -> BoxFuture<'_, Result<Snapshot>> {
         boxed(async move {
-            self.transactions.enter()?;
+            self.transactions.enter()?; // With `leave`, this makes an error or a cancelled call stop the sink.
             let result = self.prepare(barrier).await;
             self.transactions.leave(result).await
         })
@@ -155,6 +156,7 @@ impl DynEngineSink {
         let payload = self.lineage.engine_payload(txn.slot, checkpoint, encoded.clone())?;
         let session = &self.transactions.session;
         let claim = session.required_claim()?;
+        // This process must still be the only writer, and the destination must have the last published commit.
         boxed(Chain::new(&claim, self.transactions.settings.open_limit()).confirm()).await?;
         if let Err(error) = session.authority.prepare(&txn, &payload).await {
             return Err(session.explain_failed_prepare(&txn, error).await);
@@ -163,7 +165,7 @@ impl DynEngineSink {
         // publishing.
         claim.ledger().note_decided(&txn, payload);
         self.lineage.wrote(txn.txn_id, &encoded);
-        self.transactions.keep_sealed();
+        self.transactions.keep_sealed(); // From here on, closing does not abort the transaction.
         self.transactions.session.observer.pass(Point::Prepared);
         let handle = Some(handle);
         let commit = QueuedCommit { txn, handle, encoded, step: CommitStep::Decide, timer: PendingTimer::start() };

@@ -65,14 +65,14 @@ pub(crate) struct Settings {
     /// Keeps the open transaction's records, to name the one that the sink rejects. A job does that itself.
     pub(crate) keeps_records: bool,
     pub(crate) accept_unknown_data: bool,
-    pub(crate) accepted_through: Option<TxnId>,
+    pub(crate) accepted_through: Option<TxnId>, // Unknown output up to this transaction does not stop `open`.
     pub(crate) accepted_losses: AcceptedLosses,
     /// Adds a condition to the takeover. Without one, the last `open` wins.
     pub(crate) opener: Option<Arc<dyn ClientOpener>>,
     pub(crate) observer: Observer,
     /// Set if an operator's command opens the client. It is recorded with the next commit.
     pub(crate) action: Option<Action>,
-    pub(crate) repair: Option<Repair>,
+    pub(crate) repair: Option<Repair>, // Makes `open` resolve a difference from the destination, instead of failing.
     /// The coordinator from which a job moves its state into the destination.
     pub(crate) earlier_authority: Option<Arc<dyn Authority>>,
     /// The sink whose destination had the state before this one's.
@@ -85,7 +85,7 @@ pub(crate) struct Settings {
     pub(crate) system: Arc<OnceLock<u32>>,
     /// The program says where a job without a position starts, so earlier output does not stop it.
     pub(crate) has_stated_start: bool,
-    pub(crate) allows_new_targets: bool,
+    pub(crate) allows_new_targets: bool, // The job may continue although it keeps none of its earlier targets.
     /// An inspection expects the commits of an engine, which have no position.
     pub(crate) inspects_engine: bool,
 }
@@ -95,7 +95,6 @@ impl Settings {
         RetryLimit::Until(Instant::now() + self.open_deadline)
     }
 
-    /// Removes the transactions that `accept_unknown_data_through` covers.
     pub(crate) fn drop_accepted<'a>(&self, lists: impl IntoIterator<Item = &'a mut Vec<TxnId>>) {
         for ids in lists {
             ids.retain(|id| Some(*id) > self.accepted_through);

@@ -122,7 +122,7 @@ async fn resolve_failure(
         // A successor may have pruned the commit from the marker while this process was frozen.
         Err(error) => return Err(session.successor(&txn.client, txn.epoch).await.unwrap_or(error)),
     }
-    withdraw(claim, txn.txn_id).await;
+    withdraw(claim, txn.txn_id).await; // This removes the record of the aborted transaction.
     // The destination has aborted. If the authority has a commit all the same, that output is lost.
     if transactions.abort_staged(txn, &sealed.handle, limit).await? == Outcome::Committed {
         return Err(missing(txn, payload));

@@ -182,13 +182,14 @@ impl<S: DirectSink> Direct<S> {
         match earlier.zip(present) {
             Some((earlier, present)) if earlier != present => match self.sink().hooks() {
                 Some(hooks) => Ok(!hooks.is_other_target(earlier).await?),
-                None => Ok(true),
+                None => Ok(true), // Only a hook can tell that the program has chosen another table.
             },
             _ => Ok(false),
         }
     }
 
     /// The state after a commit. The spool of a pruned commit is removed first, so that nothing can apply it again.
+    /// `tag` is `DIRECT_TAG` for a direct commit, and otherwise the random tag of its spool.
     pub(super) async fn with_commit(&self, txn: &TxnContext, mut state: State, tag: u32) -> Result<State, SinkError> {
         let least = if txn.commit_order == CommitOrder::Concurrent { MIN_KEPT_CONCURRENT } else { MIN_KEPT };
         let pruned = state.add(Commit { txn: txn.txn_id, tag }, self.kept.unwrap_or(DEFAULT_KEPT).max(least));
@@ -269,13 +270,14 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
 
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.sink().capabilities().place(self.place()).holds_transaction(true);
+        // Unless the sink sets an interval, a job commits whenever its source has no more input.
         capabilities.checkpoint_hint.is_prompt |= capabilities.checkpoint_hint.interval.is_none();
         if capabilities.targets.is_empty() {
             capabilities.targets.push(self.sink().destination());
         }
         let spool = self.write_ahead.as_ref().and_then(|ahead| ahead.spool.local_directory());
         capabilities.local_dirs.extend(spool.map(ToOwned::to_owned));
-        capabilities.services.need_position_for_output();
+        capabilities.services.need_position_for_output(); // By default, existing output stops a first start.
         let markers = self.markers.clone();
         let after_reset = &mut capabilities.services.after_reset;
         after_reset.push(Arc::new(move |client| Box::pin(markers.clone().remove_if_empty(client))));

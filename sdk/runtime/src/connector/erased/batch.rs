@@ -56,7 +56,7 @@ impl<R: Send + 'static> Records for Vec<R> {
     }
 }
 
-/// Records that only their sink can read, so they stay together. Any access to a single one is a bug, and panics.
+/// Records that only their sink can read. Any access to a single one is a bug, for which `matched(None)` panics.
 struct Encoded(Vec<EncodedBlock>);
 
 impl Records for Encoded {
@@ -141,7 +141,6 @@ impl Batch {
         self.0.as_ref().map_or(0, |records| records.record_bytes())
     }
 
-    /// The `size_of` all records, without the memory that they own.
     pub(crate) fn shallow_bytes(&self) -> usize {
         self.len() * self.record_bytes()
     }
@@ -190,7 +189,6 @@ impl Batch {
         chunks
     }
 
-    /// Frees the spare capacity if it exceeds a quarter of the length.
     pub(crate) fn shrink(&mut self) {
         if let Some(records) = &mut self.0 {
             records.shrink();

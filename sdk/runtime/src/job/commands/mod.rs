@@ -187,7 +187,6 @@ pub enum SeekTarget {
 }
 
 impl Command {
-    /// The name on the command line.
     const fn name(&self) -> &'static str {
         match self {
             Self::Status => "status",

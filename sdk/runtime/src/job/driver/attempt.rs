@@ -34,14 +34,14 @@ pub(in crate::job) struct Attempt<'d> {
     pub(super) has_input_ended: bool,
     /// The outputs that the sink has not seen yet.
     pub(super) unsent: Batch,
-    pub(super) rejects: Rejects,
+    pub(super) rejects: Rejects, // `rejects.inputs.ordinal(0)` is the number of inputs this attempt has committed.
     pub(super) policy: CheckpointPolicy<'d>,
     pub(super) checkpoints: Checkpointer<'d>,
     pub(super) timers: Vec<Period>,
     pub(super) published: &'d watch::Sender<Option<Position>>,
-    pub(super) witness: Option<&'d Witness>,
-    pub(super) sink_work: Arc<SinkWork>,
-    pub(super) is_supervised: bool,
+    pub(super) witness: Option<&'d Witness>, // Notes commits outside the destination, to reveal its restore.
+    pub(super) sink_work: Arc<SinkWork>,     // Times the present work in the sink, for warnings and to date an outage.
+    pub(super) is_supervised: bool,          // Another attempt follows a temporary error.
     pub(super) close_deadline: Duration,
     pub(super) resumed_from: Option<Position>,
 }
@@ -247,6 +247,8 @@ impl Attempt<'_> {
         }
     }
 
+    /// Whether a run under `skip` has passed its input or seen enough. `in_parts` is false for a source
+    /// with transactions.
     fn has_skip_finished(&self) -> bool {
         self.plan.config.allowance.as_ref().is_some_and(|allowance| {
             let inputs = self.rejects.inputs.ordinal(0) + self.checkpoints.open.records_in;

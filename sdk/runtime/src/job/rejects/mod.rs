@@ -10,6 +10,10 @@
 //! Inputs are numbered from 0 in each checkpoint. An *ordinal* counts from the start of the attempt instead. An error's
 //! `staging_scope` says what has caused a permanent failure of a write, and is `None` for any other error. A *blockage*
 //! is a temporary failure that one record may cause. `config.allowance` is set only under the command `skip`.
+//!
+//! `inputs.can_repeat` describes the source. `by_rewind` means that a running attempt can return to its last commit,
+//! and `after_restart` that a new one can. `in_parts` means that the source has no transactions, so a part of a
+//! checkpoint may be committed. `config.siblings` shares the dead-letter budget among the splits of one process.
 
 mod allowance;
 mod budget;
@@ -131,8 +135,8 @@ pub(super) struct Rejects {
     transformation: Shared<Transformation>,
     traits: Traits,
     config: RejectsConfig,
-    buffer: ReplayBuffer,
-    splitting: Splitting,
+    buffer: ReplayBuffer, // Keeps outputs always (`Keep`), never (`Rewind`) or after a rejection (`KeepFor`).
+    splitting: Splitting, // Whether a source of many-row records returns batches, or single rows to find a bad one.
     /// A step has rejected a record that holds several rows.
     is_batch_diverted: bool,
     /// While set, outputs are only collected, and a search stages them at the checkpoint. It stays set after a
@@ -144,7 +148,7 @@ pub(super) struct Rejects {
     /// The ordinal and reason of each dead letter that the next `acknowledge` reports to a channel source.
     unreported_letters: Vec<(u64, String)>,
     last_letter_position: String,
-    recent: RecentRejections,
+    recent: RecentRejections, // The budget's counts from earlier checkpoints, which are stored with the position.
     /// Set in a *first load*: while the job has never accepted an input. A postponed search is repeated once the
     /// checkpoint has this many inputs.
     first_load: Option<u64>,
@@ -347,7 +351,7 @@ impl Rejects {
             None => self.locates_blockage && can_stage_again && error.blockage().is_some(),
         };
         if !self.inputs.can_repeat.in_parts() || !is_search_useful {
-            return Err(mark_skippable(error).into());
+            return Err(mark_skippable(error).into()); // If an input is at fault, the command `skip` can pass it.
         }
         self.sink_error = Some(error);
         Ok(sink.discard().await?)
@@ -365,7 +369,7 @@ impl Rejects {
         self.buffer.retention = self.buffer.retention.after_rejection(open.records_in, self.traits.step.is_repeatable);
         self.buffer.clean_checkpoints = 0;
         let groups = self.buffer.take_groups();
-        let load = self.load(timing);
+        let load = self.load(timing); // Whether this is a first load, which the budget may postpone.
         let searched = Search::new(self, checkpoints, groups, end, open, error).run(load).await?;
         if searched == Searched::Postponed {
             // A sink that needs a transaction per input must not wait for several more.

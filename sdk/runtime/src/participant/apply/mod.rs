@@ -20,7 +20,6 @@ use crate::{
 };
 
 impl<S: TwoPhaseSink> Shared<S> {
-    /// Applies the decisions of one client, oldest first, and stops at the first failure.
     async fn apply_all(&self, decisions: Vec<Decision>) -> Result<(), ParticipantError> {
         for Decision { client_name, txn_id, outcome, .. } in decisions {
             let applied = match outcome.known() {

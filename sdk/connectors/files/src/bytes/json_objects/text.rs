@@ -43,7 +43,6 @@ impl Line<'_> {
         self.starts_with_any(b"\"") && self.content.split_at(key_end + 1).1.trim_ascii_start().starts_with(b":")
     }
 
-    /// The offsets in the content of the quotes that are not escaped.
     fn quotes(self) -> impl Iterator<Item = usize> {
         memchr::memchr_iter(b'"', self.content).filter(move |at| {
             let backslashes = self.content.split_at(*at).0.iter().rev().take_while(|byte| **byte == b'\\');
@@ -93,7 +92,7 @@ impl<'a> Text<'a> {
         self.value_end(0).is_err()
     }
 
-    /// The end of the next value, if it is valid.
+    /// The end of the next value, if it is valid. `After` says what follows it, apart from blanks.
     pub(super) fn value_end(self, from: usize) -> Result<Option<usize>, Incomplete> {
         let mut values = Deserializer::from_slice(self.rest(from)).into_iter::<IgnoredAny>();
         let value = values.next();

@@ -1,4 +1,9 @@
 //! The three ways to find the columns: by the expected names, by inference, and for a file without a header.
+//!
+//! Each returns `None` if the file has no header or rows yet. `sample(delimiter, trim)` parses the first rows.
+//! `check_title` rejects a first row that looks like a title, and `check_table` a header that is evidently data or a
+//! preamble. `accept` binds a row's names to the row type. A *doubt* is a reason why a job must not begin the file with
+//! this delimiter, although one that has begun may continue. Columns are *known* if the job has read them before.
 
 use ratified_runtime::author::escaped;
 
@@ -146,7 +151,6 @@ impl Search<'_> {
         self.accept(&Candidate { cells, ..*row }, delimiter, trim, doubt)
     }
 
-    /// Chooses among trimmed samples, one for each delimiter.
     fn choose(&mut self, samples: &[(u8, Sample)]) -> Result<Choice, FileSourceError> {
         let mut readings: Vec<_> =
             samples.iter().map(|(delimiter, sample)| Reading::with_header(*delimiter, &sample.rows)).collect();

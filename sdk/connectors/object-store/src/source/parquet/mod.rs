@@ -123,7 +123,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Cause> + S
     tokio::task::spawn_blocking(work).await.map_err(Cause::new)?
 }
 
-/// Blocks.
+/// Blocks. `summarize` fails for an incomplete file. `given` is the source's own path or glob.
 fn schema_of(path: &Path, given: &Path) -> Result<SchemaRef, Cause> {
     let opened = File::open(path).and_then(|file| {
         (footer::LAYOUT.summarize)(&file, false)?;
@@ -208,6 +208,7 @@ impl ParquetSource {
     pub fn schema(&self) -> Result<SchemaRef, Cause> {
         let mut first_error = None;
         let mut found = None::<Vec<FieldRef>>;
+        // The closure returns whether to visit another file.
         self.files.visit_row_files(|path, file| {
             let open = |file: &File| file.try_clone().and_then(|file| ParquetFile::open(path, file, &self.path));
             let opened =
@@ -229,6 +230,7 @@ impl ParquetSource {
         Ok(Arc::new(Schema::new(fields)))
     }
 
+    /// The directory source's position. A position of version 1 is converted by listing the files that it counts.
     async fn directory(&mut self, position: Option<&ParquetPosition>) -> Result<Option<DirectoryPosition>, Cause> {
         let Some(old) = position.filter(|position| position.directory.is_none()) else {
             return Ok(position.and_then(|position| position.directory.clone()));

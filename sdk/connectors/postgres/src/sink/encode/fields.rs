@@ -65,7 +65,7 @@ impl Fields {
             self.row.push(b'\t');
         }
         self.order.push(index);
-        // An untyped record has no other way to say NULL.
+        // JSON's `null` then becomes SQL's NULL, because an untyped record has no other way to say that.
         let is_null_missing = self.is_untyped && is_nullable_json(column) && is_type::<T, serde_json::Value>();
         let written = Cell::of_column(&mut self.row, column, is_null_missing).write(value);
         written.map_err(|problem| in_field(problem, column, is_type::<T, serde_json::Value>()))
@@ -80,7 +80,6 @@ impl Fields {
         if is_needed && column.holds_text(name.len()) { self.add(b"job", name) } else { Ok(()) }
     }
 
-    /// The kind of the next field's column.
     #[inline]
     #[cfg(feature = "arrow")]
     pub(super) fn kind(&self, name: &[u8]) -> Option<Kind> {
@@ -111,7 +110,6 @@ fn is_nullable_json(column: &Column) -> bool {
     column.kind == Kind::Json && (!column.is_not_null || column.delimiter.is_some())
 }
 
-/// The column of this name, and its index. The index `guess` is tried first.
 #[inline]
 fn find<'a>(columns: &'a [Column], guess: Option<&usize>, name: &[u8]) -> Option<(usize, &'a Column)> {
     let is_named = |(_, column): &(usize, &Column)| column.name.as_bytes() == name;
@@ -119,6 +117,8 @@ fn find<'a>(columns: &'a [Column], guess: Option<&usize>, name: &[u8]) -> Option
     guess.filter(is_named).or_else(|| columns.iter().enumerate().find(is_named))
 }
 
+/// Names the field in an error. `Invalid` blames the record, and `Mismatch` its type. If the value's kind `may_vary`
+/// between records, a wrong kind is the record's fault only if the column accepts another record.
 #[cold]
 fn in_field(problem: Problem, Column { name, type_name, .. }: &Column, may_vary: bool) -> Problem {
     let found = match problem {

@@ -45,7 +45,8 @@ impl SinkClient {
     /// Selects its rows in `staged`. The claim of a process stays behind.
     fn note_filter(&self) -> String {
         let kinds = Kind::ALL.map(|kind| literal(&kind.named(&self.sink, &self.client)));
-        // A partition's client is named `<job>.<partition>`, and the job's choice is stored under `<job>`.
+        // A partition's client is named `<job>.<partition>`. The job's choice whether to remember deletes is stored
+        // under `<job>`.
         let choice = literal(&Kind::Deletes.named(&self.sink, &self.client));
         format!(
             "(sink IN ({}) OR starts_with({choice}, sink || '.')) AND NOT starts_with(client, 'claim_')",
@@ -75,7 +76,7 @@ pub(super) async fn move_jobs(
         if get(&row, 2)? {
             cutover.unpublished.push(format!("{schema}.{table}"));
         } else if !table.starts_with("staged_") {
-            schemas.entry(schema).or_default().push(table);
+            schemas.entry(schema).or_default().push(table); // `staged_*` only serve unfinished commits.
         }
     }
     target.begin("SET LOCAL application_name = 'ratified-cutover'").await?;
@@ -141,7 +142,8 @@ impl Schema<'_> {
             }
         }
         cutover.jobs.dedup();
-        // The name of such a row identifies its content, so one that the target has is equal.
+        // These rows hold job state, and links to tables of deleted keys. The name of such a row identifies its
+        // content, so one that the target has is equal.
         self.copy(&self.table("staged"), "sink IN ('state:', 'deleted:')", STATE_ROWS_AT_ONCE).await?;
         Ok(is_target_ahead)
     }
@@ -206,6 +208,7 @@ impl Schema<'_> {
         let types: Vec<String> = get(&found, 1)?;
         let is_possible = get(&self.target.query_one(DOING, IS_POSSIBLE, &[&types, &identifier(self.name)]).await?, 0)?;
         if is_possible {
+            // `hand_over` gives the new table to the owner of its schema.
             let block = format!("BEGIN {statements}; {}; END", hand_over(self.name, &[name]));
             self.target.run(DOING, &format!("DO {}", literal(&block))).await?;
         }

@@ -2,7 +2,7 @@
 //! only after a rejection, because many subtransactions slow down other sessions.
 //!
 //! Only the target can validate a row, so rows go there even under `Staging::Ledger`. That *ledger* staging rolls all
-//! of them back at the end, and copies the accepted ones to its staging tables.
+//! of them back at the end, and copies the accepted ones to its staging tables. Only a ledger has a `stage_id`.
 //!
 //! Short COPY statements cost the server about twice as much per row as a long one. So if no row can depend on another,
 //! batches are only *screened*: a WHERE clause drops the valid rows, and they are sent in one COPY at the end.
@@ -63,7 +63,7 @@ pub(super) struct Trial {
     last_batch: Option<Vec<Run>>,
     /// By target, an error that counts as the record's only if that target accepts another row.
     ambiguous: BTreeMap<usize, SinkError>,
-    suspects: Suspects,
+    suspects: Suspects, // Columns that have rejected a value. If one accepts no other value, its type is at fault.
     /// The target, text and error of the last invalid row. A job then tries that row alone, which needs no request.
     last_invalid: Option<(usize, Vec<u8>, SinkError)>,
     /// Whether batches are only screened. The first rows decide, because their target may not be known before.
@@ -135,7 +135,7 @@ impl Transaction {
 
     /// Ends the last batch, and queues the savepoint of another. That one is rolled back unless it is accepted.
     pub(super) async fn begin_batch(&mut self) -> Result<(), Fault> {
-        self.is_marked = false;
+        self.is_marked = false; // Rows follow any commit marker that `write_small` has written.
         self.drain().await?;
         let statements = self.trial.as_mut().map_or(Some("SAVEPOINT trial; SAVEPOINT batch"), Trial::next_batch);
         if let Some(statements) = statements {
@@ -205,7 +205,8 @@ impl Transaction {
         let placed = self.buffer_batch(encoder, records).await?;
         let targets = self.targets.clone();
         let mut runs = Vec::<Run>::new();
-        // Types cannot be looked up under a savepoint, but that of the first batch is still queued.
+        // A large batch uses binary COPY, for which `find_wires` locks the table and reads its types. A rollback to a
+        // savepoint would release that lock, but the savepoint of the first batch is still queued.
         if is_first_batch
             && self.stage_id.is_none()
             && let Some(Placed { table, .. }) = placed.get(MIN_BINARY_ROWS)

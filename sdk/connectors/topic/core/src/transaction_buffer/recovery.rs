@@ -19,9 +19,7 @@ use super::{
 use crate::frame::{Damaged, Frame, Position};
 
 enum FrameContinuity {
-    /// The frame is the next one to apply.
     Next,
-    /// The view already includes the frame.
     Known,
     /// A trim has removed frames between the view's head and this frame.
     Gap,
@@ -88,7 +86,6 @@ impl Buffer {
         Ok(Resume::Now)
     }
 
-    /// Returns whether an empty view may start at this frame, and skip the lane's earlier frames.
     fn can_load_snapshot_from(&self, frame: &Frame) -> bool {
         frame.leading_snapshot().is_some() && !self.was_seen_empty
     }

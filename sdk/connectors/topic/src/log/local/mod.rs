@@ -54,7 +54,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub struct LocalLog {
     dir: Arc<Path>,
-    /// The directory as it is named to operators.
     place: Place,
     store: Arc<Store>,
 }

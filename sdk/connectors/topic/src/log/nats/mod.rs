@@ -54,9 +54,7 @@ pub use self::{
 };
 use super::{AppendError, Bounds, Log, ReadFrame};
 
-/// How often a waiting read checks for new frames.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The interval at which a writer checks that the stream was not recreated.
 const ID_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How acknowledged writes survive a power failure. By default NATS acknowledges before it syncs, and clients cannot
@@ -106,7 +104,6 @@ pub struct NatsLog {
     /// Ranges that were purged from the middle of the stream, and whose loss the user has accepted. A read there
     /// returns an empty placeholder frame. In any other such range, it fails.
     accepted_gaps: Vec<RangeInclusive<u64>>,
-    /// When NATS last confirmed that the stream still has the id `id`.
     id_checked_at: Arc<Mutex<Option<Instant>>>,
 }
 

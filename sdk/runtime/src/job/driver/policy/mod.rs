@@ -128,6 +128,8 @@ impl<'c> CheckpointPolicy<'c> {
         open.rejects.needs_outputs && open.rejects.replay_bytes > self.config.replay_buffer_bytes
     }
 
+    /// `has_default_sizes` means that the program has set no size, and `sizes_checkpoints` that the sink has none
+    /// either. `Retention::Rewind` keeps no outputs. `KeepFor` keeps them for a while after a rejection.
     fn has_reached_size(&self, open: &OpenCheckpoint) -> bool {
         let JobConfig { checkpoint_records, replay_buffer_bytes, sizes_checkpoints, has_default_sizes, .. } =
             *self.config;
@@ -169,7 +171,7 @@ impl<'c> CheckpointPolicy<'c> {
     }
 
     /// A checkpoint that ends when the source is idle may be too small to tell a bad record from a broken sink. It then
-    /// lasts its full interval.
+    /// lasts its full interval. A rejection is *in doubt* if more inputs may show that the sink works.
     fn awaits_evidence(&self, now: Instant, open: &OpenCheckpoint) -> bool {
         self.config.is_prompt
             && open.rejects.rejection.is_some_and(|rejection| rejection.is_in_doubt)

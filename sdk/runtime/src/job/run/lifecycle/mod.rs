@@ -11,7 +11,9 @@
 //! ```
 //!
 //! Any step before `Active` can return to `Waiting`. A single copy that parks follows the same steps. It takes its
-//! first turn from any other copy, and fencing ends it.
+//! first turn from any other copy, and fencing ends it. A *single* copy has no standby. The *flags* are the job's
+//! stored records of its last command, its pause and its last stop. `messages.rs` lists the observation that each
+//! action gives.
 
 mod messages;
 mod retry;

@@ -1,4 +1,9 @@
 //! Plans the steps that rename, drop and create tables, and that drop and add their constraints.
+//!
+//! `previous` and `current` are the source's catalogs before and after the migration. A step's `Need` is the option
+//! that lets the job run it. Without that option, an `Optional` step is left out. A *hidden* table is a partition whose
+//! changes arrive under an ancestor's name. A table is *replaced* if the target keeps none of its rows.
+//! A table's *family* is itself and all tables below it. `migration.is_first` marks the initial snapshot.
 
 use std::collections::BTreeSet;
 
@@ -226,7 +231,7 @@ impl<'a> Reconciler<'a> {
         let inherits = if parents.is_empty() { String::new() } else { format!(" INHERITS ({names})") };
         let mut sql = format!("CREATE TABLE {} ({}){inherits}{partitioning}", table.quoted(), list(own.map(clause)));
         let numbers: Vec<_> = columns.iter().map(|column| column.number).chain([0]).collect();
-        self.create_prerequisites(Need::FollowSchema, table, &numbers);
+        self.create_prerequisites(Need::FollowSchema, table, &numbers); // Number 0 stands for the table itself.
         let mut rules = Vec::new();
         // An extension creates its tables itself, with keys and rows.
         if table.prerequisites.iter().any(|needed| needed.has_table) {

@@ -189,7 +189,6 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
         Ok(Flow::Continue)
     }
 
-    /// Moves the pending records into the batch as one page, except for the first `skipped`.
     fn append_pending(&mut self, skipped: usize, text: String, batch: &mut Batch<R, C>) {
         self.pending.drain(..skipped);
         self.is_first = false;
