@@ -24,7 +24,7 @@ pub(super) enum Hint {
     Sequence,
     /// A `Box<RawValue>`.
     Raw,
-    /// A hidden type gets a JSON document in [`Form::Wrapped`](super::input::Form::Wrapped).
+    /// The type is *hidden* in a flattened struct or a tagged enum, and gets JSON as `Some(Some(document))`.
     Wrapped,
     Struct(&'static [&'static str]),
 }
@@ -68,6 +68,7 @@ pub(super) fn visit_integer<'de, V: Visitor<'de>>(
     visitor: V,
 ) -> Result<V::Value, Problem> {
     match (hint, integer.logical) {
+        // `is_promoted` means that the reader's schema has a float. An `f64` holds every integer up to 2^53.
         (Hint::Any, _) if integer.is_promoted && !is_decimal::<V>() && value.unsigned_abs() <= 1 << 53 => {
             visitor.visit_f64(value as f64)
         }
@@ -148,7 +149,7 @@ pub(super) fn visit_json<'de, V: Visitor<'de>>(text: &'de str, hint: Hint, visit
     let json = Json::new(text, &numbers);
     let visited = match hint {
         Hint::Struct(fields) => json.deserialize_struct("", fields, visitor),
-        Hint::Wrapped => Wrapped(json, 2).deserialize_any(visitor),
+        Hint::Wrapped => Wrapped(json, 2).deserialize_any(visitor), // 2 is the number of `Some` layers.
         Hint::Sequence => json.deserialize_seq(visitor),
         Hint::Raw => json.deserialize_newtype_struct(RAW_VALUE, visitor),
         Hint::F32 | Hint::F64 => json.deserialize_f64(visitor),

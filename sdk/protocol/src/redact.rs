@@ -7,7 +7,6 @@ use std::fmt::Display;
 use crate::escaped::shortened;
 
 const MASK: &str = "***";
-/// A field is masked if its name ends with one of these.
 const SECRET_NAMES: &[&str] = &[
     "password",
     "passwd",

@@ -98,7 +98,6 @@ impl FromStr for TraceParent {
     }
 }
 
-/// Parses exactly `digits` lower-case hexadecimal digits.
 fn parse_hex(text: &str, digits: usize) -> Result<u128, TraceError> {
     let is_hex = text.len() == digits && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     if is_hex { u128::from_str_radix(text, 16).map_err(|_| TraceError) } else { Err(TraceError) }

@@ -1,5 +1,4 @@
-//! File system helpers for sinks that write to a disk, and the classification of their errors as retryable or
-//! permanent.
+//! File system helpers for sinks that write to a disk, and their errors, which are retryable or permanent.
 
 use std::{
     ffi::OsStr,
@@ -82,7 +81,6 @@ fn lacks_descriptors(_: &io::Error) -> bool {
     false
 }
 
-/// Returns a remedy in brackets for errors whose system message does not suggest one.
 pub(crate) fn remedy(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::CrossesDevices {
         return " (the staging and output directories must be on one file system)";
@@ -122,7 +120,6 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
     private_dirs().recursive(true).create(dir)
 }
 
-/// A builder of directories that only their owner can enter.
 pub(crate) fn private_dirs() -> fs::DirBuilder {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
@@ -197,7 +194,6 @@ impl From<FileError> for SinkError {
     }
 }
 
-/// Makes a [`FileError`] permanent if it comes from a writer, and its kind is a wrong permission or path.
 pub(crate) fn of_writer(error: SinkError) -> SinkError {
     let is_misconfigured =
         |cause: &Cause| cause.as_error().downcast_ref::<FileError>().is_some_and(|error| is_permanent(error.kind()));

@@ -21,7 +21,6 @@ use crate::{
     text::{Table, format_duration, or_dash},
 };
 
-/// The most participants that a row lists by name. The rest appear as "and N more".
 const MAX_PARTICIPANTS_SHOWN: usize = 3;
 
 pub(crate) async fn run(api: &CoordinatorApi, printer: Printer, args: &StuckArgs) -> Result<(), Failure> {
@@ -126,11 +125,8 @@ fn format_owner(item: &StuckItem) -> String {
 
 /// One of the operator's options, which the coordinator may suggest for several transactions.
 struct NextStep<'a> {
-    /// The option. Its field `choice` is the kind, such as ABORT.
     choice: &'a Choice,
-    /// The first transaction that has this option.
     first_item: &'a StuckItem,
-    /// The number of transactions that have it.
     txn_count: usize,
 }
 

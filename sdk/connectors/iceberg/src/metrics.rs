@@ -95,7 +95,6 @@ pub(crate) struct ColumnMetrics {
 }
 
 impl ColumnMetrics {
-    /// Returns `None` if the table's properties disable metrics for the column.
     pub(crate) fn new(column: &ColumnStatistics, schema: &Schema, modes: &Modes) -> Option<Self> {
         let id = column.field_id?;
         let kind = primitive_type(schema, id)?;

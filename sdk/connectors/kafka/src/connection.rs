@@ -105,7 +105,7 @@ pub struct Brokers {
     properties: Arc<BTreeMap<String, String>>,
     timeout: Duration,
     tokens: Option<Arc<Tokens>>,
-    departures: Arc<Departures>,
+    departures: Arc<Departures>, // Moves all clients off a broker that has left the cluster.
     pub(crate) debug_log: Arc<DebugLog>,
     /// Shared by the clones that have the same settings.
     pub(crate) sink_clients: Arc<SharedClients>,
@@ -242,7 +242,7 @@ impl Brokers {
             let why = "OAUTHBEARER needs a token callback from Brokers::oauth";
             return Err(DriverError::ClientCreation(why.to_owned()));
         }
-        // For platforms on which it has not run at load time.
+        // Disables OpenSSL's cleanup at exit, on platforms where that has not happened at load time.
         crate::ffi::skip_openssl_cleanup();
         let created = Arc::new(config.create_with_context(context)?);
         if let Some(tokens) = &self.tokens {

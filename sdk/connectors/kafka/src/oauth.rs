@@ -76,7 +76,6 @@ impl Tokens {
         Self { fetch: AssertUnwindSafe(fetch), state: Mutex::default() }
     }
 
-    /// Why the last refresh failed.
     pub(crate) fn failure(&self) -> Option<String> {
         self.state.lock().failure.clone()
     }

@@ -92,6 +92,7 @@ impl LakeClaims {
         })
     }
 
+    /// Accesses this process's copy of the records. Its lock `turn` keeps a slow listing from hiding a later write.
     fn remember<T>(&self, call: impl FnOnce(&mut Memory) -> T) -> T {
         self.target.memories.with(&self.client, call)
     }

@@ -130,6 +130,7 @@ impl Target {
     pub(crate) async fn find(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
         let started = Instant::now();
         let was_expected = self.settings.table_id.is_some() || self.opened_id.get().is_some();
+        // That prefix is outside the table, so credentials that the catalog limits to the table would not reach it.
         let loaded = if self.settings.staging_prefix.is_some() {
             self.format.load_with_own_credentials()
         } else {

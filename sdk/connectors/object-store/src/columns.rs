@@ -51,7 +51,7 @@ type ToBatch<R> = Arc<dyn Fn(&[R]) -> Result<RecordBatch, Cause> + Send + Sync>;
 #[derive(Clone)]
 struct Schemas {
     declared: SchemaRef,
-    /// With the types that the files have.
+    /// With the types that the files have. Arrow types that other Parquet readers would misread are replaced.
     stored: SchemaRef,
 }
 
@@ -85,10 +85,10 @@ pub struct Parquet<R> {
     omitted: Vec<String>,
     schema: Schemas,
     to_batch: ToBatch<R>,
-    /// Set if `to_batch` is the built-in conversion.
+    /// Lets a source convert records to Arrow on its own threads. Set if `to_batch` is the built-in conversion.
     block_format: Option<BlockFormat<R>>,
     properties: WriterProperties,
-    /// `None` with the user's own properties.
+    /// Learns which columns are worth a dictionary. `None` with the user's own properties.
     dictionaries: Option<Dictionaries>,
     batch_rows: usize,
     row_group_bytes: usize,

@@ -104,7 +104,6 @@ impl EntryId {
     pub(crate) const EARLIEST: Self = Self(-1, -1);
     pub(crate) const LATEST: Self = Self(i64::MAX, i64::MAX);
 
-    /// Parses `ledger:entry`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (ledger, entry) = text.split_once(':')?;
         Some(Self(ledger.parse().ok()?, entry.parse().ok()?))

@@ -39,8 +39,9 @@ type Call<C, T> = Box<dyn for<'a> Fn(&'a mut C, &'a T) -> HandlerFuture<'a> + Se
 
 pub(crate) struct Handler<D: Driver, R> {
     pub(crate) function: Function<D, R>,
+    /// Runs the `on_invalidate` callbacks before the call that follows a rollback.
     pub(crate) invalidation: Invalidation,
-    pub(crate) pool_use: Mutex<PoolUse>,
+    pub(crate) pool_use: Mutex<PoolUse>, // Watches the early calls, to notice a handler that writes through the pool.
 }
 
 pub(crate) enum Function<D: Driver, R> {
@@ -161,6 +162,7 @@ async fn in_slices<D: Driver, R: Sync>(
                 sizes.succeeded(slice.len());
                 remaining = rest;
             }
+            // `TableExists` means that an earlier call in this transaction may have left a temporary table.
             Err(failure) if slice.len() == 1 || failure.kind == Kind::TableExists => {
                 return Err(of_record(failure, start));
             }

@@ -83,9 +83,9 @@ const MIN_BATCH_WRITE_TIME: Duration = Duration::from_millis(125);
 /// The pool needs at least two connections. The first run creates the tables `ratified_sqlx_markers` and
 /// `ratified_sqlx_state` in the current schema. `docs/connectors/sqlx.md` has their permissions and the sink's limits.
 pub struct SqlSink<D: Driver, R> {
-    pub(crate) control: Arc<Control<D>>,
+    pub(crate) control: Arc<Control<D>>, // The pool, the main table and the sink's control tables.
     pub(crate) handler: Handler<D, R>,
-    pub(crate) move_row: Option<MoveRow<D::Connection>>,
+    pub(crate) move_row: Option<MoveRow<D::Connection>>, // Set by `cursor_row`.
     pub(crate) on_begin: Vec<OnBegin<D::Connection>>,
     pub(crate) after_commit: AfterCommit,
     pub(crate) timeout: Duration,
@@ -98,7 +98,7 @@ pub struct SqlSink<D: Driver, R> {
     pub(crate) notices: Notices,
     /// Whether the program has called `transaction_per_input` or `transaction_per_page`.
     pub(crate) has_chosen_sharing: bool,
-    pub(crate) survey: LastSurvey,
+    pub(crate) survey: LastSurvey, // What a flush must check in this database, such as deferred constraints.
     /// Whether records that share a transaction read one snapshot, although the program has not chosen that.
     pub(crate) has_stale_reads: OnceCell<bool>,
     /// The partitions of a group take turns. They would otherwise exhaust the pool, and deadlock on shared rows.
@@ -342,6 +342,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
             let control = for_rows.clone();
             async move { control.has_rows().await }
         };
+        // `has_output` reports rows that a replay would duplicate, and `has_keyed_output` rows that it would overwrite.
         if self.is_idempotent {
             capabilities.has_output(|| ready(Ok(false))).has_keyed_output(has_rows)
         } else if self.is_only_writer {

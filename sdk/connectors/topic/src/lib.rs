@@ -107,7 +107,6 @@ pub struct Topic(Arc<Shared>);
 
 struct Shared {
     log: Arc<dyn Log>,
-    /// The transaction buffer of each lane that this topic has sent a request to.
     buffers: Mutex<BTreeMap<LaneName, BufferHandle>>,
 }
 

@@ -1,6 +1,4 @@
 //! Patterns such as `orders.*`, which select the client and participant names that a permission applies to.
-//!
-//! A [`NameSet`] keeps several patterns sorted, so that a listing can skip the names that the caller may not read.
 
 use std::{fmt, ops::Bound, str::FromStr, sync::Arc};
 
@@ -44,12 +42,10 @@ impl NamePattern {
         }
     }
 
-    /// Returns whether the pattern matches every name that starts with `prefix`.
     fn covers_prefix(&self, prefix: &str) -> bool {
         self.kind == Kind::Prefix && prefix.starts_with(&self.text)
     }
 
-    /// Returns whether the pattern matches every name that `other` matches.
     fn covers_all_of(&self, other: &Self) -> bool {
         match other.kind {
             Kind::Prefix => self.covers_prefix(&other.text),

@@ -35,7 +35,6 @@ const MAX_AVOID_PERIOD: Duration = Duration::from_secs(3600);
 /// forwarded request.
 const MAX_CACHE_ENTRIES: usize = 10_000;
 
-/// One URL of the coordinator.
 pub(super) struct Endpoint {
     base: reqwest::Url,
     /// `None` if batching is disabled.
@@ -51,7 +50,6 @@ struct HealthProbe {
 }
 
 impl Endpoint {
-    /// Returns the scheme, host and port, for error messages.
     pub(super) fn origin(&self) -> String {
         self.base.origin().ascii_serialization()
     }
@@ -104,7 +102,6 @@ impl Endpoint {
     }
 }
 
-/// Which calls may be batched together.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum BatchScope {
     Disabled,
@@ -140,7 +137,6 @@ impl ConnectionSettings {
     }
 }
 
-/// The configured URLs of a coordinator, and the routing state that its responses have revealed.
 pub(super) struct Endpoints {
     settings: ConnectionSettings,
     configured: Vec<Arc<Endpoint>>,
@@ -151,7 +147,6 @@ pub(super) struct Endpoints {
 struct RoutingState {
     /// The index of the configured endpoint that is tried first. It advances when that endpoint fails.
     first_index: usize,
-    /// The partition of each client.
     partitions: BTreeMap<ClientName, u16>,
     /// The owner of each partition. An owner need not be one of the configured endpoints.
     owners: BTreeMap<u16, Arc<Endpoint>>,
@@ -183,7 +178,6 @@ pub(super) enum EndpointFailure {
 }
 
 impl Endpoints {
-    /// Parses a comma-separated list of URLs, and ignores duplicates.
     pub(super) fn parse(urls: &str, settings: ConnectionSettings) -> Result<Self, ApiError> {
         let mut configured: Vec<Arc<Endpoint>> = Vec::new();
         for url in urls.split(',').map(str::trim) {
@@ -212,7 +206,6 @@ impl Endpoints {
         Candidates { partition, endpoints }
     }
 
-    /// Returns the configured endpoints, rotated to start at `first_index`, with the avoided ones moved to the end.
     fn configured_in_order<'a>(&'a self, routing: &'a RoutingState) -> impl Iterator<Item = &'a Arc<Endpoint>> {
         let (before_first, from_first) = self.configured.split_at(routing.first_index.min(self.configured.len()));
         let rotated = from_first.iter().chain(before_first);
@@ -222,7 +215,6 @@ impl Endpoints {
         preferred.chain(avoided)
     }
 
-    /// Records that `responder` is reachable, and learns the client's partition and its owner from the response.
     pub(super) fn record_response(
         &self,
         responder: &Arc<Endpoint>,
@@ -253,7 +245,6 @@ impl Endpoints {
         }
     }
 
-    /// Records the owner of `partition` that `responder` has reported, unless its URL is unsafe or is being avoided.
     fn record_reported_owner(
         &self,
         routing: &mut RoutingState,
@@ -281,7 +272,6 @@ impl Endpoints {
     /// It is also avoided for a while: other nodes may reach it, and report it as the owner, when this host cannot.
     pub(super) fn record_failure(&self, endpoint: &Endpoint, partition: Option<u16>, failure: EndpointFailure) {
         let mut routing = self.lock();
-        // If this was the first of the configured endpoints, later requests start with the next one.
         if self.configured_in_order(&routing).next().is_some_and(|first| first.base == endpoint.base) {
             let index = self.configured.iter().position(|other| other.base == endpoint.base).unwrap_or_default();
             routing.first_index = (index + 1) % self.configured.len().max(1);
@@ -318,7 +308,6 @@ impl RoutingState {
         self.unreachable.get(base.as_str()).is_some_and(|period| now < period.until)
     }
 
-    /// Starts to avoid an endpoint, for twice as long as the last time if it has not responded since.
     fn avoid(&mut self, base: &reqwest::Url) {
         let now = Instant::now();
         let previous = self.unreachable.get(base.as_str()).copied();

@@ -19,6 +19,7 @@ fn with_remedy(error: RuntimeError) -> RuntimeError {
     error.with_remedy_for_loss(LOSS_REMEDY)
 }
 
+/// Prints the warnings of a call if the program has no tracing subscriber, and adds a remedy to a loss.
 async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T, RuntimeError> {
     reported(call).await.map_err(with_remedy)
 }
@@ -121,6 +122,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
     /// Sticky: see [`RuntimeError`].
     pub async fn write(&mut self, record: S::Record) -> Result<(), RuntimeError> {
         self.inner.transactions.enter().map_err(with_remedy)?;
+        // This fails after the final barrier, and while `max_prepared` transactions wait for their checkpoints.
         if let Err(error) = self.inner.may_write() {
             return explained(self.inner.stop(error)).await;
         }

@@ -15,7 +15,6 @@ use crate::{
     error::{ApiError, Cause},
 };
 
-/// How long the coordinator may hold a request for checks.
 const POLL_WAIT: Duration = Duration::from_secs(30);
 
 /// The application's function that returns the outcome of a message's local transaction.
@@ -37,7 +36,6 @@ where
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Polls for the group's checks and starts each. Any error other than a missing response stops the instance.
     pub(super) async fn poll_checks(self: Arc<Self>, callback: CheckCallback) {
         loop {
             match self.coordinator.checks(&self.group, Some(POLL_WAIT), None).await {

@@ -148,9 +148,8 @@ pub(super) fn no_progress(restarts: u32, last: &str) -> String {
     }
 }
 
-/// Words a temporary error of the sink. It names the destination, unless the cause names it or a server.
-///
-/// That server may be another one, such as a mirror's source.
+/// Words a temporary error of the sink. It names the destination, unless the cause names it or a server. That server
+/// may be another one, such as a mirror's source.
 pub(super) fn outage(destination: &str, cause: &str) -> String {
     let has_port = |word: &str| {
         word.split_once(':').is_some_and(|(host, port)| {

@@ -153,7 +153,6 @@ impl<S: TwoPhaseSink> Shared<S> {
             // The transaction is undecided, and a poll will report its decision.
             return Ok(());
         }
-        // The transaction is undecided, and the coordinator does not list this participant.
         match local.phase {
             // No join has completed in this process, and nothing was flushed. The join therefore ended before it had
             // registered. The coordinator does not wait for this participant, so drop the transaction.

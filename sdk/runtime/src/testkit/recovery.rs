@@ -33,9 +33,8 @@ impl Outcome {
     }
 }
 
-/// The state that a job restarts from.
 pub(super) struct Restart<'t> {
-    pub(super) trial: &'t Trial,
+    pub(super) trial: &'t Trial, // It commits `earlier`, and then takes `target` up to the interrupted call.
     pub(super) handles: &'t Handles,
     pub(super) outcome: Outcome,
 }
@@ -151,7 +150,6 @@ async fn open<H: SinkHarness>(scene: &Scene<'_, H>, owner: &TxnContext) -> Resul
     Ok(Process { writer: retrying(scene, "writer", || sink.writer()).await?, committer })
 }
 
-/// Retries a commit until it succeeds, and compares its result if one is expected.
 pub(super) async fn finish_commit<H: SinkHarness>(
     scene: &Scene<'_, H>,
     process: &Process<H>,

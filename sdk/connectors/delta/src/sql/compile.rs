@@ -137,7 +137,7 @@ fn may_be_narrowed(value: &Scalar<'static>, column: &DataType) -> bool {
         (Scalar::Text(_), DataType::Date32) => {
             matches!(coerce(value.clone(), Kind::Time), Some(Scalar::Time(micros)) if micros % MICROS_PER_DAY != 0)
         }
-        (Scalar::Exact(units, 0), DataType::Float32) => *units as f32 as i128 != *units,
+        (Scalar::Exact(units, 0), DataType::Float32) => *units as f32 as i128 != *units, // An integer.
         _ => false,
     }
 }

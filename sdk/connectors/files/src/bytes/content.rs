@@ -18,8 +18,9 @@ use super::{
 #[derive(Debug)]
 pub(crate) enum Content {
     Plain(WatchedFile),
+    /// The file is compressed, is not UTF-8, or is a JSON array that is presented as one line per element.
     Decoded(Box<DecodedFile>),
-    Rows(BinaryFile),
+    Rows(BinaryFile), // A binary file of rows, presented as a text with one line per row.
 }
 
 impl Content {
@@ -50,6 +51,7 @@ impl Content {
         }
     }
 
+    /// Whether a compressed or binary file lacks its end, as it does while it is being written.
     pub(crate) fn is_truncated(&self) -> bool {
         match self {
             Self::Plain(_) => false,
@@ -75,7 +77,7 @@ impl Content {
         }
     }
 
-    /// Whether the bytes that were read are unchanged on disk.
+    /// Whether the bytes that were read are unchanged on disk. A full check may be put off before the end of the text.
     pub(crate) fn is_intact(&mut self, is_at_end: bool, follow: bool) -> io::Result<bool> {
         match self {
             Self::Plain(file) => file.is_intact(is_at_end && !follow),

@@ -94,6 +94,7 @@ pub(super) fn check<T: DeserializeOwned>(
         (true, false) => 0,
     };
     for (index, (column, cell)) in columns.iter().zip(cells).enumerate().take(count) {
+        // An ignored column has no `field`. One that the type or `require_columns` lists may stay unread.
         if column.field.is_some() && !cell.is_empty() && !is_read(columns, index) && !column.is_listed {
             return Err(unread(column, cell));
         }

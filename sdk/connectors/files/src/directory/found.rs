@@ -63,7 +63,7 @@ impl Found {
         Self { name, size, stamp, traits, etag, is_selected: true, ..Self::default() }
     }
 
-    /// The logs of which this may be an older generation.
+    /// The logs of which this may be an older generation. `Kinship` says how well its name shows that.
     pub(super) fn kin(&self) -> Vec<(String, Kinship)> {
         self.relative.iter().map(|log| (**log).clone()).chain(rotated::kin(&self.name)).collect()
     }
@@ -84,12 +84,12 @@ impl Found {
     }
 
     /// Whether this may be a current log of which nothing was read. No checksum would reveal that it was copied and
-    /// truncated.
+    /// truncated. `origins` is empty unless the name looks rotated or compressed.
     pub(super) fn is_unread_log(&self, entry: &Entry) -> bool {
         entry.end.offset == 0 && self.is_selected && rotated::origins(&self.name).next().is_none()
     }
 
-    /// An entry that makes the next visit read this file from `end`.
+    /// An entry that makes the next visit read this file from `end`. `first` is the hash of its first record.
     pub(super) fn entry(&self, end: FilePosition, first: u32) -> Entry {
         let stamp = removed(identity(self.stamp));
         let traits = Traits { first, ..self.traits };

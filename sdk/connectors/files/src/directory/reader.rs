@@ -1,7 +1,8 @@
 //! Visits the new and changed files of a directory, one at a time. Blocks.
 //!
 //! Each visit goes into the journal before it returns a record. After a seek to an uncommitted position, the reader
-//! repeats the journal before it takes another file from the queue, so that the records keep their order.
+//! repeats the journal before it takes another file from the queue, so that the records keep their order. A journal
+//! step is a visit, or the entries of moved and removed files. `position.visits` is the number of the current step.
 
 use std::{
     mem,
@@ -43,7 +44,7 @@ const REMOVED_UNREAD: &str = "a file was removed or renamed before it was read";
 
 pub(crate) struct DirectoryReader<T> {
     pub(super) files: Files<T>,
-    pub(super) index: Index,
+    pub(super) index: Index, // Adds entries to the position, which keeps the older ones in pages outside it.
     pub(crate) position: DirectoryPosition,
     pub(super) journal: Journal,
     /// The finished files as of the end of the journal.
@@ -58,7 +59,7 @@ pub(crate) struct DirectoryReader<T> {
     total_bytes: u64,
     queued_bytes: u64,
     bytes_read: u64,
-    pub(crate) is_batched: bool,
+    pub(crate) is_batched: bool, // A record may hold several rows.
     /// Set during a read that may encode its records.
     pub(crate) block_format: Option<BlockFormat<FileRecord<T>>>,
 }
@@ -174,7 +175,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         Read::End
     }
 
-    /// Queues the new and changed files. Returns whether there is anything to do.
+    /// Queues the new and changed files. Returns whether there is anything to do. A plan `is_stale` if files moved
+    /// during its listing, so that another must follow at once.
     pub(super) fn list(&mut self) -> Result<bool> {
         let mut plan = self.planner.plan(&self.files, &self.finished)?;
         let has_work = plan.is_stale || !plan.queue.is_empty() || !plan.entries.is_empty();

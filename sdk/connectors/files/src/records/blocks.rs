@@ -67,7 +67,9 @@ impl<'a> Block<'a> {
             .map(|span| self.text.get(span.start - self.offset..span.end - self.offset).unwrap_or_default())
     }
 
-    /// One record per line, until `parse` declines a line. With a format, one encoded record stands for all of them.
+    /// One record per line, until `parse` declines a line. With a format, one encoded record stands for all of them. A
+    /// *format* is the sink's encoder, which then runs on this thread. `share_text` lets `SharedText` fields refer to
+    /// the block.
     #[inline]
     pub(crate) fn rows<'b, T>(
         &'b self,

@@ -68,7 +68,7 @@ pub(crate) fn compare(path: &Path, options: ReadOptions, sample: &LineSample, at
 
     let had_unread_lines = sample.is_unread || sample.length > at.offset;
     let mut compared = classify(&places, last_line, at.lines, had_unread_lines);
-    // Similar lines in the same places show that the file has the same records in another format.
+    // If most sampled lines have similar words in the same places, the file has the same records in another format.
     if sample.is_export(similar_lines) && matches!(compared.replacement, Replacement::New | Replacement::Premature) {
         let lines = at.lines.min(last_line);
         compared = Comparison { replacement: Replacement::Overlapping, lines, end: Some(lines), is_earlier: false };
@@ -86,6 +86,7 @@ pub(crate) fn compare(path: &Path, options: ReadOptions, sample: &LineSample, at
 }
 
 /// `last_line` is the new file's last line that is not blank. `lines_read` and `had_unread_lines` describe the old one.
+/// `Premature` means that the file is new, but has replaced the old one before that was read to its end.
 fn classify(places: &[Place], last_line: u64, lines_read: u64, had_unread_lines: bool) -> Comparison {
     if places.is_empty() {
         let lines = lines_read;

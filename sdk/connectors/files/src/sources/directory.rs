@@ -97,8 +97,8 @@ pub struct DirectorySource<T> {
     thread: FileThread,
     /// The program has not set `index_dir`.
     has_default_index: bool,
-    survey: PendingSurvey,
-    text_columns: TextColumns,
+    survey: PendingSurvey, // An optional pass over all unread input before the first read, for example for a schema.
+    text_columns: TextColumns, // The CSV columns whose numbers keep their spelling, such as the version `1.10`.
 }
 
 impl<T> DirectorySource<T> {
@@ -313,6 +313,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         let format = self.format.clone();
         let to = self.position.clone();
         let mut kept = self.reader.take();
+        // Index pages in a state store are fetched and saved here, because the blocking reader cannot await.
         self.settings.fetch_pages(&to).await?;
         let open = move || match kept.take_if(|reader| reader.rewind(&to)) {
             Some(reader) => Ok(reader),

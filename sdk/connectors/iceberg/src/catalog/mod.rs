@@ -44,7 +44,7 @@ pub(crate) struct Catalog {
     client: Client,
     auth: Auth,
     signer: Option<Signer>,
-    vending: Mutex<Vending>,
+    vending: Mutex<Vending>, // Whether loads request credentials. After a refusal, they do not for a while.
     /// Whether a load has found the table. The URL is then right, so a 404 without JSON is an outage.
     was_found: AtomicBool,
     namespace: Vec<String>,
@@ -271,6 +271,7 @@ impl Catalog {
         self.send(|| self.client.post(url).json(body), Certainty::Indeterminate).await
     }
 
+    /// `certainty` goes into a temporary error. It is `Determinate` for a read, which cannot have changed anything.
     async fn send(&self, request: impl Fn() -> RequestBuilder, certainty: Certainty) -> Result<Response, SinkError> {
         self.auth.send(request, self.signer.as_ref(), certainty).await
     }

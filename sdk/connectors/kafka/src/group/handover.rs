@@ -60,7 +60,8 @@ impl Handover {
         self.role != Role::Successor
     }
 
-    /// A predecessor's move. Its commit fences the client, and finishes its pending transactions.
+    /// A predecessor's move. Its commit fences the client, and finishes its pending transactions. A `KafkaSource`
+    /// commits a `moved` position, from which no source resumes. A partition commits its position unchanged.
     pub(crate) fn hand_over(&self, committed: Option<&KafkaPosition>) -> Option<Relocation<KafkaPosition>> {
         self.takeover.positions.lock().extend(committed.iter().flat_map(|position| position.by_topic()).cloned());
         let group = &self.takeover.group;

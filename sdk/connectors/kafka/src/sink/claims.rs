@@ -3,7 +3,7 @@
 //! such keys.
 //!
 //! Claims are read uncommitted, so an open transaction never delays them. The records of direct commits are in
-//! [slots](crate::sink::slots).
+//! [slots](crate::sink::slots). A slot is a reused key whose value names its record.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 

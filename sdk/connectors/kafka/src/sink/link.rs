@@ -93,7 +93,7 @@ impl Link {
     }
 
     /// Reads the markers up to `until`. The producer is withheld meanwhile, and is usable again only after a read that
-    /// returns `Reached::End`. Any other read may have missed a commit.
+    /// returns `Reached::End`. Any other result means that an open Kafka transaction may still hide a commit.
     pub(super) fn read_markers(&mut self, settings: &Settings, until: Until) -> Result<Reached, SinkError> {
         self.unproven = self.unproven.take().or(self.producer.take());
         let read = self.with_reader(settings, |log, reader| log.read(settings, reader, until));
@@ -116,6 +116,8 @@ impl Link {
         self.read_markers(settings, Until::End(end))
     }
 
+    /// Reads until the broker reports the end. Only this proves that a marker is absent, because compaction can remove
+    /// one during a read to a fixed offset.
     pub(super) fn read_rest(&mut self, settings: &Settings) -> Result<(), SinkError> {
         self.with_reader(settings, |log, reader| log.read_rest(settings, reader)).map_err(Stop::into_error)
     }
@@ -167,6 +169,7 @@ impl Link {
         let until = Until::Committed { txn_id: txn.txn_id, offset: producer.take_marker_offset() };
         producer.end(&self.owner).map_err(|error| Stop::Uncertain(error_text(&error)))?;
         self.reader = Some(reader);
+        // A failed delivery or a retried `EndTxn` makes the producer unsafe for another transaction.
         if !producer.needs_new_epoch() {
             self.producer = Some(producer);
         }

@@ -73,7 +73,6 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Opens a consumer of committed records.
     pub(super) fn open(brokers: &Brokers) -> Result<Self, SinkError> {
         Self::with_isolation(brokers, "read_committed")
     }
@@ -282,7 +281,7 @@ impl Reader {
                     }
                 }
                 Some(Err(DriverError::PartitionEOF(ended))) if ended == partition => {
-                    let reached = consumer.context().offset(consumer, partition);
+                    let reached = consumer.context().offset(consumer, partition); // Where the broker saw the end.
                     if matches!(at_end, AtEnd::ReturnFrom(end) if reached >= end) {
                         return Ok(());
                     }

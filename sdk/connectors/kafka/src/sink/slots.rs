@@ -10,7 +10,8 @@
 //! packed deflate(start u32  length u32  the record, in which `length` bytes at `start` were base64 and are decoded)
 //! ```
 //!
-//! Each claim has a token of its own, so the late write of a replaced owner cannot reach the slots of its successor.
+//! A *claim* is one process's ownership of the client. Each has a token of its own, so the late write of a replaced
+//! owner cannot reach the slots of its successor.
 
 use std::{
     collections::BTreeMap,

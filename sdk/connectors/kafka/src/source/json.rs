@@ -35,7 +35,7 @@ impl<T: DeserializeOwned + 'static, S> KafkaJson<T, S> {
     pub fn with_metadata(self) -> KafkaTyped<KafkaEvent<T>, S> {
         let decode = |message: &KafkaMessage, _: &_, needed: Needed| match needed {
             Needed::Now => decode::<T>(message).map_err(Undecoded::Invalid),
-            Needed::Later => Err(Undecoded::Deferred),
+            Needed::Later => Err(Undecoded::Deferred), // The transform's thread decodes it.
         };
         KafkaTyped::new(self.source, Default::default(), Arc::new(decode)).with_metadata()
     }

@@ -1,5 +1,6 @@
 //! Reads single records on a consumer of its own: to compare a position's [`Anchor`]s with the log, to find the
-//! partition that an error of the client does not name, and to restore the record of a dead letter.
+//! partition that an error of the client does not name, and to restore the record of a dead letter. An anchor is the
+//! offset, leader epoch and checksum of the last record that was read in a partition.
 
 use std::{
     sync::Arc,

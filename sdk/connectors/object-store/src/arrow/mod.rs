@@ -69,6 +69,7 @@ pub fn to_record_batch<T: Serialize>(schema: &SchemaRef, records: &[T]) -> Resul
     convert(schema, records, None)
 }
 
+/// `policy` is a table's rule for fields without a column. A file has none.
 pub(crate) fn convert<T: Serialize>(
     schema: &SchemaRef,
     records: &[T],
@@ -98,6 +99,7 @@ impl BatchBuilder {
     #[inline]
     pub(crate) fn push<T: Serialize>(&mut self, record: &T) -> Result<(), Cause> {
         self.arrays.push(Column::root(&self.root, &self.conversion).check(record)).map_err(|error| {
+            // The record's type or the table is at fault, so the job stops instead of rejecting one record.
             if self.conversion.is_mismatch.get() {
                 misconfigured(describe(&error))
             } else {
@@ -116,7 +118,6 @@ fn unsupported(error: serde_arrow::Error) -> Cause {
     misconfigured(format!("cannot convert records to this schema: {}", describe(&error)))
 }
 
-/// The message, with the path and type of the field.
 fn describe(error: &serde_arrow::Error) -> String {
     // `serde_arrow` misspells the annotation of a decimal column.
     let text = error.to_string().replace("\", filed: \"", ".");

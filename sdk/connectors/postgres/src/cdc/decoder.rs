@@ -74,6 +74,7 @@ impl Decoder {
         self.relations.entry(oid).and_modify(|(_, state)| *state = definition.map_or(State::Discarded, State::Defined));
     }
 
+    /// Called when a span begins or ends, because the definitions may differ on each side of its DDL.
     pub(super) fn forget_definitions(&mut self) {
         self.relations.values_mut().for_each(|(_, state)| *state = State::Undefined);
     }
@@ -169,6 +170,7 @@ impl Decoder {
         let mut change = Change::new(definition.table.clone(), operation, self.commit, self.next_index);
         if let Some(old) = old {
             change.before = Some(definition.line(old, None)?.0);
+            // A partition may lack the full replica identity of its table, and then sends only the key.
             change.has_key_only = definition.is_partitioned
                 && definition.table.has_full_identity
                 && change.before().is_some_and(|row| row.has_only_key_values());
@@ -184,13 +186,16 @@ impl Decoder {
 }
 
 impl Definition {
-    /// Encodes a tuple as COPY text, with unchanged values from `old`. Also returns whether one is still missing.
+    /// Encodes a tuple as COPY text, with unchanged values from `old`. Also returns whether one is still missing. A
+    /// `Cell::Initial` is the value of a column that was added after the row was written.
     fn line(&self, tuple: &TupleData, old: Option<&TupleData>) -> Result<(Text, bool), Cause> {
         let Self { table, layout, .. } = self;
         let wrong_width = || malformed(format!("a row of table {table} has {} values", tuple.columns.len()));
         if tuple.columns.len() != layout.width {
             return Err(wrong_width());
         }
+        // These enum labels may have meant another value when the row was written. `Reread` makes the source read
+        // again, with a copy of the table.
         for (index, label) in &layout.ambiguous {
             let Some(value) = tuple.get_column(*index) else { continue };
             if memchr::memmem::find(value.as_bytes(), label.as_bytes()).is_some() {

@@ -95,13 +95,12 @@ pub(super) fn filters_query<'a>(publication: &Publication, tables: impl Iterator
     ))
 }
 
-/// The ordinary connection to the source.
 pub(super) struct Control {
     pub(super) session: Session,
     pub(super) server: Server,
     pub(super) publication: Publication,
     is_for_mirror: bool,
-    members: String,
+    members: String, // The SQL `WITH` clause that starts the queries for a reading and for the catalog.
     reading: Statement,
     types: HashMap<TypeId, (String, Encoding)>,
     /// The names that the stream has given to types. The catalog may no longer have them.
@@ -193,6 +192,7 @@ impl Control {
     pub(super) async fn describe(&mut self, relation: &Relation, catalog: &Catalog) -> Result<TableSchema, Cause> {
         let current = catalog.table(relation.oid).map(|table| table.columns.as_slice()).unwrap_or_default();
         let is_sent = |name: &str| relation.columns.iter().any(|column| column.name == name);
+        // Under REPLICA IDENTITY FULL the stream does not show the primary key, so it is taken from the catalog.
         let has_whole_key = current.iter().all(|column| !column.is_key() || is_sent(&column.name));
         let mut columns = Vec::new();
         for column in &relation.columns {

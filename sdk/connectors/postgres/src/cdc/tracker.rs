@@ -3,6 +3,8 @@
 //! The catalog shows the present, while the stream may lag. The stream passes a transaction only after a reading of the
 //! catalog that sees it. A job other than a mirror gets each row with the columns of its time, so it compares columns
 //! with the *baseline*, the publication as of its position, only once the stream has reached the moment of the reading.
+//! A table's *shape* is a digest of its names and types. A `Reread` error makes the source read again, with copies of
+//! some tables. `tokens` fails on a change that neither an operator nor a setting has allowed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -193,6 +195,8 @@ impl Tracker {
             let review =
                 Review { baseline: &self.baseline, catalog: &read.catalog, can_copy: self.settings.copies_tables };
             let findings = review.findings(&self.control, &self.settings).await?;
+            // A `NewFile` may still be explained by the stream. `Incomplete` means that the stream lacks rows or
+            // values, and `Removed` that a table was dropped or has left the publication.
             let (unexplained, mut stops): (Vec<_>, Vec<_>) =
                 findings.into_iter().partition(|finding| finding.kind == Kind::NewFile);
             stops.retain(|finding| finding.kind == Kind::Removed || !self.skips_copies());
@@ -339,7 +343,7 @@ impl Tracker {
         self.settings.copies_tables || self.is_mirror()
     }
 
-    /// A rehearsal only looks for the change that `accept` must pass, and a copy needs no `accept`.
+    /// A *rehearsal* reads the stream only to find the change that `accept` must pass, and a copy needs no `accept`.
     fn skips_copies(&self) -> bool {
         self.settings.is_rehearsal && self.can_copy()
     }
@@ -411,7 +415,7 @@ impl Tracker {
     }
 
     pub(super) fn note_truncation(&mut self, oid: u32, xid: Option<u32>) {
-        let is_strict = self.can_copy();
+        let is_strict = self.can_copy(); // Only the files that `xid` itself wrote are then explained.
         self.is_position_outdated |= self.baseline.known.explain_files(oid, xid, &self.latest.catalog, is_strict);
     }
 }

@@ -38,7 +38,8 @@ impl Failure {
         Self { doing: doing.to_owned(), why: Why::Other { text, certainty } }
     }
 
-    /// A failed connection attempt. `missing` says why the password file supplied no password.
+    /// A failed connection attempt. `missing` says why the password file supplied no password. A changing password
+    /// `may_be_rotating` once it has worked, so its rejection is temporary.
     pub(super) fn of_connect(doing: &str, error: Error, missing: Option<&str>, may_be_rotating: bool) -> Self {
         let text = describe(&error);
         match SetupError::of(&error) {
@@ -73,7 +74,6 @@ impl Failure {
         Self::other(doing, text, Some(Certainty::Indeterminate))
     }
 
-    /// A setup problem that no retry fixes.
     pub(crate) fn permanent(doing: &str, why: impl Into<String>) -> Self {
         Self::other(doing, why.into(), None)
     }
@@ -139,7 +139,6 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// Reads one column of a row that the call `doing` has returned.
 pub(crate) fn value_at<'a, T: FromSql<'a>>(row: &'a Row, column: usize, doing: &str) -> Result<T, Failure> {
     row.try_get(column).map_err(|error| Failure::new(doing, error))
 }

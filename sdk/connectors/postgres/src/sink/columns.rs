@@ -49,7 +49,7 @@ pub(super) struct Column {
     pub(super) casts_like_copy: bool,
     /// For an array, the kind of its elements.
     pub(super) kind: Kind,
-    pub(super) coercion: Coercion,
+    pub(super) coercion: Coercion, // How the type changes a value when it parses it, such as by rounding.
     /// Separates the elements, if it is an array.
     pub(super) delimiter: Option<u8>,
     pub(super) is_not_null: bool,

@@ -36,7 +36,8 @@ pub(super) async fn has_row_security(session: &Session, settings: &Settings) -> 
 }
 
 /// Checks deferred constraints and adds the marker, so that only an outage can fail the commit. It can be repeated
-/// after more rows. `filled` is `None` if those tables are already recorded. Sends its requests when first polled.
+/// after more rows. `filled` names the tables that the client has written rows to, and is `None` if they are already
+/// recorded. Sends its requests when first polled.
 pub(super) async fn mark<E: From<Failure>>(
     connected: &Connected,
     settings: &Settings,
@@ -44,7 +45,7 @@ pub(super) async fn mark<E: From<Failure>>(
     filled: Option<&FilledTables>,
     classify: impl FnOnce(Failure) -> E,
 ) -> Result<(), E> {
-    settings.step(PostgresStep::Prepare);
+    settings.step(PostgresStep::Prepare); // Notifies an observer, if one is set.
     let (checked, marked, recorded) = join3(
         connected.session.run("check deferred constraints", "SET CONSTRAINTS ALL IMMEDIATE"),
         markers::write_if_absent(&connected.session, settings, txn),
@@ -99,7 +100,7 @@ pub(super) async fn settle(
             settings.database.address()
         )));
     }
-    fence::await_own(session, settings, txn).await?;
+    fence::await_own(session, settings, txn).await?; // A lost connection may still be open at the server.
     fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
     // The unique key waits for a transaction that holds this marker. A SELECT would miss it.
     if !markers::write_if_absent(session, settings, txn).await? {

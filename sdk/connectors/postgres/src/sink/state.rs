@@ -56,6 +56,7 @@ impl PostgresStateStore {
     async fn query(&self, doing: &str, sql: &str, values: TypedValues<'_>) -> Result<Vec<Row>, SinkError> {
         let _permit = self.connections.acquire().await;
         let connected = self.pool.take(&self.settings, COMMITTER).await?;
+        // A control table that does not exist yet counts as empty.
         let rows = or_empty(connected.session.query_typed(doing, sql, values).await)?;
         self.pool.put(connected);
         Ok(rows)

@@ -149,8 +149,8 @@ pub(super) struct MarkerLog {
     reader: Consumer,
     /// Holds the subscription that retains the last marker. It reads nothing.
     holder: Consumer,
-    pub(super) history: History,
-    pub(super) orphans: Orphans,
+    pub(super) history: History, // What the reader has seen: the last marker, and the intents that may still be open.
+    pub(super) orphans: Orphans, // Finds transactions that their coordinator has forgotten, but that are open here.
     has_swept: bool,
     timeout: Duration,
 }
@@ -234,6 +234,7 @@ impl MarkerLog {
         output: Option<&Output>,
     ) -> Result<EntryId> {
         self.read_to(intent, &[txn], intent).await?;
+        // The identity is the creation time of each output partition that has rows.
         let earlier = &self.history.identity;
         let identity =
             output.and_then(|output| Some(earlier.after(&output.creation_times()?, output.written_partitions())));
@@ -290,7 +291,7 @@ impl MarkerLog {
                     // After `STALL`, every other writer counts as dead, including those with a later intent.
                     self.abort_before(EntryId::LATEST, own).await?;
                     for txn in self.announced_by_others(own) {
-                        self.coordinators.finish(txn).await?;
+                        self.coordinators.finish(txn).await?; // Aborts it, or has its end delivered again.
                     }
                     self.discard_orphans(own).await?;
                     self.sweep().await?;

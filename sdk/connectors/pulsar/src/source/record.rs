@@ -93,6 +93,7 @@ impl Received {
                 Some(format!("the message is unreadable: {why}")),
             ),
         };
+        // A message is `None` if compaction has removed it from its batch.
         let last = messages.iter().rposition(Option::is_some).unwrap_or(0) as u32;
         let deliver_at = metadata.deliver_at_time.and_then(|time| time.try_into().ok());
         let schema_version = version_of(metadata.schema_version.as_ref());

@@ -19,7 +19,6 @@ use ratified_topic_core::{Chunk, Chunks, LaneName, LaneRequest, LaneResponse, Me
 use super::{Staged, TopicHandle, unexpected_response};
 use crate::{Topic, transaction_buffer::PendingResponse};
 
-/// How many chunks may await their response before the writer waits for the oldest.
 const MAX_CHUNKS_IN_FLIGHT: usize = 8;
 
 /// Stages messages in a topic, for one transaction at a time.
@@ -80,7 +79,6 @@ impl SinkWriter for TopicWriter {
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut TopicHandle) -> Result<(), SinkError> {
         let prepared = match self.current.take(txn)? {
             Stage::Open(open_txn) => self.prepare(txn, open_txn).await.map_err(fail_transaction),
-            // The call is repeated, so reuse the first result.
             Stage::Prepared(prepared) => Ok(prepared),
         };
         if let Ok(prepared) = &prepared {

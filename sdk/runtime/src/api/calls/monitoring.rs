@@ -161,7 +161,8 @@ impl CoordinatorApi {
         self.send(Request { requires_store_header: false, ..request }).await
     }
 
-    /// Sends a GET with a query. `wait` is how long the coordinator may hold it as a long poll.
+    /// Sends a GET with a query. `wait` is how long the coordinator may hold it as a long poll. `is_matching` checks
+    /// that a response belongs to its request. These calls accept any.
     async fn send_get<T: DeserializeOwned + Send + 'static>(
         &self,
         call: &'static str,

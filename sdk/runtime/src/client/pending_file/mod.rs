@@ -28,13 +28,10 @@ pub(super) struct PendingFile {
     pub(super) client: ClientName,
     pub(super) path: PathBuf,
     file: Arc<dyn PendingLog>,
-    /// The key under which the file keeps the last commit.
     last_commit_key: TxnId,
     /// The store identity that this process has written last. It is not written again while it stays the same.
     last_recorded_store: Mutex<Option<StoreIdentity>>,
-    /// Held by the one task that is writing the last commit's id.
     commit_recording_lock: Mutex<()>,
-    /// The ids that were pending when the coordinator was restored from a backup.
     ids_before_restore: BTreeSet<TxnId>,
 }
 
@@ -73,7 +70,6 @@ impl PendingFile {
         self.file.contents().store
     }
 
-    /// Records the store identity, if it is known and this process has not just recorded the same one.
     pub(super) async fn record_store(&self, store: Option<StoreIdentity>) -> Result<(), TxnError> {
         let mut last_recorded = self.last_recorded_store.lock().await;
         if let Some(store) = store

@@ -1,4 +1,7 @@
-//! Finds another writer's transactions in the destination, and names that writer in errors.
+//! Finds another writer's transactions in the destination, and names that writer in errors. The *ledger* is this
+//! owner's memory of the transactions that it accounts for: its own, those that an engine's client had at `open`
+//! (`inherited`), and those that an operator has `accepted`. A record's `store` identifies the coordinator under which
+//! it was written. A *head* is a record that stands in for a coordinator.
 
 use ratified_protocol::{Epoch, Escaped, TxnId};
 use serde::Deserialize;
@@ -17,7 +20,6 @@ use crate::{
 
 const MAX_LISTINGS: usize = 3;
 
-/// The transactions of another writer.
 #[derive(Debug, Default)]
 pub(crate) struct Foreign {
     pub(crate) published: Vec<TxnId>,
@@ -90,11 +92,11 @@ async fn find_foreign_once(claim: &WriterClaim, limit: RetryLimit) -> Result<Fin
         if is_own(txn).await? {
             let mut ledger = claim.ledger();
             if !ledger.is_past_recovery {
-                ledger.undecided.insert(txn, payload);
+                ledger.undecided.insert(txn, payload); // Recovery settles it.
                 continue;
             }
             if claim.is_listed(&lists) {
-                ledger.late_records.insert(txn);
+                ledger.late_records.insert(txn); // Its writer checks the claim, so it cannot commit.
                 continue;
             }
         }

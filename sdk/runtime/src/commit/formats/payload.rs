@@ -23,14 +23,14 @@ const POSITION: u8 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Envelope {
-    pub(crate) slot: Slot,
+    pub(crate) slot: Slot, // The index of the worker that began the transaction.
     /// The sink that decides a direct commit. It needs a handle and a position.
     pub(crate) decider: Option<String>,
     /// The sink's encoded handle. `None` if the transaction wrote nothing to the sink.
     pub(crate) handle: Option<Vec<u8>>,
     /// The source position, for jobs that take their own checkpoints.
     pub(crate) position: Option<Vec<u8>>,
-    /// A job's encoded [`Lineage`](super::Lineage). It needs a position.
+    /// A job's encoded [`Lineage`](super::Lineage), which names the previous commit. It needs a position.
     pub(crate) lineage: Option<Vec<u8>>,
 }
 

@@ -59,10 +59,11 @@ async fn adopt_last_commit(
     if let Some((Liveness::Running, holder)) = &found.holder {
         return Err(cannot_continue(format!("{holder} is running and writes there. Stop it, or rename one program")));
     }
-    // The inspection shows nothing that a repair could resolve.
+    // Nothing is there to repair: no difference from the destination, no unfinished commit and no replaced coordinator.
     if found.problem.is_none() && found.pending == 0 && !has_other_store {
         return Err(error);
     }
+    // `verified` turns a last commit whose output may be lost into `Unknown`.
     let last = match inspector.published(&client).await?.verified() {
         // The output may have been restored without its records.
         LastPublished::NoCommit if found.newest_record.is_none() && found.has_published => {
@@ -82,7 +83,7 @@ async fn adopt_last_commit(
         }
     };
     let position = adopted.as_ref().map(|adopted| adopted.position.clone()).unwrap_or_default();
-    let repair = Repair::of(&found, true, adopted);
+    let repair = Repair::of(&found, true, adopted); // Drops pending commits, whose input is read again.
     builder.require_unchanged(&client, &mut found, Some(repair)).await?;
     let sink = builder.open(client.clone()).await?.commit_repair(&position).await?;
     tracing::warn!(%client, "the coordinator and the destination disagreed; continuing after the destination's last \

@@ -112,6 +112,7 @@ pub(crate) trait Decisions: Fencing {
     /// Reports that the sink has applied the outcome, so that the payload is no longer needed.
     async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<()>;
 
+    /// Fetches the payload of a transaction that a response has listed without it.
     async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>>;
 
     /// The fencing error, if a successor has ended this transaction. That explains a failure of the sink's writer.

@@ -88,6 +88,7 @@ impl Signs {
     }
 }
 
+/// A heartbeat that cannot be decoded counts as a holder. Only earlier releases write `Paused`.
 fn holds_job(value: &[u8]) -> bool {
     Beat::decode(value).is_none_or(|beat| beat.role != Role::Paused)
 }

@@ -38,7 +38,7 @@ struct State {
     epoch: Option<Epoch>,
     /// An `open` has succeeded, so the client must exist from now on.
     is_known: bool,
-    /// An `open` that may have taken effect. Only its own retry can tell it from another owner's.
+    /// The random id of an `open` that may have taken effect. Only its own retry can tell it from another owner's.
     unanswered: Option<Incarnation>,
     /// This process has been the destination's only writer, so unknown commits there are a successor's.
     has_claimed: bool,
@@ -96,7 +96,7 @@ impl ClientOpener for Ownership {
         request.create &= may_create;
         let opened = match interpret_client_response(client, coordinator.open(client, &request).await) {
             Err(RuntimeError::ClientUnknown { .. }) => {
-                let proof = proof.await;
+                let proof = proof.await; // It holds if neither the pending store nor the sink shows an earlier run.
                 // Also sent without proof: the data in the sink may belong to a copy that has just created the client.
                 request.create = proof.is_ok() && may_create;
                 match interpret_client_response(client, coordinator.open(client, &request).await) {

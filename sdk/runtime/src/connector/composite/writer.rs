@@ -40,6 +40,7 @@ impl<R> CompositeWriter<R> {
     }
 }
 
+/// Returns the most severe error, because that decides whether the runtime may retry.
 fn combine(results: Vec<(MemberName, Result<(), SinkError>)>) -> Result<(), SinkError> {
     let mut failures = Failures::default();
     for (name, result) in results {
@@ -138,7 +139,7 @@ impl<R: Send + 'static> WriterRecordHooks for CompositeWriter<R> {
         records: &mut Vec<R>,
     ) -> Result<(), SinkError> {
         for member in &mut self.members {
-            member.route(records);
+            member.route(records); // Picks the member's share of the batch, which its `write` then takes.
         }
         let written = self.with_handles(handle)?.into_iter().map(|(member, handle)| async move {
             let written = member.write(txn, handle).await;

@@ -14,7 +14,6 @@ use super::tag::{self, CodecError};
 
 type Written = Result<(), CodecError>;
 
-/// The size at which a run of elements ends.
 const RUN_BYTES: usize = if cfg!(test) { 64 } else { 256 << 10 };
 
 /// Appends a value. Returns its large lists, sets and maps as *runs*: ascending byte ranges of whole elements, which

@@ -12,7 +12,7 @@ pub(in crate::job) enum Stop {
     /// The destination has output that the job's state lacks.
     UnknownOutput,
     LostOutput,
-    ChangedInput(Replacement),
+    ChangedInput(Replacement), // Another file has replaced the one that was read. The value says how they relate.
     /// The state directory has this job under another name.
     Renamed,
 }
@@ -36,14 +36,14 @@ pub(in crate::job) struct Facts {
     pub(in crate::job) last_commit: LastCommit,
     /// The destination has lost commits together with the job's state. If a restart cannot resume, its error says why.
     pub(in crate::job) has_gone_back: bool,
-    pub(in crate::job) rows: Rows,
+    pub(in crate::job) rows: Rows, // A replay overwrites `Keyed` rows, and duplicates `Appended` ones.
     /// The sink cannot tell whether it has rows.
     pub(in crate::job) may_be_empty: bool,
     /// Where the job had read, if the program now names another file.
     pub(in crate::job) earlier_input: Option<String>,
-    /// The committed input after the destination's last commit.
+    /// Whether the source still has the committed input after the destination's last commit.
     pub(in crate::job) since_commit: Replay,
-    /// All committed input.
+    /// Whether the source still has all committed input.
     pub(in crate::job) since_start: Replay,
     /// The source cannot seek, so only `reset` makes it start over.
     pub(in crate::job) needs_reset: bool,

@@ -1,4 +1,4 @@
-//! The interface through which a source runs its job, once or once per partition.
+//! The interface through which a source runs its job, once or once per partition. A partition is a *split*.
 
 use std::{
     path::{Path, PathBuf},
@@ -53,6 +53,7 @@ impl<Src> Runner<Src> {
     /// The job's coordinator. All calls fail unless the job [has one](Self::has_coordinator).
     pub fn coordinator(&self) -> &CoordinatorApi {
         let options = &self.inner.splits.job.options;
+        // A job that is moving its state into the destination still needs the coordinator that it leaves.
         match options.settings.earlier_authority.as_ref().unwrap_or(&options.authority).coordinator() {
             Some(coordinator) => coordinator,
             None => self.inner.no_coordinator.get_or_init(CoordinatorApi::without_urls),
@@ -266,6 +267,7 @@ impl DynRunner {
             let has_probe = !builder.sink.capabilities().services.position_probes.is_empty();
             match builder.rows().await {
                 Some(rows) => rows == Rows::None,
+                // The sink cannot report its rows, so its check for a start without a position stands in.
                 None => has_probe && matches!(builder.needs_position().await, Ok(false)),
             }
         })

@@ -1,7 +1,8 @@
 //! Reads each part's stored state before a command plans, and rejects a command that must not run in that state.
 //!
 //! A job whose position is missing, or is stored under another name or sink, would repeat all its input if a command
-//! gave it an empty state. Only a command that says where to continue, such as `seek`, may run then.
+//! gave it an empty state. Only a command that says where to continue, such as `seek`, may run then. Such a job
+//! `lacks_state`. `found.item` is the client's entry at the coordinator, and `found.last` is its last commit.
 
 use super::{Command, SeekTarget, operator::Operator, part::Part};
 use crate::{
@@ -62,7 +63,7 @@ impl Operator {
         }
         let has_state = |part: &Part| part.found.item.is_some() || part.other_sink.is_some();
         parts.retain(|part| part.source.is_some() || has_state(part) || part.found.problem.is_some());
-        // `reset` removes all positions, so it needs none of them resolved.
+        // One part may store the positions of others, so each gets its own here. `reset` removes all, and needs none.
         self.resolve_shared(parts).or_else(|error| if *command == Command::Reset { Ok(()) } else { Err(error) })
     }
 
@@ -74,6 +75,7 @@ impl Operator {
         let name = &self.job.name;
         Ok(match self.job.settings.requires_position {
             Some(true) if !has_any_position => Some(no_position(name)),
+            // By default, a job needs a position only if its table has rows, and no setting waives that rule.
             None if !has_run && builder.guards_rows() && builder.needs_position().await? => {
                 Some(rows_without_position(name))
             }

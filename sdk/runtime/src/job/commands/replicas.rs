@@ -6,7 +6,8 @@
 //! 4. It inspects the job, and plans or applies its change.
 //! 5. It removes its heartbeat. If it is killed instead, the copies continue after their timeout.
 //!
-//! `confirmation.rs` keeps the question to the operator outside these steps.
+//! `confirmation.rs` keeps the question to the operator outside these steps. The *flags* are stored records: the pause,
+//! the last error that stopped the job, and the nonce. A *parked* copy stays up after such an error.
 
 use std::time::Duration;
 

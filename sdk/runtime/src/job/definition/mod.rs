@@ -74,6 +74,7 @@ impl Definition {
             prefix: state::prefix(self.name.as_str()),
             durable_dirs: self.durable_dirs.clone(),
         };
+        // A directory source may keep its index in the state store. With a coordinator, only earlier runs did so.
         if !self.has_coordinator() {
             own.index = Some(storage(self.settings.config.state_store.clone()));
         } else {
@@ -112,7 +113,6 @@ impl Definition {
         boxed(async { Inspector::new(&self.sink_builder(None)).await?.glance(&self.name).await }).await
     }
 
-    /// Loads the transform's state that a client's checkpoint holds or refers to.
     pub(super) async fn load_state(
         &self,
         client: &ClientName,

@@ -103,6 +103,7 @@ pub(in crate::job) struct RejectedInput<'a> {
     pub(super) letter: Option<&'a DeadLetter>,
 }
 
+/// `emitted.counts` has the number of outputs of each input, and so maps each letter to its input.
 pub(in crate::job) fn rejected_inputs(emitted: &EmittedBatch, find_letters: FindLetters) -> Vec<RejectedInput<'_>> {
     let mut letters = find_letters(&emitted.records).into_iter().peekable();
     let mut rejected = Vec::new();

@@ -21,7 +21,7 @@ use crate::{
     job::{Ended, JobError, JobReport, StopHandle},
 };
 
-/// Without a permit, nothing interrupts the turn.
+/// A *permit* is the copy's right to run the job until the next command. Without one, nothing interrupts the turn.
 pub(super) async fn run_turn(splits: &Splits, supervisor: &mut Supervisor, permit: Option<Permit>) -> Observation {
     // The job's own stop handle cannot be reset, so each turn gets a new one.
     let end_turn = StopHandle::new();
@@ -49,7 +49,7 @@ pub(super) async fn run_turn(splits: &Splits, supervisor: &mut Supervisor, permi
         // The job has finished meanwhile, so there is nothing to hand over.
         Ok(Some(report)) if report.ended == Ended::EndOfInput => Observation::Finished(Some(report)),
         Ok(_) => reason,
-        // The next turn meets a lasting error again. Only a restore must be noted now.
+        // The next turn meets a lasting error again. Only a restore of the destination must be noted now.
         Err(error) => {
             splits.note_restore(&error).await;
             reason

@@ -41,7 +41,7 @@ pub(in crate::job) struct Saved {
     snapshot: Vec<u8>,
     /// Shows whether the next snapshot is the same.
     hash: u64,
-    reference: Option<Reference>,
+    reference: Option<Reference>, // Names the snapshot in the store. `None` if the commit carries it.
     pub(in crate::job) clock: Option<Clock>,
 }
 
@@ -161,7 +161,7 @@ impl CommittedState {
         format::restore(states, &snapshot).map_err(Cause::new)
     }
 
-    /// Takes a snapshot for the next commit, and stores it durably if it is large.
+    /// Takes a snapshot for the next commit, and stores it durably if it is large. `next` is its epoch and checkpoint.
     pub(in crate::job) async fn save(
         &self,
         states: Vec<&mut dyn Checkpointed>,
@@ -241,6 +241,7 @@ impl CommittedState {
             let names = store.list().await?;
             let needed = self.needed();
             let now = SystemTime::now();
+            // A *hold* is an empty object that a backup writes while it copies the snapshots. Its name has its expiry.
             if names.iter().filter_map(|name| hold::expiry(name)).any(|expires| expires > now) {
                 return Ok(());
             }

@@ -1,4 +1,7 @@
 //! Reads JSON objects that share a line or span lines. Each counts as one line, and positions stay offsets in the file.
+//!
+//! `frame` classifies the text ahead. An `Object` shares a line or spans lines, and `Broken` is invalid JSON that does.
+//! `follows_object` means that the last record was an object that ended here, without a line end.
 
 mod frame;
 mod identity;
@@ -43,7 +46,7 @@ pub(crate) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Optio
                 let spans_lines = line_end(text.trim_ascii()).is_some();
                 return take_oversized(input, spans_lines, kept);
             }
-            Frame::Incomplete if input.more()? => {}
+            Frame::Incomplete if input.more()? => {} // More of the file was buffered, so frame it again.
             Frame::Incomplete => break last_frame(input)?,
             found => break found,
         }
@@ -118,6 +121,7 @@ fn last_frame(input: &mut Input) -> Result<Frame, FileSourceError> {
     Ok(match found {
         Frame::Object(length) if length == text.len() && (input.follows_object() || has_line_end) => found,
         Frame::Object(_) | Frame::Line if !has_line_end => Frame::Line,
+        // The text looks half-written and the file may still grow, so wait for the rest.
         _ if may_continue(text, found) && !input.accepts_open_line()? => Frame::Incomplete,
         Frame::Line => {
             input.early_bad_lines.insert(input.position().offset);
@@ -155,6 +159,7 @@ fn take_oversized(input: &mut Input, spans_lines: bool, kept: usize) -> Result<O
     }
     input.seek(&start)?;
     let line = input.take_plain_line(kept)?;
+    // A file's only line is probably a whole document, unless the file is a log that gets more lines.
     let is_log = !input.options.is_revisited && (input.options.follow || input.options.require_line_end);
     let is_alone = start.lines == 0 && !is_log && input.text_length(&input.position()) == input.position().offset;
     let kind = if follows_object || is_alone { TakenKind::LongDocument } else { TakenKind::Line };

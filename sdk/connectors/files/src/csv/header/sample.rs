@@ -1,4 +1,5 @@
-//! Reads the first rows of a file, and rejects a header that they contradict.
+//! Reads the first rows of a file, and rejects a header that they contradict. A *preamble* is a table that
+//! stands above the real one.
 
 use super::Search;
 use crate::{
@@ -63,6 +64,7 @@ impl Search<'_> {
                 let why = framed.fault.map(|fault| fault.to_string()).or(misquoted);
                 sample.error = why.map(|why| self.error(framed.line, &why));
             }
+            // Two expected names identify the header, or one if only one is expected. `filled` counts cells with text.
             sample.is_match = self.expected.matches(&row.cells) >= self.expected.count().clamp(1, 2)
                 && sample.rows.iter().all(|above| above.filled() < row.filled());
             sample.rows.push(row);

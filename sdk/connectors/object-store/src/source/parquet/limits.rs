@@ -37,7 +37,7 @@ pub(super) fn check(file: &File, metadata: &ParquetMetaData, max_page_bytes: u64
     }
     let chunks = metadata.row_groups().iter().flat_map(|group| group.columns());
     for chunk in chunks.filter(|chunk| chunk.uncompressed_size().unsigned_abs() > max_page_bytes) {
-        let bytes = decode(|| largest_page(file, chunk))?;
+        let bytes = decode(|| largest_page(file, chunk))?; // `decode` turns a panic on damage into an error.
         if bytes > max_page_bytes {
             return Err(io::Error::other(format!(
                 "column {} has a page of {bytes} bytes, and the limit is {max_page_bytes}; write the file with smaller \

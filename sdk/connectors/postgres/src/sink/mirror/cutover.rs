@@ -95,7 +95,7 @@ impl MirrorSink {
     /// The source is still being written, a role may not use a sequence, or the verification fails.
     pub async fn cutover(&self, progress: impl FnMut(&Comparison, usize) + Send) -> Result<Cutover, Cause> {
         let source = self.inspect_source().await?;
-        let is_newer = source.newer_rows_condition().await?;
+        let is_newer = source.newer_rows_condition().await?; // SQL that holds for rows written from here on.
         let mut cutover = Cutover {
             verification: Box::pin(self.verify(progress)).await?,
             sequences: Vec::new(),
@@ -191,7 +191,6 @@ async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -
     Ok(advanced)
 }
 
-/// Runs a query, and names the privilege that it needs if it is denied.
 pub(super) async fn with_grant(session: &Session, sql: &str, doing: &str, grant: &str) -> Result<Vec<Row>, Failure> {
     let role: String = get(&session.query_one(doing, "SELECT quote_ident(current_user)", &[]).await?, 0)?;
     match session.query(doing, sql, &[]).await {
@@ -202,7 +201,6 @@ pub(super) async fn with_grant(session: &Session, sql: &str, doing: &str, grant:
     }
 }
 
-/// Adds the outdated and the missing definitions of the target to the report.
 async fn compare_definitions(
     source: &Session,
     target: &Session,

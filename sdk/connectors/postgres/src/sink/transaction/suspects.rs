@@ -1,5 +1,5 @@
 //! Distinguishes invalid values from a column of the wrong type. The server reports both alike, so a rejected value is
-//! the record's fault only if the column has accepted another one.
+//! the record's fault only if the column has accepted another one. `check` stops the job otherwise.
 
 use std::{
     collections::BTreeMap,

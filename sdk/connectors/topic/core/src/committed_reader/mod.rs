@@ -43,7 +43,6 @@ use crate::{
 
 /// The default limit on the frames that a reader in log order queues while it reads ahead. It reads the rest again.
 const DEFAULT_MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
-/// The maximum number of frames in one [`Next::Get`].
 const MAX_FRAMES_PER_GET: usize = 16;
 
 /// The delivery order. In both, messages without a transaction are delivered at their log position.
@@ -125,7 +124,6 @@ pub struct Reader {
     /// Consecutive frames from the cursor on, each with its position and its writer's lane.
     frames: VecDeque<(Position, LaneName, Bytes)>,
     queued_bytes: usize,
-    /// Frames that were read ahead join `frames` only while `queued_bytes` is below this limit.
     max_queued_bytes: usize,
     /// The first of `frames`, once it is decoded.
     current_frame: Option<Frame>,
@@ -133,7 +131,6 @@ pub struct Reader {
     read_ahead: Option<ReadAhead>,
     /// In commit order, the transaction whose commit marker the cursor is at.
     current_txn: Option<TxnDelivery>,
-    /// Messages of the cursor's item that are ready to be returned.
     ready: VecDeque<Delivered>,
     cache: FrameCache,
     gaps: Gaps,
@@ -218,7 +215,6 @@ impl Reader {
             if let Some(at) = self.current_txn.as_ref().and_then(TxnDelivery::next_needed_frame) {
                 match self.cache.get(at) {
                     Some(bytes) => self.enqueue_txn_frame(at, &bytes)?,
-                    // `Get` requests individual frames, whereas `Read` below requests the next consecutive ones.
                     None => return Ok(Next::Get(self.uncached_txn_frames())),
                 }
             } else if let Some((at, _, bytes)) = self.frames.front() {
@@ -315,13 +311,11 @@ impl Reader {
         let Some(item) = self.current_frame.as_ref().and_then(|frame| frame.items.get(index)) else { return Ok(None) };
         match (item, &mut self.read_ahead) {
             (Item::Plain(messages), _) => self.enqueue_messages(messages.clone(), lane.name().clone(), None),
-            // In commit order, a commit marker delivers its whole transaction.
             (Item::End(marker), None)
                 if marker.outcome == Outcome::Committed && !self.gaps.has_lost_frames_of(marker) =>
             {
                 self.current_txn = Some(TxnDelivery::new(lane.name().clone(), marker)?);
             }
-            // In log order, each chunk is delivered at its own position once its transaction is known to be committed.
             (Item::Data(data), Some(ahead)) => match ahead.check_visibility(place, data, &self.cache)? {
                 Visibility::Deliver => {
                     self.enqueue_messages(data.messages.clone(), lane.name().clone(), Some(data.txn_id));
@@ -336,7 +330,6 @@ impl Reader {
         Ok(None)
     }
 
-    /// Adds messages to `ready`, except those that were delivered before this reader was created.
     fn enqueue_messages(&mut self, messages: Vec<Message>, client: ClientName, txn_id: Option<TxnId>) {
         let skipped = self.messages_to_skip.min(messages.len() as u64);
         self.messages_to_skip -= skipped;
@@ -344,10 +337,8 @@ impl Reader {
         self.ready.extend(undelivered.map(|message| Delivered { message, client: client.clone(), txn_id }));
     }
 
-    /// Moves the cursor past its item if that has nothing more to deliver.
-    ///
-    /// This happens as soon as the item's last message is returned, so that a reader that resumes from the cursor needs
-    /// none of that item's frames.
+    /// The cursor passes an item as soon as its last message is returned, so that a reader that resumes from the cursor
+    /// needs none of that item's frames.
     fn advance_if_item_is_done(&mut self) {
         let txn_has_more_frames = self.current_txn.as_ref().is_some_and(|txn| txn.next_needed_frame().is_some());
         if !self.ready.is_empty() || txn_has_more_frames {

@@ -47,14 +47,11 @@ pub(crate) struct InFlightFrame {
     pub(crate) may_be_appended: bool,
 }
 
-/// The frame that is being filled.
-///
 /// Requests are validated against the lane's state *before* this frame, so some must wait for the following frame. For
 /// example, a second commit of a transaction would not see the first one's marker here, and would add another.
 /// `closed_txns` and `has_fence` detect such cases.
 pub(crate) struct NextFrame {
     id: FrameId,
-    /// The position of the lane's last frame, which this frame must directly follow.
     after: Option<Position>,
     writer: FrameWriter,
     max_bytes: usize,
@@ -100,7 +97,6 @@ impl NextFrame {
         self.has_fence
     }
 
-    /// Returns whether this transaction's requests must wait for the following frame.
     pub(crate) fn is_closed_for(&self, txn_id: &TxnId) -> bool {
         self.has_fence || self.closed_txns.contains(txn_id)
     }

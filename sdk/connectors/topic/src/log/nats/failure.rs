@@ -22,20 +22,16 @@ const NOT_READY: [u64; 8] = [10_004, 10_005, 10_007, 10_008, 10_009, 10_041, 10_
 pub(super) enum Stage {
     /// It looks for the stream, after connecting.
     Open,
-    /// It creates the stream.
     Create,
-    /// It uses a stream that has been opened.
     Use,
 }
 
-/// How to handle an [`ErrorResponse`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ErrorClass {
     /// The condition of a publish does not hold.
     Conflict,
     /// The message was not stored for lack of space.
     Full,
-    /// A retry may succeed.
     Temporary,
     /// A retry fails until the settings change.
     Permanent,
@@ -78,7 +74,6 @@ impl fmt::Display for ErrorResponse {
 
 #[derive(Debug)]
 pub(super) enum RequestFailure {
-    /// The server responded with an error.
     Rejected(ErrorResponse),
     /// No usable response arrived, so the request may or may not have been applied.
     NoResponse(String),

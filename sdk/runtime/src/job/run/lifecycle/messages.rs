@@ -11,23 +11,20 @@ use crate::{
     job::{JobError, JobReport},
 };
 
-/// Each action names its observation. Any can also end in `Failed`, or in `Finished` at a stop request.
+/// An action gives the observation that it reads, or the one that its comment names. Any can also end in `Failed`, or
+/// in `Finished` at a stop request.
 pub(in crate::job) enum Action {
-    /// Gives `Holder`.
     ReadHolder,
     /// Gives `Started`.
     RunStartChecks,
-    /// Gives `FlagsRead`.
     ReadFlags,
-    /// Gives `Peers`.
     ReadPeers(Scan),
     /// Starts the owner's heartbeat, and then gives the other `Peers`. Of two candidates, at least one sees the other.
     Announce(Scan),
     /// Removes the heartbeats of earlier owners, and gives `LastCommit`.
     BeginTerm,
-    /// Gives `LastCommit`.
     ReadLastCommit,
-    /// Gives `Prepared`.
+    /// Runs the checks that precede `open`, and moves the state from an earlier coordinator or sink. Gives `Prepared`.
     Prepare,
     /// Runs the job. Gives `Revoked` or `Stalled` if the copy must give it up.
     RunTurn {
@@ -75,7 +72,7 @@ pub(in crate::job) enum Observation {
     Peers(Peers),
     LastCommit {
         txn: Option<TxnId>,
-        is_reset: bool,
+        is_reset: bool, // The last command was `reset`, and nothing has been read since.
     },
     Prepared,
     /// A command needs the job.
@@ -137,10 +134,10 @@ pub(in crate::job) enum Notice {
     Unreachable(String),
     /// With the reason.
     Paused(String),
-    Reset,
+    Reset, // The job was reset, so this standby does not take over.
     TakesOver,
-    GivesWay,
-    Replaced,
+    GivesWay, // This copy gives the job to a command.
+    Replaced, // Another process has taken the job.
 }
 
 impl Notice {

@@ -1,4 +1,6 @@
-//! Moves a paged source for the commands `seek`, `accept` (`PastLoss`) and `skip` (`PastFailure`).
+//! Moves a paged source for the commands `seek`, `accept` (`PastLoss`) and `skip` (`PastFailure`). Besides its cursor,
+//! a position has the number of records `read` of the last page, the ids that `skip_seen` has `seen`, and the `part` of
+//! a page that a sink which splits pages has committed. A digest reveals a change of those records.
 
 use super::{
     Cursor, Page, PagedPosition, PagedSource, Record,
@@ -40,6 +42,7 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
             }
             Relocate::PastLoss if committed.is_none() && self.start.is_some() => return Ok(None),
             Relocate::PastLoss if from.part.is_some() => {
+                // `accepted` removes the part's digest, so that the changed page passes.
                 (from.clone().with_part(from.part.map(Part::accepted)), ACCEPTS_PAGE)
             }
             Relocate::PastLoss => {

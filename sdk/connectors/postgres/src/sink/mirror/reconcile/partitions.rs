@@ -1,4 +1,7 @@
 //! Plans the steps that detach, attach and create partitions. A hidden partition is matched by its bound, not its name.
+//! `previous` and `current` are the source's catalogs before and after the migration. A partition is *hidden* if its
+//! changes arrive under an ancestor's name. A `Need` is the option that allows a step. A step's *guard* is a query that
+//! finds a row if the step would discard data.
 
 use super::{Need, Reconciler, Step};
 use crate::{
@@ -134,6 +137,8 @@ impl Reconciler<'_> {
         self.changes.steps.insert(0, Step { guard, ..Step::new(Need::Nothing, format!("DELETE {rows}"), reason) });
     }
 
+    /// Whether the target's table has the source's partition key, and shares a bound with it or has none but the
+    /// default.
     fn is_partitioned_like(&self, table: &Table, id: u64) -> bool {
         let key = &self.model.get(id).partition_key;
         let has_key = !key.is_empty()
@@ -153,6 +158,7 @@ impl Reconciler<'_> {
         self.model.get(id).partition_key == table.partition_key && parts.any(is_below)
     }
 
+    /// Empties and attaches a table that is a partition only in the source, if the migration copies all its rows.
     pub(super) fn attach_published(&mut self, table: &Table, id: u64) {
         let Some(source) = self.current.table(table.parent) else { return };
         let Some(parent) = self.model.find(source.key()) else { return };
