@@ -1,4 +1,5 @@
-//! Schema resolution. Its result has the layout of the writer's schema and the meaning of the reader's.
+//! Schema resolution. Its result has the layout of the writer's schema and the meaning of the reader's. A schema is a
+//! list of nodes that refer to each other by index. An `Unfit` node is an error when it is read.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -41,7 +42,7 @@ fn has_full_name(writer: &Node, reader: &Node) -> bool {
 fn is_same_type(writer: &Node, reader: &Node) -> bool {
     match (writer, reader) {
         (Node::Record(a, _), Node::Record(b, _)) | (Node::Enum(a, _), Node::Enum(b, _)) => a.is(b),
-        (Node::Bytes(a, _), Node::Bytes(b, _)) => a == b,
+        (Node::Bytes(a, _), Node::Bytes(b, _)) => a == b, // The size of a `fixed`, or `None` for `bytes`.
         (Node::Integer(a), Node::Integer(b)) => a.is_long == b.is_long,
         _ => std::mem::discriminant(writer) == std::mem::discriminant(reader),
     }
@@ -80,7 +81,7 @@ struct Resolver<'a> {
     nodes: Vec<Node>,
     /// The result for each pair of nodes, since a record may refer to itself.
     done: HashMap<(usize, Option<usize>), usize>,
-    lacking: Vec<String>,
+    lacking: Vec<String>, // The reader's fields that the writer lacks, and that have no default.
 }
 
 impl Resolver<'_> {
@@ -97,7 +98,7 @@ impl Resolver<'_> {
             return self.resolve(writer, Some(branch));
         }
         let index = self.nodes.len();
-        self.nodes.push(Node::Null);
+        self.nodes.push(Node::Null); // Reserves the index, which the children may refer to.
         self.done.insert((writer, reader), index);
         let node = match own {
             Node::Union(branches) => Node::Union(branches.iter().map(|branch| self.resolve(*branch, reader)).collect()),
@@ -109,6 +110,7 @@ impl Resolver<'_> {
 
     fn node(&mut self, writer: &Node, reader: Option<&Node>) -> Node {
         match (writer, reader) {
+            // `is_decimal` marks Debezium's record for a number without a fixed scale, whose fields are not matched.
             (Node::Record(own, fields), Some(Node::Record(name, wanted))) if !own.is_decimal => {
                 Node::Record(renamed(own, name), self.fields(fields, wanted))
             }
@@ -121,6 +123,7 @@ impl Resolver<'_> {
             (Node::Array(item), Some(Node::Array(wanted))) => Node::Array(self.resolve(*item, Some(*wanted))),
             (Node::Map(item), Some(Node::Map(wanted))) => Node::Map(self.resolve(*item, Some(*wanted))),
             (Node::Integer(own), Some(Node::Integer(wanted))) if wanted.logical != Logical::None => {
+                // The writer's logical type, if any, describes the datum. A Rust number counts in the reader's unit.
                 let annotated = if own.logical == Logical::None { wanted } else { own };
                 Node::Integer(Integer { is_long: own.is_long, unit: wanted.unit, ..*annotated })
             }

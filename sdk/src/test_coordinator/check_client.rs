@@ -171,11 +171,12 @@ async fn run_schedule(
         let process = TestProcess::new(&network.url(), delays, coordinator.pending_dir().join(host));
         let result = tokio::select! {
             result = program(&process) => result,
-            () = network.serve(fault_at) => Ok(()),
+            () = network.serve(fault_at) => Ok(()), // It returns when the process must crash.
         };
         network.close().await;
         result
     };
+    // The copies take turns. At its fault, each uses its `Handover` to wake the other, and waits for its own turn.
     let (start_second, second_started) = oneshot::channel();
     let (resume_first, first_resumed) = oneshot::channel();
     let (end_first, first_ended) = oneshot::channel();
@@ -223,7 +224,6 @@ async fn within_timeout<T>(run: impl Future<Output = T>) -> Result<T, String> {
     timeout(TIMEOUT, run).await.map_err(|_| format!("the program did not end within {TIMEOUT:?}"))
 }
 
-/// Turns an error or a panic into its message.
 async fn caught(work: impl Future<Output = Result<(), BoxError>>) -> Result<(), String> {
     match AssertUnwindSafe(work).catch_unwind().await {
         Ok(result) => result.map_err(|error| error.to_string()),

@@ -88,11 +88,11 @@ impl Writer<'_> {
                     Err(_) => unscaled(text, scale).ok_or_else(unfit)?,
                 };
                 if !is_avro_scale(scale) {
-                    write_long(scale, self.out);
+                    write_long(scale, self.out); // Avro's `decimal` cannot have this scale, so each value has it.
                 }
                 write_bytes(&bytes, self.out);
             }
-            Kind::Array(_) | Kind::Entry(_) => json.deserialize_seq(self)?,
+            Kind::Array(_) | Kind::Entry(_) => json.deserialize_seq(self)?, // An `Entry` is `[key, value]`.
             Kind::Map(_) | Kind::Struct(_) => json.deserialize_map(self)?,
         }
         Ok(())
@@ -101,7 +101,7 @@ impl Writer<'_> {
     /// The converter writes all fields in order. Another producer may not.
     fn fields<'de, A: MapAccess<'de>>(mut self, mut fields: &[(String, Type)], mut json: A) -> Result<(), A::Error> {
         let in_field = |name: &str, error: &dyn fmt::Display| Error::custom(format_args!("field {name:?}: {error}"));
-        let mut early = Vec::new();
+        let mut early = Vec::new(); // The fields from the first one that is out of order, as JSON text.
         while let Some(Text(name)) = json.next_key()? {
             match fields.split_first().filter(|((next, _), _)| *next == name && early.is_empty()) {
                 Some(((_, of), rest)) => {
@@ -149,7 +149,7 @@ impl<'de> Visitor<'de> for Writer<'_> {
             Kind::Array(of) => loop {
                 write_long(1, self.out);
                 if json.next_element_seed(self.child(of))?.is_none() {
-                    self.out.pop();
+                    self.out.pop(); // Takes back the count of an item that did not come.
                     write_long(0, self.out);
                     return Ok(());
                 }

@@ -15,13 +15,11 @@ use crate::{
     text::{Table, format_duration, format_time, or_dash},
 };
 
-/// The most unfinished transactions that are shown with their client.
 const MAX_UNFINISHED_SHOWN: u32 = 100;
 
 pub(crate) async fn txn(api: &CoordinatorApi, printer: Printer, client: &ClientName, id: TxnId) -> Result<(), Failure> {
     // With `None`, the coordinator responds at once instead of waiting for the transaction to finish.
     let txn = api.get(client, id, None).await?;
-    // The text output of an unfinished transaction ends with the next steps that `ratify stuck` suggests.
     let needs_next_steps = !txn.state.is_terminal() && !printer.is_json();
     let stuck_item = if needs_next_steps { stuck::fetch_one(api, client, id).await? } else { None };
     printer.print(&txn, |txn| {
@@ -33,7 +31,6 @@ pub(crate) async fn txn(api: &CoordinatorApi, printer: Printer, client: &ClientN
     })
 }
 
-/// Returns a table with one row for each field that the transaction has.
 fn txn_details(txn: &Txn) -> Table {
     let mut table = Table::default().with_row(["client", txn.client_name.as_str()]);
     let mut add_row = |name: &str, value: Option<String>| {

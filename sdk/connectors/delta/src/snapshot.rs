@@ -1,7 +1,8 @@
 //! One version of a table, and the attempt to append to it.
 //!
 //! The *head* of a key is the id of the latest transaction that this client of the sink has committed. Reading it can
-//! mean reading a whole log checkpoint, so each version passes the heads that it knows on to the next.
+//! mean reading a whole log checkpoint, so each version passes the heads that it knows on to the next. A head is stored
+//! in two halves, each as the version of a Delta application id.
 
 use std::{
     collections::HashMap,
@@ -54,7 +55,7 @@ pub(crate) struct DeltaSnapshot {
 struct Appended {
     key: String,
     head: TxnId,
-    log_bytes: u64,
+    log_bytes: u64, // The size of its log file.
 }
 
 type Heads = HashMap<String, Option<TxnId>>;
@@ -147,7 +148,7 @@ impl Table for DeltaSnapshot {
     }
 
     async fn recent_appends(&self, key: &str) -> Result<Option<RecentAppends>, SinkError> {
-        // Version 0 creates the table.
+        // These are the newest log files that no checkpoint covers. Version 0 creates the table.
         let files: Vec<_> = recent::files(&self.snapshot).filter(|(version, _)| *version > 0).collect();
         // An overwritten commit that is not the head needs a later version.
         let &[(first_version, _), _, ..] = files.as_slice() else { return Ok(None) };
@@ -191,6 +192,7 @@ impl Table for DeltaSnapshot {
         let snapshot = self.snapshot.clone();
         let append = append.clone();
         let commit = move |engine: &dyn Engine| {
+            // `for_writing` hides the features that the kernel rejects, such as CHECK, which this sink enforces.
             let mut builder = for_writing(&snapshot)?
                 .update_table(UpdateTableOperation::StreamingUpdate, ENGINE_INFO, true)
                 .with_blind_append();

@@ -38,7 +38,6 @@ impl LoginRejection {
         (now.duration_since(at) < REJECTION_LIFETIME).then_some(reason)
     }
 
-    /// Records the reason of an authentication or certificate error, and ignores other errors.
     pub(crate) fn record(&self, error: &DriverError, reason: &str) {
         let has_failed = code_of(error) == Some(Code::Authentication) || reason.contains("certificate verify failed");
         if has_failed && !NO_REJECTIONS.iter().any(|text| reason.contains(text)) {
@@ -47,7 +46,6 @@ impl LoginRejection {
     }
 }
 
-/// Why a client got no first response.
 #[derive(Debug, Error)]
 pub(crate) enum ConnectError {
     /// The brokers rejected the login. Retrying cannot help until the credentials are fixed.

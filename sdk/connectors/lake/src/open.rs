@@ -110,7 +110,7 @@ impl Open {
     /// credentials from a catalog, so a failure is retried once with new ones.
     async fn upload(&mut self, files: Vec<(usize, PutPayload)>, note: Option<&Note>) -> Result<Content, SinkError> {
         if !self.staging.storage.is_vended {
-            return stage(&self.staging, &self.txn, files, note).await;
+            return stage(&self.staging, &self.txn, files, note).await; // The credentials are not a catalog's.
         }
         let error = match stage(&self.staging, &self.txn, files.clone(), note).await {
             Err(error @ SinkError::Retry { .. }) => error,

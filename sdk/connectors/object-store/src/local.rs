@@ -36,7 +36,7 @@ const PROBE: &str = "_ratified-probe";
 pub(super) struct Local {
     disk: Arc<Disk>,
     layout: Layout,
-    steps: Steps,
+    steps: Steps, // `pass` calls a hook, if one is set, which can fail the step.
 }
 
 struct Disk {
@@ -218,7 +218,7 @@ impl Backend for Local {
         let top = entries(root.clone()).await?.map_err(permanent_or_retry)?;
         let mut folders: Vec<_> = top.into_iter().filter(|(_, found)| found.is_dir()).map(|(name, _)| name).collect();
         while let Some(folder) = folders.pop() {
-            let Some(("", _)) = Folder::parse(&folder) else { continue };
+            let Some(("", _)) = Folder::parse(&folder) else { continue }; // It must be a target or its partition.
             let files = match entries(root.join(&folder)).await? {
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                     let error = crate::shown::excerpt(error);
@@ -236,7 +236,7 @@ impl Backend for Local {
                 }
             }
         }
-        Ok(true)
+        Ok(true) // The listing is complete.
     }
 
     fn store(&self) -> &dyn ObjectStore {
@@ -319,7 +319,7 @@ fn put_in_place(staged: &FsPath, target: &FsPath, is_first: bool) -> Result<Move
         Err(error) if missing(&error) => Ok(Moved::NothingThere),
         Err(error) => {
             let error = at("rename", staged)(error);
-            // If earlier files were already renamed, the commit has partly happened.
+            // After the first file, the commit has partly happened, so the error is indeterminate.
             Err(if is_first { error.of_one_change() } else { error.into() })
         }
     }

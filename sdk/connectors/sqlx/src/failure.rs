@@ -77,9 +77,11 @@ impl Failure {
     }
 
     /// The handler's verdict counts, unless it blames a record for what has happened to the transaction. Without a
-    /// verdict, the first known error among the sources counts.
+    /// verdict, the first known error among the sources counts. A *verdict* is a `Cause` that the handler has marked as
+    /// temporary or as an invalid record.
     pub(crate) fn of<D: Driver>(error: impl Into<BoxError>) -> Self {
         let mut failure = Self::of_sources::<D>(Cause::new(error));
+        // `Swallowed` means that an earlier statement has failed, and `TooLarge` a limit of the server.
         let is_of_transaction = matches!(
             failure.kind,
             Kind::Temporary | Kind::ReadOnly | Kind::SavepointLost | Kind::Swallowed | Kind::TooLarge
@@ -104,6 +106,7 @@ impl Failure {
         // The handler's request to another server may fail for one record only, which `skip` must be able to pass.
         let is_of_driver = cause.chain().any(|error| D::classify(error).is_some());
         match found {
+            // PostgreSQL does not know the prepared statement.
             Some(DriverError::Server(error)) if error.sqlstate == "26000" => {
                 Self::with_cause(Kind::Permanent, cause.with_hint(KEPT_STATEMENT))
             }

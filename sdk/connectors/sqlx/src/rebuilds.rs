@@ -17,9 +17,9 @@ use crate::{
 /// What the catalog and the default control tables say about the sink's table.
 pub(crate) struct Live<'a> {
     pub(crate) job: &'a ClientName,
-    pub(crate) recorded: &'a Recorded,
+    pub(crate) recorded: &'a Recorded, // The job's marker. `written_id` is the id of the table last written, if valid.
     pub(crate) table: &'a Table,
-    pub(crate) namesakes: &'a [Table],
+    pub(crate) namesakes: &'a [Table], // The tables of this name, in any schema.
 }
 
 impl<D: Driver> Control<D> {
@@ -42,11 +42,13 @@ impl<D: Driver> Control<D> {
                 continue;
             }
             let Some(other) = if_readable(self.recorded(control, job).await)? else { continue };
+            // Which table that marker was written for: the `Same` as the sink's, or one that is `Gone` from its name.
             let relation = other.relation(table, namesakes, D::Dialect::QUOTE);
             if other.written_id() == Some(table.id.as_str()) && matches!(relation, Relation::Same { .. }) {
                 return Ok(Some(other));
             }
             let lacks_ids = written_id.is_none() && other.written_id().is_none();
+            // `ran_beside` excludes a backup of the live job, and a job that ended long before its commits.
             if lacks_ids && relation == Relation::Gone && other.ran_beside(recorded) {
                 self.check_vanished(live, &other.control.schema).await?;
             }

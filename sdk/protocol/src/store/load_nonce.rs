@@ -1,11 +1,7 @@
 //! The headers with which a client and the coordinator detect that the coordinator's database, the *store*, was
 //! restored from an older copy.
 //!
-//! A *load* is one start of a coordinator on the store, or one new owner of a partition. Each load gets the next
-//! number, like a Raft term, and a random nonce. Responses carry both, and the client sends the latest pair back with
-//! its requests.
-//!
-//! The number alone is not enough. For example, a client has seen load 5. The store is rolled back to load 4 and
+//! The load count alone is not enough. For example, a client has seen load 5. The store is rolled back to load 4 and
 //! started again, so it is at load 5 once more. Only the different nonce reveals that it may have lost commits.
 
 use std::{fmt, str::FromStr};

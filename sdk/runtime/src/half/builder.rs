@@ -195,7 +195,6 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         request.owner = this_process().try_into().ok();
         request.create = true;
         let opened = coordinator.open(&client, &request).await?;
-        // Fence the previous process in the sink too, with the same epoch.
         let sink_error = |call| move |error| HalfError::Sink { call, error };
         let committer = self.sink.committer().await.map_err(sink_error("sink.committer"))?;
         committer.fence(&client, opened.epoch).await.map_err(sink_error("sink.fence"))?;

@@ -74,7 +74,6 @@ impl<S: TwoPhaseSink> Branch<S> {
         Ok(self.shared.pending_log.begin(txn_id).await?)
     }
 
-    /// Locks the state for a `write` or `flush`, and checks that the branch is open.
     async fn start_call(&self) -> Result<tokio::sync::MutexGuard<'_, StagingState<S>>, ParticipantError> {
         self.shared.ensure_running()?;
         let mut state = self.joined.state.lock().await;

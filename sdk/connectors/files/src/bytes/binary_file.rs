@@ -51,8 +51,8 @@ impl BinaryFile {
     pub(crate) fn offset(&self, rows: u64) -> u64 {
         match rows {
             0 => 0,
-            _ if rows < self.rows() => MARK_BYTES + rows,
-            _ => rows.saturating_add(2 * MARK_BYTES),
+            _ if rows < self.rows() => MARK_BYTES + rows, // The first checksum, and one line end for each row.
+            _ => rows.saturating_add(2 * MARK_BYTES),     // The last row also has the second checksum.
         }
     }
 

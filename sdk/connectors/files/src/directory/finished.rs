@@ -1,4 +1,5 @@
-//! The files that were read, by name and by an identity that survives a rename.
+//! The files that were read, by name and by an identity that survives a rename. A file's *sample* is the checksums of
+//! some of its early records. It preselects the finished files of which a new file may be a copy.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 

@@ -207,7 +207,7 @@ impl JobSource for LineSource {
     }
 }
 
-/// The lines of a file, in blocks or one at a time.
+/// The lines of a file. Runs of valid lines are parsed in parallel, as *blocks*, and any other line by itself.
 pub(crate) struct TextLines {
     reader: LineReader,
     skip_blank_lines: bool,
@@ -226,6 +226,7 @@ impl TextLines {
         Box::new(ParsedLines { lines: self, parse })
     }
 
+    /// Returns `false` if the next line cannot be part of a block, and so needs `next_record`.
     pub(crate) fn read_blocks<T: Send>(
         &mut self,
         demand: Demand<'_, T>,
@@ -267,6 +268,7 @@ impl<T, P: Fn(&str) -> Result<T, String> + Send + Sync + 'static> Decode<T> for 
     {
         let parse = &self.parse;
         let convert = |block: &Block<'_>| {
+            // A blank or invalid line gives `None`, which ends the block.
             block.rows(demand.format, |line| (!line.trim_ascii().is_empty()).then(|| parse(line).ok())?)
         };
         if !self.lines.read_blocks(demand, convert, out)? {

@@ -8,7 +8,6 @@ const SEPARATORS: [char; 3] = ['.', '-', '_'];
 const MAX_GENERATION: u32 = 9999;
 const DATE_DIGITS: usize = 8;
 
-/// The name without the extension of a compression format, if it has one.
 pub(crate) fn uncompressed(name: &str) -> Option<&str> {
     COMPRESSED.iter().find_map(|extension| name.strip_suffix(extension))
 }

@@ -26,7 +26,7 @@ pub struct FileWriter<R> {
     disk: Arc<Disk>,
     /// The client whose directories this writer has created and tested.
     dirs_ready_for: Option<ClientName>,
-    current: Current<Box<Staging>, Vec<Part>>,
+    current: Current<Box<Staging>, Vec<Part>>, // Each call takes the state out, and puts its result back.
     staged_bytes: u64,
 }
 
@@ -116,13 +116,13 @@ impl<R: Send + 'static> SinkWriter for FileWriter<R> {
     /// # Errors
     /// The output directory cannot be created or written.
     async fn begin(&mut self, txn: &TxnContext) -> Result<FileHandle, SinkError> {
-        self.disk.check_usable()?;
+        self.disk.check_usable()?; // Fails once a sync has failed.
         if self.dirs_ready_for.as_ref() != Some(&txn.client) {
             let disk = self.disk.clone();
             let client = txn.client.clone();
             let set_up_dirs = move || {
                 disk.create_dirs(&client)?;
-                disk.probe_rename(&client)
+                disk.probe_rename(&client) // Renames an empty file as a commit would, to find a failure early.
             };
             blocking(move || set_up_dirs().map_err(|error| error.permanent_or(SinkError::determinate))).await?;
             self.dirs_ready_for = Some(txn.client.clone());

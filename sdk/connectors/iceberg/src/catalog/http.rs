@@ -30,7 +30,6 @@ pub(crate) fn parse_url(text: &str) -> Result<Url, SinkError> {
     }
 }
 
-/// Appends path segments, escaping each.
 pub(super) fn join<'a>(base: &Url, segments: impl IntoIterator<Item = &'a str>) -> Url {
     let mut url = base.clone();
     if let Ok(mut path) = url.path_segments_mut() {
@@ -114,7 +113,7 @@ impl Response {
         let Some(failure) = &self.failure else { return Ok(()) };
         Err(match failure.remedy() {
             Some(remedy) => SinkError::unusable(format!("{}; {remedy}", self.describe())),
-            None => self.temporary(),
+            None => self.temporary(), // A failure has no remedy if a retry may succeed.
         })
     }
 

@@ -4,7 +4,8 @@
 //! in one for each partition. This file chooses the clients that a command covers, and the runtime then moves them.
 //!
 //! If the other kind has run more recently under the job's name, a *takeover* is pending. The command then also covers
-//! that kind's clients, the *predecessors*, which hand their positions to this kind's clients, the *successors*.
+//! that kind's clients, the *predecessors*, which hand their positions to this kind's clients, the *successors*. The
+//! *roster* lists the clients that the coordinator has under the job's name, of both kinds, with their last commits.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +36,6 @@ use crate::{
     },
 };
 
-/// The coordinator clients that a command covers.
 struct CoveredClients<S> {
     wrap: Wrap<S>,
     takeover: Arc<Takeover>,
@@ -233,7 +233,8 @@ async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Comma
     if !output.exists() {
         return Ok(Takeover::none(group));
     }
-    // Explicit offsets are the remedy that a failed `check_final` names, so they skip these checks.
+    // `check_final` fails if a copy may still commit, or if the group's output has no known end. Its remedy is a seek
+    // to explicit offsets, which therefore skips these checks.
     let is_explicit = matches!(command, Command::Seek(SeekTarget::At(text)) if text != COMMITTED);
     if !is_explicit {
         check_takeover(job, command, newer_group(group))?;
@@ -300,7 +301,7 @@ async fn reject_members(settings: &Settings) -> Result<(), JobError> {
 }
 
 /// Commits the plans again after a takeover, which makes the group the newest kind. The plan of a recreated topic is
-/// replaced, or each partition that is added later would report the loss again.
+/// replaced, or each partition that is added later would report the loss again. A `compacted` plan omits starts at 0.
 async fn update_plans(
     api: &CoordinatorApi,
     settings: &Settings,
@@ -314,6 +315,7 @@ async fn update_plans(
             plan if took_over => plan.unwrap_or_else(|| Plan::new(&info).compacted()),
             _ => continue,
         };
+        // An unchanged plan would not be committed, so a takeover stores a random value.
         plan.taken_over = took_over.then(|| uuid::Uuid::new_v4().to_string());
         store::replace(api, plan_client(&settings.group, topic)?, Some(&plan)).await?;
     }

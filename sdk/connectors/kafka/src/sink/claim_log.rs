@@ -64,12 +64,13 @@ pub(super) struct ClaimLog {
 #[derive(Default)]
 pub(crate) struct Records {
     values: BTreeMap<String, Vec<u8>>,
-    read_to: i64,
-    clock: Option<ScanClock>,
+    read_to: i64,             // The next offset to read.
+    clock: Option<ScanClock>, // Tells whether compaction can have removed an unread tombstone. `None` until read.
 }
 
 impl Records {
-    /// An owner's claims: the name, the Kafka key and the stored value of each. A slot has the name in its value.
+    /// An owner's claims: the name, the Kafka key and the stored value of each. A *slot* is a Kafka key that direct
+    /// commits reuse, and has the claim's name in its value.
     pub(crate) fn of<'a>(&'a self, owner: &Owner) -> impl Iterator<Item = (&'a str, &'a str, &'a [u8])> + use<'a> {
         let prefix = stored_key(owner, "");
         self.values.range(prefix.clone()..).map_while(move |(stored_key, value)| {
@@ -114,7 +115,7 @@ impl ClaimLog {
         Ok(Some(reader.ends((&topic, self.partition))?.1))
     }
 
-    /// Whether any scan of the partition was slow. Does not block.
+    /// Whether any scan of the partition has taken a second or more. Does not block.
     pub(super) fn is_slow(&self) -> bool {
         self.is_slow.load(Ordering::Relaxed)
     }
@@ -166,7 +167,7 @@ impl ClaimLog {
         }
         if let Err(error) = clock.finish(began, Instant::now(), || settings.marker_retention()) {
             *records = Records::default();
-            return Err(error);
+            return Err(error); // The scan may have outlasted `delete.retention.ms`.
         }
         records.read_to = records.read_to.max(end);
         Ok(records)

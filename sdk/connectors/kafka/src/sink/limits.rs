@@ -9,7 +9,6 @@ use ratified_runtime::SinkError;
 
 use super::{handle::KafkaHandle, routing::SharedTarget};
 
-/// The throughput that is assumed until the first measurement.
 const ASSUMED_BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Smaller transactions are not measured, because their duration reflects latency and not throughput.
 const MIN_MEASURED_BYTES: u64 = 1024 * 1024;

@@ -4,7 +4,8 @@
 //! 2. If it could also publish *leftovers*, which are rows whose abort Kafka has missed, abort it and repeat step 1.
 //! 3. Add the commit marker, and delete the begin note. The caller then commits the Kafka transaction.
 //!
-//! All calls block.
+//! All calls block. After `Stop::Uncertain`, only the markers show whether the rows are published. `Stop::Expired`
+//! means that the broker has rejected old timestamps, and `Stop::Gone` that the staged rows are lost.
 
 use std::{collections::BTreeMap, mem, thread, time::Instant};
 
@@ -108,7 +109,7 @@ impl<'a> Publication<'a> {
             // The commit is decided, so a loss must not fail it. The job's next check reports the loss.
             let _loss = outputs.record(&reader, producer.take_row_offsets())?;
         }
-        let (mut marker, obsolete_aborts) = state.marker_with(self.txn.txn_id);
+        let (mut marker, obsolete_aborts) = state.marker_with(self.txn.txn_id); // The commit deletes those records.
         marker.outputs = outputs;
         let marker = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         // The marker goes first: a reader of uncommitted records must see it before the tombstones that depend on it.
@@ -120,6 +121,7 @@ impl<'a> Publication<'a> {
             producer.send_marker(partition, &key, None).map_err(|error| self.classify(producer, error))?;
         }
         producer.flush().map_err(|error| self.classify(producer, error))?;
+        // A commit might miss some rows if Kafka's transaction coordinator has moved twice since the begin.
         producer.check_coordinator().map_err(|error| Stop::Uncertain(error.to_string()))
     }
 

@@ -1,5 +1,7 @@
 //! The committer's part in direct commits, which the writer's own Kafka transaction decides. The committer publishes no
-//! rows. It reads outcomes from the marker topic, and stores the rest of the commit record there.
+//! rows. It reads outcomes from the marker topic, and stores the rest of the commit record there. A *link* reads one
+//! client's markers. `catch_up` reads to the present end, but stops before a marker whose Kafka transaction may be
+//! open, and then sets `is_undecided`. So a link `has_passed` a marker only once its transaction has ended.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +26,7 @@ impl KafkaCommitter {
         // Fence only if the marker's transaction may be open. A needless fence costs the running job a checkpoint.
         if !link.has_passed(marker) {
             let limits = self.fencing_limits(&link.owner);
-            link = self.renew(link, limits).await?;
+            link = self.renew(link, limits).await?; // Fences with a new producer, and reads the markers again.
         }
         let link = self.read_rest(link).await?;
         let state = &link.log.state;
@@ -54,6 +56,7 @@ impl KafkaCommitter {
     ) -> Result<Committed, SinkError> {
         let owner = self.settings.owner(&txn.client);
         let offset = marker.offset.ok_or_else(|| self.no_marker(txn))?;
+        // A *receipt* confirms the marker, so that its readers need not wait for other clients' open transactions.
         let mut notes = vec![owner.receipt_for(offset)];
         let claims = MarkerClaims::new(self.clone(), &txn.client);
         let changes = record.changes();
@@ -148,6 +151,7 @@ impl KafkaCommitter {
         }
     }
 
+    /// Reads until the broker reports the end. Compaction can replace a marker, so only this proves that none exists.
     async fn read_rest(&self, mut link: LockedLink) -> Result<LockedLink, SinkError> {
         let settings = self.settings.clone();
         blocking(move || link.read_rest(&settings).map(|()| link)).await

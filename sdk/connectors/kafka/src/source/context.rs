@@ -22,7 +22,7 @@ use crate::{
     mutex::Mutex,
 };
 
-/// Collects a consumer's events. librdkafka reads a recreated topic at the old offsets, and only logs the new id.
+/// librdkafka reads a recreated topic at the old offsets, and only logs the new id. Only tests suppress that line.
 #[derive(Default)]
 pub(crate) struct EventContext {
     pub(crate) topic: Arc<str>,
@@ -34,7 +34,7 @@ pub(crate) struct EventContext {
     pub(crate) is_group_denied: AtomicBool,
     /// Whether the last poll has handled a log line.
     pub(crate) has_logged: AtomicBool,
-    pub(crate) eof: LastEof,
+    pub(crate) eof: LastEof, // Notes the offset of the last end of a partition, and passes each error on to `Events`.
 }
 
 #[derive(Debug, Default)]

@@ -85,7 +85,7 @@ pub struct KafkaPosition {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) overridden: BTreeMap<i32, i64>,
     #[serde(default, skip_serializing_if = "CaughtUp::is_unknown")]
-    pub(super) caught_up: CaughtUp,
+    pub(super) caught_up: CaughtUp, // When the job last had nothing to read, for the check for expired tombstones.
     /// The positions of several topics. `origin.topic` is then not a valid name, so that older releases reject it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) topics: Vec<Self>,
@@ -97,7 +97,7 @@ pub struct KafkaPosition {
     pub(crate) sharing: Option<Arc<Sharing>>,
     /// Always written, so that its absence identifies a position of an earlier release.
     #[serde(default = "ReaderIds::unrecorded")]
-    pub(crate) schemas: Option<Arc<ReaderIds>>,
+    pub(crate) schemas: Option<Arc<ReaderIds>>, // The registry's ids of the topic's Avro reader schemas.
 }
 
 /// A partition's readable offsets, `low..high`. `high` is the last stable offset, before any open transaction.
@@ -120,7 +120,6 @@ pub(crate) struct TopicInfo {
 }
 
 impl TopicInfo {
-    /// The offsets of a first start as a position.
     pub(crate) fn start(&self) -> KafkaPosition {
         KafkaPosition { partitions: self.first.clone(), ..self.empty_position() }
     }
@@ -141,7 +140,6 @@ impl TopicInfo {
     }
 }
 
-/// The position from which reading continues, and a description of each loss that was found.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Resolved {
     pub(super) position: KafkaPosition,
@@ -155,7 +153,6 @@ impl KafkaPosition {
         self.partitions.get(&partition).copied()
     }
 
-    /// Whether the partition's next offset is less than `offset`, or unknown.
     pub(crate) fn is_before(&self, partition: i32, offset: i64) -> bool {
         self.offset(partition).is_none_or(|next| next < offset)
     }
@@ -311,7 +308,6 @@ impl Origin {
         is_same_topic && self.split != other.split && self.split.is_fixed() && other.split.is_fixed()
     }
 
-    /// Fails if `found` is another topic, cluster or split.
     fn check_same_input(&self, found: &Self) -> Result<(), String> {
         let owner = if self.topic != found.topic {
             format!("topic {}, not {}", self.topic, found.topic)
@@ -326,7 +322,6 @@ impl Origin {
     }
 }
 
-/// Whether two ids differ, as far as both are known.
 fn is_another(was: Option<&String>, is: Option<&String>) -> bool {
     was.zip(is).is_some_and(|(was, is)| was != is)
 }

@@ -1,4 +1,6 @@
-//! Typed values that need more than a record's value: a schema from a registry, or the record's other parts.
+//! Typed values that need more than a record's value: a schema from a registry, or the record's other parts. A position
+//! records the ids of the reader schemas and the *values mode*: whether Avro values enter a `serde_json::Value`
+//! converted or as written. A restarted job keeps both.
 
 use std::{
     fmt,
@@ -211,10 +213,10 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
     async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
         self.blocked = None;
         self.source.seek(position).await?;
-        let first = self.source.first_schemas.clone();
+        let first = self.source.first_schemas.clone(); // Set for a group's partition that has no position yet.
         let recorded = position.map_or_else(|| first.as_ref().map(|first| first.values), KafkaPosition::values);
         let schemas = self.decoder.schemas.with_values_mode(recorded);
-        self.replace_schemas(schemas.for_sink(&self.job).await?);
+        self.replace_schemas(schemas.for_sink(&self.job).await?); // It rejects JSON that the sink would change.
         self.refresh_schemas(|topic| position.map_or_else(|| first.clone(), |position| position.schemas_of(topic)))
             .await;
         Ok(())
@@ -230,7 +232,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
             return Err(error.clone());
         }
         if self.decoder.schemas.is_outdated() {
-            self.refresh_schemas(|_| None).await;
+            self.refresh_schemas(|_| None).await; // The shared schemas have changed, or a lookup is due.
         }
         let mut before = self.source.position();
         let messages = match self.source.read(max_records).await? {
@@ -251,7 +253,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
                 }
                 Err(error) => {
                     let letter = KafkaSource::dead_letter(&message, error.to_string());
-                    let error = at_input(error, letter).after_commit();
+                    let error = at_input(error, letter).after_commit(); // The job first commits the earlier records.
                     for record in &records {
                         before.pass(&record.message);
                     }

@@ -1,4 +1,6 @@
-//! Derives a schema from a Rust type.
+//! Derives a schema from a Rust type. `probe` deserializes the type along a *path* of steps, and returns its *request*:
+//! what the type asks serde for there. A *sample* is a value that the type accepts, which lets the probe pass a map's
+//! key or a tuple's earlier elements. `Request::Text` says whether the type has accepted the offered text.
 
 use std::{any::type_name, collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,6 @@
-//! The job commands `accept` (`Relocate::PastLoss`), `seek` and `reset` for a change capture source.
+//! The job commands `accept` (`Relocate::PastLoss`), `seek` and `reset` for a change capture source. A position with
+//! the default LSN precedes the first snapshot. A *gap* is changes that the source can no longer send. A *token* is the
+//! digest that identifies a change which stops the job until an operator accepts it.
 
 use ratified_runtime::{
     Cause,
@@ -37,7 +39,7 @@ pub(super) async fn relocate(settings: &Settings, request: &Relocate, committed:
 async fn accept_change(settings: &Settings, committed: &CdcPosition) -> Result<Move, Cause> {
     let Err(error) = rehearse(settings, committed).await else { return Ok(None) };
     if gap::is_gap(&error) && !settings.feeds_mirror() {
-        return Ok(Some(gap::continuation(settings, committed)));
+        return Ok(Some(gap::continuation(settings, committed))); // Continues with a new slot.
     }
     let Some(Unaccepted { token, change, .. }) = error.as_error().downcast_ref() else {
         return Err(gap::explain(error, settings));

@@ -2,7 +2,11 @@
 //!
 //! `CdcSource` has one `Stream` for each replication connection. It decodes messages until it has a [`Need`], meets
 //! that need, and decodes the same message again. A *boundary* is a place between records where the job may commit.
-//! The [`Tracker`] moves the horizon. DDL that concerns a mirror or needs a copy of a table starts a [`Span`].
+//!
+//! The stream carries no DDL, so the [`Tracker`] takes *readings* of the catalog. The *horizon* is the end of the
+//! flushed WAL at the last reading, and a later transaction needs another reading first. DDL that concerns a mirror or
+//! needs a copy of a table starts a [`Span`]: all transactions from the position to a moment after that DDL. A *mirror*
+//! is the sink that keeps a target database equal to the source, and a *verification* compares the two.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -46,7 +50,6 @@ const ADVANCE_INTERVAL: Duration = Duration::from_secs(30);
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(1);
 const MAX_SNAPSHOT_WAIT_STEPS: u32 = 9;
 
-/// The reason why decoding paused.
 enum Need {
     /// The job must take the batch, or commit first.
     Delivery,
@@ -95,7 +98,7 @@ pub(super) struct Stream {
     /// The job's position when this connection was opened.
     start: Lsn,
     opened_at: Instant,
-    overlap: Option<Overlap>,
+    overlap: Option<Overlap>, // Rereads the job's last transaction, to notice a server that was restored.
     batch: Batch,
     message_to_repeat: Option<Bytes>,
     is_in_transaction: bool,
@@ -148,7 +151,7 @@ impl Stream {
         let mut connection = slot::connect(&settings, &control).await?;
         position.timeline = lineage::verify(&mut connection, control.server.database, &position).await?;
         if !settings.is_rehearsal {
-            takeover::label(&settings, &control, &mut connection).await?;
+            takeover::label(&settings, &control, &mut connection).await?; // Lets a successor terminate it.
         }
         if if_busy == IfSlotBusy::TakeOver {
             takeover::evict(&settings, &control, Some(position.lsn)).await?;
@@ -365,6 +368,7 @@ impl Stream {
         if !has_state(&error, &SqlState::UNDEFINED_OBJECT) {
             return Err(error);
         } else if self.settings.feeds_mirror() {
+            // After this error, the source reads again and copies these tables.
             return Err(Reread::of(self.tracker.catalog().published().map(|table| table.oid), fact));
         }
         Ok(gap(format!("{fact}, and the slot cannot pass that: {error}. Check that this is the job's publication")))
@@ -375,7 +379,7 @@ impl Stream {
         // No transaction or span may overtake a migration that the sink has yet to adopt.
         let awaits_migration = memory.awaits_migration();
         if self.span.as_ref().is_some_and(Span::skips_stream) {
-            return Ok(Need::SpanEnd);
+            return Ok(Need::SpanEnd); // The mirror copies every table, and so needs none of these changes.
         }
         while !self.batch.is_full(max_records) {
             let can_start_span = self.span.is_none() && !self.is_in_transaction;

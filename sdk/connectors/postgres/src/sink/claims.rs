@@ -50,7 +50,7 @@ impl ClaimRows {
     async fn query(&self, doing: &str, sql: &str, values: TypedValues<'_>) -> Result<Vec<Row>, SinkError> {
         let lease = self.committer.lease().await?;
         let rows = or_empty(lease.session().query_typed(doing, sql, values).await)?;
-        lease.release();
+        lease.release(); // Returns the connection to the pool. `or_empty` has treated a missing table as empty.
         Ok(rows)
     }
 
@@ -100,6 +100,7 @@ impl ClaimStore for ClaimRows {
         if txn_of(key).is_some_and(|txn| txn < self.oldest().as_str()) {
             self.oldest().clear();
         }
+        // Decisions and a job's pause must be durable when this returns.
         let durability = if Claims::needs_flush(key) { "NULL" } else { WITHOUT_FLUSH };
         // The role may lack UPDATE. The count makes the deletion run first, and a conflict is a concurrent `put`.
         let sql = format!(

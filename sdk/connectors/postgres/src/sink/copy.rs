@@ -35,7 +35,7 @@ use crate::database::{Failure, Session, identifier, value_at};
 
 const MAX_STATEMENTS_IN_FLIGHT: usize = 256;
 
-pub(super) struct InFlight(Mutex<MaybeDone<BoxFuture<'static, Result<u64, Error>>>>);
+pub(super) struct InFlight(Mutex<MaybeDone<BoxFuture<'static, Result<u64, Error>>>>); // A sent statement.
 
 /// The connection of one transaction.
 pub(super) struct Connection {
@@ -67,6 +67,7 @@ impl Connection {
 
     async fn check_owner(&self, settings: &Settings, txn: &TxnContext) -> Result<Method, SinkError> {
         if let Some(record) = &txn.record {
+            // `hold` locks and checks the job's claim. The *origin* identifies the marker table, to detect a restore.
             return Ok(Method::Direct { origin: record::hold(&self.connected, settings, txn, record).await? });
         }
         let owned = Owners::of(self.session(), settings, &txn.client).check(txn.epoch);
@@ -175,7 +176,6 @@ impl Connection {
         });
     }
 
-    /// Runs the queued statements, if no COPY has done so.
     pub(super) async fn run_queued(&mut self) -> Result<(), Failure> {
         let Some(statements) = self.queued.take() else { return Ok(()) };
         self.session().run(&statements, &statements).await

@@ -35,7 +35,7 @@ async fn insert(session: &Session, settings: &Settings, txn: &TxnContext, on_con
     Ok(session.query_opt("write the marker", &insert, values).await?.is_some())
 }
 
-/// Whether the transaction is committed, as far as this database knows.
+/// Whether the transaction is committed, as far as this database knows. `or_empty` treats a missing table as empty.
 pub(super) async fn exists(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT 1 FROM {} WHERE sink = $1 AND client = $2 AND txn_id = $3", settings.own("marker"));
     let key: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid()];
@@ -88,7 +88,7 @@ pub(super) fn missing_commit(settings: &Settings, TxnContext { txn_id, client, .
 pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
     let markers = settings.own("marker");
     let notes = settings.own("staged");
-    let note = Kind::Pruned.of(settings, client);
+    let note = Kind::Pruned.of(settings, client); // It names the newest marker that was pruned.
     let delete = format!(
         "WITH note AS (DELETE FROM {notes} WHERE sink = $3) DELETE FROM {markers} WHERE sink = $1 AND client = $2"
     );

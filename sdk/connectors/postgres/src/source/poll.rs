@@ -1,6 +1,9 @@
 //! One read of a `PostgresSource`: a transaction that validates the position and fetches the rows after it.
 //!
 //! Behind a pooler each transaction may run in another server session, so settings are local and statements unnamed.
+//! The *watermark* is the position up to which no more rows can appear. A position's *window* counts the rows read
+//! since a recent position, so that `audit` notices rows that appeared late. Its *origin* identifies its query and the
+//! tables' files, and `bind` sets that to the present ones.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +100,7 @@ impl Connection {
         let mut rows = match &bound {
             ReadLimit::Unlimited => scope.batch(&after, &Key::new(), limit).await?,
             ReadLimit::Until(until) => scope.batch(&after, until, limit).await?,
-            ReadLimit::Waiting | ReadLimit::NoRows => Vec::new(),
+            ReadLimit::Waiting | ReadLimit::NoRows => Vec::new(), // `Waiting`: earlier rows may still appear.
         };
         let has_backlog = rows.len() > limit || (is_seek && state.has_backlog);
         let is_catching_up = state.has_backlog && has_backlog;
@@ -107,7 +110,7 @@ impl Connection {
         }
         state.has_backlog = has_backlog;
         if matches!(bound, ReadLimit::Until(_)) {
-            state.watermark.is_drained = !has_backlog;
+            state.watermark.is_drained = !has_backlog; // Whether all rows up to the watermark are read.
         }
         rows.truncate(limit);
         if let Some(last) = rows.last() {
@@ -175,10 +178,10 @@ impl State {
         if !scope.has_origin(position) {
             scope.bind(position);
         } else if position.origin.files != files {
-            scope.check_new_files(position, &key).await?;
+            scope.check_new_files(position, &key).await?; // Fails if a table was truncated or replaced.
         }
         if !position.has_window() {
-            position.restart_window();
+            position.restart_window(); // The position is of an older release, or was edited.
         }
         Ok(key)
     }

@@ -1,4 +1,6 @@
-//! Implements `DirectSink`: writes a checkpoint's records in one Pulsar transaction, and commits it with its marker.
+//! Implements `DirectSink`: writes a checkpoint's records in one Pulsar transaction, and commits it with its marker. A
+//! *lease* gives one call the client's marker log, which `release` keeps only after a success. An `Output` has the
+//! producers of the rows, and `Session::keep` holds them for the next transaction.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -263,6 +265,7 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
                     let is_tombstone = !has_value && (encoded.is_empty() || envelope.metadata.partition_key.is_some());
                     envelope.metadata.null_value = is_tombstone.then_some(true);
                     let value = if is_tombstone { &[] } else { &encoded[..] };
+                    // A record that a derived schema cannot describe is sent without a schema, if the broker allows.
                     let is_unfit = has_value && schema.as_ref().is_some_and(|schema| schema.is_too_narrow(value));
                     if is_unfit {
                         output.check_schema_is_optional(&self.session.client).await?;
@@ -309,7 +312,7 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
             self.session.keep(&self.settings, output);
         }
         let Some(mut lease) = self.session.lease(&self.settings, key, IfMissing::Skip).await? else { return Ok(()) };
-        let evicted = lease.log.evict().await;
+        let evicted = lease.log.evict().await; // Ends every transaction that has an intent.
         Ok(lease.release(evicted)?)
     }
 
@@ -322,7 +325,7 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
 impl<R: Send + Sync + 'static> DirectHooks for PulsarSink<R> {
     async fn target_id_for(&self, key: &str) -> Result<Option<String>, SinkError> {
         let output = self.session.output(&self.settings).await?;
-        let present = output.creation_times();
+        let present = output.creation_times(); // A changed time means a recreated partition, and the next generation.
         self.session.keep(&self.settings, output);
         let identity = lock(&self.session.identities).get(key).cloned().unwrap_or_default();
         Ok(present.map(|present| identity.generation(&present).to_string()))

@@ -1,4 +1,7 @@
-//! Reads all partitions of a topic in turns, and unpacks their entries into the messages that the source returns.
+//! Reads all partitions of a topic in turns, and unpacks their entries into the messages that the source returns. A new
+//! job first reads the *compacted ledger*, which has each key's newest message even after the originals are deleted.
+//! `check_idle` and `check_gap` return `Reopen` if the subscription has passed unread messages that still exist, and
+//! fail if those may be gone. A large message arrives in several entries, its *chunks*.
 
 use std::{collections::VecDeque, future::poll_fn, task::Poll, time::Duration};
 
@@ -147,7 +150,7 @@ impl Reading {
         };
         match partition.compacted.next(&partition.subscription, *cursor, end).await? {
             Some(entry) => self.unpack(index, entry),
-            None => *cursor = cursor.oldest_needed(),
+            None => *cursor = cursor.oldest_needed(), // The ledger has ended, so the original entries follow.
         }
         Ok(())
     }
@@ -185,9 +188,9 @@ impl Reading {
         let id = entry.id;
         // A compacted message says nothing about the age of the unread ones.
         let time = if cursor.compacted_to.is_some() { cursor.time } else { entry.metadata.publish_time };
-        let whole = partition.chunks.add(entry);
+        let whole = partition.chunks.add(entry); // `None` while a message lacks chunks.
         let read = match cursor.state {
-            State::Inside(read) if id == cursor.entry => read,
+            State::Inside(read) if id == cursor.entry => read, // This many of the batch's messages were taken.
             _ if id <= cursor.entry => return,
             _ => 0,
         };

@@ -97,7 +97,7 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
                 Err(Interruption::Sink(error)) if step.records.len() == 1 => {
                     letters.insert(step.records.start, error.to_string());
                 }
-                Err(_) if step.ending == Ending::Rollback => {}
+                Err(_) if step.ending == Ending::Rollback => {} // The step would have been rolled back anyway.
                 // A deferred constraint names no record, so each gets a transaction of its own.
                 Err(_) => {
                     let alone = |index| Step { records: index..index + 1, calls: Calls::PerRecord, ..step.clone() };
@@ -105,7 +105,7 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
                 }
             }
         }
-        // `read` may need the connection.
+        // Returns the sink's idle connection to the pool, because the test's `read` may need it.
         self.0.control.lease.end_after(Duration::ZERO).await;
         Ok(letters)
     }
@@ -164,7 +164,7 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
             let value = Uuid::new_v4().to_string();
             self.0.commit(transaction, Marker::new(&marker.key, marker.value.as_deref(), &value)).await?;
             marker.value = Some(value);
-            self.0.after_commit.rehearse();
+            self.0.after_commit.rehearse(); // Calls the program's `after_commit` callbacks, and ignores their panics.
         }
         Ok(letters)
     }
@@ -209,7 +209,7 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
     ) -> Result<(), Interruption> {
         self.0.open_for_records(transaction).await?.run("SAVEPOINT ratified_check").await?;
         self.write(transaction, records, batch).await?;
-        self.0.handler.invalidation.mark_stale();
+        self.0.handler.invalidation.mark_stale(); // The program's `on_invalidate` must run after a rollback.
         let warnings = D::Dialect::AFTER_ROLLBACK;
         let undo = format!("ROLLBACK TO SAVEPOINT ratified_check{warnings}; RELEASE SAVEPOINT ratified_check");
         let reply = self.0.open_for_records(transaction).await?.connection.run(undo).await;

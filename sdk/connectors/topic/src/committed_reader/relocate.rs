@@ -65,8 +65,7 @@ pub(super) async fn relocate(
     if committed == Some(&position) {
         return Ok(None);
     }
-    // A position in one order does not determine what the other has delivered, so after a change any message may
-    // repeat.
+    // A position in one order does not show what the other has delivered, so after a change any message may repeat.
     let changes_order = committed.is_some_and(|committed| committed.order != order);
     let relocation = if position.cursor() < old_cursor || changes_order {
         Relocation::back(position, format!("repeats the messages from frame {at} to frame {}", old_cursor.at))
@@ -137,7 +136,6 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
             }
         }
     }
-    // Continue at the same frame, or at the nearest one that the restored log has.
     if is_restored {
         let at = committed.at().min(bounds.next).max(bounds.first);
         let effect = format!(
@@ -151,9 +149,8 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
         position.gaps.add(Position::new(1), bounds.first);
     }
     find_gaps(log, bounds, &mut position).await?;
-    // If the cursor's own frame is gone, the offset within that frame and the anchor no longer apply.
+    // If the cursor's frame is gone, the offset within it and the anchor do not apply. Moving to it clears both.
     if position.gaps.end_of(position.at()).is_some() {
-        // Moving to the same frame clears both.
         let at = position.at();
         position = position.moved_to(at);
     }
@@ -220,7 +217,6 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
     Ok(())
 }
 
-/// If the error reports a purged range, adds that range to `gaps` and returns `true`.
 fn add_gap_if_purged(gaps: &mut Gaps, error: &SinkError) -> bool {
     let SinkError::Rejected(cause) = error else { return false };
     let Some(PurgedRange { first, last, .. }) = cause.as_error().downcast_ref::<PurgedRange>() else { return false };

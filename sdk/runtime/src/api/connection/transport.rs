@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use super::tls::{PemFiles, Tls};
 use crate::error::{ApiError, Cause};
 
-/// How often the TLS files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends HTTP requests. Production uses [`reqwest::Client`], and a simulated network has its own implementation.

@@ -58,7 +58,7 @@ impl Replicas {
         let client: ClientName =
             format!("{job}.standby").parse().map_err(|_| unfit("its name is too long to append .standby"))?;
         let destination = builder.connect().await?;
-        let records = RecordStore::new(&destination, job);
+        let records = RecordStore::new(&destination, job); // It is incomplete if any sink has no claim store.
         let heartbeats = RecordStore::new(&destination, &client).stores.into_iter().next();
         let Some(heartbeats) = heartbeats.filter(|_| !records.is_incomplete()) else {
             return Err(unfit("its sink stores no claims. Implement SinkCommitter::claims, or run one copy"));
@@ -113,6 +113,7 @@ impl Replicas {
         }
     }
 
+    /// Runs the sinks' slow reads of their records ahead, without a deadline.
     pub(crate) async fn catch_up(&self) {
         self.services.catch_up(&self.records.client).await;
         self.services.catch_up(&self.client).await;

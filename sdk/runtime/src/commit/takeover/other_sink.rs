@@ -61,7 +61,7 @@ impl OtherSink {
             Some(last) => Envelope::from_payload(&last.payload)?.handle.is_some() && !self.records.is_done(last.txn),
             None => false,
         };
-        // The checkpoint number is not used here, so 1 stands in.
+        // There is no coordinator's row and no engine. The checkpoint number is not used here, so 1 stands in.
         let found = Inspection::with(None, last.map(|last| last.reported(1)), false)?;
         Ok(Inspection { pending: usize::from(is_pending), holder: self.holder(), ..found })
     }

@@ -27,7 +27,7 @@ const MAX_NAME_BYTES: usize = 200;
 
 pub(crate) struct Writer {
     pub(crate) inner: SyncWrapper<Box<dyn DynWriter>>,
-    pub(crate) decider: Option<Decider<()>>,
+    pub(crate) decider: Option<Decider<()>>, // Set if the writer's own commit decides each transaction.
 }
 
 impl Writer {
@@ -56,6 +56,7 @@ impl Transactions {
         self.counted_bytes = 0;
     }
 
+    /// Whether a sink besides the deciding one has staged a part of the transaction.
     pub(crate) fn has_other_parts(&mut self) -> bool {
         self.writer.as_mut().is_some_and(|writer| writer.get_mut().has_other_parts())
     }

@@ -70,7 +70,7 @@ impl<R> WriteAhead<R> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Spooled {
     /// See [`Commit::tag`].
-    pub(super) tag: u32,
+    pub(super) tag: u32, // It separates two sinks that share a marker and commit the same transaction.
     pub(super) frames: u32,
     checksum: u32,
 }
@@ -148,7 +148,8 @@ impl<S: DirectSink> Direct<S> {
         let commit = Commit { txn: txn.txn_id, tag: spooled.tag };
         let _writing = self.markers.writing.lock().await;
         // A spool inside the destination proves that a new address leads to the same one, before any marker can. It is
-        // listed before the marker is read, because another process may apply the commit and remove its spool.
+        // listed before the marker is read, because another process may apply the commit and remove its spool. A handle
+        // `is_elsewhere` if neither its address nor its marker's id is this destination's.
         let is_first_at_new_address = self.is_spool_inside
             && handle.marker.is_none()
             && self.is_elsewhere(handle, None)

@@ -17,7 +17,7 @@ use crate::{
     redact::{MAX_STORED_BYTES, redacted},
 };
 
-/// Creates the transform, once per split.
+/// Creates the transform, once per split. An `Item` is a value, or the dead letter that replaces it.
 pub(super) type Steps<J, V> = Box<dyn Fn() -> Step<RecordOf<J>, Item<V>> + Send + Sync>;
 
 /// A source, its transforms and a sink. Start with [`Job::named`].
@@ -118,7 +118,7 @@ pub struct Pipeline<J: JobSource, V, const IS_SOURCE: bool = false, E = BoxError
     name: String,
     source: J,
     steps: Steps<J, V>,
-    /// The same transforms, unless one is asynchronous or has state.
+    /// The same transforms as one function, for the thread that parses. `None` if one is asynchronous or has state.
     inline: Option<Inline<RecordOf<J>, V>>,
     /// Whether `inline` may run in place of `steps`.
     is_pure: bool,

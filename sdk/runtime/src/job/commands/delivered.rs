@@ -99,11 +99,11 @@ pub(super) fn plan_doubt(part: &Part, deliveries: Deliveries) -> Result<Option<M
     let problem = part.found.problem.as_ref();
     let has_doubtful_letters = deliveries == Deliveries::InDoubt && stored.is_some();
     if problem.is_none() && !has_doubtful_letters {
-        return Ok(resolve_in_place(part));
+        return Ok(resolve_in_place(part)); // It moves only to accept a restored or replaced coordinator.
     }
     let mut memory = Memory::of(stored.as_ref())?;
     memory.replays = memory.replays.saturating_add(1);
-    memory.has_gaps |= part.is_behind();
+    memory.has_gaps |= part.is_behind(); // The destination has output that this part's state lacks.
     let checkpoint = memory.checkpoint(stored.map_or(&[][..], |stored| stored.state), "dead letters in doubt")?;
     let repair = (problem.is_some() || part.found.has_other_store).then(|| part.repair_keeping_pending());
     Ok(Some(Move { repair, ..Move::new(checkpoint, IN_DOUBT) }))

@@ -81,14 +81,14 @@ impl Operator {
                 "the job has no partition, or its name is too long to append `.redrive`".to_owned(),
             ));
         };
-        source.restore_choices(committed.as_ref());
+        source.restore_choices(committed.as_ref()); // Letters are decoded with the options of earlier runs.
         let memory = Memory::of(own.checkpoint()?.as_ref())?;
         let stored = own.checkpoint()?.map(|stored| stored.state.to_vec());
         let mut state = self.job.load_state(&own.client, stored.as_deref()).await?;
         let mut delivered = StateCell::new(State::version(1).allow_missing());
         state.restore(vec![&mut delivered]).await.map_err(JobError::State)?;
         let sorted = self.read_sorted(path, &names).await?;
-        let sharing = sorted.describe(&self.job.name);
+        let sharing = sorted.describe(&self.job.name); // Reports other jobs' letters, which are held back.
         let letters = self.select(sorted.own, memory, &delivered.value, &notes);
         let effect = match letters.first() {
             Some(first) => match source.parse_letter(first).await {
@@ -115,6 +115,7 @@ impl Operator {
         if !self.confirm(inspector, std::slice::from_mut(own)).await? {
             return Ok(());
         }
+        // This opens the client only if it has not changed since it was inspected.
         let sink = self.conditional(own, &effect, None).await?.open(own.client.clone()).await?;
         let find_letters = self.job.sinks.items.find_letters;
         let mut delivery =
@@ -235,7 +236,7 @@ impl Delivery<'_> {
                 }
                 (Err(error), [_, _, ..]) if error.is_shared_transaction() => {
                     self.sink.discard().await?;
-                    batches.extend(batch.chunks(1).rev());
+                    batches.extend(batch.chunks(1).rev()); // The sink needs a transaction per input.
                 }
                 (sent, _) => sent?,
             }

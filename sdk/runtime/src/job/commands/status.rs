@@ -32,7 +32,7 @@ impl Operator {
             };
             part.found = match (inspected, builder.authority.coordinator()) {
                 (Err(error @ RuntimeError::Sink { .. }), Some(coordinator)) => {
-                    inspector = Err(error);
+                    inspector = Err(error); // The sink has failed, so only the coordinator is read.
                     let coordinator = coordinator.with_deadline(tokio::time::Instant::now() + STATUS_TIMEOUT);
                     boxed(Inspection::of(&coordinator, &part.client)).await?
                 }
@@ -51,7 +51,7 @@ impl Operator {
         }
         let note = parts.iter().find_map(|part| part.found.other_job.as_deref().map(advice::other_targets));
         self.report.notes.extend(note);
-        let unresolved = self.resolve_shared(&mut parts).err();
+        let unresolved = self.resolve_shared(&mut parts).err(); // One part may store the others' positions.
         self.report.notes.extend(unresolved.map(|error| error.to_string()));
         parts.retain(|part| part.source.is_some() || part.found.item.is_some());
         self.note_choices(&mut parts, inspector.is_ok()).await;
@@ -94,7 +94,7 @@ impl Operator {
         // While the job runs, its commits move between the reads of an inspection.
         let mut problem = found.problem.clone().filter(|_| !found.is_held_by_owner());
         let Some(inspector) = inspector else { return problem };
-        // A job that restarts or changes its owner has no claim for a moment.
+        // A job that restarts or changes its owner has no claim for a moment. `glance` reads its state again.
         if problem.is_some()
             && let Ok(latest) = inspector.glance(client).await
             && (latest.last_txn() != found.last_txn() || latest.pending < found.pending)

@@ -52,12 +52,12 @@ pub(super) struct Pace {
     max_bytes: usize,
     /// The inputs that keep an async transform busy; 1 for any other.
     pub(super) min_records: usize,
-    /// The size from which reads start to double.
+    /// The size from which reads start to double: that of the last read of the previous attempt, or 0.
     pub(super) first_read: usize,
     by_input_bytes: AtomicUsize,
     by_output_bytes: AtomicUsize,
     by_time: AtomicUsize,
-    by_sink: AtomicUsize,
+    by_sink: AtomicUsize, // Limits reads if the sink asks for checkpoints of a certain duration.
     is_rejecting: AtomicBool,
     /// Whether the transform or the replay buffer needs copies of the inputs.
     needs_copies: AtomicBool,
@@ -110,7 +110,7 @@ impl Pace {
         self.takes_blocks.store(rejects.takes_blocks, Relaxed);
     }
 
-    /// The size of the read that follows `read` records. Reads double at first, because no size is known yet.
+    /// The size of the next read, after `read` records in all. Reads double at first, because no size is known yet.
     pub(super) fn next_read(&self, read: usize) -> usize {
         if !self.is_adaptive {
             return self.max_records;

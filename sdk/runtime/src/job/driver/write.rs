@@ -1,4 +1,5 @@
-//! Passes the outputs of a batch to the sink, or collects them for the checkpoint.
+//! Passes the outputs of a batch to the sink, or *collects* them in `unsent` if the sink would hold a transaction from
+//! its first write on. Outputs are staged through `rejects`, which keeps what a search needs.
 
 use std::mem;
 
@@ -20,7 +21,7 @@ use crate::{
 
 impl Attempt<'_> {
     pub(super) async fn write(&mut self, mut read: ReadInfo, emitted: EmittedBatch) -> Result<(), JobError> {
-        let open = self.checkpoints.open;
+        let open = self.checkpoints.open; // The totals of the open checkpoint so far.
         self.check_single_input(read.count)?;
         let (written, reported_bytes) =
             measure(self.checkpoints.sink().sink(), self.plan.traits.find_letters, &emitted.records);
@@ -36,7 +37,7 @@ impl Attempt<'_> {
         let has_more =
             if read.end.is_idle { read.end.progress.lag_records > Some(0) } else { read.count >= read.requested };
         self.mark = read.end;
-        // The rewind that follows discards this checkpoint.
+        // The sink has rejected a record of many rows. The checkpoint is discarded, and read again in smaller parts.
         if self.rejects.status().has_rejected_batch {
             return Ok(());
         }

@@ -39,14 +39,14 @@ struct ReadBatch {
     /// The `max_records` of the first read.
     requested: usize,
     end: Position,
-    fingerprints: Fingerprints,
+    fingerprints: Fingerprints, // Recognizes the records by the source's `record_id`.
     /// A second read has ended at the same position.
     is_verified: bool,
 }
 
 pub(in crate::job) struct Inputs {
     pub(in crate::job) source: SharedSource,
-    pub(in crate::job) can_repeat: Repeatability,
+    pub(in crate::job) can_repeat: Repeatability, // `by_rewind`: seeking is reliable. `in_parts`: no boundaries.
     /// The reader's position, which may be ahead of the checkpoint, and its source.
     paused: Option<(Position, OwnedMutexGuard<Box<dyn DynSource>>)>,
     /// The position before input 0.
@@ -216,7 +216,6 @@ impl Inputs {
         Some(records).filter(|records| !records.is_empty()).zip(position).ok_or_else(reread_differs)
     }
 
-    /// The rejection of an input, with its position and its dead letter.
     pub(super) async fn rejection(&mut self, input: usize, error: RuntimeError) -> Result<Rejection, Cause> {
         let (record, position) = match self.letters.get(input) {
             Some(letter) => (Batch::default(), letter.position.clone()),
@@ -228,6 +227,7 @@ impl Inputs {
         let with_reason = |mut letter: DeadLetter| {
             // The source may have put parts of the record there, which `redrive` needs.
             letter.reason.insert_str(0, &DeadLetter::new("", "", redacted(reason(&error), MAX_STORED_BYTES)).reason);
+            // The identity says how the input is recognized when it is read again.
             let identity = if letter.position.is_empty() { Identity::Ordinal } else { Identity::PositionAndContent };
             Blamed {
                 letter: letter.or_position(&position),

@@ -50,8 +50,8 @@ pub(in crate::job) struct Process {
     pub(in crate::job) coordinator: Option<Result<CoordinatorApi, RunError>>,
     pub(in crate::job) state_dir: Option<PathBuf>,
     pub(in crate::job) launcher: Option<EmbeddedLauncher>,
-    pub(in crate::job) is_in_destination: bool,
-    pub(in crate::job) durable_dirs: Vec<PathBuf>,
+    pub(in crate::job) is_in_destination: bool, // The job keeps its state in the destination.
+    pub(in crate::job) durable_dirs: Vec<PathBuf>, // The directories that the program has declared durable.
     pub(in crate::job) service: Option<Service>,
     pub(in crate::job) sink_options: Vec<SinkOption>,
     pub(in crate::job) ignores_signals: bool,
@@ -124,7 +124,7 @@ impl Process {
         let authority = match coordinator {
             Some(coordinator) if !self.is_in_destination => coordinator,
             earlier => {
-                settings.earlier_authority = earlier;
+                settings.earlier_authority = earlier; // The job moves its state from there into the destination.
                 Arc::new(HeadRecords::new())
             }
         };

@@ -37,12 +37,12 @@ pub(super) struct Supervisor {
     policy: RetryPolicy,
     /// The split continues from a position that it has read, and its source handles fencing.
     is_continuing: bool,
-    ownership: Arc<Ownership>,
+    ownership: Arc<Ownership>, // Keeps the job's epoch across attempts, so that a fenced job never reopens.
     /// Shared by all splits. Until one has opened, an unreachable server is more likely a wrong address than an outage.
     has_opened: Arc<AtomicBool>,
     pub(in crate::job) readiness: Readiness,
     pub(in crate::job) start_check: Option<StartCheck>,
-    pub(super) permit: Option<Permit>,
+    pub(super) permit: Option<Permit>, // This copy's right to run the job. The next command ends it.
 }
 
 /// Runs between each `open` and the first read. Its argument says whether an outage came before.
@@ -68,11 +68,11 @@ impl Supervisor {
         let Driver { client, sink, reporter, .. } = &self.driver;
         let client = client.clone();
         let sink = sink.clone();
-        let work = reporter.sink_work.clone();
+        let work = reporter.sink_work.clone(); // Its `watch` warns while the job waits long for these servers.
         let servers = || {
             let mut servers = sink.sink.capabilities().described();
             if sink.authority.coordinator().is_some() && !sink.authority.is_exclusive() {
-                servers.push("the coordinator".to_owned());
+                servers.push("the coordinator".to_owned()); // It is not exclusive, and so not embedded.
             }
             servers.join(", ")
         };

@@ -136,7 +136,6 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         Self { inner: Box::new(step), properties: Properties::STATEFUL }
     }
 
-    /// Like [`stateful`](Self::stateful), and calls `on_timer` between inputs: once per `period` of the wall clock.
     pub(super) fn stateful_with_timer<St, F, T>(state: State<St>, transform: F, period: Duration, on_timer: T) -> Self
     where
         St: Serialize + DeserializeOwned + Default + Send + 'static,

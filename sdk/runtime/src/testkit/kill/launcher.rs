@@ -79,6 +79,7 @@ impl Launcher {
         let limit = scene.hang_timeout();
         let ended = tokio::task::spawn_blocking(move || supervise(command, point, limit)).await;
         let (death, output) = scene.ok("run a child process", scene.ok("wait for a child process", ended)?)?;
+        // A child prints `Ready` before the last call of its trial, and `Returned` after it.
         match (Message::last_in(&output), &death) {
             (Some(Message::Returned(handles)), _) | (Some(Message::Ready(handles)), Death::Before(_)) => {
                 Ok((death, handles))

@@ -1,7 +1,7 @@
 //! Selects the text whose checksum identifies a JSON file. No I/O.
 //!
 //! Positions store that checksum, so these rules are a stored format. They must not follow changes to the framing of
-//! records.
+//! records. `After::of` tells what follows an object, apart from blanks.
 
 use memchr::memchr_iter;
 use serde::de::IgnoredAny;
@@ -53,7 +53,7 @@ fn valid_object(text: &[u8]) -> Option<First> {
     let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
     match (values.next()?, After::of(text.split_at(values.byte_offset()).1)) {
         (Ok(_), After::Other) => None,
-        (Ok(_), After::Nothing) => Some(First::Incomplete),
+        (Ok(_), After::Nothing) => Some(First::Incomplete), // The text ends here, so the line may still continue.
         (Ok(_), _) => Some(First::Object(values.byte_offset())),
         (Err(error), _) => error.is_eof().then_some(First::Incomplete),
     }

@@ -1,5 +1,5 @@
 //! Finds the header and the delimiter among the first rows of a file. *Titles* are the rows above the header. The
-//! *expected* names are the row type's fields and `require_columns`.
+//! *expected* names are the row type's fields and `require_columns`. A file's `facts` have its path and known header.
 
 mod sample;
 mod search;
@@ -92,13 +92,13 @@ pub(super) fn read(input: &mut Input, settings: &Settings, shape: &Shape) -> Res
     if settings.has_header == Some(false) {
         search.without_header(delimiter)
     } else if settings.infer_header && search.expected.count() == 0 {
-        search.by_inference(delimiter)
+        search.by_inference(delimiter) // No name is expected, so the content must show which row is the header.
     } else {
         search.by_names(delimiter)
     }
 }
 
-/// Consumes Excel's `sep=;` line.
+/// Consumes Excel's `sep=;` line. `take_line(0)` consumes a line and keeps none of its bytes.
 fn declared_delimiter(input: &mut Input) -> Result<Option<u8>, FileSourceError> {
     let [b's', b'e', b'p', b'=', delimiter, b'\r' | b'\n', ..] = *input.ahead() else { return Ok(None) };
     input.take_line(0)?;
@@ -133,7 +133,7 @@ impl Search<'_> {
                 #[serde(tag)]";
             doubt = Some(why.to_owned());
         }
-        self.input.malformed_header = self.malformed_text_up_to(row)?;
+        self.input.malformed_header = self.malformed_text_up_to(row)?; // Text that is not UTF-8, with no encoding set.
         self.input.seek(&row.end)?;
         let trim = self.settings.trim.unwrap_or(trim);
         let plain_quotes = match &self.input.facts().header {

@@ -31,7 +31,7 @@ const MAX_BUFFERED_BYTES: usize = 8 * 1024 * 1024;
 /// The writer of a [`MirrorSink`](crate::MirrorSink).
 pub struct MirrorWriter {
     migrator: Arc<Migrator>,
-    filled: FilledTables,
+    filled: FilledTables, // The tables that this client has written rows to.
     conns: Connections,
     /// The settings of each transaction.
     prelude: String,
@@ -55,7 +55,7 @@ impl MirrorWriter {
         if !migrator.settings.is_direct {
             connected.require_prepared(&migrator.settings).await?;
         }
-        let prelude = act_as_replica(&mut connected.session).await?;
+        let prelude = act_as_replica(&mut connected.session).await?; // Turns triggers off, if the role may.
         let session = &connected.session;
         target::check_not_source(session, &migrator.mirrored.publication).await?;
         control::ensure(session, &migrator.settings).await?;
@@ -63,6 +63,7 @@ impl MirrorWriter {
         let filled =
             FilledTables::among(session, &catalog.published().map(|table| table.quoted()).collect::<Vec<_>>()).await?;
         // After the first commit, a backlog may have to reach the target before the target can match the source.
+        // `check_start` returns the DDL that the target still needs.
         let marker = format!("SELECT FROM {} WHERE sink = $1 LIMIT 1", migrator.settings.own("marker"));
         let is_first =
             session.query_opt("find a commit marker", &marker, &[&migrator.settings.sink.as_str()]).await?.is_none();
@@ -84,7 +85,7 @@ impl MirrorWriter {
             conn.connected.require_prepared(settings).await?;
         }
         conn.connected.session.extend_prelude(&self.prelude);
-        self.conns.await_commit(&conn, txn).await?;
+        self.conns.await_commit(&conn, txn).await?; // Waits until the previous staged transaction is visible.
         let (method, allowed) =
             join(conn.begin(settings, txn), conn.session().allow_slow_calls(&settings.database)).await;
         let handle = PostgresHandle::new(settings.sink.as_str(), method?);

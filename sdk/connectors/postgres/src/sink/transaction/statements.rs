@@ -1,4 +1,6 @@
-//! The statements that write some runs of rows, and the check of their row counts.
+//! The statements that write some runs of rows, and the check of their row counts. An `Audit` says how to count the
+//! rows that a statement should have written. In a table with versions, an upsert is *dropped* if a remembered delete
+//! supersedes it. A *placeholder* is Debezium's text for a value that is unchanged.
 
 use bytes::Bytes;
 use ratified_runtime::SinkError;
@@ -39,7 +41,7 @@ impl<'a> Statements<'a> {
         match (&target.keyed, &target.insert) {
             (Some(keyed), _) => {
                 if let Some(guard) = &keyed.guard {
-                    self.push(target, guard, rows.clone(), None);
+                    self.push(target, guard, rows.clone(), None); // Only a table with versions has one.
                 }
                 if let Some(query) = &keyed.dropped {
                     self.dropped.push(self.list.len());
@@ -101,7 +103,7 @@ impl<'a> Statements<'a> {
             return Err(SinkError::invalid_record(why).into());
         }
         self.audited.iter().try_for_each(|Audited { index, sent, audit, target }| {
-            let found = audit.query().map_or(0, |_| count(index + 1));
+            let found = audit.query().map_or(0, |_| count(index + 1)); // The audit's query follows its statement.
             Fault::check_skipped(audit.skipped(*sent, count(*index), found), target, settings)
         })
     }

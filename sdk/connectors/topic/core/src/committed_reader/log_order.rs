@@ -22,7 +22,6 @@ use crate::{
     lane_name::LaneName,
 };
 
-/// The default limit on the markers in memory. See [`ReadAhead::cutoff`] for what happens at the limit.
 const DEFAULT_MAX_MARKERS: usize = 100_000;
 /// The limit on the total [weight](CachedRecord::weight) of the prepare records in memory: about 4 MB.
 const MAX_RECORDS_WEIGHT: usize = 500_000;
@@ -93,8 +92,6 @@ impl ReadAhead {
         self.blocked.map(|(txn_id, _)| txn_id)
     }
 
-    /// Records the markers in consecutive frames of the log.
-    ///
     /// The reader has delivered everything before `cursor_at`. The frames must begin there or at
     /// [`scanned_to`](Self::scanned_to).
     pub(crate) fn scan_for_markers(
@@ -121,18 +118,14 @@ impl ReadAhead {
         Ok(())
     }
 
-    /// Returns whether the reader may need this marker: its transaction has messages, and began before the cutoff if
-    /// there is one.
+    /// `marker.first` is the position of the transaction's first frame, or `None` if it has no messages.
     fn should_keep(&self, marker: &TxnMarker) -> bool {
-        // `marker.first` is the position of the transaction's first frame.
         marker.first.is_some_and(|first| self.cutoff.is_none_or(|cutoff| first < cutoff))
     }
 
     fn record_marker(&mut self, place: Place, marker: &TxnMarker) -> Result<(), Damaged> {
         let recorded = match marker.outcome {
-            // A committed transaction that has lost frames cannot be delivered whole, so it is skipped like an aborted
-            // one.
-            Outcome::Committed if self.gaps.has_lost_frames_of(marker) => Marker::Aborted,
+            Outcome::Committed if self.gaps.has_lost_frames_of(marker) => Marker::Aborted, // It cannot be whole.
             Outcome::Committed => {
                 Marker::Committed(marker.prepare_record_position().map_err(|damaged| damaged.at(place.at))?)
             }
@@ -142,8 +135,7 @@ impl ReadAhead {
         Ok(())
     }
 
-    /// At the limit, drops the markers that the reader has passed. If that frees less than half of the space, also sets
-    /// the cutoff, so that the scan stops collecting the markers of new transactions.
+    /// At the limit, drops the markers that the reader has passed. If that frees less than half, also sets the cutoff.
     fn enforce_marker_limit(&mut self, cursor_at: Position) {
         if self.cutoff.is_some() || self.markers.len() < self.max_markers {
             return;
@@ -183,7 +175,6 @@ impl ReadAhead {
     /// Returns the position from which to scan for the unknown marker of the chunk at `chunk_at`.
     fn resume_scan(&mut self, chunk_at: Position) -> Position {
         if self.cutoff.is_some_and(|cutoff| cutoff <= chunk_at) {
-            // The scan may have passed the marker without keeping it, so the scan starts again at the chunk.
             self.markers.clear();
             self.cutoff = None;
             self.scanned_to = chunk_at;
@@ -234,8 +225,6 @@ impl CachedRecord {
 }
 
 impl PrepareRecords {
-    /// Checks a committed transaction's chunk against the prepare record at `record_place`. The chunk is delivered only
-    /// if the record lists its frame.
     fn check_visibility(
         &mut self,
         chunk_place: Place,

@@ -47,7 +47,6 @@ use crate::{
     lane_state::LaneState,
 };
 
-/// Whether the buffer can validate requests, or must read the log first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     /// The lane may have frames that the view lacks. The next command starts a refresh.
@@ -166,9 +165,6 @@ impl Buffer {
     }
 
     /// Validates queued requests in order, and batches their items into the frame in flight.
-    ///
-    /// Stops at the first request that does not fit, or that must wait. If that request needs a read and the frame is
-    /// still empty, changes the phase to start the read.
     fn build_next_frame(&mut self) {
         let id = FrameId { writer: self.writer, counter: self.frame_counter };
         let mut next_frame = NextFrame::new(id, &self.lane, self.limits.max_frame_bytes);
@@ -218,11 +214,8 @@ impl Buffer {
         }
     }
 
-    /// Opens or closes a transaction after a request that wrote nothing. This buffer accepts chunks of messages only
-    /// for an open transaction.
-    ///
-    /// A successful `Begin` opens its transaction. A chunk or prepare that was not written closes it, so that a
-    /// transaction with missing messages cannot continue.
+    /// Opens or closes a transaction after a request that wrote nothing. This buffer accepts chunks only for an open
+    /// transaction, so one whose chunk or prepare was not written cannot continue with missing messages.
     fn track_unwritten_request(&mut self, request: &LaneRequest, response: &LaneResponse) {
         match (request, response) {
             (LaneRequest::Begin(txn_id, _), LaneResponse::Done) => self.lane.begin_txn(*txn_id),
@@ -272,7 +265,6 @@ impl Buffer {
         }
     }
 
-    /// Discards the frame in flight, which the log has certainly not appended, and responds to its requests.
     fn fail_append(&mut self) {
         let Some(in_flight) = self.in_flight.take() else { return };
         for queued in in_flight.requests {
@@ -281,7 +273,6 @@ impl Buffer {
         }
     }
 
-    /// Applies the frame in flight, which the log has appended at `at`, and responds to its requests.
     fn complete_append(&mut self, at: Position) {
         let Some(in_flight) = self.in_flight.take() else { return };
         self.lane.apply_changes(at, in_flight.id, in_flight.bytes.len(), &in_flight.changes);

@@ -23,10 +23,8 @@ pub struct NatsLogBuilder {
     user_and_password: Option<(String, String)>,
     credentials_file: Option<PathBuf>,
     root_certificates: Option<PathBuf>,
-    /// The files of the certificate and of its key.
     client_certificate: Option<(PathBuf, PathBuf)>,
     max_bytes: Option<u64>,
-    /// The purged stream sequences that reads may skip.
     accepted_gaps: Vec<RangeInclusive<u64>>,
 }
 
@@ -148,7 +146,6 @@ impl NatsLogBuilder {
     async fn options(&self, servers: &[ServerAddr]) -> Result<ConnectOptions, SinkError> {
         let mut options = ConnectOptions::new().name("ratified").request_timeout(Some(REQUEST_TIMEOUT));
         let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        // Credentials in a URL apply only if the builder has none.
         if self.token.is_none() && self.user_and_password.is_none() && self.credentials_file.is_none() {
             options = match servers.iter().find_map(|server| Some((server.username()?, server.password()))) {
                 Some((user, Some(password))) => options.user_and_password(decode(user), decode(password)),
@@ -190,7 +187,6 @@ impl NatsLogBuilder {
     }
 }
 
-/// Classifies a failed connection attempt. A wrong setting is permanent, and any other failure may be retried.
 fn connect_error(error: ConnectError) -> SinkError {
     let text = format!("cannot connect to NATS: {error}");
     // A rejected handshake can arrive as an I/O error.

@@ -1,4 +1,5 @@
-//! Names the input at which a search must stop the job.
+//! Names the input at which a search must stop the job. Under the command `skip`, the *allowance* says which inputs may
+//! be skipped. A *group* is the outputs of one input, and `is_present` while the job still has them.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -78,7 +79,7 @@ impl<C: Checkpoints> Search<'_, C> {
             return Err(error);
         }
         if self.is_skipped_by_output(input) {
-            let replaced = self.bisect_outputs(input, found).await;
+            let replaced = self.bisect_outputs(input, found).await; // `skip` drops only the rejected outputs.
             return self.stop_if_interrupted(replaced).await;
         }
         let ordinal = self.ordinal(input);

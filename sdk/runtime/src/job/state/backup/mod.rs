@@ -164,7 +164,7 @@ impl JobBackup {
             let name = reference.name(&format::prefix(client));
             let Some(snapshot) = self.find(&name, *reference).await? else {
                 if *is_optional {
-                    continue;
+                    continue; // It precedes a direct commit, and the job keeps it only while that is undecided.
                 }
                 return Err(Cause::new(format!(
                     "snapshot {name} of job {client} is missing or damaged in the given state stores; add that job's \

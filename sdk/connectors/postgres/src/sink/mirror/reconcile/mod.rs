@@ -4,7 +4,8 @@
 //! tables whose values it cannot preserve, which must be copied again.
 //!
 //! Here and in the submodules, a `table` is the source's, and an `id` identifies a table of the target's [`Model`].
-//! `original` is the target before the plan, and `model` is the target after the steps so far.
+//! `original` is the target before the plan, and `model` is the target after the steps so far. A table's *family* is
+//! the table and all below it, and its `own_rows` exclude the tables that inherit from it.
 
 mod columns;
 mod partitions;
@@ -89,7 +90,7 @@ impl Changes {
 }
 
 struct Reconciler<'a> {
-    migration: &'a Migration,
+    migration: &'a Migration, // Its `replaced` has the `Scope` of each table: the rows that are sent again.
     previous: &'a Catalog,
     current: &'a Catalog,
     previous_names: BTreeSet<(&'a str, &'a str)>,
@@ -98,7 +99,7 @@ struct Reconciler<'a> {
     original: &'a Model,
     model: Model,
     changes: Changes,
-    emptied_source_oids: BTreeSet<u32>,
+    emptied_source_oids: BTreeSet<u32>, // The tables for which `delete_rows` has added a step.
     /// The obstacles of the next step.
     obstacles: Vec<String>,
     /// The value that existing rows got from each column that the plan adds.
@@ -250,6 +251,7 @@ impl<'a> Reconciler<'a> {
         let Some(scope) = self.migration.replaced.get(&table.oid) else { return };
         let Some(id) = self.model.find(table.key()) else { return };
         let delete = format!("DELETE FROM {}", self.model.get(id).own_rows());
+        // A scope has a condition if only the rows of some partitions are sent again.
         if let Some(condition) = scope.condition(table, "") {
             return self.push(Need::Nothing, format!("{delete} WHERE {condition}"), String::new());
         }
